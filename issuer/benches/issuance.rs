@@ -15,12 +15,13 @@ use gatepass_core::audit_context::AuditContext;
 use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::exchange::RawRequest;
 use gatepass_core::policy::revocation::{Mode, RevocationCache};
+use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::id_token::{KeySet, KeySets};
 use gatepass_issuer::cli::{Cli, Command};
 use gatepass_issuer::config::RuntimeConfig;
 use serde_json::json;
 
-const NOW: i64 = 1_790_000_000;
+const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const ROUNDS: usize = 11;
 /// The kernel accounts CPU time in ticks of a few milliseconds. A batch is long enough to make that error negligible.
 const BATCH_SIZE: u32 = 1000;
@@ -75,11 +76,11 @@ fn issuer_config(has_expressions: bool) -> RuntimeConfig {
 }
 
 fn build_request(cluster: &Cluster, idp: &Idp, with_login_token: bool) -> Request {
-    let session = ClientSession::new(NOW.unsigned_abs());
+    let session = ClientSession::new(NOW.to_unix().unsigned_abs());
     let groups: Vec<String> = (0..20).map(|n| format!("engineering-team-{n:0>10}")).collect();
     let mut claims = json!({
         "iss": "https://idp.test", "aud": "gatepass", "sub": "0f1e2d3c-4b5a-6978-8796-a5b4c3d2e1f0", "iat": NOW,
-        "exp": NOW + 3600, "nonce": session.nonce(), "preferred_username": "alice@example.com", "groups": groups,
+        "exp": NOW.add_seconds(3600), "nonce": session.nonce(), "preferred_username": "alice@example.com", "groups": groups,
         "auth_time": NOW, "jti": "6e0f2b7c-1c2d-4f7e-9d53-5a4b3c2d1e0f", "name": "Alice Example", "azp": "gatepass",
     });
     let mut body = json!({"csr": fakes::csr(CsrKey::P256)});
@@ -90,7 +91,7 @@ fn build_request(cluster: &Cluster, idp: &Idp, with_login_token: bool) -> Reques
     body["idToken"] = json!(idp.sign("RS256", &claims));
     let body = body.to_string();
     let url = format!("{}/v1/certificates", cluster.url);
-    let proof = session.proof(&url, &cluster.id, body.as_bytes(), NOW);
+    let proof = session.proof(&url, &cluster.id, body.as_bytes(), NOW.to_unix());
     Request { body, proof }
 }
 

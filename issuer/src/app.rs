@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use gatepass_core::policy::detection::{Analysis, Event, Finding};
 use gatepass_core::policy::revocation::RevocationCache;
+use gatepass_core::timestamp::Timestamp;
 
 use crate::clock::Clock;
 use crate::config::active::SharedConfig;
@@ -36,7 +37,7 @@ pub struct App {
 
 impl App {
     /// Reports the findings in `analysis` that are new, and sends a notification if one of them is the use of a break-glass certificate.
-    pub(crate) fn report_findings(&self, event: &Event<'_>, analysis: &Analysis<'_>, now: i64) {
+    pub(crate) fn report_findings(&self, event: &Event<'_>, analysis: &Analysis<'_>, now: Timestamp) {
         if self
             .findings
             .report(event, analysis, now)

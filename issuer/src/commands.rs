@@ -21,6 +21,7 @@ use std::io::{self, BufWriter, IsTerminal as _, Write};
 use std::sync::Arc;
 
 use aws_lc_rs::rand::SystemRandom;
+use gatepass_core::timestamp::Timestamp;
 use tokio::runtime::Runtime;
 use tracing_subscriber::Layer as _;
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -90,8 +91,11 @@ fn io_error(context: impl Into<String>) -> impl FnOnce(io::Error) -> CommandErro
     move |error| CommandError::Io(context.into(), error)
 }
 
-/// Runs a command. `clock` returns the time in Unix seconds.
-pub fn run(cli: Cli, clock: &(impl Fn() -> i64 + Clone + Send + Sync + 'static)) -> Result<(), CommandError> {
+/// Runs a command.
+pub fn run(
+    cli: Cli,
+    clock: &(impl Fn() -> Timestamp + Clone + Send + Sync + 'static),
+) -> Result<(), CommandError> {
     install_crypto()?;
     match cli.command {
         Command::Init(options) => {

@@ -292,6 +292,7 @@ fn stream_response(mut response: Response, guard: impl Send + 'static) -> Respon
 #[cfg(test)]
 mod tests {
     use gatepass_core::flows::credential::{AccessDenied, CredentialError, Login};
+    use gatepass_core::timestamp::Timestamp;
     use gatepass_core::token::marker::MacDomain;
     use serde_json::json;
 
@@ -299,10 +300,17 @@ mod tests {
     use crate::routes::tests::{NOW, TestIssuer};
 
     /// Verifies a gateway token of alice, in the oldest format.
-    pub(super) fn credential(app: &App, login_time: i64) -> GatewayCredential {
+    pub(super) fn credential(app: &App, login_time: Timestamp) -> GatewayCredential {
         let cluster = &app.config.load().cluster;
         let session = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
-        let marker = (cluster.hmac_keys).create(&cluster.id, "alice", [], session, login_time, NOW + 600);
+        let marker = (cluster.hmac_keys).create(
+            &cluster.id,
+            "alice",
+            [],
+            session,
+            login_time,
+            NOW.add_seconds(600),
+        );
         let claims = json!({
             "provider": "https://idp.test", "username": "alice", "uid": "", "groups": [], "marker": marker, "credentialId": "",
             "bound": true, "key": "",
@@ -322,12 +330,13 @@ mod tests {
             }
             cluster.authorize(&credential, &app.revocations, NOW)
         };
-        let aged = |seconds: i64| authorize(&|login| login.login_time -= seconds);
+        let aged =
+            |seconds: i64| authorize(&|login| login.login_time = login.login_time.add_seconds(-seconds));
         assert_eq!(aged(12 * 3600 - 1), Ok(()));
         assert_eq!(aged(12 * 3600), Err(AccessDenied::SessionExpired));
-        let scope = |until: i64| json!({"purpose": {"by": "claude", "until": until}, "session": "a-b"});
+        let scope = |until: Timestamp| json!({"purpose": {"by": "claude", "until": until}, "session": "a-b"});
         let lent = |until| authorize(&|login| login.scope = serde_json::from_value(scope(until)).unwrap());
-        assert_eq!(lent(NOW + 1), Ok(()));
+        assert_eq!(lent(NOW.add_seconds(1)), Ok(()));
         assert_eq!(lent(NOW), Err(CredentialError::ScopeExpired.into()));
         let removed = authorize(&|login| login.provider = "https://removed.test".into());
         assert_eq!(removed, Err(AccessDenied::ProviderRemoved));

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use aws_lc_rs::rand::SystemRandom;
 use gatepass_core::policy::key_rotation::{Action, KeySet, Keys, Step};
+use gatepass_core::timestamp::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, ListParams, PostParams, ResourceExt as _};
 use kube::config::InClusterError;
@@ -112,7 +113,7 @@ impl Installation {
     }
 
     /// Starts a rotation, or joins one that has yet to switch keys. Returns the new keys.
-    pub(crate) async fn start(&self, is_emergency: bool, now: i64) -> Result<KeySet, RotationError> {
+    pub(crate) async fn start(&self, is_emergency: bool, now: Timestamp) -> Result<KeySet, RotationError> {
         for _ in 0..10 {
             let snapshot = self.read().await?;
             snapshot.check_manager()?;
@@ -182,7 +183,7 @@ impl Installation {
     }
 
     /// Reports the keys that this replica has loaded, and takes the next step if it is due. Makes no request while nothing is due.
-    async fn reconcile(&self, loaded: &LoadedKeys, now: i64) -> Result<(), RotationError> {
+    async fn reconcile(&self, loaded: &LoadedKeys, now: Timestamp) -> Result<(), RotationError> {
         let Some(action) = loaded.rotation.next_action(loaded.timing, now) else {
             return Ok(());
         };

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use gatepass_api::sudo::SudoRequest;
 use gatepass_core::cluster::Cluster;
 use gatepass_core::policy::detection::Event;
+use gatepass_core::timestamp::Timestamp;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -64,14 +65,14 @@ impl Notifier {
     }
 
     /// Queues a notification for a role request that this replica has just stored as new, granted or denied. Other changes are ignored.
-    pub(crate) fn role_request_stored(&self, request: &SudoRequest, now: i64) {
+    pub(crate) fn role_request_stored(&self, request: &SudoRequest, now: Timestamp) {
         self.enqueue(&self.sudo_queue, |cluster| {
             Message::for_role(request, cluster, now)
         });
     }
 
     /// Queues a notification for a break-glass certificate. Call it only when this replica first sees the certificate in use.
-    pub(crate) fn break_glass_used(&self, event: &Event<'_>, credential_id: &str, now: i64) {
+    pub(crate) fn break_glass_used(&self, event: &Event<'_>, credential_id: &str, now: Timestamp) {
         self.enqueue(&self.break_glass_queue, |cluster| {
             Some(Message::for_break_glass(event, credential_id, cluster, now))
         });

@@ -1,6 +1,8 @@
 //! Snapshots the issuer's error messages, so that other tests can assert on error codes instead of wording. To accept a change, run this
 //! test with `INSTA_UPDATE=always` and review the diff of `snapshots/`.
 
+use std::time::Duration;
+
 use gatepass_api::sudo::State;
 use gatepass_core::encoding::{request_body, strict_json};
 use gatepass_core::flows::credential::{BreakGlassError, CredentialError};
@@ -46,9 +48,12 @@ fn id_tokens() {
         NotAnIdToken("header `typ`"),
         WrongAudience,
         WrongParty,
-        Expired(90),
-        NotYetValid(90),
-        NotFresh { age: 900, max: 600 },
+        Expired(Duration::from_secs(90)),
+        NotYetValid(Duration::from_secs(90)),
+        NotFresh {
+            age: Duration::from_secs(900),
+            max: Duration::from_secs(600),
+        },
     ];
     assert_snapshot!(render(refusals));
 }
@@ -56,7 +61,7 @@ fn id_tokens() {
 #[test]
 fn logout_tokens() {
     use logout_token::Error::*;
-    let refusals = [Type, Event, Nonce, Subject, TooOld(900)];
+    let refusals = [Type, Event, Nonce, Subject, TooOld(Duration::from_secs(900))];
     assert_snapshot!(render(refusals));
 }
 
@@ -84,7 +89,12 @@ fn proofs() {
 fn key_binding() {
     use binding::Error::*;
     let token = "the ID token";
-    let binding = render([Missing(token), Mismatch(token), LoginTime, SessionExpired(90)]);
+    let binding = render([
+        Missing(token),
+        Mismatch(token),
+        LoginTime,
+        SessionExpired(Duration::from_secs(90)),
+    ]);
     let login_token = [
         LoginTokenError::Token(id_token::Error::BadSignature),
         LoginTokenError::Mismatch("sub"),
@@ -152,11 +162,11 @@ fn sudo_requests() {
 fn reauthentication() {
     use StepUpError::*;
     let refusals = [
-        Token(id_token::Error::Expired(90)),
+        Token(id_token::Error::Expired(Duration::from_secs(90))),
         OtherAccount,
         NonceMismatch,
         MissingAuthTime,
-        TooOld(600),
+        TooOld(Duration::from_secs(600)),
         InsufficientAcr {
             required: vec!["phr".into(), "mfa".into()],
             reported: vec!["pwd".into()],
@@ -184,7 +194,7 @@ fn revocations_and_limits() {
         CaExpired,
         Audit,
         Stale(StaleView::NotLoaded),
-        Stale(StaleView::TooOld(31)),
+        Stale(StaleView::TooOld(Duration::from_secs(31))),
     ];
     assert_snapshot!(render(refusals));
 }
@@ -207,7 +217,11 @@ fn gateway_credentials() {
         BreakGlass(BreakGlassError::NotYetValid),
         BreakGlass(BreakGlassError::Expired),
     ];
-    let denials = [DenyReason::Forged, DenyReason::Expired(90), DenyReason::TooLong];
+    let denials = [
+        DenyReason::Forged,
+        DenyReason::Expired(Duration::from_secs(90)),
+        DenyReason::TooLong,
+    ];
     let messages = credentials.map(|error| format!("{error}\n")).concat()
         + &denials.map(|reason| format!("{reason}\n")).concat();
     assert_snapshot!(messages);

@@ -6,7 +6,6 @@ use gatepass_api::sudo::Terms;
 use serde::Serialize;
 
 use crate::encoding::escape::sanitize;
-use crate::encoding::timestamp::rfc3339;
 use crate::token::id_token::Claims;
 use crate::token::logout_token::LogoutToken;
 use crate::token::proof::Proof;
@@ -66,14 +65,14 @@ impl AuditContext {
         if let Some(id) = claims.all().get("jti").and_then(|id| id.as_str()) {
             self.add("tokenId", id);
         }
-        self.add("tokenIssued", &rfc3339(claims.issued_at()));
+        self.add("tokenIssued", &claims.issued_at().to_rfc3339());
     }
 
     pub(crate) fn add_logout_token(&mut self, token: &LogoutToken) {
         self.add("client", token.client_id());
         self.add("subject", token.subject());
         self.add("tokenId", token.id());
-        self.add("tokenIssued", &rfc3339(token.issued_at()));
+        self.add("tokenIssued", &token.issued_at().to_rfc3339());
     }
 
     /// Adds the ID and terms of a role request.

@@ -11,6 +11,7 @@ use serde_json::{Map, Value};
 
 use crate::policy::mapping::{self, Identity, Mapping, RuleResult, standard_scope};
 use crate::policy::sudo::{Roles, SudoPolicy};
+use crate::timestamp::Timestamp;
 use crate::token::idp::{Client, IdentityProvider};
 use crate::token::ids::subject_id;
 use crate::token::marker::MarkerKeys;
@@ -32,8 +33,8 @@ pub struct Cluster {
     pub has_gateway: bool,
     /// Who may use a bearer token at the gateway.
     pub bearer_tokens: BearerTokens,
-    /// If open requests need renewals, the number of seconds for which they outlive their session's newest credential.
-    pub renewal_grace: Option<u32>,
+    /// If open requests need renewals, the time for which they outlive their session's newest credential.
+    pub renewal_grace: Option<Duration>,
     /// The break-glass kits whose certificates the gateway accepts. Each kit describes one emergency CA.
     pub break_glass: Vec<Kit>,
     pub replicas: Replicas,
@@ -65,19 +66,19 @@ pub struct Replicas {
     pub server_name: String,
 }
 
-/// The keys that are trusted to sign gateway tokens. Each is trusted until a time in Unix seconds, or [`TrustedKeys::ALWAYS`].
+/// The keys that are trusted to sign gateway tokens. Each is trusted until a time, or [`TrustedKeys::ALWAYS`].
 #[derive(Debug, PartialEq, Eq)]
 pub struct TrustedKeys {
     /// The public keys of the trusted CAs, as SubjectPublicKeyInfo in DER.
-    pub ca_keys: Vec<(Vec<u8>, i64)>,
+    pub ca_keys: Vec<(Vec<u8>, Timestamp)>,
     /// The time until which the gateway accepts tokens that have only a MAC and no CA signature. Unless this is `ALWAYS`, every new gateway
     /// token is a CA-signed certificate.
-    pub mac_tokens_until: i64,
+    pub mac_tokens_until: Timestamp,
 }
 
 impl TrustedKeys {
     /// The trust does not expire.
-    pub const ALWAYS: i64 = i64::MAX;
+    pub const ALWAYS: Timestamp = Timestamp::MAX;
 }
 
 impl Cluster {

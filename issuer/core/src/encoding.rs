@@ -2,10 +2,9 @@
 //!
 //! - [`request_body`] parses the issuer's request bodies with [`strict_json`], which rejects ambiguous JSON.
 //! - `json_scanner` tracks the structure of JSON that is too large to buffer.
-//! - [`escape`] makes untrusted strings safe to display, and [`timestamp`] converts to and from RFC 3339.
+//! - [`escape`] makes untrusted strings safe to display.
 
 pub mod escape;
 pub(crate) mod json_scanner;
 pub mod request_body;
 pub mod strict_json;
-pub mod timestamp;

@@ -13,7 +13,8 @@
 //! | [`shell`] | `exec` and `attach`: their URLs and their WebSocket protocol |
 //! | [`policy`] | claim mapping, revocation, scopes, sudo rules and detection |
 //! | [`token`] | verification of ID tokens, proofs of possession, CSRs and the certificate group that identifies a session |
-//! | [`encoding`] | strict JSON, request bodies, escaping and timestamps |
+//! | [`encoding`] | strict JSON, request bodies and escaping |
+//! | [`timestamp`] | the type of all instants |
 //!
 //! To add a check, put it in the module that reads the value, add a variant to that module's `Error`, and map the variant to an error
 //! code in [`refusal`]. Test it through the real router, in `issuer/src/routes/tests/`.
@@ -25,4 +26,5 @@ pub mod flows;
 pub mod policy;
 pub mod refusal;
 pub mod shell;
+pub mod timestamp;
 pub mod token;

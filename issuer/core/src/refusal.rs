@@ -6,6 +6,7 @@ use crate::encoding::request_body;
 use crate::policy::revocation::StaleView;
 use crate::policy::user::UserSession;
 use crate::policy::{delegation, mapping, sudo};
+use crate::timestamp::Timestamp;
 use crate::token::id_token::LoginTokenError;
 use crate::token::{binding, csr, id_token, logout_token, proof};
 
@@ -44,8 +45,8 @@ pub enum Refusal {
     #[error("access was revoked{}{}", reason.as_deref().map_or("", |_| ": "), reason.as_deref().unwrap_or_default())]
     Revoked {
         reason: Option<String>,
-        /// The time after which a new login is accepted, in Unix seconds; `None` if new logins are also refused.
-        login_after: Option<i64>,
+        /// The time after which a new login is accepted; `None` if new logins are also refused.
+        login_after: Option<Timestamp>,
         /// The user who was refused.
         user: Box<UserSession>,
     },
@@ -117,8 +118,8 @@ impl Refusal {
         }
     }
 
-    /// For [`Code::Revoked`], the time after which a new login is accepted, in Unix seconds.
-    pub fn login_after(&self) -> Option<i64> {
+    /// For [`Code::Revoked`], the time after which a new login is accepted.
+    pub fn login_after(&self) -> Option<Timestamp> {
         match self {
             Self::Revoked { login_after, .. } => *login_after,
             _ => None,

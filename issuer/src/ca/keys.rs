@@ -6,6 +6,7 @@ use aws_lc_rs::rand::SecureRandom;
 use data_encoding::BASE64;
 use gatepass_api::path;
 use gatepass_core::policy::key_rotation::{KeySet, VerifyingKeys};
+use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::ids::base32;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use zeroize::Zeroizing;
@@ -54,7 +55,7 @@ pub(crate) fn unique_name(name: &str, random: &dyn SecureRandom) -> Result<Strin
 }
 
 /// Generates a client CA and a marker key.
-pub(crate) fn generate_key_set(now: i64, random: &dyn SecureRandom) -> Result<KeySet, GenerateError> {
+pub(crate) fn generate_key_set(now: Timestamp, random: &dyn SecureRandom) -> Result<KeySet, GenerateError> {
     let mut marker_key = Zeroizing::new([0; 32]);
     random
         .fill(&mut marker_key[..])
@@ -74,7 +75,7 @@ pub(crate) fn generate_key_set(now: i64, random: &dyn SecureRandom) -> Result<Ke
 /// optional port.
 pub(crate) fn generate(
     address: &str,
-    now: i64,
+    now: Timestamp,
     random: &dyn SecureRandom,
 ) -> Result<Vec<OutputFile>, GenerateError> {
     let KeySet { ca_key, verifying } = generate_key_set(now, random)?;

@@ -1,6 +1,9 @@
 //! Generates CAs and issues TLS serving and client certificates. User certificates are signed in `signer`.
 
+use std::time::Duration;
+
 use gatepass_core::flows::exchange::Validity;
+use gatepass_core::timestamp::Timestamp;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
     IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _, SigningKey,
@@ -46,11 +49,11 @@ pub(crate) fn extract_certificates(file: &[u8]) -> Option<String> {
 }
 
 pub(crate) fn validity(certificate: &x509_cert::Certificate) -> Validity {
-    let seconds = |time: Time| time.to_unix_duration().as_secs().try_into().unwrap_or(i64::MAX);
+    let timestamp = |time: Time| Timestamp::from_unix(0) + time.to_unix_duration();
     let validity = certificate.tbs_certificate().validity();
     Validity {
-        not_before: seconds(validity.not_before),
-        not_after: seconds(validity.not_after),
+        not_before: timestamp(validity.not_before),
+        not_after: timestamp(validity.not_after),
     }
 }
 
@@ -60,12 +63,12 @@ pub(crate) struct PemPair {
     pub(crate) key: Zeroizing<String>,
 }
 
-/// How long before its creation a certificate becomes valid, in seconds, to allow for clock skew.
-pub(crate) const BACKDATING: i64 = 300;
+/// How long before its creation a certificate becomes valid, to allow for clock skew.
+pub(crate) const BACKDATING: Duration = Duration::from_mins(5);
 
 /// The bounds of a ten-year validity period.
-pub(crate) fn ten_year_validity(now: i64) -> (i64, i64) {
-    (now - BACKDATING, now + 3650 * 24 * 3600)
+pub(crate) fn ten_year_validity(now: Timestamp) -> (Timestamp, Timestamp) {
+    (now - BACKDATING, now + Duration::from_hours(3650 * 24))
 }
 
 /// The prefix of a key header: a comment line before a CA certificate that names the CA's key in an SSH agent or a key service.
@@ -85,7 +88,7 @@ pub(crate) fn extract_with_key_headers(file: &[u8]) -> Option<String> {
 pub(crate) fn generate_ca(
     name: &str,
     usages: &[ExtendedKeyUsagePurpose],
-    now: i64,
+    now: Timestamp,
 ) -> Result<CertifiedIssuer<'static, KeyPair>, rcgen::Error> {
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     self_signed_ca(key, name, usages, now)
@@ -96,7 +99,7 @@ pub(crate) fn self_signed_ca<K: SigningKey>(
     key: K,
     name: &str,
     usages: &[ExtendedKeyUsagePurpose],
-    now: i64,
+    now: Timestamp,
 ) -> Result<CertifiedIssuer<'static, K>, rcgen::Error> {
     let mut params = CertificateParams::default();
     set_name_and_validity(&mut params, name, ten_year_validity(now))?;
@@ -106,13 +109,13 @@ pub(crate) fn self_signed_ca<K: SigningKey>(
     CertifiedIssuer::self_signed(params, key)
 }
 
-/// Issues a certificate for a new key. `validity` is `(notBefore, notAfter)` in Unix seconds.
+/// Issues a certificate for a new key. `validity` is `(notBefore, notAfter)`.
 pub(crate) fn issue_certificate(
     ca: &Issuer<'_, KeyPair>,
     name: &str,
     hosts: &[&str],
     usage: ExtendedKeyUsagePurpose,
-    validity: (i64, i64),
+    validity: (Timestamp, Timestamp),
 ) -> Result<PemPair, rcgen::Error> {
     let hosts: Vec<_> = hosts.iter().map(|&host| host.to_owned()).collect();
     let mut params = CertificateParams::new(hosts)?;
@@ -137,7 +140,9 @@ pub(crate) fn serving_certificate(ca: &str, key: &str, url: &Url) -> Result<PemP
         return Err(ServingError::KeyMismatch);
     }
     let validity = parsed.validity();
-    let validity = (validity.not_before.timestamp(), validity.not_after.timestamp());
+    let validity = [validity.not_before, validity.not_after]
+        .map(|time| Timestamp::from_unix(time.timestamp()))
+        .into();
     let ca = Issuer::from_ca_cert_der(&pem.contents.as_slice().into(), key)?;
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let hosts = [host, "localhost", "127.0.0.1", "::1"];
@@ -170,11 +175,12 @@ pub(crate) fn fallback_dns_name(pem: &str, host: &str) -> Option<String> {
 pub(crate) fn set_name_and_validity(
     params: &mut CertificateParams,
     name: &str,
-    (not_before, not_after): (i64, i64),
+    (not_before, not_after): (Timestamp, Timestamp),
 ) -> Result<(), rcgen::Error> {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    let date = |unix| OffsetDateTime::from_unix_timestamp(unix).map_err(|_| rcgen::Error::Time);
+    let date =
+        |time: Timestamp| OffsetDateTime::from_unix_timestamp(time.to_unix()).map_err(|_| rcgen::Error::Time);
     (params.not_before, params.not_after) = (date(not_before)?, date(not_after)?);
     Ok(())
 }
@@ -186,7 +192,7 @@ mod tests {
     #[test]
     fn extracts_certificates_from_untidy_files() {
         let pem = |name| {
-            generate_ca(name, &[], 1_790_000_000)
+            generate_ca(name, &[], Timestamp::from_unix(1_790_000_000))
                 .unwrap()
                 .pem()
                 .replace("\r\n", "\n")
@@ -235,7 +241,7 @@ mod tests {
     #[test]
     fn issues_serving_certificate_for_url_host() {
         let usage = ExtendedKeyUsagePurpose::ServerAuth;
-        let ca = generate_ca("a", &[usage], 1_790_000_000).unwrap();
+        let ca = generate_ca("a", &[usage], Timestamp::from_unix(1_790_000_000)).unwrap();
         let key = ca.key().serialize_pem();
         for (url, expected) in [
             ("https://gatepass.test:8443", "DNSName(\"gatepass.test\")"),

@@ -11,7 +11,6 @@ use std::time::Duration;
 use data_encoding::BASE64;
 use futures_util::TryStreamExt as _;
 use gatepass_core::audit_context::AuditContext;
-use gatepass_core::encoding::timestamp::rfc3339;
 use kube::Client;
 use kube::api::{
     Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams, ResourceExt as _,
@@ -29,11 +28,11 @@ pub(crate) use pod_ca::PodCa;
 const GROUP: &str = "certificates.k8s.io";
 const SIGNER_NAME: &str = "gatepass.dev/service";
 const TRUST_BUNDLE_NAME: &str = "gatepass.dev:service:1";
-/// The certificate lifetime in seconds, which is the minimum that Kubernetes allows. It includes `BACKDATE` seconds for clock skew.
-const LIFETIME: i64 = 3600;
-const BACKDATE: i64 = 120;
+/// The certificate lifetime, which is the minimum that Kubernetes allows. It includes `BACKDATE` for clock skew.
+const LIFETIME: Duration = Duration::from_hours(1);
+const BACKDATE: Duration = Duration::from_mins(2);
 /// Seconds from `notBefore` until the kubelet renews a certificate. The remaining 40 minutes let pods survive an issuer outage.
-const RENEW_AFTER: i64 = 1200;
+const RENEW_AFTER: Duration = Duration::from_mins(20);
 /// Seconds between full lists, which also retry requests that are still pending.
 const RELIST_INTERVAL: u32 = 60;
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -153,7 +152,7 @@ impl PodSigner {
         audit_context.add("serviceAccount", service_account);
         audit_context.add("pod", pod);
         let record = Record {
-            time: rfc3339(now),
+            time: now.to_rfc3339(),
             event: Event::PodCertificateIssued,
             request_id: &name,
             remote: node,
@@ -167,10 +166,10 @@ impl PodSigner {
         let status = Patch::Merge(json!({
             "metadata": {"resourceVersion": request.resource_version()},
             "status": {
-                "conditions": [{"type": "Issued", "status": "True", "reason": "Issued", "message": "", "lastTransitionTime": rfc3339(now)}],
+                "conditions": [{"type": "Issued", "status": "True", "reason": "Issued", "message": "", "lastTransitionTime": now.to_rfc3339()}],
                 "certificateChain": certificate,
-                "notBefore": rfc3339(not_before), "beginRefreshAt": rfc3339(not_before + RENEW_AFTER),
-                "notAfter": rfc3339(not_before + LIFETIME),
+                "notBefore": not_before.to_rfc3339(), "beginRefreshAt": (not_before + RENEW_AFTER).to_rfc3339(),
+                "notAfter": (not_before + LIFETIME).to_rfc3339(),
             },
         }));
         let api = Api::<DynamicObject>::namespaced_with(self.client.clone(), &namespace, resource);

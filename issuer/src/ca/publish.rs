@@ -123,6 +123,7 @@ where
 #[cfg(test)]
 mod tests {
     use data_encoding::BASE64;
+    use gatepass_core::timestamp::Timestamp;
     use serde_json::json;
     use tempfile::NamedTempFile;
 
@@ -167,7 +168,7 @@ mod tests {
 
     /// Writes a new CA's certificate and private key to the file, and returns the certificate.
     fn write_ca(file: &NamedTempFile) -> String {
-        let ca = pki::generate_ca("serving", &[], 1_790_000_000).unwrap();
+        let ca = pki::generate_ca("serving", &[], Timestamp::from_unix(1_790_000_000)).unwrap();
         fs::write(file, ca.pem() + &ca.key().serialize_pem()).unwrap();
         ca.pem()
     }

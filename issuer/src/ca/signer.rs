@@ -19,6 +19,7 @@ use data_encoding::BASE64URL_NOPAD;
 use gatepass_core::flows::credential::CredentialIds;
 use gatepass_core::flows::exchange::ApprovedCertificate;
 use gatepass_core::refusal::Refusal;
+use gatepass_core::timestamp::Timestamp;
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject as _;
 
@@ -45,7 +46,7 @@ enum Key {
 
 impl Signer {
     /// Loads the CA certificate and its key from PEM.
-    pub fn from_pem(certificate: &str, key: &str, now: i64) -> Result<Self, LoadError> {
+    pub fn from_pem(certificate: &str, key: &str, now: Timestamp) -> Result<Self, LoadError> {
         let ca = CaCertificate::from_pem(certificate, now)?;
         let key = parse_key_pair(key)?;
         // SubjectPublicKeyInfo ends with the public key's bytes.

@@ -15,6 +15,7 @@ use gatepass_api::{ApiServer, ClusterInfo, Token, path};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::revocation::{Mode, RevocationCache};
+use gatepass_core::timestamp::Timestamp;
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview};
 use kube::api::{Api, PostParams};
 use tokio_rustls::rustls::client::ResolvesClientCert;
@@ -117,7 +118,7 @@ pub async fn online(configuration: &Configuration, config: &RuntimeConfig, clock
 }
 
 /// Tests `recording.storage` by writing a small object to it, if recording is configured.
-async fn check_recording(settings: Option<&Recording>, now: i64) -> Option<CheckResult> {
+async fn check_recording(settings: Option<&Recording>, now: Timestamp) -> Option<CheckResult> {
     Some(match settings?.storage.probe(now).await {
         Ok(()) => Passed("recording.storage: accepts writes".into()),
         Err(error) => Failed(format!(
@@ -339,14 +340,14 @@ mod tests {
             let section: RecordingSection = serde_json::from_value(section).unwrap();
             section.build(dir.path(), true).unwrap()
         });
-        assert!(check_recording(None, 0).await.is_none());
+        assert!(check_recording(None, Timestamp::from_unix(0)).await.is_none());
         assert!(matches!(
-            check_recording(Some(&*broken), 0).await,
+            check_recording(Some(&*broken), Timestamp::from_unix(0)).await,
             Some(Failed(_))
         ));
         for _ in 0..2 {
             assert!(matches!(
-                check_recording(Some(&*writable), 0).await,
+                check_recording(Some(&*writable), Timestamp::from_unix(0)).await,
                 Some(Passed(_))
             ));
         }

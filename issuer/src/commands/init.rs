@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use aws_lc_rs::rand::SecureRandom;
 use gatepass_api::ApiServer;
+use gatepass_core::timestamp::Timestamp;
 
 use crate::ca::keys::{self, GenerateError, OutputFile};
 use crate::ca::pki;
@@ -65,7 +66,7 @@ struct Discovered {
 }
 
 /// Writes all files and returns the next steps for the operator.
-pub fn init(options: &InitArgs, now: i64, random: &dyn SecureRandom) -> Result<String, InitError> {
+pub fn init(options: &InitArgs, now: Timestamp, random: &dyn SecureRandom) -> Result<String, InitError> {
     if fs::read_dir(&options.dir).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(InitError::NotEmpty(options.dir.clone()));
     }

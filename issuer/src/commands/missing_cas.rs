@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use aws_lc_rs::rand::SystemRandom;
+use gatepass_core::timestamp::Timestamp;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use tower::BoxError;
 
@@ -23,7 +24,7 @@ const PROPAGATION_DELAY: Duration = Duration::from_secs(12);
 
 /// Writes the missing CAs to `secret` or, if there is no Secret, to their configured files. An invalid configuration is ignored
 /// here and reported when it is loaded.
-pub(super) async fn create(file: &Path, secret: Option<&KeySecret>, now: i64) -> Result<(), BoxError> {
+pub(super) async fn create(file: &Path, secret: Option<&KeySecret>, now: Timestamp) -> Result<(), BoxError> {
     let Some(configuration) = Configuration::read_without_files(file) else {
         return Ok(());
     };
@@ -53,7 +54,7 @@ pub(super) async fn create(file: &Path, secret: Option<&KeySecret>, now: i64) ->
 /// Returns the CA file's path and the text to append to it, if the key in the key service has no entry there yet.
 async fn new_signer_ca(
     configuration: &Configuration,
-    now: i64,
+    now: Timestamp,
 ) -> Result<Option<(PathBuf, String)>, BoxError> {
     let signer = &configuration.signer;
     let Some(((name, path), service)) = signer
@@ -90,7 +91,7 @@ async fn new_signer_ca(
 }
 
 /// Returns the paths and contents of a new CA for pod certificates, if one is configured and neither of its files exists.
-fn new_pod_ca(configuration: &Configuration, now: i64) -> Result<Vec<(PathBuf, String)>, BoxError> {
+fn new_pod_ca(configuration: &Configuration, now: Timestamp) -> Result<Vec<(PathBuf, String)>, BoxError> {
     let Some(files) = &configuration.pod_certificates else {
         return Ok(Vec::new());
     };

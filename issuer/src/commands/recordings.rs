@@ -25,6 +25,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use gatepass_core::encoding::escape::sanitize;
+use gatepass_core::timestamp::Timestamp;
 
 use crate::cli::recordings::{ExportFormat, ListFormat, OneSession, RecordingsCommand};
 use crate::recordings::cast::{Content, Entry, StdStream};
@@ -80,11 +81,11 @@ pub(super) struct Console<'a> {
     pub(super) is_terminal: bool,
 }
 
-/// Runs a subcommand. `now` is in Unix seconds.
+/// Runs a subcommand.
 pub(super) async fn run(
     command: RecordingsCommand,
     console: &mut Console<'_>,
-    now: i64,
+    now: Timestamp,
 ) -> Result<(), RecordingsError> {
     let result = match command {
         RecordingsCommand::List {
@@ -176,7 +177,7 @@ async fn list(
 async fn open_playback(
     session: OneSession,
     console: &mut Console<'_>,
-    now: i64,
+    now: Timestamp,
 ) -> Result<Playback, RecordingsError> {
     let archive = Archive::open(&session.source)?;
     let id = match session.id {

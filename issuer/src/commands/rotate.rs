@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::policy::key_rotation::Step;
+use gatepass_core::timestamp::Timestamp;
 
 use super::check::CheckResult;
 use super::{CommandError, write_stdout};
@@ -19,7 +19,7 @@ Use a kubeconfig that does not go through the gateway, or this command is cut of
 The serving CA is not replaced, because users pin it. If the Secret was stolen, also follow docs/keys.md#after-a-theft.
 ";
 
-pub(super) async fn rotate(args: &RotateArgs, now: i64) -> Result<(), CommandError> {
+pub(super) async fn rotate(args: &RotateArgs, now: Timestamp) -> Result<(), CommandError> {
     let configuration = Configuration::read(&args.from.config)?;
     configuration.rotatable_keys().map_err(RotationError::from)?;
     let installation = Installation::of_this_pod()?;
@@ -34,7 +34,7 @@ pub(super) async fn rotate(args: &RotateArgs, now: i64) -> Result<(), CommandErr
     let result = match step.overlap_end(configuration.session.max_age.0) {
         Some(end) => format!(
             "Every replica signs with the new keys. The replicas remove the old keys at {}.\n",
-            rfc3339(end)
+            end.to_rfc3339()
         ),
         None => "Every replica signs with the new keys, and rejects the old ones.\n".into(),
     };
@@ -42,7 +42,7 @@ pub(super) async fn rotate(args: &RotateArgs, now: i64) -> Result<(), CommandErr
 }
 
 /// One line with the keys' age and the step of the rotation.
-pub(super) fn describe(keys: &LoadedKeys, now: i64) -> String {
+pub(super) fn describe(keys: &LoadedKeys, now: Timestamp) -> String {
     let step = &keys.rotation.step;
     let state = match (
         step,
@@ -51,11 +51,14 @@ pub(super) fn describe(keys: &LoadedKeys, now: i64) -> String {
     ) {
         _ if keys.fingerprint.is_err() => "rotated by hand".into(),
         (Step::Idle, _, None) => "no rotation is scheduled".into(),
-        (Step::Idle, _, Some(due_at)) => format!("the next rotation is due at {}", rfc3339(due_at)),
-        (_, Some(end), _) => format!("rotation is at the step `overlap` until {}", rfc3339(end)),
+        (Step::Idle, _, Some(due_at)) => format!("the next rotation is due at {}", due_at.to_rfc3339()),
+        (_, Some(end), _) => format!("rotation is at the step `overlap` until {}", end.to_rfc3339()),
         (_, None, _) => format!("rotation is at the step `{}`", step.name()),
     };
-    format!("Keys: {} day(s) old, {state}", keys.age(now) / (24 * 3600))
+    format!(
+        "Keys: {} day(s) old, {state}",
+        keys.age(now).as_secs() / (24 * 3600)
+    )
 }
 
 /// Fails if the configuration schedules a rotation that it does not allow.

@@ -8,11 +8,11 @@ use gatepass_api::ApiServer;
 use gatepass_api::gateway::BearerTokens;
 use gatepass_break_glass::kit::Kit;
 use gatepass_core::cluster::{Cluster, Lifetimes, Replicas, TrustedKeys};
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::flows::exchange;
 use gatepass_core::policy::detection::{AllowedUser, DetectionRules};
 use gatepass_core::policy::pattern::{Pattern, Patterns};
 use gatepass_core::policy::revocation::Mode;
+use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::{MIN_KEY_BYTES, MarkerKey, MarkerKeys};
 use kube::config::Kubeconfig;
 use url::Url;
@@ -81,17 +81,17 @@ pub struct Webhooks {
 }
 
 impl RuntimeConfig {
-    /// Reads a configuration file and builds the runtime objects. `now` is in Unix seconds.
-    pub fn load(file: &Path, now: i64) -> Result<Self, ConfigError> {
+    /// Reads a configuration file and builds the runtime objects.
+    pub fn load(file: &Path, now: Timestamp) -> Result<Self, ConfigError> {
         Self::new(&Configuration::read(file)?, now)
     }
 
-    /// Builds the runtime objects. `now` is in Unix seconds.
-    pub fn new(configuration: &Configuration, now: i64) -> Result<Self, ConfigError> {
+    /// Builds the runtime objects.
+    pub fn new(configuration: &Configuration, now: Timestamp) -> Result<Self, ConfigError> {
         Self::build(configuration, now).map_err(|problem| ConfigError::new(&configuration.file, problem))
     }
 
-    fn build(config: &Configuration, now: i64) -> Result<Self, InvalidSetting> {
+    fn build(config: &Configuration, now: Timestamp) -> Result<Self, InvalidSetting> {
         let listen_tls = &config.listen.tls;
         let signer = config.signer.build(config.directory(), now)?;
         let keys = config.loaded_keys(signer.ca(), now);
@@ -225,7 +225,7 @@ impl RuntimeConfig {
                 has_gateway: config.gateway.is_some(),
                 renewal_grace: config
                     .gateway
-                    .and_then(|gateway| gateway.streams.renewal_grace_seconds()),
+                    .and_then(|gateway| gateway.streams.required_renewal_grace()),
                 bearer_tokens: match config.gateway.unwrap_or_default().bearer_tokens {
                     file::BearerTokens::Off => BearerTokens::Off,
                     file::BearerTokens::WhenNeeded => BearerTokens::WhenNeeded,
@@ -336,7 +336,11 @@ fn build_listener(
     }))
 }
 
-fn build_webhooks(webhooks: &file::Webhooks, signer: &Signer, now: i64) -> Result<Webhooks, InvalidSetting> {
+fn build_webhooks(
+    webhooks: &file::Webhooks,
+    signer: &Signer,
+    now: Timestamp,
+) -> Result<Webhooks, InvalidSetting> {
     let client_ca = ClientCa::from_pem(&webhooks.clients.ca.text).map_err(at_key("webhooks.clients.ca"))?;
     // Reject the CA that signs user certificates, because any logged-in user could then call the webhooks.
     if client_ca.has_key(signer.ca().public_key()) {
@@ -434,13 +438,13 @@ fn build_detection_rules(audit: &file::Audit) -> Result<DetectionRules, InvalidS
     ))
 }
 
-/// The validity period of a serving certificate, in Unix seconds.
+/// The validity period of a serving certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ServingValidity(exchange::Validity);
 
 impl ServingValidity {
     /// Reads the validity period of the first certificate. Fails if it is not valid at `now`.
-    fn from_pem(pem: &str, now: i64) -> Result<Self, String> {
+    fn from_pem(pem: &str, now: Timestamp) -> Result<Self, String> {
         let chain = Certificate::load_pem_chain(pem.as_bytes()).unwrap_or_default();
         let leaf = chain.first().ok_or("expected a PEM-encoded X.509 certificate")?;
         let validity = Self(pki::validity(leaf));
@@ -448,27 +452,27 @@ impl ServingValidity {
     }
 
     /// Checks that the certificate is valid at `now`.
-    pub fn check(&self, now: i64) -> Result<(), String> {
+    pub fn check(&self, now: Timestamp) -> Result<(), String> {
         let Self(period) = self;
         if now < period.not_before {
             return Err(format!(
                 "the certificate is not valid before {}",
-                rfc3339(period.not_before)
+                period.not_before.to_rfc3339()
             ));
         }
         if now > period.not_after {
             return Err(format!(
                 "the certificate expired at {}",
-                rfc3339(period.not_after)
+                period.not_after.to_rfc3339()
             ));
         }
         Ok(())
     }
 
     /// Returns the expiry time if at most a tenth of the lifetime remains. The certificate should have been renewed by then.
-    pub fn upcoming_expiry(&self, now: i64) -> Option<String> {
+    pub fn upcoming_expiry(&self, now: Timestamp) -> Option<String> {
         let Self(period) = self;
-        let lifetime = period.not_after - period.not_before;
-        (now >= period.not_after - lifetime / 10).then(|| rfc3339(period.not_after))
+        let lifetime = period.not_after.since(period.not_before);
+        (now >= period.not_after - lifetime / 10).then(|| period.not_after.to_rfc3339())
     }
 }

@@ -280,14 +280,9 @@ pub struct Streams {
 
 impl Streams {
     /// `None` unless renewals are required.
-    pub(super) fn renewal_grace_seconds(&self) -> Option<u32> {
+    pub(super) fn required_renewal_grace(&self) -> Option<Duration> {
         let grace = self.renewal_grace.map_or(Duration::from_mins(2), |grace| grace.0);
-        self.require_renewal.then(|| {
-            grace
-                .as_secs()
-                .try_into()
-                .expect("the grace period is at most an hour")
-        })
+        self.require_renewal.then_some(grace)
     }
 }
 

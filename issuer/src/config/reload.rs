@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use gatepass_core::encoding::timestamp::rfc3339;
+use gatepass_core::timestamp::Timestamp;
 use serde::{Serialize, Serializer};
 use tokio::signal::unix::Signal;
 use tokio::sync::Notify;
@@ -35,17 +35,17 @@ const PANIC_MESSAGE: &str = "panicked while loading the configuration: this is a
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ConfigurationStatus {
-    /// When the active configuration was loaded, in Unix seconds.
+    /// When the active configuration was loaded.
     #[serde(serialize_with = "as_rfc3339")]
-    pub loaded_at: i64,
+    pub loaded_at: Timestamp,
     /// Whether the configuration on disk was rejected, or a serving certificate is outside its validity period.
     pub refused: bool,
     /// Keys whose new value takes effect only after a restart.
     pub needs_restart: Vec<&'static str>,
 }
 
-fn as_rfc3339<S: Serializer>(time: &i64, serializer: S) -> Result<S::Ok, S::Error> {
-    rfc3339(*time).serialize(serializer)
+fn as_rfc3339<S: Serializer>(time: &Timestamp, serializer: S) -> Result<S::Ok, S::Error> {
+    time.to_rfc3339().serialize(serializer)
 }
 
 /// The parts of a running issuer that a reload reads and replaces.
@@ -146,7 +146,7 @@ impl Reloader {
     }
 
     /// Activates `new`, unless it is already active.
-    fn activate(&mut self, new: Configuration, is_sighup: bool, now: i64) -> Result<(), ConfigError> {
+    fn activate(&mut self, new: Configuration, is_sighup: bool, now: Timestamp) -> Result<(), ConfigError> {
         if new == self.active {
             self.update_status(|status| status.refused = false);
             if is_sighup {
@@ -250,7 +250,7 @@ impl Reloader {
     }
 
     /// Logs one warning before a serving certificate expires, and another after it has expired. Also reports an expired one in `/readyz`.
-    fn check_serving_certificates(&mut self, now: i64) {
+    fn check_serving_certificates(&mut self, now: Timestamp) {
         let validities = &self.targets.validities;
         let validity_error = validities.iter().find_map(|validity| validity.check(now).err());
         if validity_error.is_some() {

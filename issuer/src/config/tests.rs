@@ -3,12 +3,13 @@ mod proxies;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
+use gatepass_core::timestamp::Timestamp;
 use serde_json::Value;
 
 use super::*;
 use crate::commands::init;
 
-const NOW: i64 = 1_790_000_000;
+const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 
 struct Fixture {
     dir: tempfile::TempDir,
@@ -20,7 +21,7 @@ impl Fixture {
         Self::created_at(NOW)
     }
 
-    fn created_at(now: i64) -> Self {
+    fn created_at(now: Timestamp) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().to_str().unwrap();
         let arguments = [
@@ -59,7 +60,7 @@ impl Fixture {
         self.parse_at(yaml, NOW)
     }
 
-    fn parse_at(&self, yaml: &str, now: i64) -> Result<RuntimeConfig, String> {
+    fn parse_at(&self, yaml: &str, now: Timestamp) -> Result<RuntimeConfig, String> {
         RuntimeConfig::new(&self.read(yaml)?, now).map_err(|error| error.problem.to_string())
     }
 
@@ -759,7 +760,7 @@ fn rejects_malformed_documents() {
 #[test]
 fn rejects_expired_certificates() {
     let fixture = Fixture::new();
-    let years_from_now = |n: i64| NOW + n * 365 * 24 * 3600;
+    let years_from_now = |n: i64| NOW.add_seconds(n * 365 * 24 * 3600);
     let older_fixture = Fixture::created_at(years_from_now(-5));
     for name in ["serving-ca.crt", "serving-ca.key"] {
         std::fs::copy(older_fixture.dir.path().join(name), fixture.dir.path().join(name)).unwrap();

@@ -7,6 +7,7 @@ use axum::http::HeaderMap;
 use axum::http::header::USER_AGENT;
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::detection::{Analysis, Event, Finding};
+use gatepass_core::timestamp::Timestamp;
 
 use crate::app::App;
 
@@ -17,7 +18,7 @@ pub(super) fn report_use(
     credential: &GatewayCredential,
     headers: &HeaderMap,
     remote: SocketAddr,
-    now: i64,
+    now: Timestamp,
 ) {
     let mut findings = vec![Finding::BreakGlassUsed];
     if app

@@ -1,5 +1,7 @@
 //! The issuer's cookies. The `__Host-` prefix prevents a sibling host from setting them.
 
+use std::time::Duration;
+
 use axum::http::header::{COOKIE, SET_COOKIE};
 use axum::http::{HeaderMap, HeaderValue};
 
@@ -21,9 +23,9 @@ pub(crate) fn get<'a>(request: &'a HeaderMap, name: &str) -> Option<&'a str> {
     pairs.find_map(|pair| pair.strip_prefix(PREFIX)?.strip_prefix(name)?.strip_prefix('='))
 }
 
-/// Sets a cookie that expires after `seconds`, or when the browser is closed if `seconds` is `None`.
-pub(crate) fn set(response: &mut HeaderMap, name: &str, value: &str, seconds: Option<i64>) {
-    let max_age = seconds.map_or(String::new(), |seconds| format!("; Max-Age={seconds}"));
+/// Sets a cookie that expires after `max_age`, or when the browser is closed if `max_age` is `None`.
+pub(crate) fn set(response: &mut HeaderMap, name: &str, value: &str, max_age: Option<Duration>) {
+    let max_age = max_age.map_or(String::new(), |age| format!("; Max-Age={}", age.as_secs()));
     // With `SameSite=Strict`, the browser would omit the cookie after the identity provider's redirect.
     let cookie = format!("{PREFIX}{name}={value}; Path=/; Secure; HttpOnly; SameSite=Lax{max_age}");
     response.append(

@@ -7,6 +7,7 @@ use axum::http::header::AUTHORIZATION;
 use axum::http::{Extensions, HeaderMap};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::{GatewayCredential, Proof};
+use gatepass_core::timestamp::Timestamp;
 
 use super::cookie;
 use super::rejection::Rejection;
@@ -32,7 +33,7 @@ impl CredentialSource {
         headers: &HeaderMap,
         connection: &Connection,
         cluster: &Arc<Cluster>,
-        now: i64,
+        now: Timestamp,
     ) -> Result<Arc<GatewayCredential>, Rejection> {
         if self == Self::Cookie {
             let credential =

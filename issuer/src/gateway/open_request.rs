@@ -9,7 +9,6 @@ use axum::http::{HeaderMap, HeaderName, Method, Response, StatusCode};
 use data_encoding::HEXLOWER;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::encoding::escape::sanitize;
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::flows::credential::Origin;
 use gatepass_core::policy::request_info::RequestInfo;
 use gatepass_core::shell::exit::ExitStatusReader;
@@ -231,7 +230,7 @@ impl Drop for OpenRequest {
 /// Writes one of the gateway's audit records.
 pub(super) fn audit(app: &App, event: Event, request_id: &str, remote: &str, details: GatewayDetails<'_>) {
     app.audit.record_best_effort(&Record {
-        time: rfc3339((app.clock)()),
+        time: (app.clock)().to_rfc3339(),
         event,
         request_id,
         remote,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::http::HeaderMap;
 use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin};
+use gatepass_core::timestamp::Timestamp;
 use tokio::sync::{Notify, oneshot};
 
 use super::headers;
@@ -20,8 +21,8 @@ const MAX_OPEN_PER_USER: usize = 1000;
 
 /// All open requests, by user.
 pub(super) struct Registry {
-    /// The maximum time that a request may stay open, in seconds.
-    max_age: i64,
+    /// The maximum time that a request may stay open.
+    max_age: Duration,
     users: Mutex<HashMap<String, Arc<User>>>,
 }
 
@@ -54,9 +55,8 @@ pub(super) struct Registration {
     connection: CancelHandle,
     /// The decoded path if the request is long-running: a watch, a followed log, a shell or a forwarded port.
     pub(super) stream_path: Option<String>,
-    /// When the request started, in Unix seconds.
-    opened_at: i64,
-    /// The latest expiry of a renewal that applies to this request, or 0.
+    opened_at: Timestamp,
+    /// The latest expiry of a renewal that applies to this request, in Unix seconds, or 0.
     renewed_until: AtomicI64,
     /// Notifies the request's handler. `None` once the API server has responded or a denial has been sent.
     denial_sender: Mutex<Option<oneshot::Sender<AccessDenied>>>,
@@ -70,9 +70,8 @@ type PendingDenial = oneshot::Receiver<AccessDenied>;
 
 impl Registry {
     pub(super) fn new(max_age: Option<Duration>) -> Self {
-        let max_age = max_age.and_then(|age| age.as_secs().try_into().ok());
         Self {
-            max_age: max_age.unwrap_or(i64::MAX),
+            max_age: max_age.unwrap_or(Duration::MAX),
             users: Mutex::default(),
         }
     }
@@ -93,7 +92,7 @@ impl Registry {
         credential: Arc<GatewayCredential>,
         connection: CancelHandle,
         stream_path: Option<String>,
-        now: i64,
+        now: Timestamp,
     ) -> Result<(Arc<Registration>, PendingDenial), Rejection> {
         let (sender, receiver) = oneshot::channel();
         let user = self.user(&credential);
@@ -135,7 +134,9 @@ impl Registry {
             if let Some(until) = group.credential.renewed_until(renewal) {
                 count += group.requests.len();
                 for request in &group.requests {
-                    request.renewed_until.fetch_max(until, Ordering::Relaxed);
+                    request
+                        .renewed_until
+                        .fetch_max(until.to_unix(), Ordering::Relaxed);
                 }
             } else if group.credential.has_lost_permissions(renewal) {
                 group.close(&AccessDenied::LostPermissions);
@@ -145,10 +146,10 @@ impl Registry {
     }
 
     /// Closes the requests whose session has not renewed in time.
-    pub(super) fn close_unrenewed(&self, grace: u32, now: i64) {
+    pub(super) fn close_unrenewed(&self, grace: Duration, now: Timestamp) {
         for user in self.active_users() {
             for request in lock(&user.groups).iter().flat_map(|group| &group.requests) {
-                let renewed_until = request.renewed_until.load(Ordering::Relaxed);
+                let renewed_until = Timestamp::from_unix(request.renewed_until.load(Ordering::Relaxed));
                 if let Err(denied) = request.credential.check_renewed(renewed_until, grace, now) {
                     request.close(denied);
                 }
@@ -173,7 +174,7 @@ impl Registry {
     /// Closes requests whose credential `authorize` denies, and those that exceed the maximum age.
     pub(super) fn reauthorize(
         &self,
-        now: i64,
+        now: Timestamp,
         authorize: impl Fn(&GatewayCredential) -> Result<(), AccessDenied>,
     ) {
         for user in self.active_users() {
@@ -182,7 +183,7 @@ impl Registry {
                 for request in &group.requests {
                     match &outcome {
                         Err(denied) => request.close(denied.clone()),
-                        Ok(()) if now - request.opened_at >= self.max_age => {
+                        Ok(()) if now.since(request.opened_at) >= self.max_age => {
                             request.close(AccessDenied::OpenTooLong)
                         }
                         Ok(()) => request.connection.mark_used(),
@@ -320,7 +321,7 @@ mod tests {
             add(&registry, &credential).unwrap().1
         });
         let checked_ids = Mutex::new(Vec::new());
-        registry.reauthorize(NOW + 59, |credential| {
+        registry.reauthorize(NOW.add_seconds(59), |credential| {
             lock(&checked_ids).push(credential.credential_id.clone());
             (credential.credential_id == "a")
                 .then_some(())
@@ -363,7 +364,7 @@ mod tests {
         let registry = Registry::new(Some(Duration::from_secs(60)));
         let alice = alice();
         let (_, mut denial) = add(&registry, &alice).unwrap();
-        registry.reauthorize(NOW + 60, |_| Ok(()));
+        registry.reauthorize(NOW.add_seconds(60), |_| Ok(()));
         assert_eq!(denial.try_recv().ok(), Some(AccessDenied::OpenTooLong));
         assert!((1..1000).all(|_| add(&registry, &alice).is_ok()));
         assert_eq!(add(&registry, &alice).err(), Some(Rejection::user_limit()));

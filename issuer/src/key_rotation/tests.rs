@@ -73,7 +73,7 @@ impl Fixture {
     }
 
     /// Lets each pod load the current keys, report them, and try to take the next step. Returns the last error.
-    async fn run(&self, pods: &[&str], now: i64) -> Result<(), String> {
+    async fn run(&self, pods: &[&str], now: Timestamp) -> Result<(), String> {
         let loaded = self.load();
         let mut result = Ok(());
         for pod in pods.iter().chain(pods) {
@@ -91,12 +91,12 @@ async fn every_step_waits_for_and_names_a_lagging_replica() {
         if step == "remove" {
             let done = fixture.pod("a").wait_for(&new, Duration::ZERO).await;
             assert_eq!(done.unwrap().name(), "overlap");
-            fixture.run(&["a"], NOW + DAY).await.unwrap();
+            fixture.run(&["a"], NOW.add_seconds(DAY)).await.unwrap();
         }
         let expected = format!("the rotation is at the step `{step}`, which these pods have not loaded: b. ");
         assert!(
             fixture
-                .run(&["a"], NOW + DAY)
+                .run(&["a"], NOW.add_seconds(DAY))
                 .await
                 .unwrap_err()
                 .starts_with(&expected)
@@ -191,12 +191,15 @@ async fn report_is_void_after_the_keys_change() {
 async fn schedule_rotates_once() {
     let fixture = Fixture::new("keyRotation: {interval: 30d}\n");
     let stale = fixture.load();
-    fixture.run(&["a", "b"], NOW + 30 * DAY - 1).await.unwrap();
-    assert_eq!(fixture.api_server.take_requests(), [""; 0]);
     fixture
-        .issuer
-        .clock
-        .store(NOW + 30 * DAY, std::sync::atomic::Ordering::Relaxed);
+        .run(&["a", "b"], NOW.add_seconds(30 * DAY - 1))
+        .await
+        .unwrap();
+    assert_eq!(fixture.api_server.take_requests(), [""; 0]);
+    fixture.issuer.clock.store(
+        NOW.add_seconds(30 * DAY).to_unix(),
+        std::sync::atomic::Ordering::Relaxed,
+    );
     for (days, step) in [
         (30, "trust"),
         (30, "sign"),
@@ -205,12 +208,22 @@ async fn schedule_rotates_once() {
         (31, "idle"),
         (31, "idle"),
     ] {
-        fixture.run(&["a", "b"], NOW + days * DAY).await.unwrap();
+        fixture
+            .run(&["a", "b"], NOW.add_seconds(days * DAY))
+            .await
+            .unwrap();
         assert_eq!(fixture.step(), step);
     }
-    fixture.pod("a").reconcile(&stale, NOW + 31 * DAY).await.unwrap();
+    fixture
+        .pod("a")
+        .reconcile(&stale, NOW.add_seconds(31 * DAY))
+        .await
+        .unwrap();
     assert_eq!(fixture.step(), "idle");
-    assert_eq!(fixture.load().age(NOW + 31 * DAY), DAY);
+    assert_eq!(
+        fixture.load().age(NOW.add_seconds(31 * DAY)),
+        Duration::from_hours(24)
+    );
 }
 
 #[tokio::test]
@@ -275,7 +288,7 @@ async fn refuses_keys_that_another_tool_writes() {
         fixture.api_server.state().objects.get_mut("keys").unwrap()["metadata"]["managedFields"] = managed;
         let results = [
             fixture.pod("a").check(true).await.is_err(),
-            fixture.run(&["a"], NOW + DAY).await.is_err(),
+            fixture.run(&["a"], NOW.add_seconds(DAY)).await.is_err(),
             fixture.pod("a").start(true, NOW).await.is_err(),
         ];
         assert_eq!(results, [is_refused; 3], "{manager}");

@@ -4,8 +4,8 @@ use gatepass_api::path;
 use gatepass_api::sudo::{State, SudoRequest};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::encoding::escape::sanitize;
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::policy::detection::Event;
+use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::MacDomain;
 use serde::Serialize;
 
@@ -83,7 +83,7 @@ pub(super) enum Details {
 
 impl Message {
     /// Returns `None` for changes that are not reported: a withdrawal, an expiry, or an approval that does not yet grant the role.
-    pub(super) fn for_role(request: &SudoRequest, cluster: &Cluster, now: i64) -> Option<Self> {
+    pub(super) fn for_role(request: &SudoRequest, cluster: &Cluster, now: Timestamp) -> Option<Self> {
         let kind = match request.state {
             State::Waiting if request.approved_by.is_empty() => Kind::Requested,
             State::Granted => Kind::Granted,
@@ -122,7 +122,7 @@ impl Message {
         event: &Event<'_>,
         credential_id: &str,
         cluster: &Cluster,
-        now: i64,
+        now: Timestamp,
     ) -> Self {
         let sanitize_field = |text: &str| sanitize(text, MAX_EVENT_FIELD_LEN).into_owned();
         let details = Details::BreakGlass {
@@ -134,14 +134,21 @@ impl Message {
         Self::new(Kind::BreakGlassUsed, credential_id, user, details, cluster, now)
     }
 
-    fn new(kind: Kind, event_key: &str, user: String, details: Details, cluster: &Cluster, now: i64) -> Self {
+    fn new(
+        kind: Kind,
+        event_key: &str,
+        user: String,
+        details: Details,
+        cluster: &Cluster,
+        now: Timestamp,
+    ) -> Self {
         let mac_input = format!("{} {event_key}", kind.name());
         Self {
             kind,
             id: cluster
                 .hmac_keys
                 .mac(MacDomain::Notification, &cluster.id, &mac_input),
-            time: rfc3339(now),
+            time: now.to_rfc3339(),
             data: Data {
                 cluster: ClusterData {
                     id: cluster.id.clone(),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use data_encoding::BASE64;
+use gatepass_core::timestamp::Timestamp;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER};
 use reqwest::{Response, StatusCode};
 use time::OffsetDateTime;
@@ -54,8 +55,12 @@ impl Failure {
     }
 }
 
-/// Posts a message, with the client's timeout and without following redirects. `now` is in Unix seconds.
-pub(super) async fn post(webhook: Arc<Notifications>, message: &Message, now: i64) -> Result<(), Failure> {
+/// Posts a message, with the client's timeout and without following redirects.
+pub(super) async fn post(
+    webhook: Arc<Notifications>,
+    message: &Message,
+    now: Timestamp,
+) -> Result<(), Failure> {
     let format = webhook.format;
     // Loading the secrets and building the client both read files, so they run on a blocking thread.
     let prepared = tokio::task::spawn_blocking(move || {
@@ -70,7 +75,7 @@ pub(super) async fn post(webhook: Arc<Notifications>, message: &Message, now: i6
     if let Some(key) = &secrets.signing_key {
         request = request
             .header("webhook-id", &message.id)
-            .header("webhook-timestamp", now)
+            .header("webhook-timestamp", now.to_unix())
             .header("webhook-signature", signature(key, &message.id, now, &body));
     }
     let response = request.body(body).send().await;
@@ -83,8 +88,8 @@ pub(super) async fn post(webhook: Arc<Notifications>, message: &Message, now: i6
 }
 
 /// See <https://github.com/standard-webhooks/standard-webhooks/blob/main/spec/standard-webhooks.md#signature-scheme>.
-fn signature(key: &hmac::Key, id: &str, now: i64, body: &str) -> String {
-    let tag = hmac::sign(key, format!("{id}.{now}.{body}").as_bytes());
+fn signature(key: &hmac::Key, id: &str, now: Timestamp, body: &str) -> String {
+    let tag = hmac::sign(key, format!("{id}.{}.{body}", now.to_unix()).as_bytes());
     format!("v1,{}", BASE64.encode(tag.as_ref()))
 }
 
@@ -111,11 +116,11 @@ async fn effective_status(mut response: Response, format: NotificationFormat) ->
 }
 
 /// Parses `Retry-After`, which is either a number of seconds or a date.
-fn retry_after(headers: &HeaderMap, now: i64) -> Option<Duration> {
+fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Duration> {
     let value = headers.get(RETRY_AFTER)?.to_str().ok()?;
     let seconds_until_date = || {
         let date = OffsetDateTime::parse(value, &Rfc2822).ok()?;
-        u64::try_from(date.unix_timestamp() - now).ok()
+        u64::try_from(date.unix_timestamp() - now.to_unix()).ok()
     };
     value
         .parse()

@@ -2,6 +2,7 @@
 //! event types, which players ignore.
 
 use data_encoding::BASE64;
+use gatepass_core::timestamp::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// The start of the marker at the beginning of a gap. The reason follows it.
@@ -13,15 +14,15 @@ pub(crate) struct Header<M = Metadata> {
     pub(crate) version: u8,
     pub(crate) width: u16,
     pub(crate) height: u16,
-    /// The start of the session, in Unix seconds.
-    pub(crate) timestamp: i64,
+    /// The start of the session.
+    pub(crate) timestamp: Timestamp,
     #[serde(rename = "gatepass")]
     pub(crate) metadata: M,
 }
 
 impl<M> Header<M> {
     /// Uses a default size of 80x24. The terminal's actual size follows in a [`Kind::Resize`] event.
-    pub(crate) fn new(timestamp: i64, metadata: M) -> Self {
+    pub(crate) fn new(timestamp: Timestamp, metadata: M) -> Self {
         Self {
             version: 2,
             width: 80,

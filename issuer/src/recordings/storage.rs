@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use data_encoding::HEXLOWER;
 use futures_util::TryStreamExt as _;
-use gatepass_core::encoding::timestamp::{parse_rfc3339, rfc3339};
+use gatepass_core::timestamp::Timestamp;
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::client::{HttpError, HttpErrorKind};
@@ -114,11 +114,10 @@ impl FromStr for Location {
 pub struct RecordingId(String);
 
 impl RecordingId {
-    /// `now` is in Unix seconds.
-    pub(crate) fn new(now: i64) -> Self {
+    pub(crate) fn new(now: Timestamp) -> Self {
         let mut random = [0; 6];
         aws_lc_rs::rand::fill(&mut random).expect("the system provides random numbers");
-        let time = rfc3339(now).replace(':', "");
+        let time = now.to_rfc3339().replace(':', "");
         Self(format!("{time}-{}", HEXLOWER.encode(&random)))
     }
 
@@ -126,8 +125,8 @@ impl RecordingId {
         &self.0
     }
 
-    /// The start of the session, in Unix seconds.
-    pub(crate) fn started(&self) -> i64 {
+    /// The start of the session.
+    pub(crate) fn started(&self) -> Timestamp {
         parse_start(&self.0).expect("an ID starts with a valid time")
     }
 
@@ -140,8 +139,8 @@ impl RecordingId {
     }
 }
 
-fn parse_start(id: &str) -> Option<i64> {
-    parse_rfc3339(&format!(
+fn parse_start(id: &str) -> Option<Timestamp> {
+    Timestamp::parse_rfc3339(&format!(
         "{}:{}:{}",
         id.get(..13)?,
         id.get(13..15)?,
@@ -177,8 +176,8 @@ impl fmt::Display for RecordingId {
 #[derive(Debug, Default)]
 pub(crate) struct Segments {
     pub(crate) numbers: BTreeSet<u32>,
-    /// When the newest segment was stored, in Unix seconds.
-    pub(crate) modified: i64,
+    /// When the newest segment was stored.
+    pub(crate) modified: Timestamp,
 }
 
 #[derive(Clone)]
@@ -241,7 +240,7 @@ impl Storage {
 
     /// Checks that the storage accepts writes. Each call leaves a small object behind, because the issuer should not have permission to
     /// overwrite or delete objects.
-    pub(crate) async fn probe(&self, now: i64) -> Result<(), StorageError> {
+    pub(crate) async fn probe(&self, now: Timestamp) -> Result<(), StorageError> {
         let key = format!("probes/{}", RecordingId::new(now));
         self.put(&key.into(), "probe\n".into()).await
     }
@@ -297,18 +296,21 @@ impl Storage {
         Ok(object.bytes().await?.into())
     }
 
-    /// Returns the start of each day that has recordings, in Unix seconds.
-    pub(crate) async fn days(&self) -> Result<BTreeSet<i64>, StorageError> {
+    /// Returns the start of each day that has recordings.
+    pub(crate) async fn days(&self) -> Result<BTreeSet<Timestamp>, StorageError> {
         let prefixes = self.store.list_with_delimiter(None).await?.common_prefixes;
         Ok(prefixes
             .iter()
-            .filter_map(|day| parse_rfc3339(&format!("{day}T00:00:00Z")))
+            .filter_map(|day| Timestamp::parse_rfc3339(&format!("{day}T00:00:00Z")))
             .collect())
     }
 
     /// Lists the recordings that began on one of the [`Self::days`].
-    pub(crate) async fn list_day(&self, day: i64) -> Result<BTreeMap<RecordingId, Segments>, StorageError> {
-        let time = rfc3339(day);
+    pub(crate) async fn list_day(
+        &self,
+        day: Timestamp,
+    ) -> Result<BTreeMap<RecordingId, Segments>, StorageError> {
+        let time = day.to_rfc3339();
         self.list_under(&time.split('T').next().unwrap_or_default().into())
             .await
     }
@@ -323,7 +325,9 @@ impl Storage {
             if let Some((id, number)) = parse_key(&object.location) {
                 let segments = recordings.entry(id).or_default();
                 segments.numbers.insert(number);
-                segments.modified = segments.modified.max(object.last_modified.timestamp());
+                segments.modified = segments
+                    .modified
+                    .max(Timestamp::from_unix(object.last_modified.timestamp()));
             }
         }
         Ok(recordings)
@@ -420,7 +424,7 @@ mod tests {
 
     #[test]
     fn rejects_path_traversal_in_id() {
-        let id = RecordingId::new(0);
+        let id = RecordingId::new(Timestamp::from_unix(0));
         assert_eq!(parse_key(&id.segment_key(7)), Some((id.clone(), 7)));
         assert_eq!(parse_key(&format!("1999-01-01/{id}/00000007.age").into()), None);
         for text in [
@@ -445,7 +449,7 @@ mod tests {
             ..ThrottleConfig::default()
         };
         let storage = Storage::for_directory(Arc::new(ThrottledStore::new(InMemory::new(), config)));
-        let id = RecordingId::new(0);
+        let id = RecordingId::new(Timestamp::from_unix(0));
         for number in 0..100 {
             let result = storage.write(&id, number, "data".into()).await;
             assert!(matches!(result, Err(StorageError::Timeout)));

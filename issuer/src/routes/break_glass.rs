@@ -8,8 +8,8 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use gatepass_api::Code;
 use gatepass_core::audit_context::AuditContext;
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::flows::credential::EvidenceError;
+use gatepass_core::timestamp::Timestamp;
 
 use super::problem::Problem;
 use super::request_context::RequestContext;
@@ -21,10 +21,10 @@ use crate::telemetry::audit::{BreakGlassGrant, Event, GatewayDetails, Record};
 
 /// The credential IDs for which this replica has written a record, with their expiry. Only a quorum can add an entry.
 #[derive(Clone, Default)]
-pub(super) struct Recorded(Arc<Mutex<HashMap<String, i64>>>);
+pub(super) struct Recorded(Arc<Mutex<HashMap<String, Timestamp>>>);
 
 impl Recorded {
-    fn unexpired(&self, now: i64) -> MutexGuard<'_, HashMap<String, i64>> {
+    fn unexpired(&self, now: Timestamp) -> MutexGuard<'_, HashMap<String, Timestamp>> {
         let mut recorded = lock(&self.0);
         recorded.retain(|_, not_after| *not_after > now);
         recorded
@@ -72,10 +72,10 @@ pub(super) async fn record_evidence(
         reason: evidence.reason.as_str(),
         holders: &evidence.holders,
         issuers: &evidence.issuers,
-        not_after: rfc3339(evidence.not_after),
+        not_after: evidence.not_after.to_rfc3339(),
     };
     let record = Record {
-        time: rfc3339(now),
+        time: now.to_rfc3339(),
         event: Event::BreakGlassGranted,
         request_id: &context.id,
         remote: &context.remote,

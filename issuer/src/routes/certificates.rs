@@ -5,10 +5,10 @@ use gatepass_api::CertificateResponse;
 use gatepass_api::gateway::{Authentication, Issued};
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::cluster::Cluster;
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::flows::exchange::ApprovedCertificate;
 use gatepass_core::policy::mapping::{self, NameKind};
 use gatepass_core::refusal::Refusal;
+use gatepass_core::timestamp::Timestamp;
 
 use super::problem::Problem;
 use super::request_context::RequestContext;
@@ -148,12 +148,12 @@ fn build_response(
     tls_certificate: SignedCertificate,
     audited: Audited,
     gateway_token: Option<String>,
-    now: i64,
+    now: Timestamp,
 ) -> CertificateResponse {
     let (identity, validity) = (approved.identity(), approved.validity());
     CertificateResponse {
-        not_before: rfc3339(validity.not_before),
-        not_after: rfc3339(validity.not_after),
+        not_before: validity.not_before.to_rfc3339(),
+        not_after: validity.not_after.to_rfc3339(),
         credential_id: tls_certificate.ids.id.clone(),
         certificate: tls_certificate.into_chain(audited),
         pass: gateway_token,
@@ -163,8 +163,8 @@ fn build_response(
         missing_groups_claim: identity.missing_groups_claim().map(str::to_owned),
         warnings: identity.warnings().to_vec(),
         session: approved.session().to_owned(),
-        session_end: rfc3339(approved.session_end()),
+        session_end: approved.session_end().to_rfc3339(),
         bound: approved.is_bound(),
-        server_time: rfc3339(now),
+        server_time: now.to_rfc3339(),
     }
 }

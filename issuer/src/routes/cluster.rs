@@ -2,7 +2,6 @@ use axum::Json;
 use axum::extract::State;
 use gatepass_api::gateway::{Authentication, Discovery};
 use gatepass_api::{CertificateLimits, ClusterInfo, Code, IdentityProvider, SessionLimits};
-use gatepass_core::encoding::timestamp::rfc3339;
 
 use super::Problem;
 use crate::app::App;
@@ -34,7 +33,7 @@ pub(super) async fn discovery(State(app): State<App>) -> Json<Discovery> {
         cluster_id: cluster.id.clone(),
         name: cluster.name.clone(),
         url: cluster.url.clone(),
-        server_time: rfc3339((app.clock)()),
+        server_time: (app.clock)().to_rfc3339(),
         api_server: cluster.api_server.clone(),
         identity_providers: providers.collect(),
         purposes: match cluster.has_gateway {

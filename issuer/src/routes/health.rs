@@ -49,7 +49,7 @@ struct ReadyResponse<'a> {
 struct RevocationStatus {
     mode: &'static str,
     /// `null` until the revocations have been read for the first time.
-    age_seconds: Option<i64>,
+    age_seconds: Option<u64>,
     count: usize,
     /// Number of revocations that are ignored because they are invalid. The log names them.
     problems: usize,
@@ -64,7 +64,7 @@ impl RevocationStatus {
                 Mode::BestEffort => "best-effort",
                 Mode::Strict => "strict",
             },
-            age_seconds: age,
+            age_seconds: age.map(|age| age.as_secs()),
             count: health.revocations.count(),
             problems: health.revocations.invalid_count(),
             stale: age.is_none_or(|age| age > MAX_VIEW_AGE),

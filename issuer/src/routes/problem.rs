@@ -9,8 +9,8 @@ use axum::response::{IntoResponse, Response};
 use data_encoding::HEXLOWER;
 use gatepass_api::{Code, PROBLEM_MEDIA_TYPE, PROBLEM_TYPE_PREFIX};
 use gatepass_core::encoding::escape::sanitize;
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::refusal::Refusal;
+use gatepass_core::timestamp::Timestamp;
 
 use super::page::Notice;
 use crate::app::App;
@@ -25,7 +25,7 @@ pub(super) struct RequestId(pub(super) String);
 pub(super) struct Problem {
     pub(super) code: Code,
     pub(super) detail: String,
-    login_after: Option<i64>,
+    login_after: Option<Timestamp>,
     /// The name of the external signer that failed, such as Vault. The response includes this name, but not the cause of the failure.
     failed_signer: Option<&'static str>,
 }
@@ -51,7 +51,7 @@ impl Problem {
         }
     }
 
-    fn into_document(self, request_id: String, now: i64) -> gatepass_api::Problem {
+    fn into_document(self, request_id: String, now: Timestamp) -> gatepass_api::Problem {
         gatepass_api::Problem {
             kind: format!("{PROBLEM_TYPE_PREFIX}{}", self.code),
             title: self.code.title().to_owned(),
@@ -59,8 +59,8 @@ impl Problem {
             detail: self.client_message(),
             code: self.code,
             request_id,
-            server_time: rfc3339(now),
-            login_after: self.login_after.map(rfc3339),
+            server_time: now.to_rfc3339(),
+            login_after: self.login_after.map(Timestamp::to_rfc3339),
         }
     }
 }

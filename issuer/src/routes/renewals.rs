@@ -92,6 +92,6 @@ fn apply(
     })?;
     let mut response = RenewalResponse::default();
     response.open_requests = gateway.renew(&renewal);
-    response.grace_seconds = grace;
+    response.grace_seconds = grace.as_secs().try_into().unwrap_or(u32::MAX);
     Ok((request, response))
 }

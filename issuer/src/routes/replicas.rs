@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use gatepass_api::Code;
 use gatepass_api::people::{ActiveSession, Activity};
 use gatepass_core::cluster::Cluster;
+use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::MacDomain;
 use serde::de::DeserializeOwned;
 use tokio::net::lookup_host;
@@ -27,10 +28,9 @@ use crate::https;
 use crate::kubernetes::api_server;
 
 pub(super) const PATH: &str = "/v1/people/here";
-/// The header that authenticates a request from another replica. It contains a timestamp and its MAC, and is valid for `MAX_AUTH_AGE`
-/// seconds.
+/// The header that authenticates a request from another replica. It contains a timestamp and its MAC, and is valid for `MAX_AUTH_AGE`.
 const AUTH_HEADER: &str = "gatepass-replica";
-const MAX_AUTH_AGE: u64 = 60;
+const MAX_AUTH_AGE: Duration = Duration::from_mins(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A random ID of this process, used to deduplicate responses. Duplicates occur because a replica also queries its own address, and because
@@ -44,9 +44,9 @@ pub(super) async fn local_activity(
     headers: HeaderMap,
 ) -> Result<Json<(u64, Activity)>, Problem> {
     let cluster = &app.config.load().cluster;
-    let sent_at = headers
-        .get(AUTH_HEADER)
-        .and_then(|value| cluster.decode_with_mac::<i64>(MacDomain::ReplicaRequest, value.to_str().ok()?));
+    let sent_at = headers.get(AUTH_HEADER).and_then(|value| {
+        cluster.decode_with_mac::<Timestamp>(MacDomain::ReplicaRequest, value.to_str().ok()?)
+    });
     match sent_at.is_some_and(|sent_at| sent_at.abs_diff((app.clock)()) <= MAX_AUTH_AGE) {
         true => Ok(Json((*REPLICA_ID, gateway.activity()))),
         false => Err(Problem::new(
@@ -57,7 +57,7 @@ pub(super) async fn local_activity(
 }
 
 /// Returns the combined activity of all replicas.
-pub(super) async fn cluster_activity(gateway: &Gateway, cluster: &Cluster, now: i64) -> Activity {
+pub(super) async fn cluster_activity(gateway: &Gateway, cluster: &Cluster, now: Timestamp) -> Activity {
     let auth = cluster.encode_with_mac(MacDomain::ReplicaRequest, &now);
     let request = || Request::get(PATH).header(AUTH_HEADER, &auth).body(Vec::new());
     let (mut replicas, missing) = call_all(cluster, request).await;

@@ -7,9 +7,9 @@ use axum::http::request::Parts;
 use gatepass_api::{Code, PROOF_HEADER, limit};
 use gatepass_core::audit_context::{AuditContext, SubjectKind};
 use gatepass_core::cluster::Cluster;
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::flows::exchange::RawRequest;
 use gatepass_core::refusal::Refusal;
+use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::id_token::KeySets;
 
 use super::body;
@@ -80,7 +80,7 @@ impl RequestContext {
         &self,
         app: &App,
         audit_context: &mut AuditContext,
-        verify: impl Fn(&KeySets, i64, &mut AuditContext) -> Result<T, Refusal>,
+        verify: impl Fn(&KeySets, Timestamp, &mut AuditContext) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         let keys = &self.config.jwks;
         let refusal = match verify(&keys.snapshot(), (app.clock)(), audit_context) {
@@ -103,7 +103,7 @@ impl RequestContext {
         &'a self,
         app: &App,
         audit_context: &mut AuditContext,
-        verify: impl Fn(&'a Cluster, RawRequest<'_>, &KeySets, i64, &mut AuditContext) -> Result<T, Refusal>,
+        verify: impl Fn(&'a Cluster, RawRequest<'_>, &KeySets, Timestamp, &mut AuditContext) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         // A non-ASCII value becomes an empty string, which is rejected as malformed.
         let values = self.head.headers.get_all(PROOF_HEADER).iter();
@@ -126,7 +126,7 @@ impl RequestContext {
         audit_context: &'a AuditContext,
     ) -> Record<'a> {
         Record {
-            time: rfc3339((app.clock)()),
+            time: (app.clock)().to_rfc3339(),
             event,
             request_id: &self.id,
             remote: &self.remote,

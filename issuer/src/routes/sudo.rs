@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{self, State};
@@ -13,6 +14,7 @@ use gatepass_core::encoding::strict_json;
 use gatepass_core::flows::sudo_action::{NextStep, Participant};
 use gatepass_core::policy::sudo::{Error, RoleRequest};
 use gatepass_core::refusal::Refusal;
+use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::MacDomain;
 
 use super::problem::Problem;
@@ -25,7 +27,7 @@ use crate::telemetry::audit::Event;
 const MAX_LISTED_REQUESTS: usize = 500;
 /// Maximum number of role requests per user per day. It limits storage, because each request stays in etcd for a month.
 const MAX_DAILY_REQUESTS: usize = 200;
-const DAY: i64 = 24 * 3600;
+const DAY: Duration = Duration::from_hours(24);
 
 /// Performs sudo actions for an authenticated requester or approver.
 pub(super) struct SudoHandler<'a> {
@@ -171,7 +173,7 @@ impl<'a> SudoHandler<'a> {
     async fn update_request(
         &self,
         id: &str,
-        decide: fn(&Participant<'a>, &RoleRequest, i64) -> Result<NextStep, Refusal>,
+        decide: fn(&Participant<'a>, &RoleRequest, Timestamp) -> Result<NextStep, Refusal>,
         event: Event,
         audit_context: &mut AuditContext,
     ) -> Result<SudoRequest, Refusal> {

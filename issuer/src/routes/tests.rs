@@ -26,6 +26,7 @@ use fakes::{ClientSession, CsrKey, Idp};
 use gatepass_api::revocation::Revocation;
 use gatepass_core::policy::key_rotation::{self, Keys, Rotation, VerifyingKeys};
 use gatepass_core::policy::revocation::RevocationCache;
+use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::id_token::KeySet;
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
@@ -37,13 +38,11 @@ use crate::clock::Clock;
 use crate::config::active::ActiveConfig;
 use crate::config::{Configuration, LoadedKeys, RuntimeConfig};
 use crate::kubernetes::store::fake::FakeApiServer;
-use crate::notifications::{Notifier, Outbox};
+use crate::notifications::Outbox;
 use crate::oidc::jwks::JwksSources;
 use crate::telemetry::audit::{AuditLog, Sink};
-use crate::telemetry::findings::FindingReporter;
-use crate::telemetry::metrics::Metrics;
 
-pub(crate) const NOW: i64 = 1_790_000_000;
+pub(crate) const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 pub(super) const ISSUER: &str = "https://idp.test";
 pub(super) const OTHER_ISSUER: &str = "https://other-idp.test";
 pub(super) const URL: &str = "https://gatepass.test:8443";
@@ -154,9 +153,9 @@ impl TestIssuer {
         };
         let revocations = Arc::new(RevocationCache::new(config.mode));
         revocations.mark_synced(NOW);
-        let clock = Arc::new(AtomicI64::new(NOW));
+        let clock = Arc::new(AtomicI64::new(NOW.to_unix()));
         let now = Arc::clone(&clock);
-        let clock_fn: Clock = Arc::new(move || now.load(Ordering::Relaxed));
+        let clock_fn: Clock = Arc::new(move || Timestamp::from_unix(now.load(Ordering::Relaxed)));
         let api_server = FakeApiServer::default();
         let store = Arc::new(api_server.store(&revocations, Arc::clone(&clock_fn)));
         let shared_config = Arc::new(ArcSwap::from_pointee(active));
@@ -363,14 +362,14 @@ pub(super) struct ExchangeRequest {
 
 pub(super) fn claims(login: &ClientSession) -> Value {
     json!({
-        "iss": ISSUER, "aud": CLIENT, "sub": "subject-1", "iat": NOW, "exp": NOW + 3600,
+        "iss": ISSUER, "aud": CLIENT, "sub": "subject-1", "iat": NOW, "exp": NOW.add_seconds(3600),
         "nonce": login.nonce(), "preferred_username": "alice", "groups": ["sre", "dev"],
     })
 }
 
 impl ExchangeRequest {
     pub(super) fn new() -> Self {
-        let login = ClientSession::new(NOW.unsigned_abs());
+        let login = ClientSession::new(NOW.to_unix().unsigned_abs());
         Self {
             claims: claims(&login),
             login,
@@ -453,7 +452,9 @@ impl ExchangeRequest {
             return raw.clone();
         }
         let url = format!("{URL}{path}");
-        let mut claims = self.login.proof_claims(&url, cluster_id, body.as_bytes(), NOW);
+        let mut claims = self
+            .login
+            .proof_claims(&url, cluster_id, body.as_bytes(), NOW.to_unix());
         merge(&mut claims, &self.proof_claims);
         let mut header = self.login.key.proof_header();
         merge(&mut header, &self.proof_header);

@@ -4,18 +4,19 @@
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use gatepass_api::people::{ActiveSession, Activity, Refused};
 use gatepass_core::encoding::escape::sanitize;
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::delegation;
 use gatepass_core::policy::scope::ScopeKind;
+use gatepass_core::timestamp::Timestamp;
 
 use crate::sync::lock;
 
 /// Seconds without a request after which a session is forgotten.
-const IDLE_TIMEOUT: i64 = 600;
+const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 /// The maximum number of addresses kept per session. A second address can indicate a stolen credential.
 const MAX_ADDRESSES: usize = 4;
 /// The maximum number of rejections kept in total. `MAX_REFUSALS_PER_USER` is the limit per user, so that one user cannot evict other
@@ -36,7 +37,7 @@ pub struct ActivityTracker {
 struct SessionActivity {
     credential: Arc<GatewayCredential>,
     addresses: Vec<IpAddr>,
-    last_seen: i64,
+    last_seen: Timestamp,
 }
 
 /// The paths of open watches, logs and shells, by session id.
@@ -44,7 +45,12 @@ pub(crate) type OpenPaths = HashMap<String, Vec<String>>;
 
 impl ActivityTracker {
     /// Records an accepted request.
-    pub(crate) fn record_request(&self, credential: &Arc<GatewayCredential>, address: IpAddr, now: i64) {
+    pub(crate) fn record_request(
+        &self,
+        credential: &Arc<GatewayCredential>,
+        address: IpAddr,
+        now: Timestamp,
+    ) {
         let address = address.to_canonical();
         let mut sessions = lock(&self.sessions);
         let Some(activity) = sessions.get_mut(credential.session_id()) else {
@@ -65,7 +71,7 @@ impl ActivityTracker {
     }
 
     /// Records the rejection of an authenticated user's request.
-    pub(crate) fn record_refusal(&self, user: &str, address: IpAddr, reason: &str, now: i64) {
+    pub(crate) fn record_refusal(&self, user: &str, address: IpAddr, reason: &str, now: Timestamp) {
         let reason = sanitize(reason.trim_start_matches("Gatepass: "), 300).into_owned();
         // Drop this user's earlier entry with the same reason, and their oldest entries above the limit. The count includes the new entry.
         let (mut refusals, mut user_entry_count) = (lock(&self.refusals), 1);
@@ -74,7 +80,7 @@ impl ActivityTracker {
             entry.user != user || entry.why != reason && user_entry_count <= MAX_REFUSALS_PER_USER
         });
         refusals.push_front(Refused {
-            time: rfc3339(now),
+            time: now.to_rfc3339(),
             user: user.to_owned(),
             from: address.to_canonical().to_string(),
             why: reason,
@@ -82,9 +88,9 @@ impl ActivityTracker {
         refusals.truncate(MAX_REFUSALS);
     }
 
-    pub(crate) fn forget_idle(&self, open_paths: &OpenPaths, now: i64) {
+    pub(crate) fn forget_idle(&self, open_paths: &OpenPaths, now: Timestamp) {
         lock(&self.sessions).retain(|session, activity| {
-            now - activity.last_seen < IDLE_TIMEOUT || open_paths.contains_key(session)
+            now.since(activity.last_seen) < IDLE_TIMEOUT || open_paths.contains_key(session)
         });
     }
 
@@ -103,8 +109,8 @@ impl ActivityTracker {
                 user: activity.credential.identity.username.clone(),
                 session: session.clone(),
                 by: client_description(&activity.credential),
-                since: rfc3339(session_start(&activity.credential)),
-                last_seen: rfc3339(activity.last_seen),
+                since: session_start(&activity.credential).to_rfc3339(),
+                last_seen: activity.last_seen.to_rfc3339(),
                 from: activity.addresses.iter().map(IpAddr::to_string).collect(),
                 open: open_paths.remove(session).unwrap_or_default(),
             });
@@ -116,7 +122,7 @@ impl ActivityTracker {
     }
 }
 
-fn session_start(credential: &GatewayCredential) -> i64 {
+fn session_start(credential: &GatewayCredential) -> Timestamp {
     match &credential.origin {
         Origin::Login(login) => login.login_time,
         Origin::Emergency(session) => session.not_before,
@@ -145,9 +151,9 @@ mod tests {
     #[test]
     fn limits_rejections_kept_per_user() {
         let (tracker, address) = (ActivityTracker::default(), IpAddr::from([192, 0, 2, 1]));
-        tracker.record_refusal("alice", address, "revoked", 0);
+        tracker.record_refusal("alice", address, "revoked", Timestamp::from_unix(0));
         for reason in (0..500).chain([499]) {
-            tracker.record_refusal("mallory", address, &reason.to_string(), 0);
+            tracker.record_refusal("mallory", address, &reason.to_string(), Timestamp::from_unix(0));
         }
         let refused = tracker.snapshot(OpenPaths::new(), |_| true).refused;
         assert_eq!(

@@ -9,7 +9,6 @@ use gatepass_api::Code;
 use gatepass_break_glass::name::Name;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::encoding::escape::sanitize;
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::flows::credential::Proof;
 use gatepass_core::flows::exchange::ApprovedCertificate;
 use gatepass_core::policy::scope::Elevation;
@@ -293,8 +292,8 @@ impl<'a> Certificate<'a> {
             serial,
             credential_id,
             bearer_token: approved.has_bearer_token(),
-            not_before: rfc3339(validity.not_before),
-            not_after: rfc3339(validity.not_after),
+            not_before: validity.not_before.to_rfc3339(),
+            not_after: validity.not_after.to_rfc3339(),
         }
     }
 }

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use gatepass_api::Marker;
 use gatepass_core::encoding::escape::sanitize;
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::policy::detection::{Analysis, Event, Finding};
+use gatepass_core::timestamp::Timestamp;
 
 use crate::telemetry::metrics::Metrics;
 use dedup::ReportedFindings;
@@ -34,8 +34,8 @@ impl FindingReporter {
         }
     }
 
-    /// Reports the findings in `analysis` that are new, and returns them. `now` is in Unix seconds.
-    pub fn report(&self, event: &Event<'_>, analysis: &Analysis<'_>, now: i64) -> Vec<Finding> {
+    /// Reports the findings in `analysis` that are new, and returns them.
+    pub fn report(&self, event: &Event<'_>, analysis: &Analysis<'_>, now: Timestamp) -> Vec<Finding> {
         let mut reported = Vec::new();
         for finding in &analysis.findings {
             let is_new = self
@@ -53,7 +53,7 @@ impl FindingReporter {
     }
 }
 
-fn log_finding(finding: Finding, event: &Event<'_>, analysis: &Analysis<'_>, now: i64) {
+fn log_finding(finding: Finding, event: &Event<'_>, analysis: &Analysis<'_>, now: Timestamp) {
     let sanitize_field = |text: &str| sanitize(text, MAX_FIELD_LEN).into_owned();
     let groups = event.user.groups.iter();
     // Session markers contain a MAC, which must not be logged.
@@ -79,7 +79,7 @@ fn log_finding(finding: Finding, event: &Event<'_>, analysis: &Analysis<'_>, now
         verb = sanitize_field(&event.verb),
         request_uri = %sanitize(&event.request_uri, MAX_NAME_LEN),
         audit_id = sanitize_field(&event.audit_id),
-        first_seen = rfc3339(event.received_at().unwrap_or(now)),
+        first_seen = event.received_at().unwrap_or(now).to_rfc3339(),
         "suspicious certificate use detected; see docs/monitoring.md#respond-to-a-finding"
     );
 }
@@ -113,7 +113,7 @@ mod tests {
             session: None,
             findings: vec![Finding::ForeignCertificate; 2],
         };
-        FindingReporter::new(Arc::default()).report(&event, &analysis, 0);
+        FindingReporter::new(Arc::default()).report(&event, &analysis, Timestamp::from_unix(0));
         let line: Value = serde_json::from_str(&std::fs::read_to_string(log.path()).unwrap()).unwrap();
         assert_eq!(line["user"], r"idp:\u{202e}bob");
         assert_eq!(line["groups"], r"dev\u{a},sre");

@@ -3,6 +3,8 @@
 //! Label values are always constants, never request data. Each value creates a time series, so an attacker could otherwise cause
 //! unbounded cardinality.
 
+use std::time::Duration;
+
 use gatepass_api::Code;
 use gatepass_core::flows::credential::AccessDenied;
 use gatepass_core::policy::authorize::Decision;
@@ -10,6 +12,7 @@ use gatepass_core::policy::detection::Finding;
 use gatepass_core::policy::key_rotation::Step;
 use gatepass_core::policy::mapping::NameKind;
 use gatepass_core::policy::revocation::RevocationCache;
+use gatepass_core::timestamp::Timestamp;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -94,7 +97,7 @@ impl Default for Metrics {
             key_age: Gauge::default(),
             rotation_step: Family::default(),
         };
-        metrics.set_keys(0, &Step::Idle);
+        metrics.set_keys(Duration::ZERO, &Step::Idle);
         metrics
     }
 }
@@ -187,9 +190,9 @@ impl Metrics {
         });
     }
 
-    /// Sets the age of the keys, in seconds, and the step of their rotation.
-    pub fn set_keys(&self, age: i64, step: &Step) {
-        self.key_age.set(age);
+    /// Sets the age of the keys and the step of their rotation.
+    pub fn set_keys(&self, age: Duration, step: &Step) {
+        self.key_age.set(age.as_secs().cast_signed());
         for name in Step::NAMES {
             self.rotation_step
                 .get_or_create(&[("step", name)])
@@ -197,8 +200,8 @@ impl Metrics {
         }
     }
 
-    /// Renders all metrics as text. `now` is in Unix seconds.
-    pub fn render(&self, revocations: &RevocationCache, now: i64) -> String {
+    /// Renders all metrics as text.
+    pub fn render(&self, revocations: &RevocationCache, now: Timestamp) -> String {
         let mut registry = Registry::with_prefix("gatepass");
         let help = "Certificate requests by outcome: `issued`, or the error code";
         registry.register("certificates", help, self.certificates.family.clone());
@@ -247,7 +250,11 @@ impl Metrics {
         let problems = ConstGauge::new(revocations.invalid_count() as i64);
         let help = "Invalid revocations, which are not enforced";
         registry.register("revocation_problems", help, problems);
-        let age = ConstGauge::new(revocations.age(now).map_or(f64::INFINITY, |age| age as f64));
+        let age = ConstGauge::new(
+            revocations
+                .age(now)
+                .map_or(f64::INFINITY, |age| age.as_secs_f64()),
+        );
         let help =
             "Seconds since the revocation cache was last known to be current; infinite before the first sync";
         registry.register("revocation_view_age_seconds", help, age);
@@ -267,7 +274,7 @@ mod tests {
     use gatepass_core::policy::authorize::DenyReason;
     use gatepass_core::policy::revocation::Mode;
 
-    const NOW: i64 = 1_790_000_000;
+    const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 
     #[test]
     fn exposes_series_before_first_event() {
@@ -320,7 +327,7 @@ mod tests {
         metrics.audit_events(400, 1);
         metrics.gateway_response(Some(3.0));
         let revocations = RevocationCache::new(Mode::BestEffort);
-        revocations.mark_synced(NOW - 7);
+        revocations.mark_synced(NOW.add_seconds(-7));
         revocations.set_invalid_count(3);
         let text = metrics.render(&revocations, NOW);
         for line in [

@@ -11,13 +11,14 @@ use gatepass_core::flows::exchange::{ApprovedCertificate, RawRequest, Validity};
 use gatepass_core::policy::mapping::{Expression, Mapping, NameSource, PrefixedClaim};
 use gatepass_core::policy::revocation::{Mode, RevocationCache, ValidRevocation};
 use gatepass_core::refusal::Refusal;
+use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::id_token::{KeySet, KeySets};
 use gatepass_core::token::idp::{Client, IdentityProvider};
 use gatepass_core::token::marker::{MarkerKey, MarkerKeys};
 use rcgen::{KeyPair, PublicKeyData as _};
 use serde_json::{Value, json};
 
-pub(crate) const NOW: i64 = 1_790_000_000;
+pub(crate) const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 pub(crate) const IDP: &str = "https://idp.test";
 pub(crate) const URL: &str = "https://issuer.test";
 pub(crate) const LIFETIME_SECONDS: i64 = 600;
@@ -39,14 +40,14 @@ pub(crate) struct Fixture {
 /// Alice's claims.
 pub(crate) fn claims(nonce: &str) -> Value {
     json!({
-        "iss": IDP, "aud": "gatepass", "sub": "1", "iat": NOW, "exp": NOW + 3600, "nonce": nonce, "auth_time": NOW,
+        "iss": IDP, "aud": "gatepass", "sub": "1", "iat": NOW, "exp": NOW.add_seconds(3600), "nonce": nonce, "auth_time": NOW,
         "email": "alice@example.test", "email_verified": true, "groups": ["dev", "ops"], "roles": "a,b",
     })
 }
 
 impl Fixture {
     fn new() -> Self {
-        let (idp, session) = (Idp::new(IDP), ClientSession::new(NOW.unsigned_abs()));
+        let (idp, session) = (Idp::new(IDP), ClientSession::new(NOW.to_unix().unsigned_abs()));
         let ca_key = CsrKey::P256.generate();
         let keys = KeySet::parse(idp.jwks().to_string().as_bytes()).expect("a valid JWKS");
         let revocations = RevocationCache::new(Mode::Strict);
@@ -79,7 +80,7 @@ impl Fixture {
     /// Signs a valid proof as Alice.
     pub(crate) fn proof(&self, path: &str, body: &[u8]) -> String {
         self.session
-            .proof(&format!("{URL}{path}"), &self.cluster.id, body, NOW)
+            .proof(&format!("{URL}{path}"), &self.cluster.id, body, NOW.to_unix())
     }
 
     /// Requests a certificate with a valid proof.
@@ -101,7 +102,7 @@ impl Fixture {
             .verify(request, &self.keys, NOW, &mut AuditContext::default())?;
         let unlimited_validity = Validity {
             not_before: 0,
-            not_after: i64::MAX,
+            not_after: Timestamp::MAX,
         };
         self.cluster
             .decide(verified, None, None, &self.revocations, unlimited_validity, NOW)

@@ -53,7 +53,7 @@ pub(crate) const TOKENS: Target = Target {
         };
         let claims: Value = serde_json::from_str(claims).expect("the claims of an accepted token are JSON");
         assert_eq!(claims["iss"], IDP);
-        assert!((NOW..=NOW + LIFETIME_SECONDS).contains(&approved.validity().not_after));
+        assert!((NOW..=NOW.add_seconds(LIFETIME_SECONDS)).contains(&approved.validity().not_after));
         let (user, groups) = (approved.identity().username(), approved.identity().groups());
         assert!(claims["email"] == user && user != "mallory");
         for name in groups.iter().map(String::as_str).chain([user]) {
@@ -74,7 +74,7 @@ pub(crate) const PROOFS: Target = Target {
     seeds: || {
         let header = json!({"typ": "dpop+jwt", "alg": "ES256", "jwk": {"kty": "EC", "crv": "P-256", "x": "KEY-X", "y": "KEY-Y"}});
         let url = format!("{URL}{}", path::CERTIFICATES);
-        let mut claims = FIXTURE.session.proof_claims(&url, "one", b"", NOW);
+        let mut claims = FIXTURE.session.proof_claims(&url, "one", b"", NOW.to_unix());
         (claims["salt"], claims["body"]) = ("SALT".into(), "BODY".into());
         let genuine = format!("{header}\n{claims}");
         assert!(is_accepted_proof(&genuine), "valid input must be accepted");
@@ -115,7 +115,7 @@ fn is_accepted_proof(text: &str) -> bool {
 pub(crate) const REQUESTS: Target = Target {
     name: "requests",
     seeds: || {
-        let scope = json!({"by": "agent", "until": NOW + 300, "namespaces": ["shop"]});
+        let scope = json!({"by": "agent", "until": NOW.add_seconds(300), "namespaces": ["shop"]});
         let role_request = json!({"role": "admin", "reason": "incident", "seconds": 600, "key": "k"});
         to_seeds([
             json!({"idToken": "TOKEN", "loginToken": "TOKEN", "csr": "CSR", "purpose": scope}).to_string(),
@@ -137,7 +137,7 @@ pub(crate) const REQUESTS: Target = Target {
         match FIXTURE.request_certificate(body) {
             Ok(approved) => {
                 assert_eq!(approved.identity().username(), "alice@example.test");
-                assert!((NOW..=NOW + LIFETIME_SECONDS).contains(&approved.validity().not_after));
+                assert!((NOW..=NOW.add_seconds(LIFETIME_SECONDS)).contains(&approved.validity().not_after));
                 approved
                     .delegation()
                     .inspect(|scope| assert_terminal_safe(&scope.by));

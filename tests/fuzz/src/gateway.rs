@@ -22,7 +22,7 @@ static GENUINE_CREDENTIALS: LazyLock<(String, Vec<u8>)> = LazyLock::new(|| {
     // Remove the groups: rcgen writes only one organization attribute, and the session marker needs that attribute.
     (claims["groups"], claims["roles"]) = (json!([]), json!(""));
     let token = FIXTURE.idp.sign("ES256", &claims);
-    let body = json!({"idToken": token, "csr": FIXTURE.csr, "purpose": {"by": "agent", "until": NOW + 300}});
+    let body = json!({"idToken": token, "csr": FIXTURE.csr, "purpose": {"by": "agent", "until": NOW.add_seconds(300)}});
     let delegated = FIXTURE
         .request_certificate(body.to_string().as_bytes())
         .expect("a valid request");
@@ -105,7 +105,7 @@ pub(crate) const URLS: Target = Target {
         let attributes = &review["resourceAttributes"];
         let attribute = |key| attributes[key].as_str().expect("a string");
         for namespaces in [vec![], vec!["shop".to_owned()]] {
-            let (by, until) = (String::new(), NOW);
+            let (by, until) = (String::new(), NOW.to_unix());
             let scope = Delegation {
                 by,
                 until,

@@ -9,6 +9,7 @@ use crate::flows::exchange::{ApprovedCertificate, CertificateContents, Validity}
 use crate::policy::revocation::RevocationCache;
 use crate::policy::scope::{Scope, ScopeKind};
 use crate::refusal::Refusal;
+use crate::timestamp::Timestamp;
 use crate::token::binding::Binding;
 use crate::token::csr::VerifiedCsr;
 use crate::token::id_token::{self, Claims, KeySets, TokenUse, UnverifiedToken};
@@ -32,7 +33,7 @@ impl BrowserAuth {
         &self,
         token: &str,
         keys: &KeySets,
-        now: i64,
+        now: Timestamp,
         audit: &mut AuditContext,
     ) -> Result<Claims, Refusal> {
         audit.idp = Some(self.provider);
@@ -57,7 +58,7 @@ impl BrowserAuth {
         login: BrowserLogin<'_>,
         revocations: &RevocationCache,
         ca_validity: Validity,
-        now: i64,
+        now: Timestamp,
     ) -> Result<ApprovedCertificate, Refusal> {
         if login.token.nonce() != Some(login.nonce) {
             return Err(id_token::Error::Claim("nonce").into());

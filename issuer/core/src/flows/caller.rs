@@ -5,11 +5,11 @@ use gatepass_api::{Token, limit};
 use crate::audit_context::{AuditContext, SubjectKind};
 use crate::cluster::{Cluster, JwtAuthenticator};
 use crate::encoding::escape::sanitize;
-use crate::encoding::timestamp::rfc3339;
 use crate::policy::mapping::{Identity, groups_size};
 use crate::policy::revocation::{IssuanceDenial, RevocationCache};
 use crate::policy::user::UserSession;
 use crate::refusal::Refusal;
+use crate::timestamp::Timestamp;
 use crate::token::binding::{self, Binding};
 use crate::token::id_token::{self, Claims, KeySet, KeySets, TokenUse, UnverifiedToken};
 use crate::token::idp::Client;
@@ -69,7 +69,7 @@ impl Cluster {
         let session_lifetime = self.lifetimes.session;
         let binding = binding::bind(&id_token, login_token.as_ref(), &proof, session_lifetime, now)?;
         audit.bound = Some(binding.is_bound());
-        audit.add("loginTime", &rfc3339(binding.login_time()));
+        audit.add("loginTime", &binding.login_time().to_rfc3339());
         Ok((
             Caller {
                 authenticator,
@@ -135,7 +135,7 @@ impl Cluster {
         &'a self,
         path: &'a str,
         body: &'a [u8],
-        now: i64,
+        now: Timestamp,
     ) -> proof::ExpectedRequest<'a> {
         proof::ExpectedRequest {
             method: "POST",
@@ -165,7 +165,7 @@ pub(crate) fn check_not_revoked(
     user: &UserSession,
     session: &str,
     revocations: &RevocationCache,
-    now: i64,
+    now: Timestamp,
 ) -> Result<(), Refusal> {
     match revocations.query(now, |view| user.issuance_denial(session, view, now))? {
         None => Ok(()),

@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::{Elevation, Scope, ScopeKind};
+use crate::timestamp::Timestamp;
 use crate::token::ids::key_id;
 use crate::token::marker::MacDomain;
 
@@ -82,7 +83,7 @@ pub enum Origin {
     Emergency(EmergencySession),
 }
 
-/// A login at an identity provider. Times are in Unix seconds.
+/// A login at an identity provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Login {
     /// The OIDC issuer URL.
@@ -90,11 +91,11 @@ pub struct Login {
     /// Identifies the account at that provider: see [`crate::token::ids::subject_id`].
     pub subject_id: String,
     pub session: String,
-    pub login_time: i64,
+    pub login_time: Timestamp,
     /// When the credential was issued. Absent in tokens from earlier versions.
-    pub issued: Option<i64>,
+    pub issued: Option<Timestamp>,
     /// When the credential expires.
-    pub not_after: i64,
+    pub not_after: Timestamp,
     /// The session marker, as the API server receives it.
     pub marker: String,
     /// Whether the ID tokens were bound to the session key.
@@ -118,7 +119,7 @@ struct Claims {
     bound: bool,
     #[serde(default)]
     is_workload: bool,
-    issued: Option<i64>,
+    issued: Option<Timestamp>,
     key: String,
 }
 
@@ -236,9 +237,9 @@ impl Claims {
             provider: self.provider,
             subject_id: marker.subject_id().to_owned(),
             session: marker.session.to_owned(),
-            login_time: marker.login_time,
+            login_time: Timestamp::from_unix(marker.login_time),
             issued: self.issued,
-            not_after: marker.not_after,
+            not_after: Timestamp::from_unix(marker.not_after),
             marker: self.marker,
             bound: self.bound,
             is_workload: self.is_workload,
@@ -259,7 +260,7 @@ impl Claims {
 impl GatewayCredential {
     /// Checks that the credential is valid now, for a client that has proven possession of the key with this [`key_id`]. The expiry has
     /// no leeway for clock skew: the issuer's replicas both set and check it, so the client's clock does not matter.
-    pub fn check(&self, key: Option<&str>, now: i64) -> Result<(), CredentialError> {
+    pub fn check(&self, key: Option<&str>, now: Timestamp) -> Result<(), CredentialError> {
         match self.proof {
             Proof::BearerToken => self.check_expiry(now),
             Proof::BoundToken | Proof::Certificate if key == Some(&self.key) => self.check_expiry(now),
@@ -268,7 +269,7 @@ impl GatewayCredential {
     }
 
     /// Checks that the credential and its scope have not expired, and that the key that signed it is still trusted.
-    pub fn check_expiry(&self, now: i64) -> Result<(), CredentialError> {
+    pub fn check_expiry(&self, now: Timestamp) -> Result<(), CredentialError> {
         let login = match &self.origin {
             Origin::Login(login) => login,
             Origin::Emergency(session) => return Ok(session.check_validity(now)?),
@@ -309,7 +310,7 @@ impl GatewayCredential {
 }
 
 impl Login {
-    fn check_scope(&self, now: i64) -> Result<(), CredentialError> {
+    fn check_scope(&self, now: Timestamp) -> Result<(), CredentialError> {
         match self.scope.as_ref().and_then(Scope::until) {
             Some(until) if now >= until => Err(CredentialError::ScopeExpired),
             _ => Ok(()),

@@ -5,6 +5,8 @@
 //!
 //! Only an [`ApprovedCertificate`] can be signed, and only `decide` and [`crate::flows::browser_login`] create one.
 
+use std::time::Duration;
+
 use gatepass_api::{Delegation, path};
 
 use crate::audit_context::AuditContext;
@@ -16,17 +18,18 @@ use crate::policy::revocation::RevocationCache;
 use crate::policy::scope::{Elevation, Scope, ScopeKind};
 use crate::policy::{delegation, sudo};
 use crate::refusal::Refusal;
+use crate::timestamp::Timestamp;
 use crate::token::csr::VerifiedCsr;
 use crate::token::id_token::KeySets;
 use crate::token::ids;
 use crate::token::proof::UnverifiedProof;
 
-/// The minimum certificate lifetime, in seconds. With a shorter one, kubectl would request the next certificate immediately.
-const MIN_LIFETIME_SECONDS: i64 = 60;
-/// The lifetime of a browser's token, in seconds. It is long because each renewal reloads the page.
-const BROWSER_LIFETIME_SECONDS: i64 = 3600;
-/// The number of seconds by which `notBefore` is backdated, for API servers with a slow clock.
-const BACKDATE_SECONDS: i64 = 120;
+/// The minimum certificate lifetime. With a shorter one, kubectl would request the next certificate immediately.
+const MIN_LIFETIME: Duration = Duration::from_mins(1);
+/// The lifetime of a browser's token. It is long because each renewal reloads the page.
+const BROWSER_LIFETIME: Duration = Duration::from_hours(1);
+/// The time by which `notBefore` is backdated, for API servers with a slow clock.
+const BACKDATE: Duration = Duration::from_mins(2);
 
 /// A request that has not been parsed or verified.
 #[derive(Clone, Copy, Debug)]
@@ -53,11 +56,11 @@ impl VerifiedRequest<'_> {
     }
 }
 
-/// A certificate's validity period, in Unix seconds. Both bounds are inclusive.
+/// A certificate's validity period. Both bounds are inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    pub not_before: i64,
-    pub not_after: i64,
+    pub not_before: Timestamp,
+    pub not_after: Timestamp,
 }
 
 /// The contents of a certificate, except for its validity period.
@@ -76,13 +79,13 @@ pub struct ApprovedCertificate {
     identity: Identity,
     is_bound: bool,
     session: String,
-    login_time: i64,
-    session_end: i64,
+    login_time: Timestamp,
+    session_end: Timestamp,
     marker: String,
     validity: Validity,
     csr: VerifiedCsr,
     pub(crate) scope: Option<Scope>,
-    pub(crate) issued_at: i64,
+    pub(crate) issued_at: Timestamp,
     pub(crate) is_for_gateway: bool,
     is_gateway_token: bool,
     has_bearer_token: bool,
@@ -94,7 +97,7 @@ impl Cluster {
         &self,
         raw_request: RawRequest<'_>,
         keys: &KeySets,
-        now: i64,
+        now: Timestamp,
         audit: &mut AuditContext,
     ) -> Result<VerifiedRequest<'_>, Refusal> {
         let proof = UnverifiedProof::from_headers(raw_request.proofs)?;
@@ -126,7 +129,7 @@ impl Cluster {
         advertised_scopes: Option<&[String]>,
         revocations: &RevocationCache,
         ca_validity: Validity,
-        now: i64,
+        now: Timestamp,
     ) -> Result<ApprovedCertificate, Refusal> {
         let VerifiedRequest {
             caller,
@@ -172,7 +175,7 @@ impl Cluster {
         caller: &Caller<'_>,
         contents: CertificateContents,
         ca_validity: Validity,
-        now: i64,
+        now: Timestamp,
     ) -> Result<ApprovedCertificate, Refusal> {
         let CertificateContents {
             identity,
@@ -208,7 +211,7 @@ impl Cluster {
             marker,
             validity: Validity {
                 // Some verifiers reject a certificate that is valid before its CA is.
-                not_before: (now - BACKDATE_SECONDS).max(ca_validity.not_before),
+                not_before: (now - BACKDATE).max(ca_validity.not_before),
                 not_after,
             },
             csr,
@@ -216,32 +219,33 @@ impl Cluster {
         })
     }
 
-    /// The certificate's expiry. The ID token's expiry never shortens the lifetime below [`MIN_LIFETIME_SECONDS`], because some providers
+    /// The certificate's expiry. The ID token's expiry never shortens the lifetime below [`MIN_LIFETIME`], because some providers
     /// issue tokens that last a minute or less.
     fn certificate_expiry(
         &self,
         caller: &Caller<'_>,
         scope_kind: Option<&ScopeKind>,
         ca_validity: Validity,
-        now: i64,
-    ) -> Result<i64, Refusal> {
-        let lifetime = self.lifetimes.certificate.as_secs();
-        let mut not_after = now.saturating_add(i64::try_from(lifetime).unwrap_or(i64::MAX));
+        now: Timestamp,
+    ) -> Result<Timestamp, Refusal> {
+        let mut not_after = now + self.lifetimes.certificate;
         if self.lifetimes.cap_at_token_expiry {
-            not_after = not_after.min(caller.id_token.expires_at().max(now + MIN_LIFETIME_SECONDS));
+            not_after = not_after.min(caller.id_token.expires_at().max(now + MIN_LIFETIME));
         }
         match scope_kind {
-            Some(ScopeKind::Delegation(delegation)) => not_after = not_after.min(delegation.until),
+            Some(ScopeKind::Delegation(delegation)) => {
+                not_after = not_after.min(Timestamp::from_unix(delegation.until))
+            }
             // A sudo token is never renewed, so it must be valid until the role expires.
             Some(ScopeKind::Sudo(elevation)) => not_after = elevation.until,
-            Some(ScopeKind::Browser { .. }) => not_after = now + BROWSER_LIFETIME_SECONDS,
+            Some(ScopeKind::Browser { .. }) => not_after = now + BROWSER_LIFETIME,
             None => {}
         }
         for (limit, refusal) in [
             (caller.binding.session_end(), Refusal::SessionExpiring),
             (ca_validity.not_after, Refusal::CaExpired),
         ] {
-            if limit < now + MIN_LIFETIME_SECONDS {
+            if limit < now + MIN_LIFETIME {
                 return Err(refusal);
             }
             not_after = not_after.min(limit);
@@ -276,13 +280,13 @@ impl ApprovedCertificate {
         &self.session
     }
 
-    /// When the user logged in, in Unix seconds.
-    pub fn login_time(&self) -> i64 {
+    /// When the user logged in.
+    pub fn login_time(&self) -> Timestamp {
         self.login_time
     }
 
-    /// When the session expires, in Unix seconds.
-    pub fn session_end(&self) -> i64 {
+    /// When the session expires.
+    pub fn session_end(&self) -> Timestamp {
         self.session_end
     }
 

@@ -6,11 +6,11 @@ use gatepass_api::revocation::{LOGIN_LEEWAY, RevocationSpec, Subject, Target};
 use crate::audit_context::AuditContext;
 use crate::cluster::Cluster;
 use crate::encoding::request_body;
-use crate::encoding::timestamp::rfc3339;
 use crate::flows::exchange::RawRequest;
 use crate::policy::authorize::LEEWAY;
 use crate::policy::revocation::RevocationCache;
 use crate::refusal::Refusal;
+use crate::timestamp::Timestamp;
 use crate::token::binding;
 use crate::token::id_token::{self, KeySets, TokenUse, UnverifiedToken};
 use crate::token::idp::Client;
@@ -61,7 +61,7 @@ impl Cluster {
         &self,
         raw_request: RawRequest<'_>,
         keys: &KeySets,
-        now: i64,
+        now: Timestamp,
         audit: &mut AuditContext,
     ) -> Result<Logout, Refusal> {
         let proof = UnverifiedProof::from_headers(raw_request.proofs)?;
@@ -83,7 +83,7 @@ impl Cluster {
         audit.add_proof(&proof);
         let binding = binding::bind_ignoring_expiry(&token, None, &proof, self.lifetimes.session)?;
         audit.bound = Some(binding.is_bound());
-        audit.add("loginTime", &rfc3339(binding.login_time()));
+        audit.add("loginTime", &binding.login_time().to_rfc3339());
         let (issuer, subject) = (token.issuer(), token.subject());
         let (session, limit) = match request.lent {
             // A session ID starts with its owner's fixed-length subject ID, so this prefix check proves ownership.
@@ -104,17 +104,17 @@ impl Cluster {
     }
 
     /// Builds the logout of one session.
-    pub fn session_logout(&self, session: String, login_time: i64) -> Logout {
-        let session_end = login_time.saturating_add_unsigned(self.lifetimes.session.as_secs());
+    pub fn session_logout(&self, session: String, login_time: Timestamp) -> Logout {
+        let session_end = login_time + self.lifetimes.session;
         let revocation = NewRevocation {
             name: format!("logout-{session}"),
             spec: RevocationSpec {
                 target: Target::Session(session.clone()),
-                logged_in_before: Some(rfc3339(login_time)),
+                logged_in_before: Some(login_time.to_rfc3339()),
                 block_issuance: false,
                 reason: Some("logged out".into()),
                 // An API server with a slow clock accepts the session's last certificate a little longer.
-                expires_at: Some(rfc3339(session_end.saturating_add(LEEWAY))),
+                expires_at: Some((session_end + LEEWAY).to_rfc3339()),
             },
         };
         Logout {
@@ -132,7 +132,7 @@ impl Cluster {
         &self,
         token: &str,
         keys: &KeySets,
-        now: i64,
+        now: Timestamp,
         audit: &mut AuditContext,
     ) -> Result<NewRevocation, Refusal> {
         let token = UnverifiedToken::parse(token)?;
@@ -148,9 +148,8 @@ impl Cluster {
         let token = LogoutToken::verify(token, &idp, keys, now)?;
         audit.add_logout_token(&token);
         let issuer = authenticator.idp.issuer.clone();
-        let session_lifetime = i64::try_from(self.lifetimes.session.as_secs()).unwrap_or(i64::MAX);
         // The revocation expires after the last session that it denies, with leeway for a slow clock.
-        let expires_at = (token.issued_at() + LOGIN_LEEWAY + LEEWAY).saturating_add(session_lifetime);
+        let expires_at = token.issued_at().add_seconds(LOGIN_LEEWAY) + self.lifetimes.session + LEEWAY;
         Ok(NewRevocation {
             name: format!("backchannel-{}", ids::subject_id(&issuer, token.subject())),
             spec: RevocationSpec {
@@ -158,10 +157,10 @@ impl Cluster {
                     issuer,
                     subject: token.subject().to_owned(),
                 }),
-                logged_in_before: Some(rfc3339(token.issued_at())),
+                logged_in_before: Some(token.issued_at().to_rfc3339()),
                 block_issuance: false,
                 reason: Some("logged out at the identity provider".into()),
-                expires_at: Some(rfc3339(expires_at)),
+                expires_at: Some(expires_at.to_rfc3339()),
             },
         })
     }

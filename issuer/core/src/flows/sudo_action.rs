@@ -16,6 +16,7 @@ use crate::policy::revocation::RevocationCache;
 use crate::policy::sudo::{AuthnContext, Error, RoleRequest, StepUpError, StepUpRule};
 use crate::policy::user::UserSession;
 use crate::refusal::Refusal;
+use crate::timestamp::Timestamp;
 use crate::token::id_token::{self, Claims, KeySets, TokenUse, UnverifiedToken};
 use crate::token::ids::subject_id;
 use crate::token::proof::UnverifiedProof;
@@ -48,7 +49,7 @@ impl Cluster {
         raw_request: RawRequest<'_>,
         keys: &KeySets,
         revocations: &'a RevocationCache,
-        now: i64,
+        now: Timestamp,
         audit: &mut AuditContext,
     ) -> Result<(Participant<'a>, Action), Refusal> {
         let proof = UnverifiedProof::from_headers(raw_request.proofs)?;
@@ -94,7 +95,7 @@ impl Cluster {
         credential: &GatewayCredential,
         confirmation: Option<Claims>,
         revocations: &'a RevocationCache,
-        now: i64,
+        now: Timestamp,
         audit: &mut AuditContext,
     ) -> Result<Participant<'a>, Refusal> {
         let (browser_auth, login) = self
@@ -121,7 +122,7 @@ impl Cluster {
 }
 
 impl Participant<'_> {
-    pub fn request_role(&self, params: &Wish, now: i64) -> Result<NextStep, Refusal> {
+    pub fn request_role(&self, params: &Wish, now: Timestamp) -> Result<NextStep, Refusal> {
         let role = self.cluster.roles.select(params.role.as_deref(), &self.user)?;
         let terms = Terms {
             user: self.user.user.clone(),
@@ -143,7 +144,7 @@ impl Participant<'_> {
     }
 
     /// Approves another user's request.
-    pub fn approve(&self, request: &RoleRequest, now: i64) -> Result<NextStep, Refusal> {
+    pub fn approve(&self, request: &RoleRequest, now: Timestamp) -> Result<NextStep, Refusal> {
         let role = request.role_for_approver(&self.user, &self.cluster.roles)?;
         let (mut approved, authn_context) = (request.clone(), self.authn_context(now));
         self.revocations.query(now, |view| {
@@ -160,7 +161,7 @@ impl Participant<'_> {
     }
 
     /// Denies or withdraws a request. This grants nothing, so it needs no confirming login.
-    pub fn deny(&self, request: &RoleRequest, now: i64) -> Result<NextStep, Refusal> {
+    pub fn deny(&self, request: &RoleRequest, now: Timestamp) -> Result<NextStep, Refusal> {
         let mut denied = request.clone();
         self.revocations.query(now, |view| {
             denied.deny(&self.user, &self.cluster.roles, view, now)
@@ -174,7 +175,7 @@ impl Participant<'_> {
     }
 
     /// Checks that sudo is configured, that the user is not revoked, and that any confirming login is for the same account.
-    fn validate(mut self, now: i64, audit: &mut AuditContext) -> Result<Self, Refusal> {
+    fn validate(mut self, now: Timestamp, audit: &mut AuditContext) -> Result<Self, Refusal> {
         if self.cluster.roles.0.is_empty() {
             return Err(Error::NoRoles.into());
         }
@@ -193,7 +194,7 @@ impl Participant<'_> {
         Ok(self)
     }
 
-    fn authn_context(&self, now: i64) -> Option<AuthnContext> {
+    fn authn_context(&self, now: Timestamp) -> Option<AuthnContext> {
         Some(AuthnContext::from_token(self.confirmation.as_ref()?, now))
     }
 
@@ -203,7 +204,7 @@ impl Participant<'_> {
         displayed_request: &RoleRequest,
         updated_request: RoleRequest,
         rule: &StepUpRule,
-        now: i64,
+        now: Timestamp,
     ) -> Result<NextStep, Refusal> {
         let Some(token) = &self.confirmation else {
             return Ok(NextStep::Confirm(

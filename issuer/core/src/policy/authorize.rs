@@ -4,11 +4,13 @@
 mod review;
 
 use std::fmt;
+use std::time::Duration;
 
 use gatepass_api::{GROUP_PREFIX, Marker};
 
 use crate::encoding::escape::sanitize;
 use crate::policy::revocation::{LoginSession, Principal, RevocationView};
+use crate::timestamp::Timestamp;
 use crate::token::marker::MarkerKeys;
 
 pub use review::{ReviewError, ReviewResponse, SubjectAccessReview};
@@ -22,8 +24,8 @@ pub const EXTRA_CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-i
 pub const EXTRA_SESSION: &str = "gatepass.dev/session";
 /// The group that the API server adds to every authenticated user.
 pub(crate) const AUTHENTICATED_GROUP: &str = "system:authenticated";
-/// The tolerated clock skew between this replica and the API server, in seconds.
-pub(crate) const LEEWAY: i64 = 30;
+/// The tolerated clock skew between this replica and the API server.
+pub(crate) const LEEWAY: Duration = Duration::from_secs(30);
 /// The maximum number of bytes of a revocation's reason that the user is shown.
 const MAX_REASON_BYTES: usize = 1024;
 
@@ -66,8 +68,8 @@ pub enum Decision {
 pub enum DenyReason {
     /// The session marker does not verify for this username and these groups.
     Forged,
-    /// The certificate expired this many seconds ago, by this replica's clock.
-    Expired(i64),
+    /// The certificate expired this long ago, by this replica's clock.
+    Expired(Duration),
     /// The SubjectAccessReview exceeded the size limit, so its user is unknown.
     TooLong,
     /// A revocation applies.
@@ -87,7 +89,7 @@ impl fmt::Display for DenyReason {
             Self::Forged => f.write_str(
                 "the issuer does not recognize this certificate; log in again: kubectl gatepass login",
             ),
-            Self::Expired(seconds) => write!(f, "this certificate expired {seconds} s ago"),
+            Self::Expired(ago) => write!(f, "this certificate expired {} s ago", ago.as_secs()),
             Self::TooLong => {
                 f.write_str("this request is too large to authorize; use shorter label or field selectors")
             }
@@ -135,25 +137,28 @@ impl<'a> UserInfo<'a> {
     }
 }
 
-/// Decides one request. `now` is in Unix seconds.
+/// Decides one request.
 pub fn decide(
     user_info: &UserInfo<'_>,
     cluster_id: &str,
     keys: &MarkerKeys,
     view: &RevocationView,
-    now: i64,
+    now: Timestamp,
 ) -> Decision {
     let origin = user_info.origin(cluster_id, keys);
     let login = match origin {
         Origin::Forged => return Decision::Deny(DenyReason::Forged),
-        Origin::Gatepass(marker) if now > marker.not_after.saturating_add(LEEWAY) => {
-            return Decision::Deny(DenyReason::Expired(now - marker.not_after));
+        Origin::Gatepass(marker) => {
+            let overdue = now.since(Timestamp::from_unix(marker.not_after));
+            if overdue > LEEWAY {
+                return Decision::Deny(DenyReason::Expired(overdue));
+            }
+            Some(LoginSession {
+                session: marker.session,
+                subject_id: marker.subject_id(),
+                time: Timestamp::from_unix(marker.login_time),
+            })
         }
-        Origin::Gatepass(marker) => Some(LoginSession {
-            session: marker.session,
-            subject_id: marker.subject_id(),
-            time: marker.login_time,
-        }),
         Origin::BreakGlass | Origin::Foreign => None,
     };
     let credential_denial = user_info

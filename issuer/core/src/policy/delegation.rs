@@ -8,6 +8,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
 use crate::encoding::escape::sanitize;
+use crate::timestamp::Timestamp;
 
 /// The maximum length of the name of the program that receives the token, in bytes.
 const MAX_DELEGATE_BYTES: usize = 64;
@@ -29,8 +30,8 @@ pub enum Error {
     Namespaces,
 }
 
-/// Validates a requested delegation. `now` is in Unix seconds.
-pub fn validate(delegation: &Delegation, now: i64) -> Result<(), Error> {
+/// Validates a requested delegation.
+pub fn validate(delegation: &Delegation, now: Timestamp) -> Result<(), Error> {
     let is_valid_delegate =
         sanitize(&delegation.by, MAX_DELEGATE_BYTES) == delegation.by && !delegation.by.trim().is_empty();
     let is_namespace = |name: &String| {
@@ -39,7 +40,7 @@ pub fn validate(delegation: &Delegation, now: i64) -> Result<(), Error> {
     };
     match delegation {
         _ if !is_valid_delegate => Err(Error::InvalidDelegate),
-        _ if delegation.until <= now => Err(Error::Expired),
+        _ if delegation.until <= now.to_unix() => Err(Error::Expired),
         _ if delegation.namespaces.len() > MAX_NAMESPACES
             || !delegation.namespaces.iter().all(is_namespace) =>
         {

@@ -13,6 +13,7 @@ use crate::policy::authorize::{AUTHENTICATED_GROUP, BREAK_GLASS_GROUP, LEEWAY, O
 use crate::policy::mapping::reserved_prefix;
 use crate::policy::pattern::Patterns;
 use crate::policy::revocation::RevocationCache;
+use crate::timestamp::Timestamp;
 use crate::token::marker::MarkerKeys;
 
 pub use event::{Event, EventListError, EventListParser};
@@ -75,8 +76,12 @@ pub struct Analysis<'a> {
     pub findings: Vec<Finding>,
 }
 
-/// Analyzes one event. `now` is in Unix seconds. Returns `None` if the user did not authenticate with a certificate.
-pub fn analyze<'a>(event: &'a Event<'_>, context: &DetectionContext<'_>, now: i64) -> Option<Analysis<'a>> {
+/// Analyzes one event. Returns `None` if the user did not authenticate with a certificate.
+pub fn analyze<'a>(
+    event: &'a Event<'_>,
+    context: &DetectionContext<'_>,
+    now: Timestamp,
+) -> Option<Analysis<'a>> {
     let user = &event.user;
     let user_info = UserInfo {
         user: &user.username,
@@ -104,7 +109,7 @@ pub fn analyze<'a>(event: &'a Event<'_>, context: &DetectionContext<'_>, now: i6
         Origin::Gatepass(marker) => {
             // The API server accepted this certificate at the event's timestamp, so it had not expired. If the marker had already expired,
             // it was created for another certificate, and an attacker copied it into this one.
-            if event.received_at().unwrap_or(now) > marker.not_after.saturating_add(LEEWAY) {
+            if event.received_at().unwrap_or(now) > Timestamp::from_unix(marker.not_after) + LEEWAY {
                 findings.push(Finding::ForeignCertificate);
             }
             check_mapped_user(context.rules, &user.username, groups, &mut findings);

@@ -17,10 +17,11 @@ use aws_lc_rs::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 use crate::policy::sudo::REQUEST_RETENTION;
+use crate::timestamp::Timestamp;
 use crate::token::ids::{base32, length_prefixed};
 
-/// Added to the overlap, in seconds, because the clocks of the replicas and of the identity provider may differ.
-const CLOCK_MARGIN: i64 = 120;
+/// Added to the overlap, because the clocks of the replicas and of the identity provider may differ.
+const CLOCK_MARGIN: Duration = Duration::from_mins(2);
 
 /// A client CA and a marker key, each as the content of its file.
 #[derive(Clone, PartialEq, Eq, Deserialize, Serialize)]
@@ -50,10 +51,10 @@ pub enum Step {
     Sign {
         old: VerifyingKeys,
     },
-    /// At `since`, in Unix seconds, no replica signed with the old keys any more.
+    /// At `since`, no replica signed with the old keys any more.
     Overlap {
         old: VerifyingKeys,
-        since: i64,
+        since: Timestamp,
     },
     Remove,
 }
@@ -86,16 +87,12 @@ impl Step {
         matches!(self, Self::Trust { .. } | Self::Sign { .. } | Self::Remove)
     }
 
-    /// When the overlap ends, in Unix seconds. An open request keeps its first credential for as long as its session lasts.
-    pub fn overlap_end(&self, session_max_age: Duration) -> Option<i64> {
+    /// When the overlap ends. An open request keeps its first credential for as long as its session lasts.
+    pub fn overlap_end(&self, session_max_age: Duration) -> Option<Timestamp> {
         let Self::Overlap { since, .. } = self else {
             return None;
         };
-        Some(
-            since
-                .saturating_add_unsigned(session_max_age.as_secs())
-                .saturating_add(CLOCK_MARGIN),
-        )
+        Some(*since + session_max_age + CLOCK_MARGIN)
     }
 }
 
@@ -111,8 +108,8 @@ impl fmt::Debug for Step {
 #[serde(rename_all = "camelCase")]
 struct RetiredKey {
     marker_key: String,
-    /// When the last of those requests has been deleted, in Unix seconds.
-    until: i64,
+    /// When the last of those requests has been deleted.
+    until: Timestamp,
 }
 
 /// The current step, and all keys that do not sign.
@@ -148,8 +145,8 @@ pub enum Action {
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     pub session_max_age: Duration,
-    /// When the schedule starts the next rotation, in Unix seconds.
-    pub due_at: Option<i64>,
+    /// When the schedule starts the next rotation.
+    pub due_at: Option<Timestamp>,
 }
 
 impl Rotation {
@@ -165,8 +162,8 @@ impl Rotation {
         self.retired.iter().map(|retired| retired.marker_key.as_str())
     }
 
-    pub fn next_action(&self, timing: Timing, now: i64) -> Option<Action> {
-        let has_passed = |time: Option<i64>| time.is_some_and(|time| now >= time);
+    pub fn next_action(&self, timing: Timing, now: Timestamp) -> Option<Action> {
+        let has_passed = |time: Option<Timestamp>| time.is_some_and(|time| now >= time);
         match &self.step {
             step if step.waits_for_replicas() => Some(Action::AwaitReplicas),
             Step::Idle if self.retired.iter().any(|retired| now >= retired.until) => Some(Action::Advance),
@@ -176,7 +173,7 @@ impl Rotation {
     }
 
     /// Ends the trust in the keys that do not sign, retires their marker key, and returns to `idle`.
-    pub fn retire_other_keys(&mut self, now: i64) {
+    pub fn retire_other_keys(&mut self, now: Timestamp) {
         if let Some(keys) = self.step.other_keys() {
             self.retired.push(RetiredKey {
                 marker_key: keys.marker_key.clone(),
@@ -222,7 +219,7 @@ impl Keys {
     }
 
     /// Takes the next step. [`Rotation::next_action`] decides when.
-    pub fn advance(mut self, now: i64) -> Self {
+    pub fn advance(mut self, now: Timestamp) -> Self {
         match self.rotation.step.clone() {
             Step::Idle => self.rotation.retired.retain(|retired| now < retired.until),
             Step::Trust { new } => {

@@ -6,19 +6,19 @@
 
 mod view;
 
+use crate::timestamp::Timestamp;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
 
 use gatepass_api::revocation::status::Account;
 use gatepass_api::revocation::{MAX_REASON, RevocationSpec, Target, TargetError};
 
-use crate::encoding::timestamp::parse_rfc3339;
-
 pub use view::{Denial, IssuanceDenial, LoginSession, Principal, RevocationView};
 
-/// The age in seconds after which a view is stale.
-pub const MAX_VIEW_AGE: i64 = 10;
-/// The maximum configurable `session.maxAge`, in seconds.
-const MAX_SESSION_AGE: i64 = 30 * 24 * 3600;
+/// The age after which a view is stale.
+pub const MAX_VIEW_AGE: Duration = Duration::from_secs(10);
+/// The maximum configurable `session.maxAge`.
+const MAX_SESSION_AGE: Duration = Duration::from_hours(30 * 24);
 
 /// The issuer's behavior while it cannot read the revocations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,8 +34,8 @@ pub enum Mode {
 pub enum StaleView {
     #[error("the revocations have not been loaded from the API server yet")]
     NotLoaded,
-    #[error("the revocation cache is stale: it was last synced with the API server {0} s ago")]
-    TooOld(i64),
+    #[error("the revocation cache is stale: it was last synced with the API server {} s ago", .0.as_secs())]
+    TooOld(Duration),
 }
 
 /// Why a revocation is ignored.
@@ -57,14 +57,14 @@ pub enum SpecError {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValidRevocation<'a> {
     spec: &'a RevocationSpec,
-    logged_in_before: i64,
-    expires_at: Option<i64>,
+    logged_in_before: Timestamp,
+    expires_at: Option<Timestamp>,
     accounts: &'a [Account],
 }
 
 impl<'a> ValidRevocation<'a> {
-    /// Validates a `spec`. `created` is the object's creation time by the API server's clock, in Unix seconds.
-    pub fn new(spec: &'a RevocationSpec, created: Option<i64>) -> Result<Self, SpecError> {
+    /// Validates a `spec`. `created` is the object's creation time by the API server's clock.
+    pub fn new(spec: &'a RevocationSpec, created: Option<Timestamp>) -> Result<Self, SpecError> {
         spec.target.check()?;
         if spec
             .reason
@@ -78,7 +78,7 @@ impl<'a> ValidRevocation<'a> {
         }
         let parse_time = |text: &Option<String>, name| {
             text.as_deref()
-                .map(|text| parse_rfc3339(text).ok_or(SpecError::Time(name)))
+                .map(|text| Timestamp::parse_rfc3339(text).ok_or(SpecError::Time(name)))
                 .transpose()
         };
         let logged_in_before = parse_time(&spec.logged_in_before, "loggedInBefore")?;
@@ -87,7 +87,7 @@ impl<'a> ValidRevocation<'a> {
         let session_end = matches!(spec.target, Target::Session(_))
             .then_some(created)
             .flatten()
-            .map(|created| created.saturating_add(MAX_SESSION_AGE));
+            .map(|created| created + MAX_SESSION_AGE);
         Ok(Self {
             spec,
             logged_in_before: logged_in_before.or(created).ok_or(SpecError::NoLoggedInBefore)?,
@@ -119,17 +119,17 @@ impl<'a> ValidRevocation<'a> {
         self.spec
     }
 
-    /// When the revocation expires, in Unix seconds; `None` if it lasts until it is deleted.
-    pub fn expires_at(&self) -> Option<i64> {
+    /// When the revocation expires; `None` if it lasts until it is deleted.
+    pub fn expires_at(&self) -> Option<Timestamp> {
         self.expires_at
     }
 
-    pub fn is_expired(&self, now: i64) -> bool {
+    pub fn is_expired(&self, now: Timestamp) -> bool {
         self.expires_at.is_some_and(|end| end <= now)
     }
 
-    /// The latest login time that is denied, in Unix seconds, before the leeway for clock skew is added.
-    pub fn logged_in_before(&self) -> i64 {
+    /// The latest login time that is denied, before the leeway for clock skew is added.
+    pub fn logged_in_before(&self) -> Timestamp {
         self.logged_in_before
     }
 }
@@ -144,8 +144,8 @@ pub struct RevocationCache {
 #[derive(Debug, Default)]
 struct CacheState {
     view: RevocationView,
-    /// When the view was last up to date, in Unix seconds; `None` before the first read.
-    synced_at: Option<i64>,
+    /// When the view was last up to date; `None` before the first read.
+    synced_at: Option<Timestamp>,
     /// Why the watch is disconnected; `None` while it delivers new revocations.
     disconnect_reason: Option<&'static str>,
     invalid_count: usize,
@@ -168,7 +168,7 @@ impl RevocationCache {
     ///
     /// In both modes, this fails until the revocations have been loaded once. Otherwise, a replica that starts while the API server is
     /// unreachable would accept every revoked user.
-    pub fn query<T>(&self, now: i64, read: impl FnOnce(&RevocationView) -> T) -> Result<T, StaleView> {
+    pub fn query<T>(&self, now: Timestamp, read: impl FnOnce(&RevocationView) -> T) -> Result<T, StaleView> {
         let state = self.state();
         let age = state.age(now).ok_or(StaleView::NotLoaded)?;
         if self.mode == Mode::Strict && age > MAX_VIEW_AGE {
@@ -177,8 +177,8 @@ impl RevocationCache {
         Ok(read(&state.view))
     }
 
-    /// Seconds since the view was last up to date; `None` before the first read.
-    pub fn age(&self, now: i64) -> Option<i64> {
+    /// The time since the view was last up to date; `None` before the first read.
+    pub fn age(&self, now: Timestamp) -> Option<Duration> {
         self.state().age(now)
     }
 
@@ -204,7 +204,7 @@ impl RevocationCache {
 
     /// Whether a certificate is revoked by its credential ID. This accepts a stale view, because the result is used only to report
     /// suspicious use.
-    pub fn is_credential_revoked(&self, credential_id: &str, now: i64) -> bool {
+    pub fn is_credential_revoked(&self, credential_id: &str, now: Timestamp) -> bool {
         self.state().view.denies_credential(credential_id, now).is_some()
     }
 
@@ -214,7 +214,7 @@ impl RevocationCache {
     }
 
     /// The names of expired revocations.
-    pub fn expired_names(&self, now: i64) -> Vec<String> {
+    pub fn expired_names(&self, now: Timestamp) -> Vec<String> {
         self.state().view.expired_names(now).map(str::to_owned).collect()
     }
 
@@ -222,8 +222,8 @@ impl RevocationCache {
         change(&mut self.state_mut().view);
     }
 
-    /// Records that the view was up to date at `now`, in Unix seconds.
-    pub fn mark_synced(&self, now: i64) {
+    /// Records that the view was up to date at `now`.
+    pub fn mark_synced(&self, now: Timestamp) {
         let mut state = self.state_mut();
         (state.synced_at, state.disconnect_reason) = (Some(now), None);
     }
@@ -235,7 +235,7 @@ impl RevocationCache {
 
     /// Why the watch is disconnected; `None` unless it is disconnected and the view is stale. A stale view alone is not reported, because a
     /// connected watch still delivers new revocations.
-    pub fn disconnect_reason(&self, now: i64) -> Option<&'static str> {
+    pub fn disconnect_reason(&self, now: Timestamp) -> Option<&'static str> {
         let state = self.state();
         state
             .disconnect_reason
@@ -254,9 +254,8 @@ impl RevocationCache {
 impl CacheState {
     /// The age is an absolute difference, because `synced_at` is in the future after the clock is set back. A negative age would make a
     /// disconnected replica look up to date until the clock caught up.
-    fn age(&self, now: i64) -> Option<i64> {
-        self.synced_at
-            .map(|synced_at| now.saturating_sub(synced_at).saturating_abs())
+    fn age(&self, now: Timestamp) -> Option<Duration> {
+        self.synced_at.map(|synced_at| now.abs_diff(synced_at))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Scoped credentials, which have fewer or more permissions than the user's regular credential, or belong to a browser.
 
+use crate::timestamp::Timestamp;
 use gatepass_api::Delegation;
 use gatepass_api::sudo::ROLE_GROUP_PREFIX;
 use serde::{Deserialize, Serialize};
@@ -39,15 +40,15 @@ pub struct Elevation {
     pub request: String,
     /// The usernames of the approvers.
     pub approved_by: Vec<String>,
-    /// When the role expires, in Unix seconds.
-    pub until: i64,
+    /// When the role expires.
+    pub until: Timestamp,
 }
 
 impl Scope {
-    /// When the scope expires, in Unix seconds; `None` if it lasts as long as the session.
-    pub fn until(&self) -> Option<i64> {
+    /// When the scope expires; `None` if it lasts as long as the session.
+    pub fn until(&self) -> Option<Timestamp> {
         match &self.kind {
-            ScopeKind::Delegation(delegation) => Some(delegation.until),
+            ScopeKind::Delegation(delegation) => Some(Timestamp::from_unix(delegation.until)),
             ScopeKind::Sudo(elevation) => Some(elevation.until),
             ScopeKind::Browser { .. } => None,
         }

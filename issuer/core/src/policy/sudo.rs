@@ -7,6 +7,8 @@ mod request;
 mod role;
 mod step_up;
 
+use std::time::Duration;
+
 use gatepass_api::sudo::{State, duration};
 
 pub(crate) use authn::AuthnContext;
@@ -14,8 +16,8 @@ pub use request::{RoleRequest, is_request_id};
 pub use role::{Approval, Role, Roles};
 pub use step_up::{StepUpError, StepUpRule};
 
-/// How long requests are retained, in seconds.
-pub const REQUEST_RETENTION: i64 = 30 * 24 * 3600;
+/// How long requests are retained.
+pub const REQUEST_RETENTION: Duration = Duration::from_hours(30 * 24);
 
 /// The parts of the current configuration that decide whether a request and its approvals are valid.
 #[derive(Debug)]

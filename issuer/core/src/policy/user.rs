@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::policy::revocation::{IssuanceDenial, LoginSession, Principal, RevocationView};
+use crate::timestamp::Timestamp;
 use crate::token::ids;
 
 /// A user and one of their login sessions.
@@ -13,8 +14,7 @@ pub struct UserSession {
     pub(crate) uid: String,
     pub(crate) groups: Vec<String>,
     pub(crate) session: String,
-    /// Unix seconds.
-    pub(crate) login_time: i64,
+    pub(crate) login_time: Timestamp,
 }
 
 impl UserSession {
@@ -31,8 +31,7 @@ impl UserSession {
         &self.session
     }
 
-    /// The login time, in Unix seconds.
-    pub fn login_time(&self) -> i64 {
+    pub fn login_time(&self) -> Timestamp {
         self.login_time
     }
 
@@ -70,7 +69,7 @@ impl UserSession {
         &self,
         session: &str,
         view: &RevocationView,
-        now: i64,
+        now: Timestamp,
     ) -> Option<IssuanceDenial> {
         let groups: Vec<&str> = self.groups.iter().map(String::as_str).collect();
         [self.session.as_str(), session].into_iter().find_map(|session| {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gatepass_api::seconds_dated_back;
 
+use crate::timestamp::Timestamp;
 use crate::token::id_token::{Claims, LEEWAY};
 use crate::token::proof::Proof;
 
@@ -21,8 +22,8 @@ pub enum Error {
         "the ID token was issued before the login began; check the clocks of the issuer and the identity provider"
     )]
     LoginTime,
-    #[error("the session expired {0} s ago")]
-    SessionExpired(i64),
+    #[error("the session expired {} s ago", .0.as_secs())]
+    SessionExpired(Duration),
 }
 
 /// A verified login. Either its tokens are bound to the client's key, or its OIDC client is configured to accept unbound tokens.
@@ -30,8 +31,8 @@ pub enum Error {
 pub struct Binding {
     is_bound: bool,
     nonce: String,
-    login_time: i64,
-    session_end: i64,
+    login_time: Timestamp,
+    session_end: Timestamp,
 }
 
 /// Checks each token's nonce, the login time, and that the session has not expired.
@@ -42,11 +43,11 @@ pub fn bind(
     login_token: Option<&Claims>,
     proof: &Proof,
     max_session_age: Duration,
-    now: i64,
+    now: Timestamp,
 ) -> Result<Binding, Error> {
     let binding = bind_ignoring_expiry(id_token, login_token, proof, max_session_age)?;
     if now >= binding.session_end {
-        return Err(Error::SessionExpired(now - binding.session_end));
+        return Err(Error::SessionExpired(now.since(binding.session_end)));
     }
     Ok(binding)
 }
@@ -68,8 +69,7 @@ pub fn bind_ignoring_expiry(
         if nonce != commitment {
             return Err(Error::Mismatch(name));
         }
-        earliest_iat =
-            Some(earliest_iat.map_or(token.issued_at(), |other: i64| other.min(token.issued_at())));
+        earliest_iat = Some(earliest_iat.map_or(token.issued_at(), |other| token.issued_at().min(other)));
     }
     let is_bound = earliest_iat.is_some();
     if id_token.may_be_unbound() {
@@ -80,9 +80,9 @@ pub fn bind_ignoring_expiry(
     let earliest_iat = earliest_iat.ok_or(Error::Missing(ID_TOKEN))?;
     let login_time = i64::try_from(proof.login_time())
         .ok()
-        .filter(|time| *time <= earliest_iat + seconds_dated_back(id_token.issuer()) + LEEWAY)
+        .map(Timestamp::from_unix)
+        .filter(|time| *time <= earliest_iat.add_seconds(seconds_dated_back(id_token.issuer())) + LEEWAY)
         .ok_or(Error::LoginTime)?;
-    let max_session_age = i64::try_from(max_session_age.as_secs()).unwrap_or(i64::MAX);
     Ok(Binding {
         is_bound,
         // The session ID is derived from this value. An unbound token works with any key and salt, so use the token's own ID: the client
@@ -92,18 +92,18 @@ pub fn bind_ignoring_expiry(
             false => id_token.id(),
         },
         login_time,
-        session_end: login_time.saturating_add(max_session_age),
+        session_end: login_time + max_session_age,
     })
 }
 
 impl Binding {
     /// A browser login that the issuer, as the OIDC client, has just completed. It is unbound, because a browser has no session key.
-    pub(crate) fn for_browser(nonce: &str, max_session_age: Duration, now: i64) -> Self {
+    pub(crate) fn for_browser(nonce: &str, max_session_age: Duration, now: Timestamp) -> Self {
         Self {
             is_bound: false,
             nonce: nonce.to_owned(),
             login_time: now,
-            session_end: now.saturating_add_unsigned(max_session_age.as_secs()),
+            session_end: now + max_session_age,
         }
     }
 
@@ -117,13 +117,13 @@ impl Binding {
         &self.nonce
     }
 
-    /// When the login began, in Unix seconds.
-    pub fn login_time(&self) -> i64 {
+    /// When the login began.
+    pub fn login_time(&self) -> Timestamp {
         self.login_time
     }
 
-    /// When the session expires, in Unix seconds. This is independent of the tokens' `exp`.
-    pub fn session_end(&self) -> i64 {
+    /// When the session expires. This is independent of the tokens' `exp`.
+    pub fn session_end(&self) -> Timestamp {
         self.session_end
     }
 }

@@ -13,13 +13,16 @@ pub use keys::{Algorithm, KeySet, KeySetError, KeySets};
 pub use login_token::{LoginTokenError, verify_login_token};
 pub use unverified::UnverifiedToken;
 
+use std::time::Duration;
+
 use serde_json::{Map, Value};
 
+use crate::timestamp::Timestamp;
 use crate::token::idp::IdentityProvider;
 use crate::token::jws;
 
-/// The tolerated clock skew in seconds. It applies only to `exp`, `nbf`, `iat` and the login time that the client reports.
-pub(crate) const LEEWAY: i64 = 30;
+/// The tolerated clock skew. It applies only to `exp`, `nbf`, `iat` and the login time that the client reports.
+pub(crate) const LEEWAY: Duration = Duration::from_secs(30);
 
 /// Why a token is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,12 +52,12 @@ pub enum Error {
          several values"
     )]
     WrongParty,
-    #[error("the token expired {0} s ago")]
-    Expired(i64),
-    #[error("the token is not valid yet; it becomes valid in {0} s")]
-    NotYetValid(i64),
-    #[error("the token was issued {age} s ago; the maximum age is {max} s")]
-    NotFresh { age: i64, max: u64 },
+    #[error("the token expired {} s ago", .0.as_secs())]
+    Expired(Duration),
+    #[error("the token is not valid yet; it becomes valid in {} s", .0.as_secs())]
+    NotYetValid(Duration),
+    #[error("the token was issued {} s ago; the maximum age is {} s", .age.as_secs(), .max.as_secs())]
+    NotFresh { age: Duration, max: Duration },
 }
 
 /// The purpose for which a token is verified.
@@ -74,7 +77,7 @@ pub fn verify(
     idp: &IdentityProvider,
     keys: Option<&KeySet>,
     usage: TokenUse,
-    now: i64,
+    now: Timestamp,
 ) -> Result<Claims, Error> {
     // Reject other kinds of tokens that the provider signs with the same key, such as `at+jwt` (RFC 9068) and `logout+jwt`. See RFC 8725,
     // section 3.11.
@@ -82,7 +85,7 @@ pub fn verify(
         return Err(Error::NotAnIdToken("header `typ`"));
     }
     let claims = Claims::from_signed(verify_signature(token, idp, keys)?, idp)?;
-    claims.check_times(usage, idp.max_token_age.as_secs(), now)?;
+    claims.check_times(usage, idp.max_token_age, now)?;
     Ok(claims)
 }
 

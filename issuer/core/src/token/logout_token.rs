@@ -3,17 +3,20 @@
 //! The provider signs them with the same keys as ID tokens. To prevent one kind from being used as the other, an ID token must not have
 //! `events`, and a logout token must not have a `nonce`.
 
+use std::time::Duration;
+
 use serde_json::{Map, Value};
 
+use crate::timestamp::Timestamp;
 use crate::token::id_token::claims::{audiences, numeric_date, string_claim};
 use crate::token::id_token::{self, KeySet, LEEWAY, UnverifiedToken};
 use crate::token::idp::IdentityProvider;
 
 /// The member of `events` that makes a token a logout token.
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
-/// The maximum age of a logout token, in seconds. It leaves providers time to retry, but prevents an attacker from using a captured token
+/// The maximum age of a logout token. It leaves providers time to retry, but prevents an attacker from using a captured token
 /// much later.
-const MAX_AGE: i64 = 300;
+const MAX_AGE: Duration = Duration::from_mins(5);
 /// The maximum length of a subject, which must fit in a revocation's target.
 const MAX_SUBJECT_LEN: usize = gatepass_api::revocation::MAX_TARGET;
 
@@ -35,8 +38,8 @@ pub enum Error {
          the identity provider to send `sub`"
     )]
     Subject,
-    #[error("the token was issued {0} s ago; the maximum age is 300 s")]
-    TooOld(i64),
+    #[error("the token was issued {} s ago; the maximum age is 300 s", .0.as_secs())]
+    TooOld(Duration),
 }
 
 /// A verified logout token.
@@ -45,7 +48,7 @@ pub struct LogoutToken {
     client_id: String,
     subject: String,
     id: String,
-    issued_at: i64,
+    issued_at: Timestamp,
 }
 
 impl LogoutToken {
@@ -57,7 +60,7 @@ impl LogoutToken {
         token: UnverifiedToken<'_>,
         idp: &IdentityProvider,
         keys: Option<&KeySet>,
-        now: i64,
+        now: Timestamp,
     ) -> Result<Self, Error> {
         let is_allowed = |typ: &str| {
             ["logout+jwt", "JWT"]
@@ -81,15 +84,15 @@ impl LogoutToken {
             .to_owned();
         let issued_at = numeric_date(&claims, "iat", f64::floor)?.ok_or(id_token::Error::Claim("iat"))?;
         if issued_at > now + LEEWAY {
-            return Err(id_token::Error::NotYetValid(issued_at - now).into());
+            return Err(id_token::Error::NotYetValid(issued_at.since(now)).into());
         }
-        if now - issued_at > MAX_AGE {
-            return Err(Error::TooOld(now - issued_at));
+        if now.since(issued_at) > MAX_AGE {
+            return Err(Error::TooOld(now.since(issued_at)));
         }
         if let Some(expires_at) = numeric_date(&claims, "exp", f64::floor)?
             && now >= expires_at + LEEWAY
         {
-            return Err(id_token::Error::Expired(now - expires_at).into());
+            return Err(id_token::Error::Expired(now.since(expires_at)).into());
         }
         let id = string_claim(&claims, "jti")?
             .filter(|id| !id.is_empty())
@@ -119,8 +122,7 @@ impl LogoutToken {
         &self.id
     }
 
-    /// `iat` in Unix seconds.
-    pub fn issued_at(&self) -> i64 {
+    pub fn issued_at(&self) -> Timestamp {
         self.issued_at
     }
 }

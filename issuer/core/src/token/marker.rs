@@ -9,6 +9,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::hmac::{Context, HMAC_SHA256, Key, sign};
 use gatepass_api::Marker;
 
+use crate::timestamp::Timestamp;
 use crate::token::ids::{base32, length_prefixed};
 
 /// The minimum length of a marker key, in bytes.
@@ -116,20 +117,20 @@ impl MarkerKeys {
         })
     }
 
-    /// Creates the session marker of a certificate with this username and these groups. Times are in Unix seconds.
+    /// Creates the session marker of a certificate with this username and these groups.
     pub fn create<'a>(
         &self,
         cluster_id: &str,
         username: &str,
         groups: impl IntoIterator<Item = &'a str>,
         session: &str,
-        login_time: i64,
-        not_after: i64,
+        login_time: Timestamp,
+        not_after: Timestamp,
     ) -> String {
         let mut marker = Marker {
             session,
-            login_time,
-            not_after,
+            login_time: login_time.to_unix(),
+            not_after: not_after.to_unix(),
             tag: "",
         };
         let tag = self

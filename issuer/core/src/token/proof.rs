@@ -1,17 +1,20 @@
 //! Verifies the proof: a JWT that describes one request and is signed by the client's session key. It is a DPoP proof (RFC 9449) with
 //! additional claims.
 
+use std::time::Duration;
+
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, ParsedPublicKey};
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::{PROOF_TYPE, SALT_LEN, Salt, limit};
 use serde_json::{Map, Value};
 
+use crate::timestamp::Timestamp;
 use crate::token::id_token::keys::ec_point;
 use crate::token::jws::{self, UnverifiedJws};
 
-/// The maximum difference in seconds between a proof's `iat` and the issuer's clock, in either direction.
-const MAX_SKEW: i64 = 60;
+/// The maximum difference between a proof's `iat` and the issuer's clock, in either direction.
+const MAX_SKEW: Duration = Duration::from_mins(1);
 
 /// Why a proof is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -55,8 +58,7 @@ pub struct ExpectedRequest<'a> {
     pub path: &'a str,
     pub cluster_id: &'a str,
     pub body: &'a [u8],
-    /// Unix seconds.
-    pub now: i64,
+    pub now: Timestamp,
 }
 
 /// A well-formed proof whose signature and claims were not verified.
@@ -71,7 +73,7 @@ struct UnverifiedClaims {
     url: String,
     cluster_id: String,
     body_hash: Vec<u8>,
-    issued_at: i64,
+    issued_at: Timestamp,
     id: String,
     salt: Salt,
     wants_bearer_token: bool,
@@ -138,7 +140,7 @@ impl<'a> UnverifiedProof<'a> {
         if claims.body_hash != digest(&SHA256, expected.body).as_ref() {
             return Err(Error::WrongBody);
         }
-        if claims.issued_at.abs_diff(expected.now) > MAX_SKEW.unsigned_abs() {
+        if claims.issued_at.abs_diff(expected.now) > MAX_SKEW {
             return Err(Error::NotFresh);
         }
         Ok(Proof {
@@ -212,6 +214,7 @@ impl UnverifiedClaims {
             issued_at: claims
                 .get("iat")
                 .and_then(Value::as_i64)
+                .map(Timestamp::from_unix)
                 .ok_or(Error::Claim("iat"))?,
             id: id.to_owned(),
             salt: Salt::from(salt),

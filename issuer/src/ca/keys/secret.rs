@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::rand::SecureRandom;
+use gatepass_core::timestamp::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, PostParams};
@@ -77,7 +78,7 @@ impl KeySecret {
     /// Copies the Secret `name` to [`DIRECTORY`], generating keys first if no replica has any. Also returns whether it generated keys.
     pub(crate) async fn start(
         name: String,
-        now: i64,
+        now: Timestamp,
         random: &dyn SecureRandom,
     ) -> Result<(Self, bool), SecretError> {
         let keys = Self {
@@ -90,7 +91,7 @@ impl KeySecret {
         Ok((keys, are_new))
     }
 
-    async fn load_or_generate(&self, now: i64, random: &dyn SecureRandom) -> Result<bool, SecretError> {
+    async fn load_or_generate(&self, now: Timestamp, random: &dyn SecureRandom) -> Result<bool, SecretError> {
         let (started_at, mut are_new) = (Instant::now(), false);
         while let Some(empty_secret) = self.sync().await? {
             if started_at.elapsed() < RESTORE_TIMEOUT {

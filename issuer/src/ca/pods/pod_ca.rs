@@ -1,5 +1,6 @@
 //! The CA for pod certificates, and their certificate profile.
 
+use gatepass_core::timestamp::Timestamp;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{CertificateParams, Issuer, KeyPair, KeyUsagePurpose, SanType, SubjectPublicKeyInfo};
 use url::Url;
@@ -36,7 +37,7 @@ impl PodCa {
         key: &str,
         url: &str,
         user_ca: &CaCertificate,
-        now: i64,
+        now: Timestamp,
     ) -> Result<Self, PodCaError> {
         let signer = Signer::from_pem(certificates, key, now)?;
         if signer.ca().public_key() == user_ca.public_key() {
@@ -58,7 +59,7 @@ impl PodCa {
         namespace: &str,
         service_account: &str,
         key: &[u8],
-        validity: (i64, i64),
+        validity: (Timestamp, Timestamp),
     ) -> Result<String, rcgen::Error> {
         let mut params = CertificateParams::new([format!("{service_account}.{namespace}.svc")])?;
         let spiffe_id = format!(
@@ -83,7 +84,7 @@ mod tests {
 
     #[test]
     fn rejects_user_ca_as_pod_ca() {
-        const NOW: i64 = 1_790_000_000;
+        const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
         let ca = pki::generate_ca("users", &[], NOW).unwrap();
         let user_ca = CaCertificate::from_pem(&ca.pem(), NOW).unwrap();
         let result = PodCa::new(

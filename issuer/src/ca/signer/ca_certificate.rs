@@ -1,4 +1,5 @@
 use gatepass_core::flows::exchange::Validity;
+use gatepass_core::timestamp::Timestamp;
 use x509_cert::Certificate;
 use x509_cert::der::asn1::OctetString;
 use x509_cert::der::oid::db::rfc5280::{ANY_EXTENDED_KEY_USAGE, ID_KP_CLIENT_AUTH};
@@ -41,7 +42,7 @@ pub enum LoadError {
 
 impl CaCertificate {
     /// Parses a PEM CA certificate, optionally followed by intermediates.
-    pub fn from_pem(pem: &str, now: i64) -> Result<Self, LoadError> {
+    pub fn from_pem(pem: &str, now: Timestamp) -> Result<Self, LoadError> {
         let chain = Certificate::load_pem_chain(pem.as_bytes()).map_err(|_| LoadError::Certificate)?;
         let ca = chain.first().ok_or(LoadError::Certificate)?;
         check_ca(ca)?;

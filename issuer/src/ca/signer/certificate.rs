@@ -12,6 +12,7 @@ use der::pem::{LineEnding, encode_string};
 use der::{DateTime, Encode, Sequence};
 use gatepass_core::flows::credential::{CredentialIds, ISSUANCE_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID};
 use gatepass_core::flows::exchange::ApprovedCertificate;
+use gatepass_core::timestamp::Timestamp;
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::certificate::Version;
 use x509_cert::ext::Extension;
@@ -196,7 +197,7 @@ fn extension<T: AssociatedOid + Encode>(critical: bool, value: &T) -> der::Resul
     })
 }
 
-fn time(unix: i64) -> der::Result<Time> {
-    let seconds = u64::try_from(unix).map_err(|_| der::ErrorKind::DateTime)?;
+fn time(timestamp: Timestamp) -> der::Result<Time> {
+    let seconds = u64::try_from(timestamp.to_unix()).map_err(|_| der::ErrorKind::DateTime)?;
     DateTime::from_unix_duration(std::time::Duration::from_secs(seconds)).map(Time::from)
 }

@@ -9,6 +9,7 @@ use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, ParsedPublicKey};
 use futures_util::future::BoxFuture;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::refusal::Refusal;
+use gatepass_core::timestamp::Timestamp;
 use gatepass_http::CONNECT_TIMEOUT;
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use reqwest::{RequestBuilder, StatusCode};
@@ -82,7 +83,7 @@ fn point(key: &[u8]) -> &[u8] {
 
 /// Whether the first certificate in `pem` matches the service's key. Returns `None` if the certificate is unusable or the key cannot be
 /// fetched.
-pub(crate) async fn matches_certificate(service: &dyn KeyService, pem: &str, now: i64) -> Option<bool> {
+pub(crate) async fn matches_certificate(service: &dyn KeyService, pem: &str, now: Timestamp) -> Option<bool> {
     let ca = CaCertificate::from_pem(pem, now).ok()?;
     let key = with_timeout(service, service.public_key()).await.ok()?;
     Some(point(ca.public_key()) == point(&key))
@@ -92,7 +93,7 @@ pub(crate) async fn matches_certificate(service: &dyn KeyService, pem: &str, now
 pub(crate) async fn create_ca(
     service: Arc<dyn KeyService>,
     name: String,
-    now: i64,
+    now: Timestamp,
 ) -> Result<String, BoxError> {
     /// Adapts a key service to rcgen. rcgen signs synchronously, so this type must not be used on the runtime's worker threads.
     struct RcgenKey(Arc<dyn KeyService>, Vec<u8>);

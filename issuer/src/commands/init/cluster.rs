@@ -9,6 +9,7 @@ use data_encoding::BASE64;
 use gatepass_api::ApiServer;
 use gatepass_api::revocation::KIND;
 use gatepass_core::policy::authorize::BREAK_GLASS_GROUP;
+use gatepass_core::timestamp::Timestamp;
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::ServiceAccount;
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding};
@@ -31,10 +32,9 @@ const BREAK_GLASS_BINDING: &str = include_str!("../../../../deploy/break-glass/b
 const NAMESPACE: &str = "gatepass";
 /// The name of the service account, and the field manager for the objects that `init` applies.
 const ISSUER_NAME: &str = "gatepass-issuer";
-const DAY: i64 = 24 * 3600;
 /// The token lifetime that `init` requests. It matches the lifetime of the CA that signs user certificates.
-const TOKEN_LIFETIME: i64 = 3650 * DAY;
-const MIN_TOKEN_LIFETIME: i64 = 365 * DAY;
+const TOKEN_LIFETIME: Duration = Duration::from_hours(3650 * 24);
+const MIN_TOKEN_LIFETIME: Duration = Duration::from_hours(365 * 24);
 /// How long to wait for the API server to serve a new CRD.
 const CRD_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -78,9 +78,9 @@ pub enum ClusterError {
     #[error(
         "the API server limits service account tokens to {} hours, after which an issuer outside the cluster would stop working: run the \
          issuer in the cluster, where its token is renewed automatically (see docs/quick-start.md)",
-        .0 / 3600
+        .0.as_secs() / 3600
     )]
-    ShortTokenLifetime(i64),
+    ShortTokenLifetime(Duration),
 }
 
 /// A cluster that is ready for an external issuer.
@@ -98,7 +98,7 @@ pub(super) struct PreparedCluster {
 pub(super) async fn prepare(
     admin_kubeconfig: &Path,
     options: &InitArgs,
-    now: i64,
+    now: Timestamp,
 ) -> Result<PreparedCluster, ClusterError> {
     let kubeconfig = Kubeconfig::read_from(admin_kubeconfig)?;
     let cluster = current_cluster(&kubeconfig)?;
@@ -266,11 +266,11 @@ async fn wait_for_crd(client: &Client) -> Result<(), ClusterError> {
     Ok(result.map_err(|_| ClusterError::CrdNotServed)??)
 }
 
-async fn request_token(client: Client, now: i64) -> Result<Zeroizing<String>, ClusterError> {
+async fn request_token(client: Client, now: Timestamp) -> Result<Zeroizing<String>, ClusterError> {
     let accounts: Api<ServiceAccount> = Api::namespaced(client, NAMESPACE);
     let request = TokenRequest {
         spec: TokenRequestSpec {
-            expiration_seconds: Some(TOKEN_LIFETIME),
+            expiration_seconds: Some(TOKEN_LIFETIME.as_secs().cast_signed()),
             ..TokenRequestSpec::default()
         },
         ..TokenRequest::default()
@@ -279,7 +279,7 @@ async fn request_token(client: Client, now: i64) -> Result<Zeroizing<String>, Cl
         .create_token_request(ISSUER_NAME, &PostParams::default(), &request)
         .await?;
     let status = response.status.ok_or(ClusterError::NoToken)?;
-    let lifetime = status.expiration_timestamp.0.as_second() - now;
+    let lifetime = Timestamp::from_unix(status.expiration_timestamp.0.as_second()).since(now);
     if lifetime < MIN_TOKEN_LIFETIME {
         return Err(ClusterError::ShortTokenLifetime(lifetime));
     }

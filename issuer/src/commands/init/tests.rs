@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::cli::{Cli, Command};
 
-const NOW: i64 = 1_790_000_000;
+const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 
 fn parse_args(dir: &Path, flags: &[&str]) -> InitArgs {
     let arguments = ["gatepass-issuer", "init", "--dir", dir.to_str().unwrap()];

@@ -2,8 +2,6 @@
 
 use std::io::{self, Write};
 
-use gatepass_core::encoding::timestamp::rfc3339;
-
 use super::playback::Details;
 use super::summary::{details, end_label};
 use super::terminal::json;
@@ -28,7 +26,7 @@ impl<'a> Exporter<'a> {
             ExportFormat::Text => writeln!(out, "{}", details(header))?,
             ExportFormat::Asciicast => writeln!(out, "{}", json(header))?,
             ExportFormat::Json => {
-                let (session, started) = (json(&header.metadata), rfc3339(header.timestamp));
+                let (session, started) = (json(&header.metadata), header.timestamp.to_rfc3339());
                 write!(out, r#"{{"session":{session},"started":"{started}","events":["#)?;
             }
             ExportFormat::RawOutput | ExportFormat::RawInput | ExportFormat::RawStderr => {}

@@ -1,50 +1,52 @@
 //! Selects sessions by user, pod and time.
 
-use gatepass_core::encoding::timestamp::parse_rfc3339;
+use std::time::Duration;
+
+use gatepass_core::timestamp::Timestamp;
 use jiff::{Span, SpanRelativeTo};
 
 use super::RecordingsError;
 use crate::cli::recordings::Filter;
 use crate::recordings::cast::Metadata;
 
-const DAY: i64 = 24 * 60 * 60;
+const DAY: Duration = Duration::from_hours(24);
 /// The longest time that a shell can stay open, which is the largest allowed value of `session.maxAge`.
-const MAX_SESSION_AGE: i64 = 30 * DAY;
+const MAX_SESSION_AGE: Duration = Duration::from_hours(30 * 24);
 
-/// A [`Filter`] with its times in Unix seconds.
+/// A [`Filter`] with its times parsed.
 pub(super) struct Conditions {
     filter: Filter,
-    since: i64,
-    until: i64,
+    since: Timestamp,
+    until: Timestamp,
 }
 
 impl Conditions {
-    pub(super) fn new(filter: Filter, now: i64) -> Result<Self, RecordingsError> {
+    pub(super) fn new(filter: Filter, now: Timestamp) -> Result<Self, RecordingsError> {
         let parse_bound = |flag, text: &Option<String>, time_of_day, default| match text {
             Some(text) => parse_time(text, time_of_day, now).ok_or(RecordingsError::Time(flag)),
             None => Ok(default),
         };
         Ok(Self {
-            since: parse_bound("--since", &filter.since, "00:00:00", i64::MIN)?,
-            until: parse_bound("--until", &filter.until, "23:59:59", i64::MAX)?,
+            since: parse_bound("--since", &filter.since, "00:00:00", Timestamp::MIN)?,
+            until: parse_bound("--until", &filter.until, "23:59:59", Timestamp::MAX)?,
             filter,
         })
     }
 
-    /// Whether a session that began on this day could match. `day` is the start of the day, in Unix seconds.
-    pub(super) fn may_match_day(&self, day: i64) -> bool {
+    /// Whether a session that began on this day could match. `day` is the start of the day.
+    pub(super) fn may_match_day(&self, day: Timestamp) -> bool {
         day <= self.until && self.matches_end_time(day + DAY + MAX_SESSION_AGE)
     }
 
     /// Whether a session that began at this time matches, unless it ended before the range.
-    pub(super) fn may_match_start(&self, started: i64) -> bool {
+    pub(super) fn may_match_start(&self, started: Timestamp) -> bool {
         started <= self.until && self.matches_end_time(started + MAX_SESSION_AGE)
     }
 
     /// Whether a segment that was stored at `modified` may be from the time range. Allows one day of clock skew, because `modified` comes
     /// from the storage's clock.
-    pub(super) fn may_match_modified(&self, modified: i64) -> bool {
-        self.matches_end_time(modified.saturating_add(DAY))
+    pub(super) fn may_match_modified(&self, modified: Timestamp) -> bool {
+        self.matches_end_time(modified + DAY)
     }
 
     pub(super) fn matches_session(&self, session: &Metadata) -> bool {
@@ -65,19 +67,21 @@ impl Conditions {
                 .is_none_or(|name| *name == session.namespace)
     }
 
-    pub(super) fn matches_end_time(&self, end: i64) -> bool {
+    pub(super) fn matches_end_time(&self, end: Timestamp) -> bool {
         end >= self.since
     }
 }
 
-fn parse_time(text: &str, time_of_day: &str, now: i64) -> Option<i64> {
+fn parse_time(text: &str, time_of_day: &str, now: Timestamp) -> Option<Timestamp> {
     let parse_relative = || {
         let duration = text
             .parse::<Span>()
             .ok()?
             .to_duration(SpanRelativeTo::days_are_24_hours());
-        now.checked_sub(duration.ok()?.as_secs().abs())
+        Some(now - duration.ok()?.unsigned_abs())
     };
-    let parse_date = || parse_rfc3339(&format!("{text}T{time_of_day}Z"));
-    parse_rfc3339(text).or_else(parse_date).or_else(parse_relative)
+    let parse_date = || Timestamp::parse_rfc3339(&format!("{text}T{time_of_day}Z"));
+    Timestamp::parse_rfc3339(text)
+        .or_else(parse_date)
+        .or_else(parse_relative)
 }

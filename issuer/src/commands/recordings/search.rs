@@ -103,7 +103,7 @@ impl Search<'_> {
             && let Some(last @ 1..) = segments.numbers.last().copied()
             && let Ok([.., Entry(seconds, Content::End(_))]) = self.archive.read_entries(&id, last, None).await.as_deref()
             // Round up, because the start time is rounded down.
-            && !self.conditions.matches_end_time(id.started().saturating_add(seconds.ceil() as i64))
+            && !self.conditions.matches_end_time(id.started().add_seconds(seconds.ceil() as i64))
         {
             return Outcome::NoMatch;
         }

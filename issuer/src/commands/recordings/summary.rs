@@ -3,7 +3,6 @@
 use std::fmt::Write as _;
 
 use gatepass_core::encoding::escape::sanitize;
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_escape::argument;
 use jiff::SignedDuration;
 use serde::Serialize;
@@ -45,7 +44,7 @@ impl Summary {
             time: 0.0,
             has_gaps: false,
             metadata: header.metadata,
-            started: rfc3339(header.timestamp),
+            started: header.timestamp.to_rfc3339(),
             seconds: 0,
             end: None,
             problems: Vec::new(),
@@ -108,7 +107,7 @@ pub(super) fn details(header: &Header<Details>) -> String {
     let session = match &header.metadata {
         Details::Known(session) => session,
         Details::Lost { id } => {
-            let started = rfc3339(header.timestamp);
+            let started = header.timestamp.to_rfc3339();
             return format!(
                 "Recording: {id}\nStarted:   {started}\nThe user, pod and command are lost. The audit log has them under this ID.\n"
             );
@@ -119,7 +118,7 @@ pub(super) fn details(header: &Header<Details>) -> String {
     let mut text = String::new();
     for (name, value) in [
         ("Recording:", Some(&*session.id)),
-        ("Started:", Some(&*rfc3339(header.timestamp))),
+        ("Started:", Some(&*header.timestamp.to_rfc3339())),
         (
             "User:",
             Some(&*format!("{}, from {}", user_label(session), session.remote)),

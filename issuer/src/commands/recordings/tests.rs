@@ -10,7 +10,7 @@ use crate::recordings::cast::write_data;
 use crate::recordings::keys::{Recipient, encrypt, hash};
 
 /// 2025-03-18T12:00:00Z, a Tuesday.
-const NOON: i64 = 1_742_299_200;
+const NOON: Timestamp = Timestamp::from_unix(1_742_299_200);
 const DAY: i64 = 86_400;
 
 /// Runs `recordings` with `--storage DIR/store --identity DIR/key`, where DIR is `dir`. Returns the result, standard output and standard
@@ -29,7 +29,7 @@ async fn run_recordings(dir: &Path, arguments: &str) -> (Result<(), RecordingsEr
         err: &mut err,
         is_terminal: false,
     };
-    let result = run(*command, &mut console, NOON + DAY).await;
+    let result = run(*command, &mut console, NOON.add_seconds(DAY)).await;
     (result, out, String::from_utf8(err).unwrap())
 }
 
@@ -54,7 +54,7 @@ impl Fixture {
     }
 
     /// Stores a recording with one segment per event.
-    fn add_recording(&self, started: i64, mut metadata: Value, events: &[Value]) -> RecordingId {
+    fn add_recording(&self, started: Timestamp, mut metadata: Value, events: &[Value]) -> RecordingId {
         let id = RecordingId::new(started);
         metadata["id"] = id.as_str().into();
         let header =
@@ -127,10 +127,10 @@ impl Fixture {
 async fn filters_by_user_pod_and_time() {
     let fixture = Fixture::new();
     for (started, seconds, user, acting_as, namespace, pod) in [
-        (NOON - 2 * DAY, 60, "ann", None, "shop", "web"),
-        (NOON - DAY, DAY, "bob", None, "shop", "payments-1"),
+        (NOON.add_seconds(-2 * DAY), 60, "ann", None, "shop", "web"),
+        (NOON.add_seconds(-DAY), DAY, "bob", None, "shop", "payments-1"),
         (NOON, 60, "cem", Some("ann"), "bank", "payments-1"),
-        (NOON + DAY - 60, 30, "dee", None, "shop", "payments-2"),
+        (NOON.add_seconds(DAY - 60), 30, "dee", None, "shop", "payments-2"),
     ] {
         let metadata = json!({"username": user, "actingAs": acting_as, "namespace": namespace, "pod": pod});
         fixture.add_recording(started, metadata, &[json!([seconds, "e", "{}"])]);
@@ -266,11 +266,11 @@ async fn shell_without_end_may_still_be_open() {
         (10, "silent", vec![]),
         (5, "ended", vec![output, json!([2, "e", "{}"])]),
     ] {
-        let started = NOON - days_ago * DAY;
+        let started = NOON.add_seconds(-days_ago * DAY);
         let id = fixture.add_recording(started, json!({"username": user}), &events);
         for number in 0..=events.len() {
             let file = std::fs::File::open(fixture.segment_path(&id, number)).unwrap();
-            file.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(started as u64))
+            file.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(started.to_unix() as u64))
                 .unwrap();
         }
     }
@@ -355,7 +355,7 @@ async fn table_has_the_newest_sessions() {
     let fixture = Fixture::new();
     for number in 0..=DEFAULT_LIMIT {
         fixture.add_recording(
-            NOON + number as i64 * 600,
+            NOON.add_seconds(number as i64 * 600),
             json!({"username": format!("u{number}")}),
             &[],
         );

@@ -9,7 +9,7 @@ use super::*;
 use crate::cli::{Cli, Command};
 use crate::commands::init;
 
-const NOW: i64 = 1_790_000_000;
+const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const DAY: i64 = 24 * 3600;
 
 struct Fixture {
@@ -41,11 +41,11 @@ impl Fixture {
         drop(tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default());
         let configuration = Configuration::read(&dir.path().join(file)).unwrap();
         let config = RuntimeConfig::new(&configuration, NOW).unwrap();
-        let clock = Arc::new(AtomicI64::new(NOW));
+        let clock = Arc::new(AtomicI64::new(NOW.to_unix()));
         let now = Arc::clone(&clock);
         let jwks = Arc::new(JwksSources::new(config.cluster.idps()).unwrap());
         let reloader = Reloader::new(ReloadTargets {
-            clock: Arc::new(move || now.load(Ordering::Relaxed)),
+            clock: Arc::new(move || Timestamp::from_unix(now.load(Ordering::Relaxed))),
             startup: configuration,
             validities: vec![config.validity],
             webhook_tls: None,
@@ -113,7 +113,9 @@ impl Fixture {
 #[tokio::test]
 async fn applies_change_after_two_equal_reads() {
     let mut fixture = Fixture::new();
-    fixture.clock.store(NOW + 5, Ordering::Relaxed);
+    fixture
+        .clock
+        .store(NOW.add_seconds(5).to_unix(), Ordering::Relaxed);
     fixture.replace("ttl: 10m", "ttl: 5m");
     assert_eq!(
         (fixture.reloader.read_once(false).await, fixture.ttl()),
@@ -128,7 +130,7 @@ async fn applies_change_after_two_equal_reads() {
         (fixture.reloader.read_once(false).await, fixture.ttl()),
         (POLL_INTERVAL, 240)
     );
-    assert_eq!(fixture.status().loaded_at, NOW + 5);
+    assert_eq!(fixture.status().loaded_at, NOW.add_seconds(5));
 }
 
 #[tokio::test]
@@ -224,11 +226,13 @@ async fn reports_rejection_once_per_change_or_sighup() {
 #[tokio::test]
 async fn applies_config_once_certificate_is_valid() {
     let mut fixture = Fixture::new();
-    fixture.clock.store(NOW - DAY, Ordering::Relaxed);
+    fixture
+        .clock
+        .store(NOW.add_seconds(-DAY).to_unix(), Ordering::Relaxed);
     fixture.replace("ttl: 10m", "ttl: 5m");
     fixture.settle().await;
     assert_eq!((fixture.ttl(), fixture.status().refused), (600, true));
-    fixture.clock.store(NOW, Ordering::Relaxed);
+    fixture.clock.store(NOW.to_unix(), Ordering::Relaxed);
     fixture.settle().await;
     assert_eq!((fixture.ttl(), fixture.status().refused), (300, false));
 }
@@ -335,7 +339,9 @@ async fn reports_keys_that_need_restart() {
 async fn reports_expired_certificate_still_in_use() {
     let mut fixture = Fixture::new();
     let tls = fixture.reloader.targets.tls.load_full();
-    fixture.clock.store(NOW + 3651 * DAY, Ordering::Relaxed);
+    fixture
+        .clock
+        .store(NOW.add_seconds(3651 * DAY).to_unix(), Ordering::Relaxed);
     fixture.settle().await;
     assert!(fixture.status().refused);
     assert!(Arc::ptr_eq(&tls, &fixture.reloader.targets.tls.load()));
@@ -344,10 +350,14 @@ async fn reports_expired_certificate_still_in_use() {
 #[tokio::test]
 async fn warns_before_serving_certificate_expires() {
     let mut fixture = Fixture::new();
-    fixture.clock.store(NOW + 3280 * DAY, Ordering::Relaxed);
+    fixture
+        .clock
+        .store(NOW.add_seconds(3280 * DAY).to_unix(), Ordering::Relaxed);
     fixture.settle().await;
     assert_eq!(fixture.reloader.warning, None);
-    fixture.clock.store(NOW + 3290 * DAY, Ordering::Relaxed);
+    fixture
+        .clock
+        .store(NOW.add_seconds(3290 * DAY).to_unix(), Ordering::Relaxed);
     fixture.settle().await;
     assert!(fixture.reloader.warning.is_some());
 }

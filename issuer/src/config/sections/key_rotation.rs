@@ -1,8 +1,10 @@
 //! The `keyRotation` section, and the keys that a rotation adds to the configured ones.
 
 use std::path::Path;
+use std::time::Duration;
 
 use gatepass_core::policy::key_rotation::{Rotation, Timing, fingerprint};
+use gatepass_core::timestamp::Timestamp;
 use serde::Deserialize;
 
 use crate::ca::keys::secret::entry;
@@ -50,17 +52,17 @@ pub enum Unsupported {
 #[derive(Clone, Debug)]
 pub struct LoadedKeys {
     pub(crate) rotation: Rotation,
-    /// When the client CA was created, in Unix seconds.
-    pub(crate) created_at: i64,
+    /// When the client CA was created.
+    pub(crate) created_at: Timestamp,
     pub(crate) timing: Timing,
     /// The fingerprint of the Secret's [`entry::FINGERPRINTED`], or why the keys cannot be rotated.
     pub(crate) fingerprint: Result<String, Unsupported>,
 }
 
 impl LoadedKeys {
-    /// The age of the client CA, in seconds.
-    pub(crate) fn age(&self, now: i64) -> i64 {
-        (now - self.created_at).max(0)
+    /// The age of the client CA.
+    pub(crate) fn age(&self, now: Timestamp) -> Duration {
+        now.since(self.created_at)
     }
 }
 
@@ -95,7 +97,7 @@ impl Configuration {
         }
     }
 
-    pub(in crate::config) fn loaded_keys(&self, ca: &CaCertificate, now: i64) -> LoadedKeys {
+    pub(in crate::config) fn loaded_keys(&self, ca: &CaCertificate, now: Timestamp) -> LoadedKeys {
         let fingerprint = self.rotatable_keys();
         let mut marker_keys = self.marker.keys.iter();
         let rotation = marker_keys.find_map(|key| Rotation::parse(&self.rotation.text, &key.text));
@@ -105,13 +107,12 @@ impl Configuration {
             rotation.retire_other_keys(now);
         }
         let created_at = ca.validity().not_before + BACKDATING;
-        let interval = self.key_rotation.map(|section| section.interval.0.as_secs());
         LoadedKeys {
             rotation,
             created_at,
             timing: Timing {
                 session_max_age: self.session.max_age.0,
-                due_at: interval.map(|interval| created_at.saturating_add_unsigned(interval)),
+                due_at: self.key_rotation.map(|section| created_at + section.interval.0),
             },
             fingerprint,
         }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gatepass_core::cluster::TrustedKeys;
-use gatepass_core::encoding::timestamp::parse_rfc3339;
+use gatepass_core::timestamp::Timestamp;
 use serde::Deserialize;
 use x509_cert::Certificate;
 use x509_cert::der::Encode as _;
@@ -23,11 +23,11 @@ use crate::ca::signer::{self, Agent, Aws, CaCertificate, KeyService, Vault};
 use crate::config::values::{File, FileKind};
 use crate::config::{InvalidSetting, at_key};
 
-/// The time allowed for all replicas to restart, in seconds.
-const ROLLOUT_TIMEOUT: i64 = 300;
-/// How long replicas trust a new key that they do not sign with yet, in seconds. After this time, the rotation should be complete or
+/// The time allowed for all replicas to restart.
+const ROLLOUT_TIMEOUT: Duration = Duration::from_mins(5);
+/// How long replicas trust a new key that they do not sign with yet. After this time, the rotation should be complete or
 /// abandoned.
-const NEXT_KEY_MAX_AGE: i64 = 24 * 3600;
+const NEXT_KEY_MAX_AGE: Duration = Duration::from_hours(24);
 
 /// The validated `signer` section.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -200,7 +200,7 @@ impl SignerConfig {
     pub(in crate::config) fn build(
         &self,
         directory: &Path,
-        now: i64,
+        now: Timestamp,
     ) -> Result<signer::Signer, InvalidSetting> {
         if let Key::File(key) = &self.key {
             let ca_pem = self.certificates.text.split(KEY_HEADER_PREFIX).next();
@@ -249,10 +249,10 @@ impl SignerConfig {
     pub(in crate::config) fn trusted_keys(
         &self,
         ttl: Duration,
-        now: i64,
+        now: Timestamp,
     ) -> Result<TrustedKeys, InvalidSetting> {
         let switched_at = self.switched_at.as_deref().map(|text| {
-            let time = parse_rfc3339(text).filter(|time| *time < now + 24 * 3600);
+            let time = Timestamp::parse_rfc3339(text).filter(|time| *time < now + Duration::from_hours(24));
             time.ok_or_else(|| {
                 InvalidSetting::new(
                     "signer.switchedAt",
@@ -260,9 +260,9 @@ impl SignerConfig {
                 )
             })
         });
-        let previous_until = switched_at.transpose()?.map_or(0, |time| {
-            (time + ROLLOUT_TIMEOUT).saturating_add_unsigned(ttl.as_secs())
-        });
+        let previous_until = switched_at
+            .transpose()?
+            .map_or(Timestamp::MIN, |time| time + ROLLOUT_TIMEOUT + ttl);
         let (_, _, current_index) = self.certificates();
         let ca_keys = self
             .trusted_certificates()
@@ -272,9 +272,11 @@ impl SignerConfig {
                 let expiry = match order {
                     Ordering::Less => previous_until,
                     Ordering::Equal => TrustedKeys::ALWAYS,
-                    Ordering::Greater => NEXT_KEY_MAX_AGE.saturating_add_unsigned(
-                        certificate.validity().not_before.to_unix_duration().as_secs(),
-                    ),
+                    Ordering::Greater => {
+                        Timestamp::from_unix(0)
+                            + certificate.validity().not_before.to_unix_duration()
+                            + NEXT_KEY_MAX_AGE
+                    }
                 };
                 Some((certificate.subject_public_key_info().to_der().ok()?, expiry))
             });
@@ -282,7 +284,7 @@ impl SignerConfig {
         let mac_until = match current_index {
             _ if matches!(self.key, Key::File(_)) => TrustedKeys::ALWAYS,
             0 | 1 => previous_until,
-            _ => 0,
+            _ => Timestamp::MIN,
         };
         Ok(TrustedKeys {
             ca_keys: ca_keys.collect(),
@@ -297,7 +299,7 @@ mod tests {
 
     use super::*;
 
-    const NOW: i64 = 1_790_000_000;
+    const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 
     impl SignerConfig {
         /// Changes the path of one of [`Self::files`].
@@ -308,7 +310,10 @@ mod tests {
 
     /// Returns the times at which trust expires for MAC-protected tokens and for each CA key. The keys were added in this order: the file
     /// key, `a`, `b`.
-    fn trusted_until(key: &str, switched_at: Option<&str>) -> Result<(i64, Vec<i64>), InvalidSetting> {
+    fn trusted_until(
+        key: &str,
+        switched_at: Option<&str>,
+    ) -> Result<(Timestamp, Vec<Timestamp>), InvalidSetting> {
         let section =
             json!({"agent": {"certificate": "ca.crt", "socket": "s", "key": key}, "switchedAt": switched_at});
         let mut signer: SignerConfig = serde_json::from_value(section).unwrap();
@@ -325,14 +330,24 @@ mod tests {
 
     #[test]
     fn trusts_previous_key_briefly_after_switch() {
-        let (now, grace_end, always) = (Some("2026-09-21T14:13:20Z"), NOW + 900, TrustedKeys::ALWAYS);
+        let (now, grace_end, always) = (
+            Some("2026-09-21T14:13:20Z"),
+            NOW.add_seconds(900),
+            TrustedKeys::ALWAYS,
+        );
         let tomorrow = pki::ten_year_validity(NOW).0 + NEXT_KEY_MAX_AGE;
-        assert_eq!(trusted_until("a", None), Ok((0, vec![0, always, tomorrow])));
+        assert_eq!(
+            trusted_until("a", None),
+            Ok((Timestamp::MIN, vec![Timestamp::MIN, always, tomorrow]))
+        );
         assert_eq!(
             trusted_until("a", now),
             Ok((grace_end, vec![grace_end, always, tomorrow]))
         );
-        assert_eq!(trusted_until("b", now), Ok((0, vec![grace_end, always])));
+        assert_eq!(
+            trusted_until("b", now),
+            Ok((Timestamp::MIN, vec![grace_end, always]))
+        );
         assert_eq!(
             trusted_until("a", Some("2062-09-21T14:13:20Z"))
                 .unwrap_err()

@@ -2,6 +2,7 @@
 
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::shell::frames;
+use gatepass_core::timestamp::Timestamp;
 
 use super::Caller;
 use super::budget::Limit;
@@ -81,7 +82,7 @@ impl Reporter {
         }
     }
 
-    pub(super) fn now(&self) -> i64 {
+    pub(super) fn now(&self) -> Timestamp {
         (self.app.clock)()
     }
 

@@ -86,7 +86,7 @@ impl FakeState {
 
     /// The value of the `Date` header, in the format that Go's HTTP server uses.
     fn date(&self) -> Option<String> {
-        let time = (self.clock.as_ref()?)() - self.clock_skew;
+        let time = (self.clock.as_ref()?)().to_unix() - self.clock_skew;
         let time = OffsetDateTime::from_unix_timestamp(time).unwrap();
         Some(time.format(&Rfc2822).unwrap().replace("+0000", "GMT"))
     }

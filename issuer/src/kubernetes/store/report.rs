@@ -10,6 +10,7 @@ use gatepass_api::revocation::status::{ACCEPTED, Status};
 use gatepass_api::revocation::verdict::{CONFIRMATION_TIMEOUT, SETTLE_TIME};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
+use gatepass_core::timestamp::Timestamp;
 use kube::api::{Patch, PatchParams};
 use serde_json::Value;
 use tokio::sync::{Notify, mpsc};
@@ -40,7 +41,7 @@ pub(super) struct Observations {
 }
 
 impl Observations {
-    pub(super) fn new(started_at: i64) -> Self {
+    pub(super) fn new(started_at: Timestamp) -> Self {
         Self {
             seen: Mutex::new(Seen::new(started_at)),
             ..Self::default()

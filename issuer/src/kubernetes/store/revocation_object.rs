@@ -4,6 +4,7 @@ use gatepass_api::revocation::status::Status;
 use gatepass_api::revocation::{RevocationSpec, Target};
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::revocation::{SpecError, ValidRevocation};
+use gatepass_core::timestamp::Timestamp;
 use kube::api::{DynamicObject, Preconditions};
 use serde_json::Value;
 
@@ -17,8 +18,7 @@ pub(super) struct RevocationObject {
     uid: String,
     pub(super) version: String,
     pub(super) generation: Option<i64>,
-    /// Unix seconds.
-    pub(super) created_at: Option<i64>,
+    pub(super) created_at: Option<Timestamp>,
     spec: Result<RevocationSpec, String>,
     pub(super) status: Status,
 }
@@ -32,7 +32,9 @@ impl RevocationObject {
             uid: metadata.uid.unwrap_or_default(),
             version: metadata.resource_version.unwrap_or_default(),
             generation: metadata.generation,
-            created_at: metadata.creation_timestamp.map(|time| time.0.as_second()),
+            created_at: metadata
+                .creation_timestamp
+                .map(|time| Timestamp::from_unix(time.0.as_second())),
             spec: serde_json::from_value(take("spec")).map_err(|error| format!("spec: {error}")),
             status: serde_json::from_value(take("status")).unwrap_or_default(),
         }

@@ -3,16 +3,17 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
+use std::time::Duration;
 
 use gatepass_api::revocation::status::Account;
 use gatepass_api::revocation::{Subject, Target};
-use gatepass_core::encoding::timestamp::rfc3339;
+use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::ids;
 
 use super::spelling::{Spelling, similarity};
 
-/// How long a name or an account is remembered, in seconds. It must be longer than a weekend, during which most users get no certificates.
-const MAX_AGE: i64 = 7 * 24 * 3600;
+/// How long a name or an account is remembered. It must be longer than a weekend, during which most users get no certificates.
+const MAX_AGE: Duration = Duration::from_hours(7 * 24);
 /// At least this many of the latest session IDs and credential IDs are remembered, and at most twice as many.
 const MIN_IDS: usize = 50_000;
 /// The maximum number of similar names to suggest.
@@ -28,17 +29,16 @@ pub(crate) struct Sighting<'a> {
     pub(crate) groups: &'a [String],
     pub(crate) is_workload: bool,
     pub(crate) session: &'a str,
-    /// Unix seconds.
-    pub(crate) login_time: i64,
-    /// When the claims were mapped to this username, in Unix seconds. A credential keeps its username after the account is renamed.
-    pub(crate) issued_at: i64,
+    pub(crate) login_time: Timestamp,
+    /// When the claims were mapped to this username. A credential keeps its username after the account is renamed.
+    pub(crate) issued_at: Timestamp,
 }
 
 /// What this replica has seen.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
-    /// When this replica started, in Unix seconds.
-    started_at: i64,
+    /// When this replica started.
+    started_at: Timestamp,
     /// Usernames, groups and UIDs. A subject ID is stored as the UID that it is by default.
     names: HashMap<Target, Name>,
     /// The latest sighting of each user's account, by subject ID. Workloads are left out, because several can share a subject.
@@ -51,22 +51,21 @@ pub(super) struct Seen {
     hasher: RandomState,
 }
 
-/// Times in Unix seconds.
 #[derive(Debug, Default)]
 struct Name {
-    last_issued: i64,
-    last_login: i64,
+    last_issued: Timestamp,
+    last_login: Timestamp,
 }
 
 #[derive(Debug)]
 pub(super) struct NamedAccount {
     pub(super) username: String,
-    pub(super) issued_at: i64,
+    pub(super) issued_at: Timestamp,
     pub(super) account: Account,
 }
 
 impl Seen {
-    pub(super) fn new(started_at: i64) -> Self {
+    pub(super) fn new(started_at: Timestamp) -> Self {
         Self {
             started_at,
             ..Self::default()
@@ -112,7 +111,7 @@ impl Seen {
                 provider: sighting.provider.into(),
                 subject_id: subject_id.into(),
                 uid: sighting.uid.into(),
-                seen: rfc3339(sighting.issued_at),
+                seen: sighting.issued_at.to_rfc3339(),
             },
         };
         self.accounts.insert(subject_id.into(), account);
@@ -127,10 +126,10 @@ impl Seen {
         self.ids.insert(self.hasher.hash_one(id))
     }
 
-    pub(super) fn forget_old(&mut self, now: i64) {
-        self.names.retain(|_, name| now - name.last_issued < MAX_AGE);
+    pub(super) fn forget_old(&mut self, now: Timestamp) {
+        self.names.retain(|_, name| now.since(name.last_issued) < MAX_AGE);
         self.accounts
-            .retain(|_, account| now - account.issued_at < MAX_AGE);
+            .retain(|_, account| now.since(account.issued_at) < MAX_AGE);
     }
 
     pub(super) fn contains(&self, target: &Target) -> bool {
@@ -157,7 +156,7 @@ impl Seen {
     }
 
     /// The targets that probably mean the same user or group as `target`, each with the time of its latest login.
-    pub(super) fn other_spellings(&self, target: &Target) -> Vec<(Target, i64)> {
+    pub(super) fn other_spellings(&self, target: &Target) -> Vec<(Target, Timestamp)> {
         let candidates = match target {
             Target::Session(_) | Target::CredentialId(_) => Vec::new(),
             // Some providers' URLs end with a slash, which is easily added or left out.
@@ -200,12 +199,12 @@ impl Seen {
             .filter(move |other| other.kind() == target.kind() && **other != target)
     }
 
-    /// The start of the period that this replica remembers, in Unix seconds.
-    pub(super) fn since(&self, now: i64) -> i64 {
+    /// The start of the period that this replica remembers.
+    pub(super) fn since(&self, now: Timestamp) -> Timestamp {
         self.started_at.max(now - MAX_AGE)
     }
 
-    pub(super) fn started_at(&self) -> i64 {
+    pub(super) fn started_at(&self) -> Timestamp {
         self.started_at
     }
 }

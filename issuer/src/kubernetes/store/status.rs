@@ -10,8 +10,8 @@ use gatepass_api::revocation::status::{
     ACCEPTED, ACCOUNTS_REVOKED, Account, Condition, MAX_ACCOUNTS, OTHER_SPELLINGS, STREAMS_CLOSED, Status,
 };
 use gatepass_api::revocation::{CHECKED, NOT_ASKED, Target, UNKNOWN_NAME};
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::policy::revocation::{RevocationCache, ValidRevocation};
+use gatepass_core::timestamp::Timestamp;
 use serde_json::{Value, json};
 
 use super::revocation_object::RevocationObject;
@@ -31,7 +31,7 @@ pub(super) struct Replica<'a> {
     /// Whether an API server has called the webhook, so that requests can avoid the gateway.
     pub(super) is_direct: bool,
     pub(super) revocations: &'a RevocationCache,
-    pub(super) now: i64,
+    pub(super) now: Timestamp,
 }
 
 pub(super) struct StatusUpdate {
@@ -46,7 +46,7 @@ struct Draft<'a> {
     object: &'a RevocationObject,
     status: Status,
     is_changed: bool,
-    now: i64,
+    now: Timestamp,
 }
 
 impl Replica<'_> {
@@ -91,14 +91,14 @@ impl Replica<'_> {
             let message = format!(
                 "No API server has called this issuer's authorization webhook since {}, so this revocation may have no effect. Check the \
                  API server's --authorization-config flag and its log.",
-                rfc3339(self.seen.started_at())
+                self.seen.started_at().to_rfc3339()
             );
             (NOT_ASKED, message)
         } else if old.reason() == CHECKED || self.seen.contains(target) {
             let message = "The revocation is enforced until it expires or is deleted.";
             (CHECKED, message.to_owned())
         } else {
-            let mut message = format!("Not seen here since {}.", rfc3339(self.seen.since(self.now)));
+            let mut message = format!("Not seen here since {}.", self.seen.since(self.now).to_rfc3339());
             let similar_names = self.seen.similar_names(target);
             if !similar_names.is_empty() {
                 message += &format!(" Similar names: {}.", similar_names.join(", "));
@@ -229,7 +229,7 @@ impl Draft<'_> {
             reason: reason.into(),
             message,
             last_transition_time: old
-                .map_or_else(|| rfc3339(self.now), |old| old.last_transition_time.clone()),
+                .map_or_else(|| self.now.to_rfc3339(), |old| old.last_transition_time.clone()),
             observed_generation: self.object.generation,
         };
         self.remove(kind);

@@ -7,6 +7,7 @@ use gatepass_core::cluster::Cluster;
 use gatepass_core::policy::sudo::{Error, REQUEST_RETENTION, RoleRequest, is_request_id};
 use gatepass_core::policy::user::UserSession;
 use gatepass_core::refusal::Refusal;
+use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::marker::MarkerKeys;
 use kube::Client;
 use kube::api::{
@@ -127,12 +128,12 @@ impl SudoRequests {
     }
 
     /// Deletes old requests. `now` is the API server's time.
-    pub(super) async fn sweep(&self, now: i64) -> Result<(), kube::Error> {
+    pub(super) async fn sweep(&self, now: Timestamp) -> Result<(), kube::Error> {
         let mut expired_names = Vec::new();
         let listing = self.0.list(ListParams::default(), |object| {
             if object
                 .creation_timestamp()
-                .is_some_and(|created| created.0.as_second() < now - REQUEST_RETENTION)
+                .is_some_and(|created| created.0.as_second() < (now - REQUEST_RETENTION).to_unix())
             {
                 expired_names.push(object.name_any());
             }

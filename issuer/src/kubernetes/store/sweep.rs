@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use gatepass_core::timestamp::Timestamp;
 use hyper::{Request, header};
 use kube::api::DeleteParams;
 use kube::client::Body;
@@ -14,8 +15,8 @@ use super::{Store, error_message};
 /// The interval between sweeps. It can be long, because an expired revocation has no effect.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 const SWEEPS_PER_HOUR: u64 = 3600 / SWEEP_INTERVAL.as_secs();
-/// The maximum skew between the local clock and the API server's, in seconds. With a larger skew, nothing is deleted.
-const MAX_CLOCK_SKEW: i64 = 30;
+/// The maximum skew between the local clock and the API server's. With a larger skew, nothing is deleted.
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(30);
 
 /// Errors that abort a sweep.
 #[derive(Debug, thiserror::Error)]
@@ -79,9 +80,9 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the API server's time in Unix seconds, or an error if the local clock differs too much. If the sweep relied on one clock and
+    /// Returns the API server's time, or an error if the local clock differs too much. If the sweep relied on one clock and
     /// that clock ran ahead, it would delete revocations for all replicas before they expire.
-    async fn verified_server_time(&self) -> Result<i64, SweepError> {
+    async fn verified_server_time(&self) -> Result<Timestamp, SweepError> {
         let request = Request::get("/version").body(Body::empty());
         let response = self
             .resource
@@ -90,10 +91,10 @@ impl Store {
             .await?;
         let date = response.headers().get(header::DATE);
         let date = date.and_then(|date| OffsetDateTime::parse(date.to_str().ok()?, &Rfc2822).ok());
-        let time = date.ok_or(SweepError::MissingDate)?.unix_timestamp();
-        let skew = (self.clock)() - time;
-        if skew.abs() > MAX_CLOCK_SKEW {
-            return Err(SweepError::ClockSkew(skew));
+        let time = Timestamp::from_unix(date.ok_or(SweepError::MissingDate)?.unix_timestamp());
+        let now = (self.clock)();
+        if now.abs_diff(time) > MAX_CLOCK_SKEW {
+            return Err(SweepError::ClockSkew(now.to_unix() - time.to_unix()));
         }
         Ok(time)
     }

@@ -2,6 +2,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use gatepass_api::revocation::{RevocationSpec, Target};
 use gatepass_core::policy::revocation::{MAX_VIEW_AGE, Mode, ValidRevocation};
+use gatepass_core::timestamp::Timestamp;
 use serde_json::{Value, json};
 
 use super::fake::FakeApiServer;
@@ -9,7 +10,7 @@ use super::revocation_object::RevocationObject;
 use super::sweep::SweepError;
 use super::*;
 
-const NOW: i64 = 1_790_000_000;
+const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaa";
 
 fn revocation_object(spec: serde_json::Value) -> RevocationObject {
@@ -30,7 +31,10 @@ fn defaults_cutoff_to_creation_time() {
     assert_eq!(without_cutoff.validate().unwrap().logged_in_before(), NOW);
     let with_cutoff =
         revocation_object(json!({"target": {"user": "alice"}, "loggedInBefore": "2026-09-21T14:13:19Z"}));
-    assert_eq!(with_cutoff.validate().unwrap().logged_in_before(), NOW - 1);
+    assert_eq!(
+        with_cutoff.validate().unwrap().logged_in_before(),
+        NOW.add_seconds(-1)
+    );
 }
 
 /// A store backed by the fake API server, with its revocation cache and a manual clock.
@@ -45,9 +49,12 @@ impl Fixture {
     fn new() -> Self {
         let api_server = FakeApiServer::default();
         let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
-        let time = Arc::new(AtomicI64::new(NOW));
+        let time = Arc::new(AtomicI64::new(NOW.to_unix()));
         let clock = Arc::clone(&time);
-        let store = api_server.store(&revocations, Arc::new(move || clock.load(Ordering::SeqCst)));
+        let store = api_server.store(
+            &revocations,
+            Arc::new(move || Timestamp::from_unix(clock.load(Ordering::SeqCst))),
+        );
         Self {
             api_server,
             store: Arc::new(store),
@@ -64,8 +71,9 @@ impl Fixture {
         }
     }
 
-    fn cache_age(&self) -> Option<i64> {
-        self.revocations.age(self.time.load(Ordering::SeqCst))
+    fn cache_age(&self) -> Option<u64> {
+        let now = Timestamp::from_unix(self.time.load(Ordering::SeqCst));
+        self.revocations.age(now).map(|age| age.as_secs())
     }
 
     fn insert(&self, name: &str, spec: Value) {
@@ -99,7 +107,7 @@ async fn cache_stays_fresh_without_events() {
     let fixture = Fixture::new();
     assert_eq!(fixture.cache_age(), None);
     let watch_task = tokio::spawn(Arc::clone(&fixture.store).watch_forever());
-    for (slow, max_age) in [(false, 5), (true, MAX_VIEW_AGE)] {
+    for (slow, max_age) in [(false, 5), (true, MAX_VIEW_AGE.as_secs())] {
         fixture.api_server.state().slow = slow;
         for _ in 0..30 {
             fixture.advance_clocks(1).await;
@@ -400,7 +408,9 @@ async fn sweep_deletes_only_expired_unchanged_objects() {
     let (status_queue, _receiver) = mpsc::channel(STATUS_QUEUE_SIZE);
     fixture.store.relist(&status_queue).await.unwrap();
     let sweep_at = async |seconds: i64| {
-        fixture.time.store(NOW + seconds, Ordering::SeqCst);
+        fixture
+            .time
+            .store(NOW.add_seconds(seconds).to_unix(), Ordering::SeqCst);
         fixture.store.sweep().await.unwrap();
     };
     fixture.api_server.take_requests();
@@ -439,8 +449,8 @@ async fn sweep_requires_agreeing_clocks() {
     fixture.store.relist(&status_queue).await.unwrap();
     const SKEW: i64 = 13 * 3600;
     // Either the replica's clock or the API server's is ahead.
-    for (time, clock_skew) in [(NOW + SKEW, SKEW), (NOW, -SKEW)] {
-        fixture.time.store(time, Ordering::SeqCst);
+    for (time, clock_skew) in [(NOW.add_seconds(SKEW), SKEW), (NOW, -SKEW)] {
+        fixture.time.store(time.to_unix(), Ordering::SeqCst);
         fixture.api_server.state().clock_skew = clock_skew;
         let error = fixture.store.sweep().await.unwrap_err();
         assert!(
@@ -449,7 +459,9 @@ async fn sweep_requires_agreeing_clocks() {
         );
         assert_eq!(fixture.stored_names(), ["r"]);
     }
-    fixture.time.store(NOW + SKEW, Ordering::SeqCst);
+    fixture
+        .time
+        .store(NOW.add_seconds(SKEW).to_unix(), Ordering::SeqCst);
     fixture.api_server.state().clock = None;
     let error = fixture.store.sweep().await.unwrap_err();
     assert!(matches!(error, SweepError::MissingDate), "{error}");

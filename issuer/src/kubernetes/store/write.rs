@@ -1,10 +1,10 @@
 //! Writes revocations.
 
 use gatepass_api::revocation::{GROUP, KIND, RevocationSpec, VERSION};
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_core::flows::logout::Logout;
 use gatepass_core::policy::revocation::ValidRevocation;
 use gatepass_core::refusal::Refusal;
+use gatepass_core::timestamp::Timestamp;
 use kube::api::{DynamicObject, PostParams};
 use serde_json::json;
 
@@ -130,9 +130,9 @@ pub(super) fn merge(old: &ValidRevocation<'_>, new: &ValidRevocation<'_>) -> Opt
     }
     Some(RevocationSpec {
         target: new.spec().target.clone(),
-        logged_in_before: Some(rfc3339(cutoff)),
+        logged_in_before: Some(cutoff.to_rfc3339()),
         block_issuance: blocks_issuance,
         reason: new.spec().reason.clone().or_else(|| old.spec().reason.clone()),
-        expires_at: expiry.map(rfc3339),
+        expires_at: expiry.map(Timestamp::to_rfc3339),
     })
 }

@@ -1,5 +1,6 @@
 use axum::body::Body;
 use axum::http::Request;
+use gatepass_core::timestamp::Timestamp;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -19,7 +20,7 @@ struct Replica {
 /// A replica that is listening but has not read the revocations yet.
 fn start_replica(mode: Mode) -> Replica {
     let issuer = TestIssuer::new();
-    let clock = Arc::new(AtomicI64::new(NOW));
+    let clock = Arc::new(AtomicI64::new(NOW.to_unix()));
     let now = Arc::clone(&clock);
     let readiness = Readiness::default();
     readiness.set(true);
@@ -34,7 +35,7 @@ fn start_replica(mode: Mode) -> Replica {
         revocations: Arc::new(RevocationCache::new(mode)),
         metrics: Arc::default(),
         is_new_installation: Arc::default(),
-        clock: Arc::new(move || now.load(Ordering::Relaxed)),
+        clock: Arc::new(move || Timestamp::from_unix(now.load(Ordering::Relaxed))),
     };
     Replica {
         health,
@@ -53,9 +54,10 @@ impl Replica {
         (parts.status.as_u16(), media_type, body.to_vec())
     }
 
-    /// Returns the status and the `revocation` member of `/readyz` at `NOW + seconds`.
+    /// Returns the status and the `revocation` member of `/readyz` at `NOW.add_seconds(seconds)`.
     async fn readyz_at(&self, seconds: i64) -> (u16, Value) {
-        self.clock.store(NOW + seconds, Ordering::Relaxed);
+        self.clock
+            .store(NOW.add_seconds(seconds).to_unix(), Ordering::Relaxed);
         let (status, _, body) = self.get("/readyz").await;
         let body: Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(body["ready"], status == 200);
@@ -90,7 +92,7 @@ async fn stale_cache_fails_readiness_only_in_strict_mode() {
             (actual_status, &revocation["stale"], &revocation["ageSeconds"]),
             (status, &json!(true), &json!(11))
         );
-        replica.health.revocations.mark_synced(NOW + 11);
+        replica.health.revocations.mark_synced(NOW.add_seconds(11));
         assert_eq!(replica.readyz_at(11).await.0, 200);
     }
 }
@@ -147,7 +149,7 @@ async fn break_glass_kit_skips_waiting_for_providers() {
 #[tokio::test]
 async fn serves_openmetrics() {
     let replica = start_replica(Mode::BestEffort);
-    replica.health.revocations.mark_synced(NOW - 2);
+    replica.health.revocations.mark_synced(NOW.add_seconds(-2));
     let (status, media_type, body) = replica.get("/metrics").await;
     assert_eq!((status, media_type.as_str()), (200, metrics::MEDIA_TYPE));
     let text = String::from_utf8(body).unwrap();

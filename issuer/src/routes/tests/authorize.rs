@@ -150,7 +150,7 @@ async fn is_not_served_on_the_user_listener() {
 #[tokio::test]
 async fn fails_when_revocations_are_unknown() {
     let stale_issuer = TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", "mode: strict"));
-    stale_issuer.app.revocations.mark_synced(NOW - 11);
+    stale_issuer.app.revocations.mark_synced(NOW.add_seconds(-11));
     post_review(&stale_issuer, &review())
         .await
         .assert_refused(503, "revocation_view_stale");

@@ -14,7 +14,7 @@ const EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 
 fn claims() -> Value {
     json!({
-        "iss": ISSUER, "aud": CLIENT, "sub": "subject-1", "iat": NOW, "exp": NOW + 120, "jti": "j-1", "sid": "s-1",
+        "iss": ISSUER, "aud": CLIENT, "sub": "subject-1", "iat": NOW, "exp": NOW.add_seconds(120), "jti": "j-1", "sid": "s-1",
         "events": {EVENT: {}},
     })
 }
@@ -104,9 +104,9 @@ async fn revokes_subject_for_session_lifetime() {
 async fn revocation_cutoff_only_moves_forward() {
     let issuer = TestIssuer::new();
     for (iat, cutoff) in [
-        (NOW - 100, "14:11:40"),
+        (NOW.add_seconds(-100), "14:11:40"),
         (NOW, "14:13:20"),
-        (NOW - 200, "14:13:20"),
+        (NOW.add_seconds(-200), "14:13:20"),
         (NOW, "14:13:20"),
     ] {
         assert_eq!(
@@ -208,18 +208,30 @@ async fn rejects_wrong_audience() {
 
 #[tokio::test]
 async fn rejects_iat_out_of_range() {
-    assert_claims_refused(json!({"iat": NOW + 31}), id_token::Error::NotYetValid(31)).await;
-    assert_accepted(&sign(&claims_with(&json!({"iat": NOW + 30})))).await;
-    assert_claims_refused(json!({"iat": NOW - 301}), logout_token::Error::TooOld(301)).await;
-    assert_accepted(&sign(&claims_with(&json!({"iat": NOW - 300})))).await;
+    assert_claims_refused(
+        json!({"iat": NOW.add_seconds(31)}),
+        id_token::Error::NotYetValid(Duration::from_secs(31)),
+    )
+    .await;
+    assert_accepted(&sign(&claims_with(&json!({"iat": NOW.add_seconds(30)})))).await;
+    assert_claims_refused(
+        json!({"iat": NOW.add_seconds(-301)}),
+        logout_token::Error::TooOld(Duration::from_secs(301)),
+    )
+    .await;
+    assert_accepted(&sign(&claims_with(&json!({"iat": NOW.add_seconds(-300)})))).await;
     assert_claims_refused(json!({"iat": null}), "`iat`").await;
     assert_claims_refused(json!({"iat": "now"}), "`iat`").await;
 }
 
 #[tokio::test]
 async fn rejects_expired_token() {
-    assert_claims_refused(json!({"exp": NOW - 30}), id_token::Error::Expired(30)).await;
-    assert_accepted(&sign(&claims_with(&json!({"exp": NOW - 29})))).await;
+    assert_claims_refused(
+        json!({"exp": NOW.add_seconds(-30)}),
+        id_token::Error::Expired(Duration::from_secs(30)),
+    )
+    .await;
+    assert_accepted(&sign(&claims_with(&json!({"exp": NOW.add_seconds(-29)})))).await;
     assert_claims_refused(json!({"exp": "never"}), "`exp`").await;
 }
 

@@ -63,7 +63,7 @@ async fn issues_one_hour_token_for_matching_nonce() {
     let issuer = issuer();
     let credential = browser_credential(&issuer, "one", json!({}), None).await;
     assert_eq!(credential.proof, Proof::Cookie);
-    assert_eq!(credential.login().unwrap().not_after, NOW + 3600);
+    assert_eq!(credential.login().unwrap().not_after, NOW.add_seconds(3600));
     assert!(
         log_in(&issuer, "one", json!({"nonce": "two"}), None)
             .await

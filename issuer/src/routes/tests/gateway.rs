@@ -309,8 +309,11 @@ async fn rejects_unbound_forged_or_expired_token() {
             .await,
         "neither a token nor a client certificate",
     );
-    fixture.issuer.clock.store(NOW + 600, Ordering::Relaxed);
-    fixture.issuer.app.revocations.mark_synced(NOW + 600);
+    fixture
+        .issuer
+        .clock
+        .store(NOW.add_seconds(600).to_unix(), Ordering::Relaxed);
+    fixture.issuer.app.revocations.mark_synced(NOW.add_seconds(600));
     assert_unauthorized(fixture.list_pods(&[]).await, "has expired");
 }
 
@@ -376,9 +379,15 @@ async fn denies_when_revoked_or_cache_is_stale() {
         .revocations
         .update(|view| view.remove("dev", &target));
     // The cache was last synced at `NOW`, and the gateway trusts it for 30 s.
-    fixture.issuer.clock.store(NOW + 30, Ordering::Relaxed);
+    fixture
+        .issuer
+        .clock
+        .store(NOW.add_seconds(30).to_unix(), Ordering::Relaxed);
     assert_eq!(fixture.list_pods(&[]).await.0, 200);
-    fixture.issuer.clock.store(NOW + 31, Ordering::Relaxed);
+    fixture
+        .issuer
+        .clock
+        .store(NOW.add_seconds(31).to_unix(), Ordering::Relaxed);
     assert_eq!(fixture.list_pods(&[]).await.0, 503);
 }
 
@@ -387,9 +396,9 @@ async fn rejects_requests_while_watch_is_disconnected() {
     let fixture = GatewayFixture::new().await;
     let TestIssuer { app, clock, .. } = &fixture.issuer;
     app.revocations.mark_disconnected("connection refused");
-    clock.store(NOW + 10, Ordering::Relaxed);
+    clock.store(NOW.add_seconds(10).to_unix(), Ordering::Relaxed);
     assert_eq!(fixture.list_pods(&[]).await.0, 200);
-    clock.store(NOW + 11, Ordering::Relaxed);
+    clock.store(NOW.add_seconds(11).to_unix(), Ordering::Relaxed);
     let (status, body) = fixture.list_pods(&[]).await;
     let reason = "Gatepass: the issuer cannot read revocations, so it rejects all requests: connection refused; contact your platform team";
     assert_eq!((status, &body["message"]), (503, &json!(reason)));

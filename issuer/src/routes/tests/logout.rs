@@ -27,9 +27,9 @@ fn with_body(body: Value) -> ExchangeRequest {
     }
 }
 
-fn logged_in_at(login_time: i64) -> ExchangeRequest {
+fn logged_in_at(login_time: Timestamp) -> ExchangeRequest {
     let mut request = ExchangeRequest::new();
-    request.login = ClientSession::new(login_time.unsigned_abs());
+    request.login = ClientSession::new(login_time.to_unix().unsigned_abs());
     request.claims = claims(&request.login);
     request.claims["iat"] = json!(login_time);
     request
@@ -67,7 +67,7 @@ fn revoke_delegation_request(delegation_id: &str) -> ExchangeRequest {
 }
 
 /// Revokes a session directly in the store, as the dashboard's logout does. Returns whether it succeeded.
-async fn log_out(issuer: &TestIssuer, session: String, login_time: i64) -> bool {
+async fn log_out(issuer: &TestIssuer, session: String, login_time: Timestamp) -> bool {
     let logout = issuer
         .app
         .config
@@ -143,7 +143,13 @@ async fn enforces_logout_limit_across_replicas() {
     let app = &mut replica.app;
     app.store = Arc::new(issuer.api_server.store(&app.revocations, Arc::clone(&app.clock)));
     // These revocations have already expired, but they count against the limit until the periodic cleanup deletes them.
-    let log_out_expired = |number| log_out(&issuer, session_id("subject-1", number), NOW - 13 * 3600);
+    let log_out_expired = |number| {
+        log_out(
+            &issuer,
+            session_id("subject-1", number),
+            NOW.add_seconds(-13 * 3600),
+        )
+    };
     futures_util::future::join_all((0..MAX_REVOKED_SESSIONS + 50).map(log_out_expired)).await;
     assert_eq!(issuer.stored_revocations().len(), MAX_REVOKED_SESSIONS);
     let _never_returns =
@@ -218,8 +224,8 @@ async fn logout_is_idempotent() {
 #[tokio::test]
 async fn accepts_expired_token() {
     let issuer = TestIssuer::new();
-    let mut request = logged_in_at(NOW - 3600);
-    request.claims["exp"] = json!(NOW - 3000);
+    let mut request = logged_in_at(NOW.add_seconds(-3600));
+    request.claims["exp"] = json!(NOW.add_seconds(-3000));
     assert_logged_out(&issuer.post_to(PATH, &logout_request(request)).await);
     assert_eq!(
         issuer.stored_revocations()[0].spec.logged_in_before.as_deref(),
@@ -230,7 +236,7 @@ async fn accepts_expired_token() {
 #[tokio::test]
 async fn revokes_session_that_appears_expired() {
     let issuer = TestIssuer::new();
-    let expired_by_issuer_clock = logged_in_at(NOW - 13 * 3600);
+    let expired_by_issuer_clock = logged_in_at(NOW.add_seconds(-13 * 3600));
     assert_logged_out(
         &issuer
             .post_to(PATH, &logout_request(expired_by_issuer_clock))
@@ -251,7 +257,9 @@ async fn sweeps_expired_revocations() {
     let sleep_minutes = async |n: u64| tokio::time::sleep(Duration::from_secs(60 * n)).await;
     // The webhook accepts a session marker for 30 s past its expiry, so the revocation must last that long too.
     for (elapsed, count) in [(0, 1), (12 * 3600 + 29, 1), (12 * 3600 + 30, 0)] {
-        issuer.clock.store(NOW + elapsed, Ordering::Relaxed);
+        issuer
+            .clock
+            .store(NOW.add_seconds(elapsed).to_unix(), Ordering::Relaxed);
         sleep_minutes(3).await;
         assert_eq!(issuer.stored_revocations().len(), count, "{elapsed}");
     }

@@ -70,7 +70,10 @@ fn insufficient_acr(required: &[&str], reported: &[&str]) -> Refusal {
 impl TestUser<'_> {
     async fn send(&mut self, path: &str, members: Value) -> Outcome {
         let now = (self.issuer.app.clock)();
-        merge(&mut self.session.claims, &json!({"iat": now, "exp": now + 120}));
+        merge(
+            &mut self.session.claims,
+            &json!({"iat": now, "exp": now + Duration::from_secs(120)}),
+        );
         self.session.proof_claims = json!({"iat": now});
         self.session.members = members;
         self.issuer.post_to(path, &self.session).await
@@ -152,10 +155,11 @@ impl Outcome {
 }
 
 impl TestIssuer {
-    /// Sets the clock to `NOW + seconds`, and marks the revocation cache as synced at that time.
+    /// Sets the clock to `NOW.add_seconds(seconds)`, and marks the revocation cache as synced at that time.
     pub(super) fn set_clock_offset(&self, seconds: i64) {
-        self.clock.store(NOW + seconds, Ordering::Relaxed);
-        self.app.revocations.mark_synced(NOW + seconds);
+        self.clock
+            .store(NOW.add_seconds(seconds).to_unix(), Ordering::Relaxed);
+        self.app.revocations.mark_synced(NOW.add_seconds(seconds));
     }
 
     pub(super) async fn revoke(&self, target: Target) {
@@ -289,8 +293,8 @@ async fn rejects_weak_stale_or_unrelated_confirmation() {
             ),
             (json!({"acr": null}), insufficient_acr(&["phr"], &[])),
             (
-                json!({"auth_time": NOW - max_auth_age - 1}),
-                StepUpError::TooOld(max_auth_age + 1).into(),
+                json!({"auth_time": NOW.add_seconds(-max_auth_age - 1)}),
+                StepUpError::TooOld(Duration::from_secs((max_auth_age + 1).unsigned_abs())).into(),
             ),
             (json!({"auth_time": null}), StepUpError::MissingAuthTime.into()),
             (json!({"sub": "mallory"}), StepUpError::OtherAccount.into()),
@@ -304,15 +308,15 @@ async fn rejects_weak_stale_or_unrelated_confirmation() {
                 StepUpError::Token(id_token::Error::WrongAudience).into(),
             ),
             (
-                json!({"exp": NOW - 30}),
-                StepUpError::Token(id_token::Error::Expired(30)).into(),
+                json!({"exp": NOW.add_seconds(-30)}),
+                StepUpError::Token(id_token::Error::Expired(Duration::from_secs(30))).into(),
             ),
             (json!({"groups": []}), group_error.into()),
         ] {
             user.step_up_claims = claims;
             user.send_and_confirm(&action).await.assert_denied(expected);
         }
-        user.step_up_claims = json!({"auth_time": NOW - max_auth_age});
+        user.step_up_claims = json!({"auth_time": NOW.add_seconds(-max_auth_age)});
         let terms = user.send_action(&action).await.body;
         let forged = OTHER_IDP.sign("ES256", &user.confirmation_claims(&terms));
         user.send_confirmation(&action, &forged)
@@ -534,7 +538,7 @@ async fn ignores_tampered_or_copied_object() {
         json!({"user": "idp:bob", "uid": "", "groups": ["oncall"], "session": "a-b", "loginTime": NOW});
     merge(
         &mut object["spec"],
-        &json!({"until": NOW + 600, "approvals": [forged_approval]}),
+        &json!({"until": NOW.add_seconds(600), "approvals": [forged_approval]}),
     );
     issuer.api_server.state().insert(&id, object);
     alice.request_token(&id).await.assert_denied(Error::NotFound);

@@ -4,6 +4,7 @@
 mod tables;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::body::{Body, to_bytes};
@@ -14,7 +15,6 @@ use axum::response::{IntoResponse as _, Response};
 use gatepass_api::page::text;
 use gatepass_api::revocation::verdict::{AccountReport, Verdict};
 use gatepass_api::revocation::{API_VERSION, KIND, RevocationSpec, Target};
-use gatepass_core::encoding::timestamp::rfc3339;
 use gatepass_escape::argument;
 use serde_json::{Value, json};
 
@@ -25,8 +25,8 @@ use crate::routes::replicas;
 pub(super) use tables::format_minute;
 
 const REVOCATIONS_URI: &str = "/apis/gatepass.dev/v1alpha1/revocations?limit=1";
-/// Lifetime of a revocation in seconds, the same as with `kubectl gatepass revoke`.
-const REVOCATION_TTL: i64 = 30 * 24 * 3600;
+/// Lifetime of a revocation, the same as with `kubectl gatepass revoke`.
+const REVOCATION_TTL: Duration = Duration::from_hours(30 * 24);
 const NOT_REVOKED_TITLE: &str = "Access was not revoked";
 const LINK_TO_LIST: &str = r#"<a class="button" href="/v1/people">Open the list again</a>"#;
 
@@ -68,7 +68,7 @@ pub(super) async fn revoke(mut browser: BrowserRequest, body: Body) -> Result<Re
         logged_in_before: None,
         block_issuance: !browser.field("block").is_empty(),
         reason: Some(format!("ended by {}", operator.identity.username)),
-        expires_at: Some(rfc3339(browser.now() + REVOCATION_TTL)),
+        expires_at: Some((browser.now() + REVOCATION_TTL).to_rfc3339()),
     };
     let refuse =
         |why| EarlyResponse::with_links(StatusCode::BAD_REQUEST, NOT_REVOKED_TITLE, why, LINK_TO_LIST);

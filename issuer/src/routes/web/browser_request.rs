@@ -11,6 +11,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use gatepass_core::cluster::{BrowserAuth, Cluster};
 use gatepass_core::flows::credential::{CredentialError, GatewayCredential};
+use gatepass_core::timestamp::Timestamp;
 use url::form_urlencoded;
 
 use crate::app::App;
@@ -46,7 +47,7 @@ impl BrowserRequest {
         &self.context.config.cluster
     }
 
-    pub(super) fn now(&self) -> i64 {
+    pub(super) fn now(&self) -> Timestamp {
         (self.app.clock)()
     }
 
@@ -101,7 +102,8 @@ impl BrowserRequest {
     /// session ID, so without this limit an attacker could use a copy of an old cookie to log the user out at any time.
     pub(super) fn last_credential(&self) -> Option<Arc<GatewayCredential>> {
         let RequestContext { head, config, .. } = &self.context;
-        let (now, max_age) = (self.now(), config.cluster.lifetimes.session.as_secs());
+        let now = self.now();
+        let max_age = config.cluster.lifetimes.session;
         let credential = CredentialSource::Cookie
             .credential(&head.headers, head.extensions.get()?, &config.cluster, now)
             .ok()?;

@@ -1,5 +1,7 @@
 //! The OIDC redirect endpoint, which completes a browser login.
 
+use std::time::Duration;
+
 use axum::response::{IntoResponse as _, Redirect, Response};
 use gatepass_api::path;
 use gatepass_core::audit_context::AuditContext;
@@ -37,7 +39,7 @@ pub(super) async fn complete_login(browser: BrowserRequest) -> Result<Response, 
             )
         })?;
     let mut response = redeem_code(&browser, auth, pending).await.into_response();
-    cookie::set(response.headers_mut(), &state, "", Some(0));
+    cookie::set(response.headers_mut(), &state, "", Some(Duration::ZERO));
     Ok(response)
 }
 
@@ -75,9 +77,12 @@ async fn redeem_code(
         .await
         .map_err(|error| login_failed(error, &next_path))?;
     let refuse = |refusal: Refusal, audit_context: &AuditContext| {
-        let retry_hint = refusal
-            .login_after()
-            .map(|login_after| format!(". You can log in again in {} s", login_after + 1 - browser.now()));
+        let retry_hint = refusal.login_after().map(|login_after| {
+            format!(
+                ". You can log in again in {} s",
+                login_after.add_seconds(1).since(browser.now()).as_secs()
+            )
+        });
         let problem = context.refuse(app, Event::CertificateRefused, audit_context, refusal);
         app.metrics.certificate_refused(&problem.code);
         login_failed(

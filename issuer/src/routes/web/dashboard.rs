@@ -1,6 +1,8 @@
 //! `/ui`: serves the files of Headlamp, a Kubernetes dashboard. Also emulates the few backend endpoints that Headlamp needs, and proxies
 //! its Kubernetes API requests.
 
+use std::time::Duration;
+
 use std::sync::Arc;
 
 use axum::Json;
@@ -107,7 +109,7 @@ pub(super) async fn log_out(browser: BrowserRequest) -> Result<Response, EarlyRe
     require_same_origin_script(&browser)?;
     let revocation_result = revoke_session(&browser).await;
     // If the revocation failed, set a cookie that makes the logged-out page report the failure. Otherwise, delete that cookie.
-    let max_age = revocation_result.is_ok().then_some(0);
+    let max_age = revocation_result.is_ok().then_some(Duration::ZERO);
     let mut response = (RELOAD_HEADER, revocation_result.map(|()| Json(json!({})))).into_response();
     cookie::set_token(response.headers_mut(), cookie::LOGGED_OUT);
     cookie::set(response.headers_mut(), cookie::NOT_REVOKED, "1", max_age);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
@@ -19,8 +20,8 @@ use crate::gateway::{CredentialSource, cookie};
 use crate::oidc::code_flow::{CodeFlow, FlowState};
 use crate::oidc::jwks::supported_scopes;
 
-/// Time allowed to complete a login, in seconds.
-const LOGIN_TIMEOUT: i64 = 900;
+/// Time allowed to complete a login.
+const LOGIN_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// A login in progress. Each login is stored in its own cookie, named after its OAuth `state`, so two tabs can log in concurrently, and
 /// only the browser that started a login can complete it.

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::sync::{Mutex, PoisonError};
 
+use gatepass_core::timestamp::Timestamp;
+
 /// The maximum number of lines of one kind per second.
 const MAX_PER_SECOND: u64 = 10;
 
@@ -13,14 +15,13 @@ pub struct LogRateLimiter(Mutex<BTreeMap<&'static str, Window>>);
 
 #[derive(Debug, Default)]
 struct Window {
-    /// Unix seconds.
-    time: i64,
+    time: Timestamp,
     lines: u64,
 }
 
 impl LogRateLimiter {
     /// Returns `None` if the line must be dropped. Otherwise returns the number of dropped lines that have not been reported yet.
-    pub fn allow(&self, kind: &'static str, now: i64) -> Option<u64> {
+    pub fn allow(&self, kind: &'static str, now: Timestamp) -> Option<u64> {
         let mut windows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let window = windows.entry(kind).or_default();
         let mut dropped = 0;
@@ -37,7 +38,7 @@ impl LogRateLimiter {
 mod tests {
     use super::*;
 
-    const NOW: i64 = 1_790_000_000;
+    const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 
     #[test]
     fn reports_lines_dropped_over_the_limit() {
@@ -54,7 +55,7 @@ mod tests {
             "each kind has its own limit"
         );
         assert_eq!(
-            log_burst("anonymous", NOW + 60),
+            log_burst("anonymous", NOW.add_seconds(60)),
             [[1990].as_slice(), &[0; 9]].concat()
         );
     }

@@ -1,10 +1,12 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
 
 use gatepass_core::policy::detection::Finding;
+use gatepass_core::timestamp::Timestamp;
 
-/// How long duplicates of a finding are suppressed, in seconds.
-const DAY: i64 = 24 * 60 * 60;
+/// How long duplicates of a finding are suppressed.
+const DAY: Duration = Duration::from_hours(24);
 /// The maximum number of remembered findings, which take about 1 MiB.
 const MAX_ENTRIES: usize = 32 * 1024;
 
@@ -14,19 +16,25 @@ const MAX_ENTRIES: usize = 32 * 1024;
 /// one.
 #[derive(Debug, Default)]
 pub(super) struct ReportedFindings {
-    /// Report times in Unix seconds, by hash. The hash has a random secret key, so an attacker cannot craft collisions.
-    reported: HashMap<u64, i64>,
+    /// Report times, by hash. The hash has a random secret key, so an attacker cannot craft collisions.
+    reported: HashMap<u64, Timestamp>,
     hasher: RandomState,
 }
 
 impl ReportedFindings {
-    /// Returns `true` if the finding has not been reported in the last day, and records it as reported at `now` (Unix seconds).
-    pub(super) fn is_new(&mut self, finding: Finding, credential_id: &str, username: &str, now: i64) -> bool {
+    /// Returns `true` if the finding has not been reported in the last day, and records it as reported at `now`.
+    pub(super) fn is_new(
+        &mut self,
+        finding: Finding,
+        credential_id: &str,
+        username: &str,
+        now: Timestamp,
+    ) -> bool {
         let hash = self.hasher.hash_one((finding, credential_id, username));
         if self
             .reported
             .get(&hash)
-            .is_some_and(|reported_at| now - reported_at < DAY)
+            .is_some_and(|&reported_at| now.since(reported_at) < DAY)
         {
             return false;
         }
@@ -42,18 +50,23 @@ impl ReportedFindings {
 mod tests {
     use super::*;
 
-    const NOW: i64 = 1_790_000_000;
+    const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 
     #[test]
     fn reports_each_finding_once_a_day() {
         let mut findings = ReportedFindings::default();
         let mut is_new = |finding, id, user, elapsed| findings.is_new(finding, id, user, NOW + elapsed);
         use Finding::{ForeignCertificate, UnexpectedGroup};
-        assert!(is_new(ForeignCertificate, "a", "u", 0));
-        assert!(!is_new(ForeignCertificate, "a", "u", DAY - 1));
-        assert!(is_new(UnexpectedGroup, "a", "u", DAY - 1));
-        assert!(is_new(ForeignCertificate, "b", "u", DAY - 1));
-        assert!(is_new(ForeignCertificate, "a", "v", DAY - 1));
+        assert!(is_new(ForeignCertificate, "a", "u", Duration::from_secs(0)));
+        assert!(!is_new(
+            ForeignCertificate,
+            "a",
+            "u",
+            DAY - Duration::from_secs(1)
+        ));
+        assert!(is_new(UnexpectedGroup, "a", "u", DAY - Duration::from_secs(1)));
+        assert!(is_new(ForeignCertificate, "b", "u", DAY - Duration::from_secs(1)));
+        assert!(is_new(ForeignCertificate, "a", "v", DAY - Duration::from_secs(1)));
         assert!(is_new(ForeignCertificate, "a", "u", DAY));
         assert!(!is_new(UnexpectedGroup, "a", "u", DAY));
     }

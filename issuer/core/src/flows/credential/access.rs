@@ -1,14 +1,16 @@
 //! Decides whether an authenticated user still has access. The gateway asks for every request, and repeatedly while a request is open.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use super::{BreakGlassError, CredentialError, GatewayCredential, Login, Origin, Proof};
 use crate::cluster::Cluster;
 use crate::policy::authorize::DenyReason;
 use crate::policy::revocation::{Denial, LoginSession, Principal, RevocationCache, RevocationView};
+use crate::timestamp::Timestamp;
 
-/// Maximum age of the revocation cache, in seconds. If the cache is older, the gateway closes open requests and rejects new ones.
-const MAX_CACHE_AGE: i64 = 30;
+/// Maximum age of the revocation cache. If the cache is older, the gateway closes open requests and rejects new ones.
+const MAX_CACHE_AGE: Duration = Duration::from_secs(30);
 
 /// Why an authenticated user's request is rejected or closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -94,7 +96,7 @@ impl Cluster {
         &self,
         credential: &GatewayCredential,
         revocations: &RevocationCache,
-        now: i64,
+        now: Timestamp,
     ) -> Result<(), AccessDenied> {
         // While the watch is disconnected, a revocation could be missing from the cache: an API server that has just started may store
         // revocations and serve users before it can list revocations.
@@ -112,7 +114,7 @@ impl Cluster {
         &self,
         credential: &GatewayCredential,
         revocations: &RevocationCache,
-        now: i64,
+        now: Timestamp,
     ) -> Result<(), AccessDenied> {
         let stale = AccessDenied::RevocationsUnknown("no recent updates from the API server");
         // Check the cache's age here, because with `revocation.mode: best-effort`, `query` would use a stale cache indefinitely.
@@ -132,7 +134,7 @@ impl Cluster {
         &self,
         credential: &GatewayCredential,
         login: &Login,
-        now: i64,
+        now: Timestamp,
     ) -> Result<(), AccessDenied> {
         login.signing_keys.check_not_removed(self, now)?;
         match credential.proof {
@@ -152,8 +154,7 @@ impl Cluster {
         if self.idps().all(|idp| idp.issuer != login.provider) {
             return Err(AccessDenied::ProviderRemoved);
         }
-        let max_age = self.lifetimes.session.as_secs();
-        if now >= login.login_time.saturating_add_unsigned(max_age) {
+        if now >= login.login_time + self.lifetimes.session {
             return Err(AccessDenied::SessionExpired);
         }
         Ok(())
@@ -161,7 +162,11 @@ impl Cluster {
 }
 
 impl GatewayCredential {
-    pub(crate) fn check_revocations(&self, view: &RevocationView, now: i64) -> Result<(), AccessDenied> {
+    pub(crate) fn check_revocations(
+        &self,
+        view: &RevocationView,
+        now: Timestamp,
+    ) -> Result<(), AccessDenied> {
         let revoked = |Denial { kind, reason }, is_replaceable| AccessDenied::Revoked {
             reason: DenyReason::Revoked { target: kind, reason },
             is_replaceable,

@@ -15,15 +15,16 @@ use x509_parser::prelude::FromDer as _;
 use super::certificate::credential_id;
 use super::{CredentialError, GatewayCredential, Identity, Origin, Proof};
 use crate::cluster::Cluster;
+use crate::timestamp::Timestamp;
 use crate::token::ids::key_id;
 
 /// The kit and validity period of a break-glass certificate. It takes the place of a login session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EmergencySession {
     kit_hash: Hash,
-    /// The start of the certificate's validity, in Unix seconds.
-    pub not_before: i64,
-    not_after: i64,
+    /// The start of the certificate's validity.
+    pub not_before: Timestamp,
+    not_after: Timestamp,
 }
 
 /// Why a break-glass certificate is rejected.
@@ -51,8 +52,8 @@ pub struct Evidence {
     pub holders: Vec<Name>,
     /// The gateways at which a fleet's certificate is valid. Empty for other certificates.
     pub issuers: Vec<String>,
-    /// The end of the certificate's validity, in Unix seconds.
-    pub not_after: i64,
+    /// The end of the certificate's validity.
+    pub not_after: Timestamp,
 }
 
 /// Why evidence is rejected.
@@ -128,8 +129,8 @@ impl GatewayCredential {
             proof: Proof::Certificate,
             origin: Origin::Emergency(EmergencySession {
                 kit_hash: kit.hash(),
-                not_before: leaf.not_before,
-                not_after: leaf.not_after.min(kit.not_after()),
+                not_before: Timestamp::from_unix(leaf.not_before),
+                not_after: Timestamp::from_unix(leaf.not_after.min(kit.not_after())),
             }),
             credential_id: credential_id(der),
             alternate_id: None,
@@ -141,14 +142,14 @@ impl GatewayCredential {
 impl EmergencySession {
     /// Checks that the session is valid now. The gateway also runs this check on open requests, so they are closed when the certificate
     /// expires or its kit is removed.
-    pub(super) fn check(&self, cluster: &Cluster, now: i64) -> Result<(), BreakGlassError> {
+    pub(super) fn check(&self, cluster: &Cluster, now: Timestamp) -> Result<(), BreakGlassError> {
         if cluster.break_glass.iter().all(|kit| kit.hash() != self.kit_hash) {
             return Err(BreakGlassError::UnknownKit);
         }
         self.check_validity(now)
     }
 
-    pub(super) fn check_validity(&self, now: i64) -> Result<(), BreakGlassError> {
+    pub(super) fn check_validity(&self, now: Timestamp) -> Result<(), BreakGlassError> {
         if now < self.not_before {
             return Err(BreakGlassError::NotYetValid);
         }
@@ -169,12 +170,12 @@ mod tests {
     use super::super::tests::fixture;
     use super::*;
 
-    const NOT_AFTER: i64 = 1_790_003_000;
+    const NOT_AFTER: Timestamp = Timestamp::from_unix(1_790_003_000);
     const URL: &str = "https://eu.test";
 
     fn grant(quorum: &Quorum, issuer: &str) -> Grant {
         let key = rcgen::KeyPair::generate().unwrap();
-        quorum.grant(key.public_key_raw(), NOT_AFTER, &[issuer.into()])
+        quorum.grant(key.public_key_raw(), NOT_AFTER.to_unix(), &[issuer.into()])
     }
 
     fn cluster_trusting(quorum: &Quorum) -> Cluster {

@@ -20,6 +20,7 @@ use super::{Claims, CredentialError, GatewayCredential, Identity, Proof, Signing
 use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::Scope;
+use crate::timestamp::Timestamp;
 use crate::token::ids::key_id;
 
 /// The extension that holds an `IssuanceContext`, as JSON in a UTF8String. The OID uses the private enterprise number 32473, which RFC 5612
@@ -38,7 +39,7 @@ struct IssuanceContext {
     bound: bool,
     is_workload: bool,
     extra: BTreeMap<String, Vec<String>>,
-    issued: Option<i64>,
+    issued: Option<Timestamp>,
     /// The JSON name must remain `lent`. Older replicas read only that name, and would otherwise treat the credential as unscoped.
     #[serde(rename = "lent")]
     scope: Option<Scope>,

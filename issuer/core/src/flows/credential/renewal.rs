@@ -4,26 +4,28 @@
 //! A renewal moves only this deadline. [`Cluster::authorize`] still applies to the credential that opened the request.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use super::{AccessDenied, CredentialError, GatewayCredential, Origin, Proof};
 use crate::cluster::Cluster;
 use crate::policy::revocation::RevocationCache;
+use crate::timestamp::Timestamp;
 
 impl Cluster {
-    /// Verifies a token that is presented as a renewal. It may have expired less than `grace` seconds ago, so that its client can learn
+    /// Verifies a token that is presented as a renewal. It may have expired less than `grace` ago, so that its client can learn
     /// whether any request is still open.
     pub fn authenticate_renewal(
         &self,
         token: &str,
-        grace: u32,
+        grace: Duration,
         revocations: &RevocationCache,
-        now: i64,
+        now: Timestamp,
     ) -> Result<GatewayCredential, AccessDenied> {
         let renewal = self.authenticate_token(token)?;
         self.authorize(&renewal, revocations, now)?;
         match renewal.check_expiry(now) {
             Err(CredentialError::Expired | CredentialError::NotRenewed(_)) => {
-                renewal.check_expiry(now - i64::from(grace))?
+                renewal.check_expiry(now - grace)?
             }
             outcome => outcome?,
         }
@@ -34,7 +36,7 @@ impl Cluster {
 impl GatewayCredential {
     /// If `renewal` keeps this credential's requests open, returns the expiry that it gives them. That is the renewal's own expiry, so
     /// presenting a token again gains nothing.
-    pub fn renewed_until(&self, renewal: &Self) -> Option<i64> {
+    pub fn renewed_until(&self, renewal: &Self) -> Option<Timestamp> {
         let (old, new) = (self.login()?, renewal.login()?);
         // The session ID of a scoped credential depends only on its key, so an hour-long `sudo` token could share it with a delegation.
         let is_same_kind = old.scope.is_none() && new.scope.is_none()
@@ -48,8 +50,13 @@ impl GatewayCredential {
         (is_renewal && has_all_groups()).then_some(new.not_after)
     }
 
-    /// Decides whether a request may stay open. `renewed_until` is the latest result of [`Self::renewed_until`] for that request, or 0.
-    pub fn check_renewed(&self, renewed_until: i64, grace: u32, now: i64) -> Result<(), AccessDenied> {
+    /// Decides whether a request may stay open. `renewed_until` is the latest result of [`Self::renewed_until`] for that request, if any.
+    pub fn check_renewed(
+        &self,
+        renewed_until: Timestamp,
+        grace: Duration,
+        now: Timestamp,
+    ) -> Result<(), AccessDenied> {
         let login = match &self.origin {
             // Each certificate of a workload is a session of its own, so it cannot be renewed.
             Origin::Login(login) if login.is_workload => return Ok(()),
@@ -59,7 +66,7 @@ impl GatewayCredential {
         if self.proof == Proof::Cookie && now >= login.not_after {
             return Err(CredentialError::Expired.into());
         }
-        if now >= login.not_after.max(renewed_until).saturating_add(grace.into()) {
+        if now >= login.not_after.max(renewed_until) + grace {
             return Err(AccessDenied::NotRenewed);
         }
         Ok(())
@@ -75,10 +82,15 @@ mod tests {
     use super::super::tests::{CONTEXT_OID, context_json, fixture, signed_token};
     use super::*;
 
-    const NOW: i64 = 1_790_000_000;
+    const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
+    const GRACE: Duration = Duration::from_secs(30);
+
+    fn at(seconds: i64) -> Timestamp {
+        Timestamp::from_unix(seconds)
+    }
 
     /// Alice's credential in `session`, with the groups `dev` and `sre`.
-    fn credential(session: &str, not_after: i64, purpose: Value) -> GatewayCredential {
+    fn credential(session: &str, not_after: Timestamp, purpose: Value) -> GatewayCredential {
         let fixture = fixture();
         let token = signed_token(
             &fixture,
@@ -97,15 +109,15 @@ mod tests {
 
     #[test]
     fn renewal_needs_same_session_and_username_and_all_groups() {
-        let opened = credential("laptop", 600, Value::Null);
+        let opened = credential("laptop", at(600), Value::Null);
         for (session, username, groups, expected) in [
-            ("laptop", "alice", &["sre", "dev"][..], Some(1200)),
-            ("laptop", "alice", &["dev", "new", "sre"], Some(1200)),
+            ("laptop", "alice", &["sre", "dev"][..], Some(at(1200))),
+            ("laptop", "alice", &["dev", "new", "sre"], Some(at(1200))),
             ("desktop", "alice", &["dev", "sre"], None),
             ("laptop", "renamed", &["dev", "sre"], None),
             ("laptop", "alice", &["dev", "new"], None),
         ] {
-            let mut renewal = credential(session, 1200, Value::Null);
+            let mut renewal = credential(session, at(1200), Value::Null);
             renewal.identity.username = username.into();
             renewal.identity.groups = groups.iter().map(|group| (*group).to_owned()).collect();
             assert_eq!(opened.renewed_until(&renewal), expected, "{renewal:?}");
@@ -121,7 +133,7 @@ mod tests {
             sudo,
             json!({"browser": "web"}),
         ];
-        let credentials = purposes.map(|purpose| credential("same", 600, purpose));
+        let credentials = purposes.map(|purpose| credential("same", at(600), purpose));
         let renews = credentials.each_ref().map(|opened| {
             credentials
                 .iter()
@@ -138,11 +150,14 @@ mod tests {
 
     #[test]
     fn closes_after_latest_expiry_plus_grace() {
-        let opened = credential("laptop", 600, Value::Null);
+        let opened = credential("laptop", at(600), Value::Null);
         for (renewed_until, deadline) in [(0, 630), (300, 630), (1200, 1230)] {
-            assert_eq!(opened.check_renewed(renewed_until, 30, deadline - 1), Ok(()));
             assert_eq!(
-                opened.check_renewed(renewed_until, 30, deadline),
+                opened.check_renewed(at(renewed_until), GRACE, at(deadline - 1)),
+                Ok(())
+            );
+            assert_eq!(
+                opened.check_renewed(at(renewed_until), GRACE, at(deadline)),
                 Err(AccessDenied::NotRenewed)
             );
         }
@@ -150,11 +165,11 @@ mod tests {
 
     #[test]
     fn cookie_gets_no_grace() {
-        let mut cookie = credential("browser", 600, json!({"browser": "web"}));
+        let mut cookie = credential("browser", at(600), json!({"browser": "web"}));
         cookie.proof = Proof::Cookie;
-        assert_eq!(cookie.check_renewed(0, 30, 599), Ok(()));
+        assert_eq!(cookie.check_renewed(at(0), GRACE, at(599)), Ok(()));
         assert_eq!(
-            cookie.check_renewed(0, 30, 600),
+            cookie.check_renewed(at(0), GRACE, at(600)),
             Err(CredentialError::Expired.into())
         );
     }
@@ -164,19 +179,24 @@ mod tests {
         let mut cluster = fixture().cluster;
         let quorum = Quorum::new("https://gatepass.test", None);
         let key = rcgen::KeyPair::generate().unwrap();
-        let pem = quorum.sign(key.public_key_raw(), NOW + 3000).pem;
+        let pem = quorum
+            .sign(key.public_key_raw(), NOW.add_seconds(3000).to_unix())
+            .pem;
         cluster.break_glass.push(quorum.kit);
         let (_, certificate) = parse_x509_pem(pem.as_bytes()).unwrap();
         let emergency = cluster.authenticate_certificate(&certificate.contents).unwrap();
-        assert_eq!(emergency.check_renewed(0, 30, NOW + 2999), Ok(()));
+        assert_eq!(
+            emergency.check_renewed(at(0), GRACE, NOW.add_seconds(2999)),
+            Ok(())
+        );
     }
 
     #[test]
     fn workload_is_exempt() {
-        let mut workload = credential("job", 600, Value::Null);
+        let mut workload = credential("job", at(600), Value::Null);
         if let Origin::Login(login) = &mut workload.origin {
             login.is_workload = true;
         }
-        assert_eq!(workload.check_renewed(0, 30, 86_400), Ok(()));
+        assert_eq!(workload.check_renewed(at(0), GRACE, at(86_400)), Ok(()));
     }
 }

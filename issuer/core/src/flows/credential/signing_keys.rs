@@ -2,6 +2,7 @@
 
 use super::CredentialError;
 use crate::cluster::Cluster;
+use crate::timestamp::Timestamp;
 use crate::token::marker::MarkerKeyId;
 
 /// The issuer's keys that a credential was verified with.
@@ -10,8 +11,8 @@ pub struct SigningKeys {
     marker_key: MarkerKeyId,
     /// The CA's public key; `None` for a token that has only a MAC.
     ca_key: Option<Vec<u8>>,
-    /// The time until which the signature was trusted when it was verified, in Unix seconds.
-    pub(super) trusted_until: i64,
+    /// The time until which the signature was trusted when it was verified.
+    pub(super) trusted_until: Timestamp,
 }
 
 impl SigningKeys {
@@ -39,7 +40,7 @@ impl SigningKeys {
 
     /// Fails if a reload has removed one of the keys, or has ended its trust early. Trust that runs out as scheduled, as it does after a
     /// routine change of the signer, stops only new requests.
-    pub(super) fn check_not_removed(&self, cluster: &Cluster, now: i64) -> Result<(), CredentialError> {
+    pub(super) fn check_not_removed(&self, cluster: &Cluster, now: Timestamp) -> Result<(), CredentialError> {
         let trusted_until = match &self.ca_key {
             Some(ca_key) => cluster
                 .trust

@@ -13,7 +13,7 @@ use crate::cluster::{Lifetimes, TrustedKeys};
 use crate::policy::revocation::{RevocationView, ValidRevocation};
 use crate::token::marker::{MarkerKey, MarkerKeys};
 
-const NOW: i64 = 1_790_000_000;
+const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const SESSION: &str = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
 
 /// A CA, and the cluster whose gateway tokens it signs.
@@ -78,9 +78,14 @@ fn sign(signer: &Fixture, params: &CertificateParams) -> String {
 }
 
 fn certificate_params(marker_cluster: &Cluster, extensions: &[(&[u64], &str, bool)]) -> CertificateParams {
-    let marker = marker_cluster
-        .hmac_keys
-        .create(&marker_cluster.id, "alice", [], SESSION, NOW, NOW + 600);
+    let marker = marker_cluster.hmac_keys.create(
+        &marker_cluster.id,
+        "alice",
+        [],
+        SESSION,
+        NOW,
+        NOW.add_seconds(600),
+    );
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "alice");
     params.distinguished_name.push(DnType::OrganizationName, marker);
@@ -115,9 +120,12 @@ fn authenticates_certificate_as_token() {
     let login = credential.login().expect("a login");
     assert_eq!(credential.identity.username, "alice");
     assert_eq!((&*login.provider, &login.scope), ("https://idp.test", &None));
-    assert_eq!(credential.check(Some(&credential.key), NOW + 599), Ok(()));
     assert_eq!(
-        credential.check(Some(&credential.key), NOW + 600),
+        credential.check(Some(&credential.key), NOW.add_seconds(599)),
+        Ok(())
+    );
+    assert_eq!(
+        credential.check(Some(&credential.key), NOW.add_seconds(600)),
         Err(CredentialError::Expired)
     );
     assert_eq!(
@@ -126,7 +134,7 @@ fn authenticates_certificate_as_token() {
     );
 
     let delegated_context =
-        context_json(json!({"purpose": {"by": "claude", "until": NOW + 60}, "session": SESSION}));
+        context_json(json!({"purpose": {"by": "claude", "until": NOW.add_seconds(60)}, "session": SESSION}));
     let token = signed_token(&local, &local.cluster, &[(CONTEXT_OID, &delegated_context, true)]);
     let credential = local.cluster.authenticate_token(&token).expect("a credential");
     assert_eq!(credential.delegation().expect("a delegation").by, "claude");
@@ -220,11 +228,11 @@ fn rejects_altered_or_reencoded_certificate() {
 #[test]
 fn trusts_previous_signer_until_it_expires() {
     let mut local = fixture();
-    local.cluster.trust.ca_keys[0].1 = NOW + 10;
+    local.cluster.trust.ca_keys[0].1 = NOW.add_seconds(10);
     let token = unscoped_token(&local);
     let credential = local.cluster.authenticate_token(&token).expect("a credential");
     assert_eq!(
-        [9, 10].map(|offset| credential.check(Some(&credential.key), NOW + offset)),
+        [9, 10].map(|offset| credential.check(Some(&credential.key), NOW.add_seconds(offset))),
         [Ok(()), Err(CredentialError::RetiredSigner)]
     );
 }
@@ -237,21 +245,21 @@ fn open_requests_outlive_only_scheduled_end_of_trust() {
         cluster.trust.ca_keys[0].1 = time;
         cluster.trust.mac_tokens_until = time;
     };
-    trust_until(&mut local.cluster, NOW + 10);
+    trust_until(&mut local.cluster, NOW.add_seconds(10));
     for token in [certificate, mac_token(&local.cluster)] {
         let credential = local.cluster.authenticate_token(&token).expect("a credential");
         let keys = &credential.login().expect("a login").signing_keys;
         for (until, now, is_open) in [
-            (0, NOW, false),
-            (NOW + 5, NOW + 4, true),
-            (NOW + 5, NOW + 5, false),
-            (NOW + 10, NOW + 99, true),
+            (Timestamp::MIN, NOW, false),
+            (NOW.add_seconds(5), NOW.add_seconds(4), true),
+            (NOW.add_seconds(5), NOW.add_seconds(5), false),
+            (NOW.add_seconds(10), NOW.add_seconds(99), true),
         ] {
             trust_until(&mut local.cluster, until);
             assert_eq!(
                 keys.check_not_removed(&local.cluster, now).is_ok(),
                 is_open,
-                "{until} {now}"
+                "{until:?} {now:?}"
             );
         }
     }
@@ -288,7 +296,8 @@ fn revocation_matches_both_forms_of_a_signature() {
 
 /// A gateway token of `deploy`, who is in the group `dev`.
 fn mac_token(cluster: &Cluster) -> String {
-    let marker = (cluster.hmac_keys).create(&cluster.id, "deploy", ["dev"], SESSION, NOW, NOW + 600);
+    let marker =
+        (cluster.hmac_keys).create(&cluster.id, "deploy", ["dev"], SESSION, NOW, NOW.add_seconds(600));
     let claims = json!({
         "provider": "", "username": "deploy", "uid": "", "groups": ["dev"], "marker": marker, "credentialId": "", "bound": true, "key": "old",
     });
@@ -308,7 +317,9 @@ fn changed(change: impl FnOnce(&mut Identity, &mut Login)) -> GatewayCredential 
 
 #[test]
 fn orders_credentials_by_issue_time() {
-    let long_lived = changed(|_, login| (login.issued, login.not_after) = (Some(NOW - 60), NOW + 3600));
+    let long_lived = changed(|_, login| {
+        (login.issued, login.not_after) = (Some(NOW.add_seconds(-60)), NOW.add_seconds(3600))
+    });
     let reduced = changed(|user, login| (user.groups, login.issued) = (Vec::new(), Some(NOW)));
     let extended = changed(|user, login| {
         user.groups.push("new".into());
@@ -334,7 +345,7 @@ fn lost_group_affects_only_the_same_user_or_job() {
         let mut new = changed(|user, login| {
             user.groups.clear();
             login.is_workload = is_workload;
-            login.not_after += 100;
+            login.not_after = login.not_after.add_seconds(100);
             // Each workload certificate has its own session.
             login.session = "another".into();
         });
@@ -355,7 +366,7 @@ fn only_newer_reduced_credential_closes_streams() {
             user.username = name.into();
             user.groups = groups.iter().map(|&group| group.into()).collect();
             login.session = session.into();
-            login.not_after += seconds_later;
+            login.not_after = login.not_after.add_seconds(seconds_later);
         });
         assert_eq!(changed(|_, _| ()).has_lost_permissions(&new), has_lost, "{new:?}");
     }
@@ -364,7 +375,7 @@ fn only_newer_reduced_credential_closes_streams() {
 #[test]
 fn compares_browser_credentials_only_with_each_other() {
     let mut old = changed(|_, _| ());
-    let mut new = changed(|user, login| (user.groups, login.not_after) = (Vec::new(), NOW + 700));
+    let mut new = changed(|user, login| (user.groups, login.not_after) = (Vec::new(), NOW.add_seconds(700)));
     old.proof = Proof::Cookie;
     assert!(!old.has_lost_permissions(&new));
     new.proof = Proof::Cookie;

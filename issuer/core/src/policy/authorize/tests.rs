@@ -4,7 +4,7 @@ use super::*;
 use crate::policy::revocation::ValidRevocation;
 use crate::token::marker::MarkerKey;
 
-const NOW: i64 = 1_790_000_000;
+const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const SESSION: &str = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
 const CREDENTIAL_ID: &str = "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
@@ -13,7 +13,14 @@ fn keys() -> MarkerKeys {
 }
 
 fn marker() -> String {
-    keys().create("c1", "alice", ["dev", "sre"], SESSION, NOW - 100, NOW + 500)
+    keys().create(
+        "c1",
+        "alice",
+        ["dev", "sre"],
+        SESSION,
+        NOW.add_seconds(-100),
+        NOW.add_seconds(500),
+    )
 }
 
 fn view_revoking(targets: &[Target]) -> RevocationView {
@@ -31,7 +38,7 @@ fn view_revoking(targets: &[Target]) -> RevocationView {
     view
 }
 
-fn decision(user: &str, groups: &[&str], view: &RevocationView, now: i64) -> Decision {
+fn decision(user: &str, groups: &[&str], view: &RevocationView, now: Timestamp) -> Decision {
     let user_info = UserInfo {
         user,
         uid: "u1",
@@ -106,12 +113,12 @@ fn marker_expires_with_its_certificate() {
     let groups = ["dev", "sre", marker.as_str()];
     let no_revocations = view_revoking(&[]);
     assert_eq!(
-        decision("alice", &groups, &no_revocations, NOW + 530),
+        decision("alice", &groups, &no_revocations, NOW.add_seconds(530)),
         Decision::NoOpinion
     );
     assert_eq!(
-        decision("alice", &groups, &no_revocations, NOW + 531),
-        Decision::Deny(DenyReason::Expired(31))
+        decision("alice", &groups, &no_revocations, NOW.add_seconds(531)),
+        Decision::Deny(DenyReason::Expired(Duration::from_secs(31)))
     );
 }
 
@@ -137,7 +144,7 @@ fn denies_revoked_user_with_reason() {
         "alice",
         &["dev"],
         &view_revoking(&[Target::Group("dev".into())]),
-        NOW + 9999,
+        NOW.add_seconds(9999),
     );
     assert_eq!(foreign_decision, denied_as_revoked("group"));
 }

@@ -257,23 +257,32 @@ fn access_review_matches_delegation_scope() {
 
 #[test]
 fn rejects_invalid_delegation() {
-    assert_eq!(validate(&delegation(&["shop-2"; 32]), 999), Ok(()));
-    assert_eq!(validate(&delegation(&["shop"; 33]), 999), Err(Error::Namespaces));
-    assert_eq!(validate(&delegation(&[]), 1000), Err(Error::Expired));
+    assert_eq!(
+        validate(&delegation(&["shop-2"; 32]), Timestamp::from_unix(999)),
+        Ok(())
+    );
+    assert_eq!(
+        validate(&delegation(&["shop"; 33]), Timestamp::from_unix(999)),
+        Err(Error::Namespaces)
+    );
+    assert_eq!(
+        validate(&delegation(&[]), Timestamp::from_unix(1000)),
+        Err(Error::Expired)
+    );
     for program in ["", " ", "a\u{202e}b", &"x".repeat(65)] {
         let delegation = Delegation {
             by: program.into(),
             ..delegation(&[])
         };
         assert_eq!(
-            validate(&delegation, 0),
+            validate(&delegation, Timestamp::from_unix(0)),
             Err(Error::InvalidDelegate),
             "{program:?}"
         );
     }
     for name in ["", "Shop", "a/b", &"x".repeat(64)] {
         assert_eq!(
-            validate(&delegation(&[name]), 0),
+            validate(&delegation(&[name]), Timestamp::from_unix(0)),
             Err(Error::Namespaces),
             "{name:?}"
         );

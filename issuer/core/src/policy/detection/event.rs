@@ -6,8 +6,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::encoding::json_scanner::JsonScanner;
-use crate::encoding::timestamp::parse_rfc3339;
 use crate::policy::authorize::EXTRA_CREDENTIAL_ID;
+use crate::timestamp::Timestamp;
 
 /// The fields of an audit.k8s.io/v1 event that Gatepass uses. All others are ignored.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -60,9 +60,9 @@ impl User<'_> {
 }
 
 impl Event<'_> {
-    /// When the API server received the request, by its clock, in Unix seconds.
-    pub fn received_at(&self) -> Option<i64> {
-        parse_rfc3339(&self.request_received_timestamp)
+    /// When the API server received the request, by its clock.
+    pub fn received_at(&self) -> Option<Timestamp> {
+        Timestamp::parse_rfc3339(&self.request_received_timestamp)
     }
 }
 

@@ -3,13 +3,12 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::encoding::timestamp::rfc3339;
 use crate::policy::authorize::EXTRA_CREDENTIAL_ID;
 use crate::policy::pattern::{Pattern, Patterns};
 use crate::policy::revocation::{Mode, ValidRevocation};
 use crate::token::marker::MarkerKey;
 
-const NOW: i64 = 1_790_000_000;
+const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const SESSION: &str = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
 const CREDENTIAL_ID: &str = "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 const REVOKED_ID: &str = "X509SHA256=ffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff";
@@ -25,7 +24,14 @@ fn keys() -> MarkerKeys {
 }
 
 fn marker() -> String {
-    keys().create("c1", "idp:alice", ["dev", "sre"], SESSION, NOW - 100, NOW + 500)
+    keys().create(
+        "c1",
+        "idp:alice",
+        ["dev", "sre"],
+        SESSION,
+        NOW.add_seconds(-100),
+        NOW.add_seconds(500),
+    )
 }
 
 fn patterns(strings: &[&str]) -> Patterns {
@@ -116,7 +122,7 @@ fn gatepass_certificate_has_no_findings() {
     assert_findings("idp:alice", &["dev", "sre", &marker, "system:authenticated"], &[]);
     // A marker from the second key is also valid, as happens during a key rotation.
     let second_key = MarkerKeys::new(vec![MarkerKey::new(&[8; 32]).unwrap()]).unwrap();
-    let marker = second_key.create("c1", "idp:alice", [], SESSION, NOW, NOW + 600);
+    let marker = second_key.create("c1", "idp:alice", [], SESSION, NOW, NOW.add_seconds(600));
     assert_findings("idp:alice", &[&marker, "system:authenticated"], &[]);
     let (session, _) = analyze_event(&event("idp:alice", &[&marker], CREDENTIAL_ID), &rules()).unwrap();
     assert_eq!(session.as_deref(), Some(SESSION));
@@ -262,17 +268,20 @@ fn marker_used_after_expiry_is_foreign() {
         audit_event["requestReceivedTimestamp"] = timestamp;
         analyze_event(&audit_event, &rules()).unwrap().1
     };
-    assert_eq!(findings_at(json!(rfc3339(NOW + 530))), []);
-    assert_eq!(findings_at(json!(rfc3339(NOW + 531))), [ForeignCertificate]);
+    assert_eq!(findings_at(json!((NOW.add_seconds(530)).to_rfc3339())), []);
+    assert_eq!(
+        findings_at(json!((NOW.add_seconds(531)).to_rfc3339())),
+        [ForeignCertificate]
+    );
     // The API server's timestamp is used, however late the event arrives.
-    assert_eq!(findings_at(json!(rfc3339(NOW - 100_000))), []);
+    assert_eq!(findings_at(json!((NOW.add_seconds(-100_000)).to_rfc3339())), []);
     // Without a timestamp, the issuer's clock is used.
     assert_eq!(findings_at(json!("")), []);
 }
 
 #[test]
 fn reports_unexpected_username_if_configured() {
-    let marker = keys().create("c1", "other:alice", ["dev"], SESSION, NOW, NOW + 600);
+    let marker = keys().create("c1", "other:alice", ["dev"], SESSION, NOW, NOW.add_seconds(600));
     let event = event("other:alice", &["dev", &marker], CREDENTIAL_ID);
     assert_eq!(analyze_event(&event, &rules()).unwrap().1, [UnexpectedUsername]);
     assert_eq!(analyze_event(&event, &DetectionRules::default()).unwrap().1, []);
@@ -280,7 +289,14 @@ fn reports_unexpected_username_if_configured() {
 
 #[test]
 fn reports_unexpected_group_if_configured() {
-    let marker = keys().create("c1", "idp:alice", ["ops", "dev"], SESSION, NOW, NOW + 600);
+    let marker = keys().create(
+        "c1",
+        "idp:alice",
+        ["ops", "dev"],
+        SESSION,
+        NOW,
+        NOW.add_seconds(600),
+    );
     let event = event(
         "idp:alice",
         &["ops", "dev", &marker, "system:authenticated"],
@@ -295,7 +311,14 @@ fn always_reports_reserved_names() {
     let match_all = || Some(patterns(&[".*"]));
     let rules = DetectionRules::new(Vec::new(), match_all(), match_all());
     // This marker is valid, so either an attacker has the issuer's keys or the claim mapping is broken.
-    let marker = keys().create("c1", "system:x", ["system:masters"], SESSION, NOW, NOW + 600);
+    let marker = keys().create(
+        "c1",
+        "system:x",
+        ["system:masters"],
+        SESSION,
+        NOW,
+        NOW.add_seconds(600),
+    );
     let groups = ["system:masters", &marker, "system:authenticated"];
     let event = event("system:x", &groups, CREDENTIAL_ID);
     assert_eq!(

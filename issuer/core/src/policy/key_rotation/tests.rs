@@ -1,6 +1,6 @@
 use super::*;
 
-const NOW: i64 = 1_790_000_000;
+const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const UNSCHEDULED: Timing = Timing {
     session_max_age: Duration::from_secs(3600),
     due_at: None,
@@ -49,7 +49,7 @@ fn replicas_one_step_apart_trust_each_other() {
 fn time_ends_no_step_that_waits_for_replicas() {
     let [_, trust, sign, _, remove, _] = steps();
     for keys in [trust, sign, remove] {
-        let action = keys.rotation.next_action(UNSCHEDULED, i64::MAX);
+        let action = keys.rotation.next_action(UNSCHEDULED, Timestamp::MAX);
         assert_eq!(action, Some(Action::AwaitReplicas));
     }
 }
@@ -61,9 +61,9 @@ fn overlap_outlasts_every_session() {
         due_at: Some(NOW),
         ..UNSCHEDULED
     };
-    assert_eq!(overlap.rotation.next_action(timing, NOW + 3719), None);
+    assert_eq!(overlap.rotation.next_action(timing, NOW.add_seconds(3719)), None);
     assert_eq!(
-        overlap.rotation.next_action(timing, NOW + 3720),
+        overlap.rotation.next_action(timing, NOW.add_seconds(3720)),
         Some(Action::Advance)
     );
 }
@@ -74,9 +74,9 @@ fn schedule_starts_rotation_when_due() {
         due_at: Some(NOW),
         ..UNSCHEDULED
     };
-    assert_eq!(Rotation::default().next_action(timing, NOW - 1), None);
+    assert_eq!(Rotation::default().next_action(timing, NOW.add_seconds(-1)), None);
     assert_eq!(Rotation::default().next_action(timing, NOW), Some(Action::Start));
-    assert_eq!(Rotation::default().next_action(UNSCHEDULED, i64::MAX), None);
+    assert_eq!(Rotation::default().next_action(UNSCHEDULED, Timestamp::MAX), None);
 }
 
 #[test]
@@ -90,11 +90,15 @@ fn keeps_retired_keys_as_long_as_sudo_requests() {
     let [.., mut keys] = steps();
     keys = keys.start(key_set("third")).unwrap();
     for _ in 0..4 {
-        keys = keys.advance(NOW + 1);
+        keys = keys.advance(NOW.add_seconds(1));
     }
     assert!(keys.rotation.retired_keys().eq(["old marker", "new marker"]));
-    let expiry = NOW + 30 * 24 * 3600;
-    assert_eq!(keys.rotation.next_action(UNSCHEDULED, expiry - 1), None);
+    let expiry = NOW.add_seconds(30 * 24 * 3600);
+    assert_eq!(
+        keys.rotation
+            .next_action(UNSCHEDULED, expiry - Duration::from_secs(1)),
+        None
+    );
     assert_eq!(
         keys.rotation.next_action(UNSCHEDULED, expiry),
         Some(Action::Advance)

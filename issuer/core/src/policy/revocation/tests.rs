@@ -3,7 +3,7 @@ use gatepass_api::revocation::{Subject, Target};
 use super::*;
 use crate::token::ids;
 
-const NOW: i64 = 1_790_000_000;
+const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const LEEWAY: i64 = gatepass_api::revocation::LOGIN_LEEWAY;
 const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaa";
 
@@ -91,26 +91,38 @@ fn allows_later_login_unless_blocked() {
         ..spec(Target::User("alice".into()))
     };
     let non_blocking = view(&[spec(Target::User("alice".into()))]);
-    for (time, is_denied) in [(NOW - 5, true), (NOW + LEEWAY, true), (NOW + LEEWAY + 1, false)] {
+    for (time, is_denied) in [
+        (NOW.add_seconds(-5), true),
+        (NOW.add_seconds(LEEWAY), true),
+        (NOW.add_seconds(LEEWAY + 1), false),
+    ] {
         assert_eq!(
             non_blocking.denies(&logged_in_at(time), NOW).is_some(),
             is_denied,
-            "{time}"
+            "{time:?}"
         );
         let login_after = non_blocking
             .denies_issuance(&logged_in_at(time), NOW)
             .map(|denial| denial.login_after);
-        assert_eq!(login_after, is_denied.then_some(Some(NOW + LEEWAY)), "{time}");
+        assert_eq!(
+            login_after,
+            is_denied.then_some(Some(NOW.add_seconds(LEEWAY))),
+            "{time:?}"
+        );
     }
     for unconditional in [blocking, spec(Target::Session(session.clone()))] {
         assert!(
             view(&[unconditional])
-                .denies(&logged_in_at(NOW + 9999), NOW)
+                .denies(&logged_in_at(NOW.add_seconds(9999)), NOW)
                 .is_some()
         );
     }
     // A credential that Gatepass did not issue has no login time, so it is always denied.
-    assert!(non_blocking.denies(&principal(None), NOW + 9999).is_some());
+    assert!(
+        non_blocking
+            .denies(&principal(None), NOW.add_seconds(9999))
+            .is_some()
+    );
 }
 
 #[test]
@@ -119,7 +131,7 @@ fn strictest_revocation_sets_login_after() {
     let alice = principal(Some(LoginSession {
         session: &session,
         subject_id: ID,
-        time: NOW - 100,
+        time: NOW.add_seconds(-100),
     }));
     let by_user = spec(Target::User("alice".into()));
     let by_group = RevocationSpec {
@@ -140,16 +152,16 @@ fn strictest_revocation_sets_login_after() {
     assert_eq!(login_after(&[]), None);
     assert_eq!(
         login_after(std::slice::from_ref(&by_session)),
-        Some(Some(NOW - 100))
+        Some(Some(NOW.add_seconds(-100)))
     );
     assert_eq!(
         login_after(&[by_session, by_user.clone()]),
-        Some(Some(NOW + LEEWAY))
+        Some(Some(NOW.add_seconds(LEEWAY)))
     );
-    assert_eq!(parse_rfc3339("2026-09-21T15:13:20+01:00"), Some(NOW));
+    assert_eq!(Timestamp::parse_rfc3339("2026-09-21T15:13:20+01:00"), Some(NOW));
     assert_eq!(
         login_after(&[by_user.clone(), by_group]),
-        Some(Some(NOW + LEEWAY))
+        Some(Some(NOW.add_seconds(LEEWAY)))
     );
     let with_block = view(&[blocking, by_user]);
     let denial = with_block.denies_issuance(&alice, NOW).unwrap();
@@ -170,7 +182,7 @@ fn expired_revocation_denies_nothing() {
         ..spec(Target::CredentialId(credential_id(7)))
     };
     let view = view(&[by_user, by_credential]);
-    for (now, is_denied) in [(NOW, true), (NOW + 1, false)] {
+    for (now, is_denied) in [(NOW, true), (NOW.add_seconds(1), false)] {
         assert_eq!(view.denies(&principal(None), now).is_some(), is_denied);
         assert_eq!(
             view.denies_credential(&credential_id(7), now).is_some(),
@@ -266,7 +278,7 @@ fn rejects_invalid_spec() {
 fn unloaded_or_stale_view_is_an_error() {
     for (mode, expected_when_stale) in [
         (Mode::BestEffort, Ok(0)),
-        (Mode::Strict, Err(StaleView::TooOld(11))),
+        (Mode::Strict, Err(StaleView::TooOld(Duration::from_secs(11)))),
     ] {
         let revocations = RevocationCache::new(mode);
         assert_eq!(
@@ -276,7 +288,7 @@ fn unloaded_or_stale_view_is_an_error() {
         revocations.mark_synced(NOW);
         assert_eq!(revocations.query(NOW + MAX_VIEW_AGE, RevocationView::len), Ok(0));
         assert_eq!(
-            revocations.query(NOW + MAX_VIEW_AGE + 1, RevocationView::len),
+            revocations.query((NOW + MAX_VIEW_AGE).add_seconds(1), RevocationView::len),
             expected_when_stale
         );
     }
@@ -287,16 +299,19 @@ fn clock_rollback_does_not_refresh_view() {
     let revocations = RevocationCache::new(Mode::Strict);
     revocations.mark_synced(NOW);
     assert_eq!(
-        revocations.query(NOW - 10, RevocationView::len),
+        revocations.query(NOW.add_seconds(-10), RevocationView::len),
         Ok(0),
         "a small clock correction is tolerated"
     );
     assert_eq!(
-        revocations.query(NOW - 3600, RevocationView::len),
-        Err(StaleView::TooOld(3600))
+        revocations.query(NOW.add_seconds(-3600), RevocationView::len),
+        Err(StaleView::TooOld(Duration::from_secs(3600)))
     );
-    revocations.mark_synced(NOW - 3600);
-    assert_eq!(revocations.query(NOW - 3599, RevocationView::len), Ok(0));
+    revocations.mark_synced(NOW.add_seconds(-3600));
+    assert_eq!(
+        revocations.query(NOW.add_seconds(-3599), RevocationView::len),
+        Ok(0)
+    );
 }
 
 fn block_with_account(spec: &RevocationSpec, subject_id: &str, uid: &str) -> RevocationView {
@@ -364,24 +379,29 @@ fn strictness_needs_block_duration_and_cutoff() {
     const DAY: i64 = 24 * 3600;
     let revocation = |is_block, seconds| RevocationSpec {
         block_issuance: is_block,
-        expires_at: Some(crate::encoding::timestamp::rfc3339(NOW + seconds)),
+        expires_at: Some(NOW.add_seconds(seconds).to_rfc3339()),
         ..spec(Target::User("Bob".into()))
     };
     for (existing, wanted, login_time, is_as_strict) in [
         (
             revocation(true, 29 * DAY),
             revocation(true, 30 * DAY),
-            NOW + DAY,
+            NOW.add_seconds(DAY),
             true,
         ),
-        (revocation(true, 3000), revocation(false, 3600), NOW + DAY, true),
+        (
+            revocation(true, 3000),
+            revocation(false, 3600),
+            NOW.add_seconds(DAY),
+            true,
+        ),
         (revocation(false, DAY), revocation(false, DAY), NOW, true),
         (revocation(false, DAY), revocation(true, DAY), NOW, false),
         (revocation(true, DAY), revocation(true, 30 * DAY), NOW, false),
         (
             revocation(false, DAY),
             revocation(false, DAY),
-            NOW + LEEWAY + 1,
+            NOW.add_seconds(LEEWAY + 1),
             false,
         ),
     ] {

@@ -1,14 +1,16 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound::{Included, Unbounded};
+use std::time::Duration;
 
 use gatepass_api::revocation::{LOGIN_LEEWAY, Target};
 
 use super::ValidRevocation;
+use crate::timestamp::Timestamp;
 use crate::token::ids;
 
-/// A revocation is as strict as another if it expires up to this many seconds earlier, or up to a tenth of the other's remaining time if
+/// A revocation is as strict as another if it expires up to this much earlier, or up to a tenth of the other's remaining time if
 /// that is more. Without this tolerance, an earlier revocation with the same duration would never be strict enough.
-const MIN_EXPIRY_TOLERANCE: i64 = 600;
+const MIN_EXPIRY_TOLERANCE: Duration = Duration::from_mins(10);
 
 /// All revocations, indexed by their target.
 #[derive(Debug, Default)]
@@ -24,16 +26,15 @@ pub struct RevocationView {
 struct Rule {
     name: Box<str>,
     denied_logins: Logins,
-    /// Unix seconds.
-    expires_at: i64,
+    expires_at: Timestamp,
     reason: Option<Box<str>>,
 }
 
 /// Which logins a revocation denies.
 #[derive(Clone, Copy, Debug)]
 enum Logins {
-    /// Logins up to this time, in Unix seconds, and credentials without a known login time.
-    UpTo(i64),
+    /// Logins up to this time, and credentials without a known login time.
+    UpTo(Timestamp),
     /// The one login of the revoked session.
     OfSession,
     All,
@@ -47,9 +48,9 @@ impl Rule {
             denied_logins: match spec.target {
                 _ if spec.block_issuance => Logins::All,
                 Target::Session(_) => Logins::OfSession,
-                _ => Logins::UpTo(revocation.logged_in_before.saturating_add(LOGIN_LEEWAY)),
+                _ => Logins::UpTo(revocation.logged_in_before.add_seconds(LOGIN_LEEWAY)),
             },
-            expires_at: revocation.expires_at.unwrap_or(i64::MAX),
+            expires_at: revocation.expires_at.unwrap_or(Timestamp::MAX),
             // Treat an empty reason as absent, so that the denial message does not end with a colon.
             reason: spec
                 .reason
@@ -60,7 +61,7 @@ impl Rule {
     }
 
     /// `login_time` is `None` if the credential's login time is not known.
-    fn denies(&self, login_time: Option<i64>) -> bool {
+    fn denies(&self, login_time: Option<Timestamp>) -> bool {
         match self.denied_logins {
             Logins::UpTo(cutoff) => login_time.is_none_or(|time| time <= cutoff),
             Logins::OfSession | Logins::All => true,
@@ -83,8 +84,7 @@ pub struct Principal<'a> {
 pub struct LoginSession<'a> {
     pub session: &'a str,
     pub subject_id: &'a str,
-    /// Login time in Unix seconds.
-    pub time: i64,
+    pub time: Timestamp,
 }
 
 /// The revocation that denies a credential.
@@ -100,8 +100,8 @@ pub struct Denial {
 pub struct IssuanceDenial {
     /// The reason of the strictest revocation.
     pub reason: Option<String>,
-    /// The time after which a new login is accepted, in Unix seconds; `None` if new logins are also refused.
-    pub login_after: Option<i64>,
+    /// The time after which a new login is accepted; `None` if new logins are also refused.
+    pub login_after: Option<Timestamp>,
 }
 
 impl RevocationView {
@@ -169,7 +169,7 @@ impl RevocationView {
     }
 
     /// The names of expired revocations.
-    pub fn expired_names(&self, now: i64) -> impl Iterator<Item = &str> {
+    pub fn expired_names(&self, now: Timestamp) -> impl Iterator<Item = &str> {
         let rules = self.rules.values().flat_map(BTreeMap::values).flatten();
         let expired = rules.filter(|rule| rule.expires_at <= now);
         expired
@@ -179,7 +179,7 @@ impl RevocationView {
     }
 
     /// The names of the revocations that block this username.
-    pub fn blocks_of(&self, user: &str, now: i64) -> impl Iterator<Item = &str> {
+    pub fn blocks_of(&self, user: &str, now: Timestamp) -> impl Iterator<Item = &str> {
         self.unexpired_rules("user", user, now)
             .filter(|rule| matches!(rule.denied_logins, Logins::All))
             .map(|rule| &*rule.name)
@@ -190,12 +190,12 @@ impl RevocationView {
     pub fn is_revoked_like(
         &self,
         target: &Target,
-        login_time: i64,
+        login_time: Timestamp,
         other: &ValidRevocation<'_>,
-        now: i64,
+        now: Timestamp,
     ) -> bool {
-        let min_expiry = other.expires_at.map_or(i64::MAX, |expiry| {
-            expiry - MIN_EXPIRY_TOLERANCE.max((expiry - now) / 10)
+        let min_expiry = other.expires_at.map_or(Timestamp::MAX, |expiry| {
+            expiry - MIN_EXPIRY_TOLERANCE.max(expiry.since(now) / 10)
         });
         self.unexpired_rules(target.kind(), &index_key(target), now)
             .filter(|rule| matches!(rule.denied_logins, Logins::All) || !other.spec.block_issuance)
@@ -211,7 +211,7 @@ impl RevocationView {
     }
 
     /// The denial for a certificate that is revoked by its credential ID.
-    pub fn denies_credential(&self, credential_id: &str, now: i64) -> Option<Denial> {
+    pub fn denies_credential(&self, credential_id: &str, now: Timestamp) -> Option<Denial> {
         self.unexpired_rules("credentialId", credential_id, now)
             .next()
             .map(|rule| denial("credentialId", rule))
@@ -219,7 +219,7 @@ impl RevocationView {
 
     /// The denial for this principal's credential, if any. This does not check the credential ID, so also call
     /// [`RevocationView::denies_credential`].
-    pub fn denies(&self, principal: &Principal<'_>, now: i64) -> Option<Denial> {
+    pub fn denies(&self, principal: &Principal<'_>, now: Timestamp) -> Option<Denial> {
         let login_time = principal.login.map(|login| login.time);
         self.rules_targeting(principal, now)
             .find(|(_, rule)| rule.denies(login_time))
@@ -227,7 +227,7 @@ impl RevocationView {
     }
 
     /// Why this principal is refused a new certificate; `None` if no revocation applies.
-    pub fn denies_issuance(&self, principal: &Principal<'_>, now: i64) -> Option<IssuanceDenial> {
+    pub fn denies_issuance(&self, principal: &Principal<'_>, now: Timestamp) -> Option<IssuanceDenial> {
         let login_time = principal.login.map(|login| login.time);
         self.rules_targeting(principal, now)
             .filter(|(_, rule)| rule.denies(login_time))
@@ -241,14 +241,14 @@ impl RevocationView {
                 },
             })
             // Report the latest `login_after`, because a new login must satisfy every revocation.
-            .max_by_key(|denial| denial.login_after.unwrap_or(i64::MAX))
+            .max_by_key(|denial| denial.login_after.unwrap_or(Timestamp::MAX))
     }
 
     /// All unexpired revocations that target this principal, each with the kind of its target.
     fn rules_targeting<'a>(
         &'a self,
         principal: &Principal<'a>,
-        now: i64,
+        now: Timestamp,
     ) -> impl Iterator<Item = (&'static str, &'a Rule)> {
         let login = principal.login.into_iter();
         [("user", principal.user), ("uid", principal.uid)]
@@ -262,7 +262,7 @@ impl RevocationView {
             .flat_map(move |(kind, key)| self.unexpired_rules(kind, key, now).map(move |rule| (kind, rule)))
     }
 
-    fn unexpired_rules(&self, kind: &str, key: &str, now: i64) -> impl Iterator<Item = &Rule> {
+    fn unexpired_rules(&self, kind: &str, key: &str, now: Timestamp) -> impl Iterator<Item = &Rule> {
         let rules = self.rules.get(kind).and_then(|rules| rules.get(key));
         rules
             .into_iter()

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::SudoPolicy;
 use crate::policy::user::UserSession;
+use crate::timestamp::Timestamp;
 use crate::token::id_token::Claims;
 use crate::token::id_token::claims::numeric_date;
 
@@ -25,7 +26,7 @@ pub(crate) struct AuthnContext {
 }
 
 impl AuthnContext {
-    pub(crate) fn from_token(token: &Claims, now: i64) -> Self {
+    pub(crate) fn from_token(token: &Claims, now: Timestamp) -> Self {
         let claims = token.all();
         // Entra ID reports authentication contexts in the list `acrs`. authentik, Authelia and Zitadel report only methods, such as `mfa`,
         // in `amr`.
@@ -38,7 +39,7 @@ impl AuthnContext {
         Self {
             provider: token.issuer().to_owned(),
             acr: values.filter_map(Value::as_str).map(str::to_owned).collect(),
-            age: auth_time.map(|time| now - time),
+            age: auth_time.map(|time| now.to_unix() - time.to_unix()),
         }
     }
 

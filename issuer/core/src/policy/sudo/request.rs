@@ -1,5 +1,7 @@
 //! A role request, from its creation to the token that it grants.
 
+use std::time::Duration;
+
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::sudo::{State, SudoRequest, Terms};
@@ -7,15 +9,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{AuthnContext, Error, Role, Roles, SudoPolicy};
-use crate::encoding::timestamp::rfc3339;
 use crate::policy::revocation::RevocationView;
 use crate::policy::scope::Elevation;
 use crate::policy::user::UserSession;
+use crate::timestamp::Timestamp;
 use crate::token::ids::base32;
 use crate::token::marker::{MacDomain, MarkerKeys};
 
-/// The number of seconds after which a pending request expires.
-const PENDING_TIMEOUT: i64 = 3600;
+/// The time after which a pending request expires.
+const PENDING_TIMEOUT: Duration = Duration::from_hours(1);
 /// The length of a request ID, in letters and digits.
 const ID_LEN: usize = 8;
 
@@ -32,12 +34,12 @@ struct Spec {
     terms: Terms,
     /// The requester. The field name is part of the stored format.
     asker: UserSession,
-    /// When the request was made, in Unix seconds.
-    asked: i64,
+    /// When the request was made.
+    asked: Timestamp,
     approvals: Vec<UserSession>,
-    /// When the role expires, in Unix seconds; `None` until it is granted.
+    /// When the role expires; `None` until it is granted.
     #[serde(skip_serializing_if = "Option::is_none")]
-    until: Option<i64>,
+    until: Option<Timestamp>,
     /// The approver who denied the request, or the requester who withdrew it.
     #[serde(skip_serializing_if = "Option::is_none")]
     denied_by: Option<UserSession>,
@@ -57,7 +59,7 @@ impl RoleRequest {
         requester: &UserSession,
         authn: Option<&AuthnContext>,
         role: &Role,
-        now: i64,
+        now: Timestamp,
     ) -> Result<Self, Error> {
         role.check_terms(&terms)?;
         Ok(Self(Spec {
@@ -65,7 +67,7 @@ impl RoleRequest {
             asker: with_authn(requester.with_groups_limited_to(&role.eligible_groups), authn),
             asked: now,
             approvals: Vec::new(),
-            until: (role.approval.count == 0).then(|| now + i64::from(terms.seconds)),
+            until: (role.approval.count == 0).then(|| now.add_seconds(terms.seconds.into())),
             denied_by: None,
             terms,
         }))
@@ -117,12 +119,12 @@ impl RoleRequest {
         &self.0.asker
     }
 
-    /// When the request was made, in Unix seconds.
-    pub fn requested_at(&self) -> i64 {
+    /// When the request was made.
+    pub fn requested_at(&self) -> Timestamp {
         self.0.asked
     }
 
-    fn state(&self, view: &RevocationView, now: i64) -> State {
+    fn state(&self, view: &RevocationView, now: Timestamp) -> State {
         let (requester, terms) = (self.requester(), self.terms());
         match (&self.0.denied_by, self.0.until) {
             (Some(user), _) if user.is_same_user(requester) => State::Withdrawn,
@@ -135,7 +137,7 @@ impl RoleRequest {
         }
     }
 
-    fn require_state(&self, expected: State, view: &RevocationView, now: i64) -> Result<(), Error> {
+    fn require_state(&self, expected: State, view: &RevocationView, now: Timestamp) -> Result<(), Error> {
         let state = self.state(view, now);
         (state == expected).then_some(()).ok_or(Error::WrongState(state))
     }
@@ -165,7 +167,7 @@ impl RoleRequest {
         role: &Role,
         policy: &SudoPolicy<'_>,
         view: &RevocationView,
-        now: i64,
+        now: Timestamp,
     ) -> impl Iterator<Item = &UserSession> {
         let approvals = self.0.approvals.iter();
         let rule = role.step_up.for_approver();
@@ -190,7 +192,7 @@ impl RoleRequest {
         role: &Role,
         policy: &SudoPolicy<'_>,
         view: &RevocationView,
-        now: i64,
+        now: Timestamp,
     ) -> Result<(), Error> {
         self.require_state(State::Waiting, view, now)?;
         self.0.approvals.retain(|earlier| !earlier.is_same_user(user));
@@ -198,7 +200,7 @@ impl RoleRequest {
         let valid: Vec<_> = self.valid_approvals(role, policy, view, now).cloned().collect();
         if valid.len() >= role.approval.count {
             self.0.approvals = valid;
-            self.0.until = Some(now + i64::from(self.0.terms.seconds));
+            self.0.until = Some(now.add_seconds(self.0.terms.seconds.into()));
         }
         Ok(())
     }
@@ -209,7 +211,7 @@ impl RoleRequest {
         user: &UserSession,
         roles: &Roles,
         view: &RevocationView,
-        now: i64,
+        now: Timestamp,
     ) -> Result<(), Error> {
         if !self.is_visible_to(user, roles) {
             return Err(Error::NotAnApprover);
@@ -227,7 +229,7 @@ impl RoleRequest {
         session: &str,
         policy: &SudoPolicy<'_>,
         view: &RevocationView,
-        now: i64,
+        now: Timestamp,
     ) -> Result<Elevation, Error> {
         let terms = &self.0.terms;
         if terms.session != session || terms.user != user.user {
@@ -256,7 +258,7 @@ impl RoleRequest {
     }
 
     /// The request as the API shows it to users.
-    pub fn to_api(&self, policy: &SudoPolicy<'_>, view: &RevocationView, now: i64) -> SudoRequest {
+    pub fn to_api(&self, policy: &SudoPolicy<'_>, view: &RevocationView, now: Timestamp) -> SudoRequest {
         let (role, state) = (policy.roles.get(&self.0.terms.role), self.state(view, now));
         let approval = role.map(|role| &role.approval);
         // A pending request lists only the approvals that are still valid. In any other state, all recorded approvals are listed.
@@ -268,8 +270,8 @@ impl RoleRequest {
             id: self.id(),
             terms: self.0.terms.clone(),
             state,
-            asked: rfc3339(self.0.asked),
-            until: self.0.until.map(rfc3339),
+            asked: self.0.asked.to_rfc3339(),
+            until: self.0.until.map(Timestamp::to_rfc3339),
             approvers: approval.map_or(Vec::new(), |approval| approval.by.clone()),
             needed: approval.map_or(0, |approval| approval.count),
             approved_by: approvals.iter().map(|user| user.user.clone()).collect(),

@@ -3,6 +3,7 @@
 //! Anyone can remove parameters from a login URL, so only the ID token's claims are trusted.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use gatepass_api::is_entra;
 use serde_json::json;
@@ -12,9 +13,9 @@ use crate::encoding::escape::sanitize;
 use crate::policy::user::UserSession;
 use crate::token::id_token;
 
-/// The number of seconds by which a login may exceed `max_age`. Entra ID sets `auth_time` when the password is entered, so this must allow
+/// The time by which a login may exceed `max_age`. Entra ID sets `auth_time` when the password is entered, so this must allow
 /// time for the second factor, for pasting the redirect URL into a terminal, and for clock skew.
-const GRACE_PERIOD: i64 = 300;
+const GRACE_PERIOD: Duration = Duration::from_mins(5);
 /// The smallest `max_age` to request. authentik ignores 0, and with a small value GitLab prompts in a loop.
 const MIN_REQUESTED_AGE: u32 = 120;
 /// The maximum number of bytes of a token's `acr` values that an error quotes.
@@ -57,9 +58,10 @@ pub enum StepUpError {
     )]
     MissingAuthTime,
     #[error(
-        "this role requires a recent login, but you last authenticated {0} s ago: log out at the identity provider and try again"
+        "this role requires a recent login, but you last authenticated {} s ago: log out at the identity provider and try again",
+        .0.as_secs()
     )]
-    TooOld(i64),
+    TooOld(Duration),
 }
 
 fn format_acr_values(values: &[String]) -> String {
@@ -110,7 +112,8 @@ impl StepUpRule {
         }
         if let Some(max_age) = self.max_age {
             let age = login.age.ok_or(StepUpError::MissingAuthTime)?;
-            if age > i64::from(max_age) + GRACE_PERIOD {
+            let age = Duration::from_secs(age.max(0).unsigned_abs());
+            if age > Duration::from_secs(max_age.into()) + GRACE_PERIOD {
                 return Err(StepUpError::TooOld(age));
             }
         }

@@ -9,11 +9,11 @@ use crate::token::id_token::{KeySet, TokenUse, UnverifiedToken, verify};
 use crate::token::idp::{Client, IdentityProvider};
 use crate::token::proof::{ExpectedRequest, UnverifiedProof};
 
-const NOW: i64 = 1_790_000_000;
+const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 
 #[test]
 fn session_expires_exactly_at_its_end() {
-    let (idp, login) = (Idp::new("i"), ClientSession::new(NOW.unsigned_abs()));
+    let (idp, login) = (Idp::new("i"), ClientSession::new(NOW.to_unix().unsigned_abs()));
     let provider = IdentityProvider {
         issuer: "i".into(),
         clients: vec![Client {
@@ -29,8 +29,7 @@ fn session_expires_exactly_at_its_end() {
         certificate_authority: None,
     };
     let keys = KeySet::parse(idp.jwks().to_string().as_bytes()).unwrap();
-    let claims =
-        json!({"iss": "i", "sub": "s", "aud": "c", "iat": NOW, "exp": NOW + 9, "nonce": login.nonce()});
+    let claims = json!({"iss": "i", "sub": "s", "aud": "c", "iat": NOW, "exp": NOW.add_seconds(9), "nonce": login.nonce()});
     let token = idp.sign("ES256", &claims);
     let claims = verify(
         UnverifiedToken::parse(&token).unwrap(),
@@ -40,7 +39,7 @@ fn session_expires_exactly_at_its_end() {
         NOW,
     )
     .unwrap();
-    let proof_jwt = login.proof("u", "c", b"", NOW);
+    let proof_jwt = login.proof("u", "c", b"", NOW.to_unix());
     let expected = ExpectedRequest {
         method: "POST",
         issuer: "u",
@@ -54,8 +53,17 @@ fn session_expires_exactly_at_its_end() {
         .verify(&expected)
         .unwrap();
     let bind_at = |now| bind(&claims, None, &proof, Duration::from_secs(3600), now);
-    let binding = bind_at(NOW + 3599).unwrap();
-    assert_eq!((binding.login_time(), binding.session_end()), (NOW, NOW + 3600));
-    assert_eq!(bind_at(NOW + 3600).unwrap_err(), Error::SessionExpired(0));
-    assert_eq!(bind_at(NOW + 3601).unwrap_err(), Error::SessionExpired(1));
+    let binding = bind_at(NOW.add_seconds(3599)).unwrap();
+    assert_eq!(
+        (binding.login_time(), binding.session_end()),
+        (NOW, NOW.add_seconds(3600))
+    );
+    assert_eq!(
+        bind_at(NOW.add_seconds(3600)).unwrap_err(),
+        Error::SessionExpired(Duration::from_secs(0))
+    );
+    assert_eq!(
+        bind_at(NOW.add_seconds(3601)).unwrap_err(),
+        Error::SessionExpired(Duration::from_secs(1))
+    );
 }

@@ -1,10 +1,12 @@
 use std::fmt;
+use std::time::Duration;
 
 use serde_json::{Map, Value};
 
 use gatepass_api::{Binding, seconds_dated_back};
 
 use super::{Error, LEEWAY, TokenUse};
+use crate::timestamp::Timestamp;
 use crate::token::idp::IdentityProvider;
 
 /// Last second of the year 9999: later times cannot be written in a certificate or in RFC 3339.
@@ -15,9 +17,9 @@ pub struct Claims {
     issuer: String,
     subject: String,
     client_id: String,
-    expires_at: i64,
-    issued_at: i64,
-    not_before: Option<i64>,
+    expires_at: Timestamp,
+    issued_at: Timestamp,
+    not_before: Option<Timestamp>,
     nonce: Option<String>,
     may_be_unbound: bool,
     all: Map<String, Value>,
@@ -75,17 +77,22 @@ impl Claims {
         })
     }
 
-    pub(super) fn check_times(&self, usage: TokenUse, max_age: u64, now: i64) -> Result<(), Error> {
+    pub(super) fn check_times(
+        &self,
+        usage: TokenUse,
+        max_age: Duration,
+        now: Timestamp,
+    ) -> Result<(), Error> {
         if usage == TokenUse::Fresh && now >= self.expires_at + LEEWAY {
-            return Err(Error::Expired(now - self.expires_at));
+            return Err(Error::Expired(now.since(self.expires_at)));
         }
         let valid_from = self.not_before.unwrap_or(self.issued_at).max(self.issued_at);
         if valid_from > now + LEEWAY {
-            return Err(Error::NotYetValid(valid_from - now));
+            return Err(Error::NotYetValid(valid_from.since(now)));
         }
-        let age = now - self.issued_at - seconds_dated_back(&self.issuer);
+        let age = now.since(self.issued_at.add_seconds(seconds_dated_back(&self.issuer)));
         // No leeway: `max_age` limits how long a group membership that was removed at the provider remains in effect here.
-        if usage == TokenUse::Fresh && u64::try_from(age).is_ok_and(|age| age > max_age) {
+        if usage == TokenUse::Fresh && age > max_age {
             return Err(Error::NotFresh { age, max: max_age });
         }
         Ok(())
@@ -104,13 +111,11 @@ impl Claims {
         &self.client_id
     }
 
-    /// `exp` in Unix seconds.
-    pub fn expires_at(&self) -> i64 {
+    pub fn expires_at(&self) -> Timestamp {
         self.expires_at
     }
 
-    /// `iat` in Unix seconds.
-    pub fn issued_at(&self) -> i64 {
+    pub fn issued_at(&self) -> Timestamp {
         self.issued_at
     }
 
@@ -122,7 +127,7 @@ impl Claims {
     /// An ID that distinguishes the token from the subject's other tokens: `jti`, or `iat` if there is no `jti`.
     pub fn id(&self) -> String {
         let id = self.all.get("jti").and_then(Value::as_str);
-        id.map_or_else(|| self.issued_at.to_string(), str::to_owned)
+        id.map_or_else(|| self.issued_at.to_unix().to_string(), str::to_owned)
     }
 
     /// Whether the client's configuration accepts a token without a nonce.
@@ -173,7 +178,7 @@ pub(crate) fn numeric_date(
     claims: &Map<String, Value>,
     name: &'static str,
     round: fn(f64) -> f64,
-) -> Result<Option<i64>, Error> {
+) -> Result<Option<Timestamp>, Error> {
     let Some(value) = claims.get(name) else {
         return Ok(None);
     };
@@ -186,5 +191,5 @@ pub(crate) fn numeric_date(
         reason = "a whole number within the range checked above"
     )]
     let seconds = number as i64;
-    Ok(Some(seconds))
+    Ok(Some(Timestamp::from_unix(seconds)))
 }

@@ -1,4 +1,5 @@
 use super::{Claims, Error, KeySet, TokenUse, UnverifiedToken, verify};
+use crate::timestamp::Timestamp;
 use crate::token::idp::IdentityProvider;
 
 /// Why the login token, which is the session's first ID token, is rejected.
@@ -17,7 +18,7 @@ pub fn verify_login_token(
     idp: &IdentityProvider,
     keys: Option<&KeySet>,
     id_token: &Claims,
-    now: i64,
+    now: Timestamp,
 ) -> Result<Claims, LoginTokenError> {
     let token = token?;
     if token.issuer() != idp.issuer {

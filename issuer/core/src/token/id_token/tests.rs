@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 use crate::token::idp::Client;
 
-const NOW: i64 = 1_790_000_000;
+const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 
 fn provider(issuer: &str) -> IdentityProvider {
     IdentityProvider {
@@ -28,8 +28,7 @@ fn provider(issuer: &str) -> IdentityProvider {
 fn rejects_token_of_other_provider() {
     let idp = Idp::new("https://idp.test");
     let keys = KeySet::parse(idp.jwks().to_string().as_bytes()).unwrap();
-    let claims =
-        json!({"iss": "https://idp.test", "sub": "s", "aud": "gatepass", "iat": NOW, "exp": NOW + 60});
+    let claims = json!({"iss": "https://idp.test", "sub": "s", "aud": "gatepass", "iat": NOW, "exp": NOW.add_seconds(60)});
     let token = idp.sign("ES256", &claims);
     let verify = |issuer: &str| {
         let token = UnverifiedToken::parse(&token).unwrap();
@@ -57,15 +56,17 @@ fn rounds_fractional_iat_and_exp_down() {
         NOW,
     )
     .unwrap();
-    assert_eq!((claims.issued_at(), claims.expires_at()), (NOW, NOW + 60));
+    assert_eq!(
+        (claims.issued_at(), claims.expires_at()),
+        (NOW, NOW.add_seconds(60))
+    );
 }
 
 #[test]
 fn debug_redacts_claims() {
     let idp = Idp::new("https://idp.test");
     let keys = KeySet::parse(idp.jwks().to_string().as_bytes()).unwrap();
-    let claims =
-        json!({"iss": "https://idp.test", "sub": "person-7", "aud": "gatepass", "iat": NOW, "exp": NOW + 60});
+    let claims = json!({"iss": "https://idp.test", "sub": "person-7", "aud": "gatepass", "iat": NOW, "exp": NOW.add_seconds(60)});
     let token = idp.sign("ES256", &claims);
     let token = UnverifiedToken::parse(&token).unwrap();
     let claims = verify(
@@ -103,7 +104,7 @@ proptest! {
 #[test]
 fn claims_are_readable_but_hidden_from_debug() {
     let idp = Idp::new("https://idp.test");
-    let claims = json!({"iss": idp.issuer(), "aud": "gatepass", "sub": "alice", "iat": NOW, "exp": NOW + 60});
+    let claims = json!({"iss": idp.issuer(), "aud": "gatepass", "sub": "alice", "iat": NOW, "exp": NOW.add_seconds(60)});
     assert_eq!(
         unverified_claims(&idp.sign("ES256", &claims)).unwrap()["sub"],
         "alice"

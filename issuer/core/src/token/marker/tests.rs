@@ -16,8 +16,8 @@ fn marker(groups: &[&str]) -> String {
         "idp:alice",
         groups,
         SESSION,
-        1_790_000_000,
-        1_790_000_600,
+        Timestamp::from_unix(1_790_000_000),
+        Timestamp::from_unix(1_790_000_600),
     )
 }
 

@@ -35,7 +35,7 @@ fn commitment_matches_nonce_of_fake_client() {
         path: "/v1/certificates",
         cluster_id: "c",
         body: b"{}",
-        now: 1,
+        now: Timestamp::from_unix(1),
     };
     let proof = UnverifiedProof::parse(&text).unwrap().verify(&expected).unwrap();
     assert_eq!(proof.thumbprint(), login.key.thumbprint());
@@ -52,7 +52,7 @@ fn assert_never_verifies(text: &str) {
             path: "",
             cluster_id: "c",
             body: b"",
-            now: 0,
+            now: Timestamp::from_unix(0),
         };
         assert!(proof.verify(&expected).is_err());
     }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::kubernetes::store::fake::FakeApiServer;
 
-const NOW: i64 = 1_790_000_000;
+const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 
 /// A cluster where the chart has just been installed.
 fn fresh_cluster() -> FakeApiServer {

@@ -6,7 +6,7 @@ use super::super::fake::merge_status;
 use super::super::seen::Sighting;
 use super::*;
 
-const NOW: i64 = 1_790_000_000;
+const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const WEEK: i64 = 7 * 24 * 3600;
 const PROVIDER: &str = "https://idp.test";
 
@@ -20,7 +20,7 @@ struct Fixture {
     has_old_crd: bool,
 }
 
-fn sighting<'a>(username: &'a str, session: &'a str, issued_at: i64) -> Sighting<'a> {
+fn sighting<'a>(username: &'a str, session: &'a str, issued_at: Timestamp) -> Sighting<'a> {
     Sighting {
         provider: PROVIDER,
         username,
@@ -35,11 +35,13 @@ fn sighting<'a>(username: &'a str, session: &'a str, issued_at: i64) -> Sighting
 
 impl Fixture {
     fn new(spec: Value) -> Self {
-        let metadata =
-            json!({"name": "r", "resourceVersion": "7", "generation": 1, "creationTimestamp": rfc3339(NOW)});
+        let metadata = json!({"name": "r", "resourceVersion": "7", "generation": 1, "creationTimestamp": NOW.to_rfc3339()});
         Self {
             object: json!({"metadata": metadata, "spec": spec}),
-            replicas: [Seen::new(NOW - 2 * WEEK), Seen::new(NOW - 2 * WEEK)],
+            replicas: [
+                Seen::new(NOW.add_seconds(-2 * WEEK)),
+                Seen::new(NOW.add_seconds(-2 * WEEK)),
+            ],
             is_enforcing: [true; 2],
             is_direct: false,
             revocations: RevocationCache::new(Mode::BestEffort),
@@ -52,7 +54,7 @@ impl Fixture {
     }
 
     /// The replica sees a login whose subject ID and UID are both `account`.
-    fn see(&mut self, replica: usize, username: &str, account: &str, time: i64) {
+    fn see(&mut self, replica: usize, username: &str, account: &str, time: Timestamp) {
         self.add(replica, &sighting(username, account, time));
     }
 
@@ -127,7 +129,7 @@ fn invalid_revocation_is_refused_until_corrected() {
 
 #[test]
 fn revocation_that_starts_expired_is_unconfirmed() {
-    let mut fixture = Fixture::new(json!({"target": {"user": "bob"}, "expiresAt": rfc3339(NOW)}));
+    let mut fixture = Fixture::new(json!({"target": {"user": "bob"}, "expiresAt": NOW.to_rfc3339()}));
     assert!(matches!(fixture.verdict(), Verdict::Unconfirmed(why) if why.contains("expired")));
 }
 
@@ -221,7 +223,7 @@ fn similar_names_are_only_a_note() {
 #[test]
 fn forgets_users_after_a_week() {
     let mut fixture = Fixture::block("bob");
-    fixture.see(0, "bob", "a", NOW - WEEK);
+    fixture.see(0, "bob", "a", NOW.add_seconds(-WEEK));
     fixture.replicas[0].forget_old(NOW);
     assert!(matches!(fixture.verdict(), Verdict::NotSeen(_)));
     assert!(fixture.blocked_accounts().is_empty());
@@ -283,13 +285,13 @@ fn workload_is_not_blocked_by_subject() {
 fn account_renamed_before_the_block_is_a_bystander() {
     for replica in [0, 1] {
         let mut fixture = Fixture::block("bob");
-        fixture.see(replica, "robert", "a", NOW - 10);
+        fixture.see(replica, "robert", "a", NOW.add_seconds(-10));
         // A credential from before the rename is still in use.
-        fixture.see(0, "bob", "a", NOW - 20);
-        fixture.see(0, "bob", "b", NOW - 5);
+        fixture.see(0, "bob", "a", NOW.add_seconds(-20));
+        fixture.see(0, "bob", "b", NOW.add_seconds(-5));
         assert_eq!(fixture.blocked_accounts(), ["b"]);
         // The account takes the blocked name again.
-        fixture.see(0, "bob", "a", NOW + 5);
+        fixture.see(0, "bob", "a", NOW.add_seconds(5));
         assert_eq!(fixture.blocked_accounts(), ["a", "b"]);
     }
 }
@@ -297,7 +299,10 @@ fn account_renamed_before_the_block_is_a_bystander() {
 #[test]
 fn rename_seen_by_another_client_also_counts() {
     let mut fixture = Fixture::block("bob");
-    for (name, subject, time) in [("bob", "kubectl", NOW - 20), ("robert", "dashboard", NOW - 10)] {
+    for (name, subject, time) in [
+        ("bob", "kubectl", NOW.add_seconds(-20)),
+        ("robert", "dashboard", NOW.add_seconds(-10)),
+    ] {
         let login = Sighting {
             uid: "oid",
             ..sighting(name, subject, time)
@@ -310,8 +315,8 @@ fn rename_seen_by_another_client_also_counts() {
 #[test]
 fn rename_after_the_block_does_not_lift_it() {
     let mut fixture = Fixture::block("bob");
-    fixture.see(0, "bob", "a", NOW - 10);
-    fixture.see(1, "robert", "a", NOW + 1);
+    fixture.see(0, "bob", "a", NOW.add_seconds(-10));
+    fixture.see(1, "robert", "a", NOW.add_seconds(1));
     assert_eq!(fixture.blocked_accounts(), ["a"]);
 }
 

@@ -103,7 +103,7 @@ async fn rejects_unbound_login_token_with_bound_id_token() {
 #[tokio::test]
 async fn rejects_wrong_nonce_in_login_token() {
     let request = ExchangeRequest::new();
-    let login_claims = claims(&ClientSession::new(NOW.unsigned_abs()));
+    let login_claims = claims(&ClientSession::new(NOW.to_unix().unsigned_abs()));
     assert_refusal(
         ExchangeRequest {
             login_claims: Some(login_claims),
@@ -118,23 +118,28 @@ async fn rejects_wrong_nonce_in_login_token() {
 #[tokio::test]
 async fn rejects_wrong_nonce_in_id_token() {
     let mut request = ExchangeRequest::with_login_token(json!({}));
-    request.claims["nonce"] = json!(ClientSession::new(NOW.unsigned_abs()).nonce());
+    request.claims["nonce"] = json!(ClientSession::new(NOW.to_unix().unsigned_abs()).nonce());
     assert_refusal(request, 401, "binding_mismatch").await;
 }
 
 /// Returns a request for a session that started at `login_time`. The time is encoded in the salt from which the nonce is derived.
-fn request_with_login_time(login_time: i64) -> ExchangeRequest {
+fn request_with_login_time(login_time: Timestamp) -> ExchangeRequest {
     let mut request = ExchangeRequest::new();
-    request.login = ClientSession::new(login_time.unsigned_abs());
+    request.login = ClientSession::new(login_time.to_unix().unsigned_abs());
     request.claims = claims(&request.login);
     request
 }
 
 #[tokio::test]
 async fn rejects_login_time_after_iat() {
-    assert_refusal(request_with_login_time(NOW + 31), 401, "login_time_invalid").await;
+    assert_refusal(
+        request_with_login_time(NOW.add_seconds(31)),
+        401,
+        "login_time_invalid",
+    )
+    .await;
     TestIssuer::new()
-        .exchange(&request_with_login_time(NOW + 30))
+        .exchange(&request_with_login_time(NOW.add_seconds(30)))
         .await
         .assert_issued();
 }
@@ -150,13 +155,15 @@ async fn allows_for_entra_backdating_iat() {
         issuer.exchange(&request).await
     };
     // Entra ID backdates `iat` by five minutes, so the login time may be that much later than `iat`, plus 30 s of leeway.
-    exchange(NOW, NOW - 330).await.assert_issued();
-    exchange(NOW, NOW - 331)
+    exchange(NOW, NOW.add_seconds(-330)).await.assert_issued();
+    exchange(NOW, NOW.add_seconds(-331))
         .await
         .assert_refused(401, "login_time_invalid");
     // The maximum token age is also extended by five minutes.
-    exchange(NOW - 3600, NOW - 900).await.assert_issued();
-    exchange(NOW - 3600, NOW - 901)
+    exchange(NOW.add_seconds(-3600), NOW.add_seconds(-900))
+        .await
+        .assert_issued();
+    exchange(NOW.add_seconds(-3600), NOW.add_seconds(-901))
         .await
         .assert_refused(401, "token_not_fresh");
 }
@@ -174,11 +181,11 @@ async fn checks_login_time_against_login_token() {
     // The login token was issued an hour ago, but the client claims to have logged in half an hour ago. The refreshed ID token is new, so
     // only the login token reveals the false claim.
     for id_token_changes in [json!({}), json!({"nonce": null})] {
-        let mut request = request_with_login_time(NOW - 1800);
+        let mut request = request_with_login_time(NOW.add_seconds(-1800));
         request.login_claims = Some(request.claims.clone());
         merge(
             request.login_claims.as_mut().unwrap(),
-            &json!({"iat": NOW - 3600}),
+            &json!({"iat": NOW.add_seconds(-3600)}),
         );
         merge(&mut request.claims, &id_token_changes);
         assert_refusal(request, 401, "login_time_invalid").await;
@@ -188,12 +195,22 @@ async fn checks_login_time_against_login_token() {
 #[tokio::test]
 async fn session_expires_after_12_hours_without_leeway() {
     let max_age = 12 * 3600;
-    assert_refusal(request_with_login_time(NOW - max_age), 401, "session_ended").await;
+    assert_refusal(
+        request_with_login_time(NOW.add_seconds(-max_age)),
+        401,
+        "session_ended",
+    )
+    .await;
     // A session with less than a minute left is treated as expired.
-    assert_refusal(request_with_login_time(NOW - max_age + 59), 401, "session_ended").await;
+    assert_refusal(
+        request_with_login_time(NOW.add_seconds(-max_age + 59)),
+        401,
+        "session_ended",
+    )
+    .await;
     let issuer = TestIssuer::new();
     let response = issuer
-        .exchange(&request_with_login_time(NOW - max_age + 60))
+        .exchange(&request_with_login_time(NOW.add_seconds(-max_age + 60)))
         .await;
     assert_eq!(response.assert_issued()["notAfter"], "2026-09-21T14:14:20Z");
     assert_eq!(response.body["sessionEnd"], "2026-09-21T14:14:20Z");
@@ -203,11 +220,11 @@ async fn session_expires_after_12_hours_without_leeway() {
 async fn session_max_age_is_configurable() {
     let issuer = TestIssuer::configured(|yaml| yaml.replace("maxAge: 12h", "maxAge: 1h"));
     issuer
-        .exchange(&request_with_login_time(NOW - 3600))
+        .exchange(&request_with_login_time(NOW.add_seconds(-3600)))
         .await
         .assert_refused(401, "session_ended");
     issuer
-        .exchange(&request_with_login_time(NOW - 3000))
+        .exchange(&request_with_login_time(NOW.add_seconds(-3000)))
         .await
         .assert_issued();
 }

@@ -64,7 +64,14 @@ async fn certificate_matches_documented_profile() {
     assert_eq!(subject, expected.collect::<Vec<_>>());
     let session = response["session"].as_str().unwrap();
     let (payload, mac) = session_marker.rsplit_once(':').unwrap();
-    assert_eq!(payload, format!("gatepass:session:{session}:{NOW}:{}", NOW + 600));
+    assert_eq!(
+        payload,
+        format!(
+            "gatepass:session:{session}:{}:{}",
+            NOW.to_unix(),
+            NOW.to_unix() + 600
+        )
+    );
     assert_eq!(mac.len(), 26);
     assert_eq!(
         response["groups"],
@@ -72,8 +79,8 @@ async fn certificate_matches_documented_profile() {
         "the response omits the session marker"
     );
 
-    assert_eq!(certificate.validity().not_before.timestamp(), NOW - 120);
-    assert_eq!(certificate.validity().not_after.timestamp(), NOW + 600);
+    assert_eq!(certificate.validity().not_before.timestamp(), NOW.to_unix() - 120);
+    assert_eq!(certificate.validity().not_after.timestamp(), NOW.to_unix() + 600);
     assert_eq!(certificate.raw_serial().len(), 20);
     assert!(certificate.raw_serial()[0] < 0x80);
 
@@ -186,7 +193,7 @@ async fn each_login_starts_new_session_with_same_uid() {
 
 #[tokio::test]
 async fn caps_lifetime_at_token_expiry_by_default() {
-    let request = ExchangeRequest::with_claims(json!({"exp": NOW + 300}));
+    let request = ExchangeRequest::with_claims(json!({"exp": NOW.add_seconds(300)}));
     let response = TestIssuer::new().exchange(&request).await;
     assert_eq!(response.assert_issued()["notAfter"], "2026-09-21T14:18:20Z");
     let uncapped_issuer =
@@ -201,11 +208,16 @@ async fn caps_lifetime_at_token_expiry_by_default() {
 async fn caps_lifetime_at_ca_expiry() {
     let issuer = TestIssuer::new();
     let ca_expiry = issuer.app.config.load().signer.ca().validity().not_after;
-    issuer.clock.store(ca_expiry - 59, Ordering::Relaxed);
-    let request_at = |now: i64| {
-        let login = ClientSession::new(now.unsigned_abs());
+    issuer
+        .clock
+        .store((ca_expiry - Duration::from_secs(59)).to_unix(), Ordering::Relaxed);
+    let request_at = |now: Timestamp| {
+        let login = ClientSession::new(now.to_unix().unsigned_abs());
         let mut claims = claims(&login);
-        merge(&mut claims, &json!({"iat": now, "exp": now + 3600}));
+        merge(
+            &mut claims,
+            &json!({"iat": now, "exp": now + Duration::from_secs(3600)}),
+        );
         ExchangeRequest {
             claims,
             login,
@@ -213,16 +225,22 @@ async fn caps_lifetime_at_ca_expiry() {
             ..ExchangeRequest::new()
         }
     };
-    let response = issuer.exchange(&request_at(ca_expiry - 59)).await;
+    let response = issuer
+        .exchange(&request_at(ca_expiry - Duration::from_secs(59)))
+        .await;
     assert_eq!(
         (response.status.as_u16(), &response.body["code"]),
         (500, &json!("internal"))
     );
-    issuer.clock.store(ca_expiry - 61, Ordering::Relaxed);
-    let response = issuer.exchange(&request_at(ca_expiry - 61)).await;
+    issuer
+        .clock
+        .store((ca_expiry - Duration::from_secs(61)).to_unix(), Ordering::Relaxed);
+    let response = issuer
+        .exchange(&request_at(ca_expiry - Duration::from_secs(61)))
+        .await;
     let der = certificate_der(response.assert_issued());
     let (_, certificate) = X509Certificate::from_der(&der).unwrap();
-    assert_eq!(certificate.validity().not_after.timestamp(), ca_expiry);
+    assert_eq!(certificate.validity().not_after.timestamp(), ca_expiry.to_unix());
 }
 
 #[tokio::test]
@@ -320,7 +338,9 @@ async fn rate_limits_anonymous_refusals_separately() {
         .exchange(&stolen_token_request)
         .await
         .assert_refused(401, "binding_mismatch");
-    issuer.clock.store(NOW + 1, Ordering::Relaxed);
+    issuer
+        .clock
+        .store(NOW.add_seconds(1).to_unix(), Ordering::Relaxed);
     issuer.exchange(&anonymous_request).await;
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
     issuer.exchange(&ExchangeRequest::new()).await.assert_issued();

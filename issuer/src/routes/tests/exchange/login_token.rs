@@ -19,13 +19,13 @@ async fn assert_invalid(request: ExchangeRequest) {
 #[tokio::test]
 async fn expired_login_token_binds_fresh_id_token() {
     let mut request = ExchangeRequest::new();
-    request.login = ClientSession::new((NOW - 40_000).unsigned_abs());
+    request.login = ClientSession::new(NOW.add_seconds(-40_000).to_unix().unsigned_abs());
     request.claims = claims(&request.login);
     let mut login_claims = request.claims.clone();
     merge(&mut request.claims, &json!({"nonce": null}));
     merge(
         &mut login_claims,
-        &json!({"iat": NOW - 40_000, "exp": NOW - 39_700}),
+        &json!({"iat": NOW.add_seconds(-40_000), "exp": NOW.add_seconds(-39_700)}),
     );
     request.login_claims = Some(login_claims);
     let issuer = TestIssuer::new();
@@ -36,7 +36,7 @@ async fn expired_login_token_binds_fresh_id_token() {
 #[tokio::test]
 async fn still_requires_unexpired_id_token() {
     let mut request = ExchangeRequest::with_login_token(json!({}));
-    merge(&mut request.claims, &json!({"exp": NOW - 31}));
+    merge(&mut request.claims, &json!({"exp": NOW.add_seconds(-31)}));
     assert_refusal(request, 401, "token_expired").await;
 }
 
@@ -118,8 +118,14 @@ async fn accepts_matching_or_missing_sid() {
 
 #[tokio::test]
 async fn rejects_login_token_from_the_future() {
-    assert_invalid(ExchangeRequest::with_login_token(json!({"iat": NOW + 31}))).await;
-    assert_invalid(ExchangeRequest::with_login_token(json!({"nbf": NOW + 31}))).await;
+    assert_invalid(ExchangeRequest::with_login_token(
+        json!({"iat": NOW.add_seconds(31)}),
+    ))
+    .await;
+    assert_invalid(ExchangeRequest::with_login_token(
+        json!({"nbf": NOW.add_seconds(31)}),
+    ))
+    .await;
 }
 
 #[tokio::test]

@@ -316,7 +316,7 @@ async fn rejects_wrong_body() {
     merge(&mut changed_body, &other_csr);
     for body in [format!("{body} "), changed_body.to_string()] {
         let request = ExchangeRequest {
-            login: ClientSession::new(NOW.unsigned_abs()),
+            login: ClientSession::new(NOW.to_unix().unsigned_abs()),
             raw_body: Some(body),
             raw_proofs: Some(proofs.clone()),
             ..ExchangeRequest::new()
@@ -331,20 +331,22 @@ async fn rejects_wrong_body() {
 #[tokio::test]
 async fn rejects_proof_older_than_60_seconds() {
     assert_refusal(
-        ExchangeRequest::with_proof_claims(json!({"iat": NOW - 61})),
+        ExchangeRequest::with_proof_claims(json!({"iat": NOW.add_seconds(-61)})),
         401,
         "proof_not_fresh",
     )
     .await;
     TestIssuer::new()
-        .exchange(&ExchangeRequest::with_proof_claims(json!({"iat": NOW - 60})))
+        .exchange(&ExchangeRequest::with_proof_claims(
+            json!({"iat": NOW.add_seconds(-60)}),
+        ))
         .await
         .assert_issued();
 }
 
 #[tokio::test]
 async fn rejects_proof_over_60_seconds_in_the_future() {
-    for iat in [NOW + 61, i64::MAX, i64::MIN] {
+    for iat in [NOW.add_seconds(61), Timestamp::MAX, Timestamp::MIN] {
         assert_refusal(
             ExchangeRequest::with_proof_claims(json!({"iat": iat})),
             401,
@@ -353,7 +355,9 @@ async fn rejects_proof_over_60_seconds_in_the_future() {
         .await;
     }
     TestIssuer::new()
-        .exchange(&ExchangeRequest::with_proof_claims(json!({"iat": NOW + 60})))
+        .exchange(&ExchangeRequest::with_proof_claims(
+            json!({"iat": NOW.add_seconds(60)}),
+        ))
         .await
         .assert_issued();
 }

@@ -101,14 +101,14 @@ async fn stale_cache_prevents_issuance_only_in_strict_mode() {
     for (mode, is_issued) in [("best-effort", true), ("strict", false)] {
         let issuer =
             TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", &format!("mode: {mode}")));
-        issuer.app.revocations.mark_synced(NOW - 11);
+        issuer.app.revocations.mark_synced(NOW.add_seconds(-11));
         let response = issuer.exchange(&ExchangeRequest::new()).await;
         if is_issued {
             response.assert_issued();
         } else {
             response.assert_refused(503, "revocation_view_stale");
         }
-        issuer.app.revocations.mark_synced(NOW - 10);
+        issuer.app.revocations.mark_synced(NOW.add_seconds(-10));
         issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
     }
     let mut unsynced_issuer = TestIssuer::new();

@@ -141,7 +141,7 @@ async fn rejects_array_longer_than_10000() {
 async fn rejects_crit_header() {
     let mut header = header("ES256");
     header["crit"] = json!(["exp"]);
-    header["exp"] = json!(NOW + 60);
+    header["exp"] = json!(NOW.add_seconds(60));
     assert_refusal(
         with_raw_token(|claims| IDP.sign_with_header(&header, claims)),
         400,
@@ -447,7 +447,7 @@ async fn rejects_azp_outside_audience() {
 #[tokio::test]
 async fn rejects_expired_token_after_leeway() {
     assert_refusal(
-        ExchangeRequest::with_claims(json!({"exp": NOW - 30})),
+        ExchangeRequest::with_claims(json!({"exp": NOW.add_seconds(-30)})),
         401,
         "token_expired",
     )
@@ -457,7 +457,7 @@ async fn rejects_expired_token_after_leeway() {
 #[tokio::test]
 async fn nearly_expired_token_gets_one_minute_certificate() {
     let issuer = TestIssuer::new();
-    for exp in [NOW - 29, NOW + 59, NOW + 60] {
+    for exp in [NOW.add_seconds(-29), NOW.add_seconds(59), NOW.add_seconds(60)] {
         let response = issuer
             .exchange(&ExchangeRequest::with_claims(json!({"exp": exp})))
             .await;
@@ -468,13 +468,13 @@ async fn nearly_expired_token_gets_one_minute_certificate() {
 #[tokio::test]
 async fn rejects_future_nbf() {
     assert_refusal(
-        ExchangeRequest::with_claims(json!({"nbf": NOW + 31})),
+        ExchangeRequest::with_claims(json!({"nbf": NOW.add_seconds(31)})),
         401,
         "token_not_yet_valid",
     )
     .await;
     TestIssuer::new()
-        .exchange(&ExchangeRequest::with_claims(json!({"nbf": NOW + 30})))
+        .exchange(&ExchangeRequest::with_claims(json!({"nbf": NOW.add_seconds(30)})))
         .await
         .assert_issued();
 }
@@ -482,20 +482,20 @@ async fn rejects_future_nbf() {
 #[tokio::test]
 async fn rejects_future_iat() {
     assert_refusal(
-        ExchangeRequest::with_claims(json!({"iat": NOW + 31})),
+        ExchangeRequest::with_claims(json!({"iat": NOW.add_seconds(31)})),
         401,
         "token_not_yet_valid",
     )
     .await;
     // An `nbf` that has already passed does not override `iat`.
     assert_refusal(
-        ExchangeRequest::with_claims(json!({"iat": NOW + 31, "nbf": NOW})),
+        ExchangeRequest::with_claims(json!({"iat": NOW.add_seconds(31), "nbf": NOW})),
         401,
         "token_not_yet_valid",
     )
     .await;
     TestIssuer::new()
-        .exchange(&ExchangeRequest::with_claims(json!({"iat": NOW + 30})))
+        .exchange(&ExchangeRequest::with_claims(json!({"iat": NOW.add_seconds(30)})))
         .await
         .assert_issued();
 }
@@ -503,7 +503,7 @@ async fn rejects_future_iat() {
 /// A request for a session that started an hour ago, with an ID token issued at `iat`.
 fn with_token_issued_at(iat: i64) -> ExchangeRequest {
     let mut request = ExchangeRequest::new();
-    request.login = ClientSession::new(NOW.unsigned_abs() - 3600);
+    request.login = ClientSession::new(NOW.to_unix().unsigned_abs() - 3600);
     request.claims = claims(&request.login);
     request.claims["iat"] = json!(iat);
     request
@@ -511,9 +511,14 @@ fn with_token_issued_at(iat: i64) -> ExchangeRequest {
 
 #[tokio::test]
 async fn rejects_token_older_than_ten_minutes() {
-    assert_refusal(with_token_issued_at(NOW - 601), 401, "token_not_fresh").await;
+    assert_refusal(
+        with_token_issued_at(NOW.add_seconds(-601).to_unix()),
+        401,
+        "token_not_fresh",
+    )
+    .await;
     TestIssuer::new()
-        .exchange(&with_token_issued_at(NOW - 600))
+        .exchange(&with_token_issued_at(NOW.add_seconds(-600).to_unix()))
         .await
         .assert_issued();
 }
@@ -522,11 +527,11 @@ async fn rejects_token_older_than_ten_minutes() {
 async fn max_token_age_is_configurable() {
     let issuer = TestIssuer::configured(|yaml| yaml.replace("maxTokenAge: 10m", "maxTokenAge: 1m"));
     issuer
-        .exchange(&with_token_issued_at(NOW - 61))
+        .exchange(&with_token_issued_at(NOW.add_seconds(-61).to_unix()))
         .await
         .assert_refused(401, "token_not_fresh");
     issuer
-        .exchange(&with_token_issued_at(NOW - 60))
+        .exchange(&with_token_issued_at(NOW.add_seconds(-60).to_unix()))
         .await
         .assert_issued();
 }
@@ -534,8 +539,8 @@ async fn max_token_age_is_configurable() {
 #[tokio::test]
 async fn reports_seconds_since_exp_or_until_nbf() {
     for (claims, expected) in [
-        (json!({"exp": NOW - 100}), "expired 100 s ago"),
-        (json!({"nbf": NOW + 100}), "valid in 100 s"),
+        (json!({"exp": NOW.add_seconds(-100)}), "expired 100 s ago"),
+        (json!({"nbf": NOW.add_seconds(100)}), "valid in 100 s"),
     ] {
         let response = TestIssuer::new()
             .exchange(&ExchangeRequest::with_claims(claims))

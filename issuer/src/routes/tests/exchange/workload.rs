@@ -104,7 +104,7 @@ async fn binding_off_allows_missing_but_not_wrong_nonce() {
         .assert_refused(401, "binding_mismatch");
     // A client must not evade a revocation by claiming a login time later than its token's `iat`.
     let mut future_login_request = with_audience(|_| json!(CLIENT));
-    future_login_request.login = ClientSession::new((NOW + 31).unsigned_abs());
+    future_login_request.login = ClientSession::new(NOW.add_seconds(31).to_unix().unsigned_abs());
     issuer
         .exchange(&future_login_request)
         .await

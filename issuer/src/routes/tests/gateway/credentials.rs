@@ -189,8 +189,8 @@ async fn expired_certificate_needs_a_current_token() {
     let advice = "the client certificate has expired; reload the kubeconfig";
     assert_unauthorized(fixture.list_pods_on(&connection, None).await, advice);
 
-    let mut renewal = ExchangeRequest::with_claims(json!({"iat": NOW + 600}));
-    renewal.proof_claims = json!({"iat": NOW + 600});
+    let mut renewal = ExchangeRequest::with_claims(json!({"iat": NOW.add_seconds(600)}));
+    renewal.proof_claims = json!({"iat": NOW.add_seconds(600)});
     let renewed = ClientCredential::from_outcome(&fixture.issuer.exchange(&renewal).await);
     assert_eq!(
         fixture
@@ -552,7 +552,7 @@ async fn hmac_key_cannot_forge_a_bearer_token() {
     let mut active = ActiveConfig::clone(&fixture.issuer.app.config.load());
     let config = RuntimeConfig::load(&fixture.issuer.dir.path().join("issuer.yaml"), NOW);
     let mut cluster = config.unwrap().cluster;
-    cluster.trust.mac_tokens_until = 0;
+    cluster.trust.mac_tokens_until = Timestamp::from_unix(0);
     active.cluster = Arc::new(cluster);
     fixture.issuer.app.config.store(Arc::new(active.clone()));
 

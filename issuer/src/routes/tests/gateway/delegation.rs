@@ -6,7 +6,7 @@ const RULES_REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectrulesrevie
 
 pub(super) fn delegation_request() -> ExchangeRequest {
     ExchangeRequest::with_members(
-        json!({"purpose": {"by": "agent", "until": NOW + 300, "namespaces": ["a", "b"]}}),
+        json!({"purpose": {"by": "agent", "until": NOW.add_seconds(300), "namespaces": ["a", "b"]}}),
     )
 }
 

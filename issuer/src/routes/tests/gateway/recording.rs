@@ -73,7 +73,9 @@ impl GatewayFixture {
         std::fs::write(&kit, quorum.kit.file_contents()).unwrap();
         self.issuer
             .reload(|yaml| format!("{yaml}\nbreakGlass: [{{kit: {}}}]", kit.display()));
-        let pem = quorum.sign(key.public_key_raw(), NOW + 3000).pem;
+        let pem = quorum
+            .sign(key.public_key_raw(), NOW.add_seconds(3000).to_unix())
+            .pem;
         let certificate = ClientCertificate::parse(&parse_x509_pem(pem.as_bytes()).unwrap().1.contents);
         let connection = Connection::new(certificate, None, CancelHandle::default());
         let request = Request::get(EXEC).header(upgrade.0, upgrade.1);

@@ -65,7 +65,10 @@ async fn counts_refusals_separately_from_failures() {
     let fixture = GatewayFixture::new().await;
     fixture.get_with_key("/api/v1/pods", None, &[]).await;
     // Let the revocation cache go stale, which makes requests fail.
-    fixture.issuer.clock.store(NOW + 31, Ordering::Relaxed);
+    fixture
+        .issuer
+        .clock
+        .store(NOW.add_seconds(31).to_unix(), Ordering::Relaxed);
     for _ in 0..2 {
         fixture.list_pods(&[]).await;
     }
@@ -112,7 +115,10 @@ async fn forgets_idle_sessions_in_background() {
     };
     tokio::time::pause();
     for (idle_seconds, expected) in [(599, 1), (600, 0)] {
-        fixture.issuer.clock.store(NOW + idle_seconds, Ordering::Relaxed);
+        fixture
+            .issuer
+            .clock
+            .store(NOW.add_seconds(idle_seconds).to_unix(), Ordering::Relaxed);
         let reauthorization = Arc::clone(&fixture.gateway).reauthorize_streams();
         let _never_returns = tokio::time::timeout(Duration::from_secs(61), reauthorization).await;
         assert_eq!(session_count(), expected);

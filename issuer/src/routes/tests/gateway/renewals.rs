@@ -41,8 +41,15 @@ impl Watch {
 
     /// Sets the clock to this many seconds after the watch was opened, and returns whether the watch is still open.
     fn is_open_at(&self, seconds: i64) -> bool {
-        self.fixture.issuer.clock.store(NOW + seconds, Ordering::Relaxed);
-        self.fixture.issuer.app.revocations.mark_synced(NOW + seconds);
+        self.fixture
+            .issuer
+            .clock
+            .store(NOW.add_seconds(seconds).to_unix(), Ordering::Relaxed);
+        self.fixture
+            .issuer
+            .app
+            .revocations
+            .mark_synced(NOW.add_seconds(seconds));
         self.fixture.gateway.reauthorize();
         !self.connection.cancel_handle().is_cancelled()
     }
@@ -50,8 +57,8 @@ impl Watch {
     /// Obtains a token for `self.login` at this time.
     async fn token_at(&mut self, seconds: i64) -> String {
         assert!(self.is_open_at(seconds));
-        self.login.claims["iat"] = json!(NOW + seconds);
-        self.login.proof_claims = json!({"iat": NOW + seconds});
+        self.login.claims["iat"] = json!(NOW.add_seconds(seconds));
+        self.login.proof_claims = json!({"iat": NOW.add_seconds(seconds)});
         let issued = self.fixture.issuer.exchange(&self.login).await;
         issued.assert_issued()["pass"].as_str().unwrap().into()
     }
@@ -159,7 +166,7 @@ async fn renewal_with_fewer_groups_closes_request() {
 #[tokio::test]
 async fn scoped_token_does_not_renew_its_parent() {
     let mut watch = Watch::open().await;
-    watch.login.members = json!({"purpose": {"by": "agent", "until": NOW + 3000}});
+    watch.login.members = json!({"purpose": {"by": "agent", "until": NOW.add_seconds(3000)}});
     let token = watch.token_at(500).await;
     watch.assert_no_renewal(&token, 200).await;
 }

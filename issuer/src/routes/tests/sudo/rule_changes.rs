@@ -13,7 +13,7 @@ fn set_login_rule(issuer: &TestIssuer, rule: &str) {
 fn stricter_rules() -> [(&'static str, Value); 3] {
     [
         ("{maxAge: off, acr: phr}", json!({"acr": "pwd"})),
-        ("{maxAge: 5m}", json!({"auth_time": NOW - 601})),
+        ("{maxAge: 5m}", json!({"auth_time": NOW.add_seconds(-601)})),
         ("{maxAge: 5m}", json!({"auth_time": null})),
     ]
 }
