@@ -16,10 +16,34 @@ const MIN_EXPIRY_TOLERANCE: Duration = Duration::from_mins(10);
 #[derive(Debug, Default)]
 pub struct RevocationView {
     /// Indexed by the target's kind, then by its value. Several revocations may have the same target.
-    rules: HashMap<&'static str, BTreeMap<Box<str>, Vec<Rule>>>,
-    /// The subject IDs and UIDs that a revocation extends to, by its name. Each has a rule of the kind `uid`.
+    rules: BTreeMap<Kind, BTreeMap<Box<str>, Vec<Rule>>>,
+    /// The subject IDs and UIDs that a revocation extends to, by its name. Each has a rule of the kind [`Kind::Uid`].
     account_ids: HashMap<Box<str>, BTreeSet<Box<str>>>,
     count: usize,
+}
+
+/// The kinds of [`Target`], in the order in which they are checked. A new kind compiles only once [`Principal::keys`] enforces it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    User,
+    Uid,
+    Session,
+    Subject,
+    Group,
+    CredentialId,
+}
+
+impl Kind {
+    fn name(self) -> &'static str {
+        match self {
+            Self::User => "user",
+            Self::Uid => "uid",
+            Self::Session => "session",
+            Self::Subject => "subject",
+            Self::Group => "group",
+            Self::CredentialId => "credentialId",
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -80,6 +104,24 @@ pub struct Principal<'a> {
     pub login: Option<LoginSession<'a>>,
 }
 
+impl<'a> Principal<'a> {
+    /// The keys under which a revocation of this kind applies to the principal.
+    fn keys(self, kind: Kind) -> impl Iterator<Item = &'a str> {
+        let subject_id = self.login.map(|login| login.subject_id);
+        let (ids, groups): ([Option<&str>; 2], &[&str]) = match kind {
+            Kind::User => ([Some(self.user), None], &[]),
+            // The subject ID is also the default UID, whose revocation must still apply after a claim is mapped to the UID.
+            Kind::Uid => ([Some(self.uid), subject_id], &[]),
+            Kind::Session => ([self.login.map(|login| login.session), None], &[]),
+            Kind::Subject => ([subject_id, None], &[]),
+            Kind::Group => ([None, None], self.groups),
+            // A principal can have many credentials: see `RevocationView::denies_credential`.
+            Kind::CredentialId => ([None, None], &[]),
+        };
+        ids.into_iter().flatten().chain(groups.iter().copied())
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct LoginSession<'a> {
     pub session: &'a str,
@@ -90,7 +132,7 @@ pub struct LoginSession<'a> {
 /// The revocation that denies a credential.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denial {
-    /// The kind of the revocation's target.
+    /// The kind of the revocation's target, for logs.
     pub kind: &'static str,
     pub reason: Option<String>,
 }
@@ -117,7 +159,8 @@ impl RevocationView {
     pub fn insert(&mut self, name: &str, revocation: &ValidRevocation<'_>) {
         let target = &revocation.spec.target;
         self.remove(name, target);
-        self.add_rule(target.kind(), index_key(target), Rule::new(name, revocation));
+        let (kind, key) = index_key(target);
+        self.add_rule(kind, key, Rule::new(name, revocation));
         self.count += 1;
         let accounts = revocation.accounts.iter();
         let ids: BTreeSet<Box<str>> = accounts
@@ -127,7 +170,7 @@ impl RevocationView {
             .map(|id| id.as_str().into())
             .collect();
         for id in &ids {
-            self.add_rule("uid", id.clone(), Rule::new(name, revocation));
+            self.add_rule(Kind::Uid, id.clone(), Rule::new(name, revocation));
         }
         if !ids.is_empty() {
             self.account_ids.insert(name.into(), ids);
@@ -136,15 +179,16 @@ impl RevocationView {
 
     /// Removes the revocation with this name and target.
     pub fn remove(&mut self, name: &str, target: &Target) {
-        if self.remove_rules(target.kind(), &index_key(target), name) {
+        let (kind, key) = index_key(target);
+        if self.remove_rules(kind, &key, name) {
             self.count -= 1;
         }
         for id in self.account_ids.remove(name).unwrap_or_default() {
-            self.remove_rules("uid", &id, name);
+            self.remove_rules(Kind::Uid, &id, name);
         }
     }
 
-    fn add_rule(&mut self, kind: &'static str, key: Box<str>, rule: Rule) {
+    fn add_rule(&mut self, kind: Kind, key: Box<str>, rule: Rule) {
         let rules = self.rules.entry(kind).or_default().entry(key).or_default();
         // Saves memory: nearly every target has one revocation.
         rules.reserve_exact(1);
@@ -152,8 +196,8 @@ impl RevocationView {
     }
 
     /// Removes the named revocation's rules for one key. Returns whether it had any.
-    fn remove_rules(&mut self, kind: &str, key: &str, name: &str) -> bool {
-        let Some(by_key) = self.rules.get_mut(kind) else {
+    fn remove_rules(&mut self, kind: Kind, key: &str, name: &str) -> bool {
+        let Some(by_key) = self.rules.get_mut(&kind) else {
             return false;
         };
         let Some(rules) = by_key.get_mut(key) else {
@@ -180,7 +224,7 @@ impl RevocationView {
 
     /// The names of the revocations that block this username.
     pub fn blocks_of(&self, user: &str, now: Timestamp) -> impl Iterator<Item = &str> {
-        self.unexpired_rules("user", user, now)
+        self.unexpired_rules(Kind::User, user, now)
             .filter(|rule| matches!(rule.denied_logins, Logins::All))
             .map(|rule| &*rule.name)
     }
@@ -197,14 +241,15 @@ impl RevocationView {
         let min_expiry = other.expires_at.map_or(Timestamp::MAX, |expiry| {
             expiry - MIN_EXPIRY_TOLERANCE.max(expiry.since(now) / 10)
         });
-        self.unexpired_rules(target.kind(), &index_key(target), now)
+        let (kind, key) = index_key(target);
+        self.unexpired_rules(kind, &key, now)
             .filter(|rule| matches!(rule.denied_logins, Logins::All) || !other.spec.block_issuance)
             .any(|rule| rule.denies(Some(login_time)) && rule.expires_at >= min_expiry)
     }
 
     /// The number of revoked session IDs that start with `prefix`. An expired revocation is counted until it is deleted.
     pub(super) fn count_sessions(&self, prefix: &str) -> usize {
-        self.rules.get("session").map_or(0, |sessions| {
+        self.rules.get(&Kind::Session).map_or(0, |sessions| {
             let from_prefix = sessions.range::<str, _>((Included(prefix), Unbounded));
             from_prefix.take_while(|(id, _)| id.starts_with(prefix)).count()
         })
@@ -212,9 +257,9 @@ impl RevocationView {
 
     /// The denial for a certificate that is revoked by its credential ID.
     pub fn denies_credential(&self, credential_id: &str, now: Timestamp) -> Option<Denial> {
-        self.unexpired_rules("credentialId", credential_id, now)
+        self.unexpired_rules(Kind::CredentialId, credential_id, now)
             .next()
-            .map(|rule| denial("credentialId", rule))
+            .map(|rule| denial(Kind::CredentialId, rule))
     }
 
     /// The denial for this principal's credential, if any. This does not check the credential ID, so also call
@@ -249,21 +294,17 @@ impl RevocationView {
         &'a self,
         principal: &Principal<'a>,
         now: Timestamp,
-    ) -> impl Iterator<Item = (&'static str, &'a Rule)> {
-        let login = principal.login.into_iter();
-        [("user", principal.user), ("uid", principal.uid)]
-            .into_iter()
-            .chain(login.flat_map(|login| {
-                // The subject ID is also the default UID, whose revocation must still apply after a claim is mapped to the UID.
-                let id = login.subject_id;
-                [("session", login.session), ("subject", id), ("uid", id)]
-            }))
-            .chain(principal.groups.iter().map(|group| ("group", *group)))
-            .flat_map(move |(kind, key)| self.unexpired_rules(kind, key, now).map(move |rule| (kind, rule)))
+    ) -> impl Iterator<Item = (Kind, &'a Rule)> {
+        let principal = *principal;
+        self.rules.keys().flat_map(move |&kind| {
+            let keys = principal.keys(kind);
+            let rules = keys.flat_map(move |key| self.unexpired_rules(kind, key, now));
+            rules.map(move |rule| (kind, rule))
+        })
     }
 
-    fn unexpired_rules(&self, kind: &str, key: &str, now: Timestamp) -> impl Iterator<Item = &Rule> {
-        let rules = self.rules.get(kind).and_then(|rules| rules.get(key));
+    fn unexpired_rules(&self, kind: Kind, key: &str, now: Timestamp) -> impl Iterator<Item = &Rule> {
+        let rules = self.rules.get(&kind).and_then(|rules| rules.get(key));
         rules
             .into_iter()
             .flatten()
@@ -271,18 +312,23 @@ impl RevocationView {
     }
 }
 
-fn denial(kind: &'static str, rule: &Rule) -> Denial {
+fn denial(kind: Kind, rule: &Rule) -> Denial {
     Denial {
-        kind,
+        kind: kind.name(),
         reason: rule.reason.as_deref().map(str::to_owned),
     }
 }
 
-/// The key under which a target is indexed.
-fn index_key(target: &Target) -> Box<str> {
-    match target {
+/// The kind and key under which a target is indexed.
+fn index_key(target: &Target) -> (Kind, Box<str>) {
+    let (kind, key) = match target {
+        Target::User(name) => (Kind::User, name),
+        Target::Uid(uid) => (Kind::Uid, uid),
+        Target::Session(id) => (Kind::Session, id),
         // A session marker contains the subject ID, not the provider and subject themselves.
-        Target::Subject(subject) => ids::subject_id(&subject.issuer, &subject.subject).into(),
-        other => other.value().into(),
-    }
+        Target::Subject(subject) => (Kind::Subject, &ids::subject_id(&subject.issuer, &subject.subject)),
+        Target::Group(name) => (Kind::Group, name),
+        Target::CredentialId(id) => (Kind::CredentialId, id),
+    };
+    (kind, key.as_str().into())
 }
