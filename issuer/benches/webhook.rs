@@ -165,18 +165,7 @@ async fn build_issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
         request: review_request(),
     };
     let keys = JwksSources::new(config.cluster.idps()).expect("no provider is configured");
-    let active_config = Arc::new(ArcSwap::from_pointee(ActiveConfig {
-        cluster: Arc::new(config.cluster),
-        signer: config.signer,
-        keys: config.keys,
-        web: Arc::new(config.web),
-        recording: config.recording,
-        notifications: config.notifications,
-        jwks: Arc::new(keys),
-        webhook_clients: Arc::clone(&webhooks.client_names),
-        rules: Arc::new(config.rules),
-    }));
-    let metrics = Arc::new(Metrics::default());
+    let active_config = Arc::new(ArcSwap::from_pointee(ActiveConfig::new(config, Arc::new(keys))));
     let audit_file = std::fs::File::create(dir.join("audit.jsonl")).expect("the directory is writable");
     let kubeconfig = dir.join("nobody.kubeconfig");
     let anonymous_kubeconfig = r#"{"current-context": "c", "clusters": [{"name": "c", "cluster": {"server": "http://127.0.0.1:1"}}],
@@ -187,19 +176,9 @@ async fn build_issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
         .await
         .expect("a kubeconfig");
     let store = Store::new(client_config, Arc::clone(&revocations), Arc::new(|| NOW));
-    let (notifier, _) = Notifier::new(Arc::clone(&active_config), Arc::clone(&metrics));
-    let app = App {
-        notifier,
-        config: active_config,
-        findings: Arc::new(FindingReporter::new(Arc::clone(&metrics))),
-        activity: Arc::default(),
-        metrics,
-        revocations,
-        store: Arc::new(store.expect("a kubeconfig")),
-        audit: AuditLog::start(audit_file).expect("a thread").0,
-        clock: Arc::new(|| NOW),
-        body_timeout: Duration::from_secs(10),
-    };
+    let store = Arc::new(store.expect("a kubeconfig"));
+    let audit = AuditLog::start(audit_file).expect("a thread").0;
+    let (app, _) = App::new(active_config, revocations, store, audit, Arc::new(|| NOW));
     (app, webhooks, Arc::new(client))
 }
 

@@ -10,7 +10,7 @@ use gatepass_core::timestamp::Timestamp;
 use crate::clock::Clock;
 use crate::config::active::SharedConfig;
 use crate::kubernetes::store::Store;
-use crate::notifications::Notifier;
+use crate::notifications::{Notifier, Outbox};
 use crate::telemetry::activity::ActivityTracker;
 use crate::telemetry::audit::AuditLog;
 use crate::telemetry::findings::FindingReporter;
@@ -36,6 +36,31 @@ pub struct App {
 }
 
 impl App {
+    /// Also returns the queue of notifications, which the caller must run.
+    pub fn new(
+        config: SharedConfig,
+        revocations: Arc<RevocationCache>,
+        store: Arc<Store>,
+        audit: AuditLog,
+        clock: Clock,
+    ) -> (Self, Outbox) {
+        let metrics = Arc::new(Metrics::new(audit.lost.clone()));
+        let (notifier, outbox) = Notifier::new(Arc::clone(&config), Arc::clone(&metrics));
+        let app = Self {
+            config,
+            revocations,
+            store,
+            audit,
+            findings: Arc::new(FindingReporter::new(Arc::clone(&metrics))),
+            notifier,
+            activity: Arc::default(),
+            metrics,
+            clock,
+            body_timeout: Duration::from_secs(10),
+        };
+        (app, outbox)
+    }
+
     /// Reports the findings in `analysis` that are new, and sends a notification if one of them is the use of a break-glass certificate.
     pub(crate) fn report_findings(&self, event: &Event<'_>, analysis: &Analysis<'_>, now: Timestamp) {
         if self

@@ -9,7 +9,7 @@ use gatepass_core::policy::detection::DetectionRules;
 use crate::ca::signer::Signer;
 use crate::config::sections::key_rotation::LoadedKeys;
 use crate::config::sections::recording::Recording;
-use crate::config::{Notifications, Web};
+use crate::config::{Notifications, RuntimeConfig, Web};
 use crate::oidc::jwks::JwksSources;
 
 /// The objects that request handlers use, built from the active configuration.
@@ -33,6 +33,23 @@ pub struct ActiveConfig {
     pub webhook_clients: Arc<[String]>,
     /// The usernames and groups that are expected in certificates.
     pub rules: Arc<DetectionRules>,
+}
+
+impl ActiveConfig {
+    pub fn new(config: RuntimeConfig, jwks: Arc<JwksSources>) -> Self {
+        let webhook_clients = config.webhooks.map(|webhooks| webhooks.client_names);
+        Self {
+            cluster: Arc::new(config.cluster),
+            signer: config.signer,
+            keys: config.keys,
+            web: Arc::new(config.web),
+            recording: config.recording,
+            notifications: config.notifications,
+            jwks,
+            webhook_clients: webhook_clients.unwrap_or_default(),
+            rules: Arc::new(config.rules),
+        }
+    }
 }
 
 /// The current [`ActiveConfig`]. Each request loads it once and uses that snapshot throughout.

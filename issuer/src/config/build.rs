@@ -91,168 +91,59 @@ impl RuntimeConfig {
         Self::build(configuration, now).map_err(|problem| ConfigError::new(&configuration.file, problem))
     }
 
+    /// The validity periods of the certificates of all listeners.
+    pub(super) fn serving_validities(&self) -> Vec<ServingValidity> {
+        let of_webhooks = self.webhooks.iter().map(|webhooks| webhooks.validity);
+        std::iter::once(self.validity).chain(of_webhooks).collect()
+    }
+
     fn build(config: &Configuration, now: Timestamp) -> Result<Self, InvalidSetting> {
-        let listen_tls = &config.listen.tls;
-        let signer = config.signer.build(config.directory(), now)?;
+        let directory = config.directory();
+        let signer = config.signer.build(directory, now)?;
         let keys = config.loaded_keys(signer.ca(), now);
-        let other_keys = keys.rotation.step.other_keys();
-        let other_cas = other_keys.map(|keys| read_cas(&keys.ca_certificate));
+        let other_cas = keys
+            .rotation
+            .step
+            .other_keys()
+            .map(|keys| read_cas(&keys.ca_certificate));
         let (other_ca_names, other_ca_keys): (Vec<_>, Vec<_>) =
             other_cas.transpose()?.into_iter().flatten().unzip();
-        let mut trust = config.signer.trusted_keys(config.certificate.ttl.0, now)?;
-        trust
-            .ca_keys
-            .extend(other_ca_keys.into_iter().map(|key| (key, TrustedKeys::ALWAYS)));
-        let marker_keys = config.marker.keys.iter().map(|file| file.text.as_str());
-        let marker_keys = marker_keys.chain(other_keys.map(|keys| keys.marker_key.as_str()));
-        let key_pair = serving_key_pair(listen_tls, &config.cluster.url)?;
-        let kits = verify_kits(&config.break_glass, &config.cluster.url, config.gateway.is_some())?;
-        let client_auth = match config.gateway {
-            Some(_) => {
-                let kit_subjects = kits.iter().map(Kit::ca_subject);
-                ClientAuthMode::Any(AnyClientVerifier::new(
-                    config
-                        .signer
-                        .ca_names()
-                        .into_iter()
-                        .chain(other_ca_names)
-                        .chain(kit_subjects),
-                ))
-            }
-            None => ClientAuthMode::Disabled,
+        let key_pair = serving_key_pair(&config.listen.tls, &config.cluster.url)?;
+        check_settings(config)?;
+        let mut cluster = build_cluster(config, &keys, &key_pair, now)?;
+        let other_ca_keys = other_ca_keys.into_iter().map(|key| (key, TrustedKeys::ALWAYS));
+        cluster.trust.ca_keys.extend(other_ca_keys);
+        let client_auth = if cluster.has_gateway {
+            let ca_names = config.signer.ca_names().into_iter().chain(other_ca_names);
+            let kit_names = cluster.break_glass.iter().map(Kit::ca_subject);
+            ClientAuthMode::Any(AnyClientVerifier::new(ca_names.chain(kit_names)))
+        } else {
+            ClientAuthMode::Disabled
         };
-        let tls = build_listener(&config.listen, &key_pair, client_auth);
-        let webhooks = config.webhooks.as_ref();
-        let webhooks = webhooks.map(|webhooks| build_webhooks(webhooks, &signer, now));
-        if let Some(kubeconfig) = &config.revocation.kubeconfig {
-            // Discard the parser's error message, because it could quote a secret from the file.
-            Kubeconfig::from_yaml(&kubeconfig.text)
-                .map_err(|_| InvalidSetting::new("revocation.kubeconfig", "not a valid kubeconfig"))?;
-        }
-        let serving_ca = extract_certificates("listen.tls.authority", listen_tls.authority.as_ref())?;
-        let proxy = config.listen.terminating_proxy.as_ref();
-        let public_ca = match proxy {
-            Some(proxy) => extract_certificates(
-                "listen.terminatingProxy.publicAuthority",
-                proxy.public_authority.as_ref(),
-            )?,
-            None => serving_ca.clone(),
-        };
-        if proxy.is_some()
-            && config
-                .gateway
-                .is_some_and(|gateway| gateway.bearer_tokens != file::BearerTokens::Always)
-        {
-            return Err(InvalidSetting::new(
-                "listen.terminatingProxy",
-                "requires `gateway.bearerTokens: always`, because client certificates do not reach the gateway through such a proxy",
-            ));
-        }
-        let gateway_server = config.gateway.map(|_| ApiServer {
-            url: config.cluster.url.clone(),
-            certificate_authority: public_ca.clone(),
-        });
-        let api_server = config.cluster.api_server.as_ref().map(|server| {
-            let ca = server.certificate_authority.as_ref();
-            Ok::<_, InvalidSetting>(ApiServer {
-                url: server.url.clone(),
-                certificate_authority: extract_certificates("cluster.apiServer.certificateAuthority", ca)?,
-            })
-        });
-        let limits = [
-            ("limits", config.limits.max_connections),
-            ("gateway", config.gateway.unwrap_or_default().max_connections),
-        ];
-        if let Some((key, _)) = limits.iter().find(|(_, limit)| !(1..=100_000).contains(limit)) {
-            return Err(InvalidSetting::new(
-                format!("{key}.maxConnections"),
-                "must be from 1 to 100000",
-            ));
-        }
-        let authenticators = build_authenticators(&config.authentication.jwt)?;
-        if config.gateway.is_none()
-            && let Some(position) = authenticators
-                .iter()
-                .position(|authenticator| !authenticator.mapping.extra.is_empty())
-        {
-            return Err(InvalidSetting::new(
-                format!("authentication.jwt[{position}].claimMappings.extra"),
-                "requires `gateway`, because client certificates cannot carry extra attributes",
-            ));
-        }
-        if config.web.is_some()
-            && (config.gateway.is_none() || listen_tls.certificate.is_none() && proxy.is_none())
-        {
-            // Require a certificate that browsers trust, because a user who dismisses a certificate warning exposes the session cookie to
-            // any on-path attacker.
-            return Err(InvalidSetting::new(
-                "web",
-                "requires `gateway` and a certificate that browsers trust: set listen.tls.certificate, or listen.terminatingProxy if a \
-                 proxy terminates TLS",
-            ));
-        }
         let web = config
             .web
             .as_ref()
-            .map(|web| web.build(&authenticators, config.directory()));
+            .map(|web| web.build(&cluster.authenticators, directory));
         let (browser_auth, web) = web.transpose()?.unzip();
-        let pod_ca = config.pod_certificates.as_ref().map(|files| {
-            PodCa::new(
-                &files.certificate.text,
-                &files.key.text,
-                &config.cluster.url,
-                signer.ca(),
-                now,
-            )
-        });
+        cluster.browser_auth = browser_auth;
+        let pod_ca = config.pod_certificates.as_ref();
+        let pod_ca =
+            pod_ca.map(|ca| PodCa::new(&ca.certificate.text, &ca.key.text, &cluster.url, signer.ca(), now));
         let recording = config.recording.as_ref();
-        let recording = recording.map(|section| section.build(config.directory(), config.gateway.is_some()));
-        let notifications = config
-            .notifications
-            .as_ref()
-            .map(|section| section.build(config.directory()));
+        let recording = recording.map(|section| section.build(directory, cluster.has_gateway));
+        let notifications = config.notifications.as_ref();
+        let notifications = notifications.map(|section| section.build(directory));
+        let webhooks = config.webhooks.as_ref();
+        let webhooks = webhooks.map(|webhooks| build_webhooks(webhooks, &signer, now));
         Ok(Self {
             recording: recording.transpose()?,
             notifications: notifications.transpose()?.map(Arc::new),
             pod_ca: pod_ca.transpose().map_err(at_key("podCertificates"))?,
             web: web.unwrap_or_default(),
-            cluster: Cluster {
-                id: config.cluster.id.clone(),
-                name: config.cluster.name.clone(),
-                url: config.cluster.url.clone(),
-                issuer_ca: public_ca,
-                api_server: api_server.transpose()?.or(gateway_server),
-                has_gateway: config.gateway.is_some(),
-                renewal_grace: config
-                    .gateway
-                    .and_then(|gateway| gateway.streams.required_renewal_grace()),
-                bearer_tokens: match config.gateway.unwrap_or_default().bearer_tokens {
-                    file::BearerTokens::Off => BearerTokens::Off,
-                    file::BearerTokens::WhenNeeded => BearerTokens::WhenNeeded,
-                    file::BearerTokens::Always => BearerTokens::Always,
-                },
-                break_glass: kits,
-                download_url: config.cluster.download.clone(),
-                authenticators,
-                browser_auth,
-                replicas: Replicas {
-                    addresses: config.listen.replicas.clone(),
-                    ca: serving_ca,
-                    server_name: server_name(&key_pair.certificate, &config.cluster.url),
-                },
-                roles: build_roles(&config.sudo, config.gateway.is_some())?,
-                lifetimes: Lifetimes {
-                    certificate: config.certificate.ttl.0,
-                    cap_at_token_expiry: config.certificate.cap_at_token_expiry,
-                    session: config.session.max_age.0,
-                },
-                hmac_keys: load_hmac_keys(marker_keys)?,
-                retired_keys: load_hmac_keys(keys.rotation.retired_keys()).ok(),
-                trust,
-            },
+            cluster,
             keys,
             signer: Arc::new(signer),
-            tls: tls.map_err(at_key("listen.tls"))?,
+            tls: build_listener(&config.listen, &key_pair, client_auth).map_err(at_key("listen.tls"))?,
             validity: ServingValidity::from_pem(&key_pair.certificate, now)
                 .map_err(at_key("listen.tls.certificate"))?,
             webhooks: webhooks.transpose()?,
@@ -263,6 +154,126 @@ impl RuntimeConfig {
             },
         })
     }
+}
+
+/// Checks the settings that no object is built from, and those that depend on each other.
+fn check_settings(config: &Configuration) -> Result<(), InvalidSetting> {
+    if let Some(kubeconfig) = &config.revocation.kubeconfig {
+        // Discard the parser's error message, because it could quote a secret from the file.
+        Kubeconfig::from_yaml(&kubeconfig.text)
+            .map_err(|_| InvalidSetting::new("revocation.kubeconfig", "not a valid kubeconfig"))?;
+    }
+    let has_proxy = config.listen.terminating_proxy.is_some();
+    let bearer_tokens = config.gateway.map(|gateway| gateway.bearer_tokens);
+    if has_proxy && bearer_tokens.is_some_and(|mode| mode != file::BearerTokens::Always) {
+        return Err(InvalidSetting::new(
+            "listen.terminatingProxy",
+            "requires `gateway.bearerTokens: always`, because client certificates do not reach the gateway through such a proxy",
+        ));
+    }
+    let limits = [
+        ("limits.maxConnections", config.limits.max_connections),
+        (
+            "gateway.maxConnections",
+            config.gateway.unwrap_or_default().max_connections,
+        ),
+    ];
+    if let Some((key, _)) = limits.iter().find(|(_, limit)| !(1..=100_000).contains(limit)) {
+        return Err(InvalidSetting::new(*key, "must be from 1 to 100000"));
+    }
+    // Require a certificate that browsers trust, because a user who dismisses a certificate warning exposes the session cookie to any
+    // on-path attacker.
+    let is_trusted_by_browsers = config.listen.tls.certificate.is_some() || has_proxy;
+    if config.web.is_some() && (config.gateway.is_none() || !is_trusted_by_browsers) {
+        return Err(InvalidSetting::new(
+            "web",
+            "requires `gateway` and a certificate that browsers trust: set listen.tls.certificate, or listen.terminatingProxy if a proxy \
+             terminates TLS",
+        ));
+    }
+    Ok(())
+}
+
+/// Builds what the issuer's decisions depend on, apart from the browser's login and the other CAs of a rotation.
+fn build_cluster(
+    config: &Configuration,
+    keys: &LoadedKeys,
+    serving: &PemPair,
+    now: Timestamp,
+) -> Result<Cluster, InvalidSetting> {
+    let has_gateway = config.gateway.is_some();
+    let url = &config.cluster.url;
+    let serving_ca = extract_certificates("listen.tls.authority", config.listen.tls.authority.as_ref())?;
+    let public_ca = match &config.listen.terminating_proxy {
+        Some(proxy) => extract_certificates(
+            "listen.terminatingProxy.publicAuthority",
+            proxy.public_authority.as_ref(),
+        )?,
+        None => serving_ca.clone(),
+    };
+    let api_server = match &config.cluster.api_server {
+        Some(server) => Some(ApiServer {
+            url: server.url.clone(),
+            certificate_authority: extract_certificates(
+                "cluster.apiServer.certificateAuthority",
+                server.certificate_authority.as_ref(),
+            )?,
+        }),
+        None => has_gateway.then(|| ApiServer {
+            url: url.clone(),
+            certificate_authority: public_ca.clone(),
+        }),
+    };
+    let authenticators = build_authenticators(&config.authentication.jwt)?;
+    let with_extra = authenticators
+        .iter()
+        .position(|one| !one.mapping.extra.is_empty());
+    if !has_gateway && let Some(position) = with_extra {
+        return Err(InvalidSetting::new(
+            format!("authentication.jwt[{position}].claimMappings.extra"),
+            "requires `gateway`, because client certificates cannot carry extra attributes",
+        ));
+    }
+    let marker_keys = config.marker.keys.iter().map(|file| file.text.as_str());
+    let other_marker_key = keys
+        .rotation
+        .step
+        .other_keys()
+        .map(|keys| keys.marker_key.as_str());
+    Ok(Cluster {
+        id: config.cluster.id.clone(),
+        name: config.cluster.name.clone(),
+        url: url.clone(),
+        issuer_ca: public_ca,
+        api_server,
+        has_gateway,
+        renewal_grace: config
+            .gateway
+            .and_then(|gateway| gateway.streams.required_renewal_grace()),
+        bearer_tokens: match config.gateway.unwrap_or_default().bearer_tokens {
+            file::BearerTokens::Off => BearerTokens::Off,
+            file::BearerTokens::WhenNeeded => BearerTokens::WhenNeeded,
+            file::BearerTokens::Always => BearerTokens::Always,
+        },
+        break_glass: verify_kits(&config.break_glass, url, has_gateway)?,
+        download_url: config.cluster.download.clone(),
+        authenticators,
+        browser_auth: None,
+        replicas: Replicas {
+            addresses: config.listen.replicas.clone(),
+            ca: serving_ca,
+            server_name: server_name(&serving.certificate, url),
+        },
+        roles: build_roles(&config.sudo, has_gateway)?,
+        lifetimes: Lifetimes {
+            certificate: config.certificate.ttl.0,
+            cap_at_token_expiry: config.certificate.cap_at_token_expiry,
+            session: config.session.max_age.0,
+        },
+        hmac_keys: load_hmac_keys(marker_keys.chain(other_marker_key))?,
+        retired_keys: load_hmac_keys(keys.rotation.retired_keys()).ok(),
+        trust: config.signer.trusted_keys(config.certificate.ttl.0, now)?,
+    })
 }
 
 /// Returns only the certificates in a file, because the issuer publishes the result and the file might also contain a private key.

@@ -49,6 +49,7 @@ fn as_rfc3339<S: Serializer>(time: &Timestamp, serializer: S) -> Result<S::Ok, S
 }
 
 /// The parts of a running issuer that a reload reads and replaces.
+#[derive(Clone)]
 pub struct ReloadTargets {
     /// The source of the current time.
     pub clock: Clock,
@@ -64,6 +65,26 @@ pub struct ReloadTargets {
     pub webhook_tls: Option<SharedListenerConfig>,
     /// The status that `/readyz` reports.
     pub status: Arc<ArcSwap<ConfigurationStatus>>,
+}
+
+impl ReloadTargets {
+    /// Activates the first configuration. `config` is built from `startup`.
+    pub fn new(startup: Configuration, config: RuntimeConfig, jwks: Arc<JwksSources>, clock: Clock) -> Self {
+        let share = |tls| Arc::new(ArcSwap::new(Arc::clone(tls)));
+        Self {
+            status: Arc::new(ArcSwap::from_pointee(ConfigurationStatus {
+                loaded_at: clock(),
+                refused: false,
+                needs_restart: Vec::new(),
+            })),
+            validities: config.serving_validities(),
+            tls: share(&config.tls),
+            webhook_tls: config.webhooks.as_ref().map(|webhooks| share(&webhooks.tls)),
+            config: Arc::new(ArcSwap::from_pointee(ActiveConfig::new(config, jwks))),
+            startup,
+            clock,
+        }
+    }
 }
 
 /// Reloads the configuration and refreshes the identity providers' keys.
@@ -210,29 +231,19 @@ impl Reloader {
 
     fn apply(&mut self, config: RuntimeConfig, jwks: JwksSources) {
         let targets = &mut self.targets;
-        targets.validities = vec![config.validity];
-        targets.tls.store(config.tls);
+        targets.validities = config.serving_validities();
+        targets.tls.store(Arc::clone(&config.tls));
+        if let (Some(tls), Some(webhooks)) = (&targets.webhook_tls, &config.webhooks) {
+            tls.store(Arc::clone(&webhooks.tls));
+        }
+        let has_webhooks = config.webhooks.is_some();
+        let mut active = ActiveConfig::new(config, Arc::new(jwks));
         // If the `webhooks` section was removed, the listener runs until a restart and must keep accepting the API servers. Rejecting them
         // would lock out every user whose requests depend on the authorization webhook.
-        let mut webhook_clients = Arc::clone(&targets.config.load().webhook_clients);
-        if let Some(webhooks) = config.webhooks {
-            targets.validities.push(webhooks.validity);
-            if let Some(tls) = &targets.webhook_tls {
-                tls.store(webhooks.tls);
-            }
-            webhook_clients = webhooks.client_names;
+        if !has_webhooks {
+            active.webhook_clients = Arc::clone(&targets.config.load().webhook_clients);
         }
-        targets.config.store(Arc::new(ActiveConfig {
-            cluster: Arc::new(config.cluster),
-            signer: config.signer,
-            keys: config.keys,
-            web: Arc::new(config.web),
-            recording: config.recording,
-            notifications: config.notifications,
-            jwks: Arc::new(jwks),
-            webhook_clients,
-            rules: Arc::new(config.rules),
-        }));
+        targets.config.store(Arc::new(active));
         self.restart_jwks_refresh();
     }
 

@@ -140,18 +140,11 @@ impl TestIssuer {
             Some(KeySet::parse(idp.jwks().to_string().as_bytes()).unwrap())
         });
         let cluster_id = config.cluster.id.clone();
-        let active = ActiveConfig {
-            cluster: Arc::new(config.cluster),
-            signer: config.signer,
-            keys: config.keys,
-            web: Arc::new(config.web),
-            recording: config.recording,
-            notifications: config.notifications,
-            jwks: Arc::new(keys),
-            webhook_clients: ["kube-apiserver".to_owned()].into(),
-            rules: Arc::new(config.rules),
-        };
         let revocations = Arc::new(RevocationCache::new(config.mode));
+        let active = ActiveConfig {
+            webhook_clients: ["kube-apiserver".to_owned()].into(),
+            ..ActiveConfig::new(config, Arc::new(keys))
+        };
         revocations.mark_synced(NOW);
         let clock = Arc::new(AtomicI64::new(NOW.to_unix()));
         let now = Arc::clone(&clock);
@@ -159,20 +152,9 @@ impl TestIssuer {
         let api_server = FakeApiServer::default();
         let store = Arc::new(api_server.store(&revocations, Arc::clone(&clock_fn)));
         let shared_config = Arc::new(ArcSwap::from_pointee(active));
-        let metrics = Arc::<Metrics>::default();
-        let (notifier, outbox) = Notifier::new(Arc::clone(&shared_config), Arc::clone(&metrics));
-        let app = App {
-            notifier,
-            config: shared_config,
-            findings: Arc::new(FindingReporter::new(Arc::clone(&metrics))),
-            activity: Arc::default(),
-            metrics,
-            revocations,
-            store,
-            audit: AuditLog::start(audit_sink.clone()).unwrap().0,
-            clock: clock_fn,
-            body_timeout: Duration::from_secs(1),
-        };
+        let audit = AuditLog::start(audit_sink.clone()).unwrap().0;
+        let (mut app, outbox) = App::new(shared_config, revocations, store, audit, clock_fn);
+        app.body_timeout = Duration::from_secs(1);
         let ca_pem = std::fs::read_to_string(dir.path().join("ca.crt")).unwrap();
         Self {
             app,

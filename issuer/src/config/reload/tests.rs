@@ -44,32 +44,8 @@ impl Fixture {
         let clock = Arc::new(AtomicI64::new(NOW.to_unix()));
         let now = Arc::clone(&clock);
         let jwks = Arc::new(JwksSources::new(config.cluster.idps()).unwrap());
-        let reloader = Reloader::new(ReloadTargets {
-            clock: Arc::new(move || Timestamp::from_unix(now.load(Ordering::Relaxed))),
-            startup: configuration,
-            validities: vec![config.validity],
-            webhook_tls: None,
-            config: Arc::new(ArcSwap::from_pointee(ActiveConfig {
-                cluster: Arc::new(config.cluster),
-                signer: config.signer,
-                keys: config.keys,
-                web: Arc::new(config.web),
-                recording: config.recording,
-                notifications: config.notifications,
-                jwks,
-                webhook_clients: config
-                    .webhooks
-                    .map(|webhooks| webhooks.client_names)
-                    .unwrap_or_default(),
-                rules: Arc::new(config.rules),
-            })),
-            tls: Arc::new(ArcSwap::new(config.tls)),
-            status: Arc::new(ArcSwap::from_pointee(ConfigurationStatus {
-                loaded_at: NOW,
-                refused: false,
-                needs_restart: Vec::new(),
-            })),
-        });
+        let read_clock = Arc::new(move || Timestamp::from_unix(now.load(Ordering::Relaxed)));
+        let reloader = Reloader::new(ReloadTargets::new(configuration, config, jwks, read_clock));
         Self { dir, clock, reloader }
     }
 
