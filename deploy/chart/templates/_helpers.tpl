@@ -137,10 +137,13 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{- if contains "BEGIN AGE ENCRYPTED FILE" $entry.kit }}
 {{- fail (printf "breakGlass[%d].kit is a share file, which contains part of the break-glass private key and must not be stored in the cluster: pass the public .kit file instead" $position) }}
 {{- end }}
-{{- if and (contains "kit of a fleet" $entry.kit) (not $entry.fleet) }}
+{{- /* The kit is base64-encoded JSON, whose payload is a string of JSON. The payload is empty here if either cannot be decoded. */}}
+{{- $encoded := splitList "BEGIN GATEPASS KIT" $entry.kit | last | regexFind "eyJ[^-]*" | nospace | replace ">" "" }}
+{{- $payload := (b64dec $encoded | fromJson).payload | default "{}" | fromJson }}
+{{- if and $payload.fleet (not $entry.fleet) }}
 {{- fail (printf "breakGlass[%d].kit is for a fleet: to give its holders emergency access to this cluster too, add --set 'breakGlass[%d].fleet=true'" $position $position) }}
 {{- end }}
-{{- if and (contains "kit of a Kubernetes cluster" $entry.kit) $entry.fleet }}
+{{- if and $payload.server $entry.fleet }}
 {{- fail (printf "breakGlass[%d].kit is for a single cluster: remove breakGlass[%d].fleet, or create a kit with `kubectl gatepass break-glass init --fleet NAME`" $position $position) }}
 {{- end }}
 {{- end }}

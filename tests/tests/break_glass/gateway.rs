@@ -378,14 +378,33 @@ fn chart_configures_kit_with_its_binding() {
         kit
     );
 
-    fs::write(dir.join("fleet.kit"), Quorum::for_fleet().kit.file_contents())
-        .expect("the directory is writable");
+    // An operator may copy a kit from its BEGIN line, without the sentence that says what it is for.
+    for (name, text) in [
+        ("fleet.kit", Quorum::for_fleet().kit.file_contents()),
+        ("prod.kit", kit),
+    ] {
+        let copied = &text[text.find("-----BEGIN").expect("a kit")..];
+        fs::write(dir.join(name), copied.replace('\n', "\r\n")).expect("the directory is writable");
+    }
     let [fleet_kit_flag, opt_in] = [
         "--set-file=breakGlass[0].kit=fleet.kit",
         "--set=breakGlass[0].fleet=true",
     ];
     let objects = render(&[fleet_kit_flag, opt_in]).expect("valid values");
     assert!(objects.contains("- fleet: true\n"), "{objects}");
+
+    // The manual's command for joining a fleet keeps the cluster's own kit.
+    let page = fs::read_to_string(root().join("docs/break-glass.md")).expect("the page exists");
+    let flags = page
+        .lines()
+        .find(|line| line.contains("fleet=true"))
+        .expect("a command");
+    let flags = flags
+        .replace("acme-5e6f7a8b", "fleet")
+        .replace("-1a2b3c4d", "")
+        .replace('\'', "");
+    let objects = render(&flags.split_whitespace().collect::<Vec<_>>()).expect("valid values");
+    assert_eq!(objects.matches("BEGIN GATEPASS KIT").count(), 2, "{objects}");
 
     for (values, expected) in [
         (&[fleet_kit_flag][..], "is for a fleet"),

@@ -163,7 +163,6 @@ impl Kit {
 
     /// Returns the contents of the kit file.
     pub fn file_contents(&self) -> String {
-        // The Helm chart recognizes a fleet kit by these words.
         let owner = if self.payload.fleet {
             "a fleet of Kubernetes clusters"
         } else {
@@ -208,6 +207,11 @@ impl Kit {
     /// The CA certificate (PEM), for the API server's client CA bundle.
     pub fn certificate_pem(&self) -> String {
         certificate::pem(&self.certificate)
+    }
+
+    /// Start of the CA certificate's validity, in Unix seconds.
+    pub fn not_before(&self) -> i64 {
+        self.ca().not_before
     }
 
     /// Expiry of the CA certificate, in Unix seconds.
