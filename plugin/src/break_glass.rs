@@ -6,8 +6,10 @@
 //!
 //! [`kits`] stores the public kits, [`shares`] decrypts share files, [`terminal`] prompts the holders, and [`log_file`] records each
 //! ceremony. [`health`] reports problems before an emergency: [`route`] and [`probe`] check that a server accepts the kit's CA, and
-//! [`kubeconfig_entry`] checks that kubectl would use the session. [`evidence`] tells a gateway who signed and why.
+//! [`kubeconfig_entry`] checks that kubectl would use the session. [`clocks`] chooses the time for a certificate, and [`evidence`] tells a
+//! gateway who signed and why.
 
+pub mod clocks;
 pub mod error;
 pub mod evidence;
 pub mod files;

@@ -1,6 +1,7 @@
 //! Emergency access approved by a quorum.
 
 mod age_plugins;
+mod drill;
 mod fleet;
 mod gateway;
 mod key_exposure;

@@ -73,9 +73,10 @@ pub enum BreakGlassError {
     /// The certificate expired before the ceremony finished.
     #[error("the certificate expired before all responses arrived; start a new request")]
     CertificateExpired,
-    /// Neither the API server nor the gateway would accept a certificate that the quorum signs.
     #[error("the holders can sign, but the certificate would not grant access: {reason}")]
-    CaNotTrusted { reason: String, remedy: String },
+    NotReady { reason: String, remedy: String },
+    #[error("the emergency session is open, but does not grant access now: {reason}")]
+    NoAccess { reason: String, remedy: String },
     /// Each cluster's problem has already been reported.
     #[error(
         "the holders can sign, but the certificate would not grant access to {failed} of {total} clusters; see above"
@@ -114,7 +115,7 @@ impl CommandError for BreakGlassError {
                  FILE --keep"
                     .into()
             }
-            Self::CaNotTrusted { remedy, .. } => remedy.clone(),
+            Self::NotReady { remedy, .. } | Self::NoAccess { remedy, .. } => remedy.clone(),
             Self::NoSessionForCluster(_) => {
                 "if you still cannot log in, run: kubectl gatepass break-glass open --reason 'IdP down, ticket 4711'".into()
             }

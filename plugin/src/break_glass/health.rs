@@ -191,7 +191,7 @@ pub(crate) mod tests {
 
     use super::{super::route::Problem, *};
 
-    const NOW: OffsetDateTime = datetime!(2026-11-22 00:00:00 UTC);
+    pub(crate) const NOW: OffsetDateTime = datetime!(2026-11-22 00:00:00 UTC);
 
     fn name(name: &str) -> Name {
         Name::try_from(name.to_owned()).unwrap()

@@ -21,7 +21,7 @@ use crate::{
 pub struct Routes(Vec<Route>);
 
 /// One server that was probed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Route {
     pub endpoint: Endpoint,
     /// Whether it is known to be a gateway.
@@ -38,7 +38,7 @@ pub enum Verdict {
     Accepts,
     /// The certificates would not work at this server. This includes a gateway that cannot be reached.
     Refuses(Problem),
-    /// The probe of an API server was inconclusive.
+    /// The probe of an API server was inconclusive, or the server's clock is wrong.
     Unknown(Problem),
 }
 
@@ -120,12 +120,16 @@ impl Routes {
         &self.0
     }
 
+    pub fn all_mut(&mut self) -> &mut [Route] {
+        &mut self.0
+    }
+
     /// The routes that accept the kit's certificates.
     pub fn accepting(&self) -> impl Iterator<Item = &Route> {
         self.0.iter().filter(|route| route.verdict == Verdict::Accepts)
     }
 
-    /// The first route that accepts the certificates, or else the kit's server. A certificate must be valid by this route's clock.
+    /// The first route that accepts the certificates, or else the kit's server.
     pub fn primary(&self) -> &Route {
         self.accepting().next().unwrap_or(&self.0[0])
     }
@@ -284,6 +288,8 @@ impl Route {
 }
 
 pub const OPT_IN_REMEDY: &str = "upgrade the issuer if necessary, and add the kit with `fleet: true` to `breakGlass` in the Helm chart values or in issuer.yaml";
+pub const BIND_REMEDY: &str = "bind the group gatepass:break-glass: set breakGlassClusterRole in the Helm chart values, or run `kubectl \
+     apply -k deploy/break-glass` in the Gatepass repository";
 const CHECK_NETWORK: &str = "make sure that the server is running and that this machine can reach it";
 
 impl Verdict {

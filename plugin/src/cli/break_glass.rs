@@ -21,7 +21,7 @@ pub enum BreakGlassCommand {
     /// call. During the emergency session, kubectl uses the certificate automatically and prints a notice each time.
     ///
     /// With a fleet kit, one ceremony covers the selected contexts, or else the current context. If a selected cluster is unreachable or
-    /// refuses the certificate, the session still opens for the others, and the exit code is 1.
+    /// grants no access, the session still opens for the others, and the exit code is 1.
     Open(OpenArgs),
     /// Approve a break-glass request with your share
     ///
@@ -32,8 +32,8 @@ pub enum BreakGlassCommand {
     Close,
     /// Rehearse `open` without granting access
     ///
-    /// Proves that each participant can use their share. Fails if neither the gateway nor the API server would accept the certificate.
-    /// With a fleet kit, reports each selected cluster, and fails unless all of their gateways would accept it.
+    /// Proves that each participant can use their share. Fails unless a server would accept the certificate and its group is bound to a
+    /// role. With a fleet kit, checks and reports each selected cluster.
     Drill(DrillArgs),
     /// Show kits, emergency sessions, and the holders who are due for a drill
     Status(StatusArgs),

@@ -20,6 +20,8 @@ use crate::{
 /// The parts of a kubeconfig that this program reads.
 #[derive(Deserialize)]
 pub struct Config {
+    #[serde(rename = "current-context")]
+    current_context: Option<String>,
     #[serde(default, deserialize_with = "nullable_list")]
     pub(crate) clusters: Vec<NamedCluster>,
     #[serde(default, deserialize_with = "nullable_list")]
@@ -170,6 +172,19 @@ impl Config {
             .filter(is_match)
             .map(|entry| entry.name.clone())
             .collect()
+    }
+
+    /// The name of a context whose server or issuer has one of these URLs. Prefers the current context, and then one that uses this plugin.
+    pub(crate) fn context_for(&self, urls: &[&str]) -> Option<&str> {
+        let candidates = self.contexts.iter().filter_map(|NamedContext { name, context }| {
+            let (user, cluster) = self.user_and_cluster(context)?;
+            let mut own_urls = user.issuer(cluster).into_iter().chain([&*cluster.server]);
+            let preference = (self.current_context.as_ref() == Some(name), user.uses_plugin());
+            own_urls
+                .any(|own| urls.iter().any(|url| same_url(own, url)))
+                .then_some((preference, name.as_str()))
+        });
+        candidates.max().map(|(_, name)| name)
     }
 
     /// The issuer of the first context, if that context uses this plugin. Meant for a kubeconfig that has only one context.

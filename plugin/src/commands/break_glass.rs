@@ -2,7 +2,8 @@
 //!
 //! [`init`] creates a kit and its share files. [`open`] and [`approve`] are the requester's and the approver's sides of a ceremony,
 //! the exchange in which a quorum of holders signs a request. [`close`] ends emergency sessions early. [`status`], [`report`] and
-//! [`verify`] inspect kits and logs. [`targets`] and [`fleet`] probe and report the clusters that a ceremony is for.
+//! [`verify`] inspect kits and logs. [`targets`] and [`fleet`] probe and report the clusters that a ceremony is for, and [`rbac`]
+//! checks their bindings.
 
 mod approve;
 mod close;
@@ -87,13 +88,17 @@ pub fn run(
         return Err(BreakGlassError::AgeDebugEnabled.into());
     }
     let terminal = CeremonyTerminal::stdio(env.var(HOME).map(PathBuf::from));
-    // Invalid settings must not block a ceremony.
-    let settings = settings.unwrap_or_else(|error| {
-        terminal.say(&format!(
-            "kubectl-gatepass: ignoring invalid settings; kubectl cannot get a credential until they are fixed: {error}"
-        ));
-        Settings::default()
-    });
+    // Invalid settings must not block a ceremony in an emergency, but a drill must fail on them.
+    let settings = match settings {
+        Ok(settings) => settings,
+        Err(error) if matches!(command, BreakGlassCommand::Drill(_)) => return Err(error),
+        Err(error) => {
+            terminal.say(&format!(
+                "kubectl-gatepass: ignoring invalid settings; kubectl cannot get a credential until they are fixed: {error}"
+            ));
+            Settings::default()
+        }
+    };
     // Disable core dumps here, so that no subcommand can handle shares without this protection.
     if let Err(error) = core_dump::disable() {
         terminal.say(&format!(

@@ -20,14 +20,23 @@ use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("break_glass_fleet");
 
-fn start_gateway(dir: &Path, name: &str, idp: &Idp, cluster: &Cluster) -> Issuer {
+pub(super) fn start_gateway(dir: &Path, name: &str, idp: &Idp, cluster: &Cluster) -> Issuer {
     let setup = IssuerSetup::init(&dir.join(name).join("issuer"), name, idp).for_cluster(cluster);
     setup.enable_gateway();
     setup.serve()
 }
 
 /// Alice sets up the clusters, each with a value for the label `env`, and creates a fleet kit that she and Bob hold.
-fn create_fleet(dir: &Path, idp: &Idp, clusters: &[(&Issuer, &str)]) -> Quorum {
+pub(super) fn create_fleet(dir: &Path, idp: &Idp, clusters: &[(&Issuer, &str)]) -> Quorum {
+    let (alice, bob) = set_up_holders(dir, idp, clusters);
+    Quorum::create_by_holder(alice, vec![bob], &["--fleet", "acme"])
+}
+
+pub(super) fn set_up_holders(
+    dir: &Path,
+    idp: &Idp,
+    clusters: &[(&Issuer, &str)],
+) -> (Participant, Participant) {
     let alice = Participant::on_machine(
         Machine::new(&dir.join("alice"), "alice", idp),
         "alice",
@@ -40,10 +49,10 @@ fn create_fleet(dir: &Path, idp: &Idp, clusters: &[(&Issuer, &str)]) -> Quorum {
         .machine
         .gatepass(&["setup", "--fleet", "fleet.yaml", "--yes"])
         .expect_ok();
-    Quorum::create_by_holder(alice, vec![bob], &["--fleet", "acme"])
+    (alice, bob)
 }
 
-fn opt_in(issuer: &Issuer, quorum: &Quorum) {
+pub(super) fn opt_in(issuer: &Issuer, quorum: &Quorum) {
     issuer.trust_kits(&json!([{"kit": quorum.file, "fleet": true}]));
 }
 
@@ -53,7 +62,7 @@ fn open_args<'a>(selection: &[&'a str]) -> Vec<&'a str> {
 
 /// Asserts that the last report has a row for the context that starts with `outcome`.
 #[track_caller]
-fn assert_row(run: &CommandOutput, context: &str, outcome: &str) {
+pub(super) fn assert_row(run: &CommandOutput, context: &str, outcome: &str) {
     let row = run.stderr.rsplit_once(&format!("\n  {context:<12} "));
     let words: Vec<_> = row.unwrap_or_default().1.split_whitespace().collect();
     assert!(words.join(" ").starts_with(outcome), "{context}: {}", run.stderr);

@@ -66,35 +66,27 @@ fn drill_verifies_shares_without_granting_access() {
     };
     let output = run_drill("bob", false);
     for warning in [
-        "binds the group gatepass:break-glass, so an emergency session would have no permissions",
+        "the group gatepass:break-glass is not bound to a role",
         "no kubeconfig context runs kubectl-gatepass for https://",
     ] {
         assert!(output.contains(warning), "{warning}: {output}");
     }
-    // Carol has not yet shown that she can decrypt her share, so printing the CA requires a confirmation.
     let faults = |participant: &Participant| {
         participant.run(&["status", "-o", "json"]).json()["kits"][0]["faults"].to_string()
     };
     assert!(faults(alice).contains("a drill yet: carol"), "{}", faults(alice));
-    let mut verify = alice.start_in_terminal(&["verify", "--ca"]);
-    verify.wait_for(
-        "may be unable to decrypt their share files: carol. Print the CA certificate anyway? [yes/no]",
-    );
-    verify.type_line("no");
-    assert!(!verify.finish().output.contains("BEGIN CERTIFICATE"));
     let mut open = alice.start_in_terminal(&OPEN_ARGS);
     open.wait_for("The certificate would not grant access: the API server does not accept the kit's certificates. Ask the quorum anyway? [yes/no]");
     open.type_line("no");
     assert!(!open.finish().status.success());
     alice.run(&["status"]).expect_refused(&["1 of the checks failed"]);
-    run_drill("carol", false);
     let ca_pem = alice.run(&["verify", "--ca"]).expect_ok().stdout;
     assert_eq!(ca_pem, quorum.kit().certificate_pem());
     cluster.trust_client_ca(&ca_pem);
     cluster.bind_break_glass();
-    let output = run_drill("bob", true);
+    let output = run_drill("carol", true);
     assert!(
-        output.contains("ClusterRoleBindings: gatepass-break-glass"),
+        output.contains("Permissions: cluster-admin, in the whole cluster"),
         "{output}"
     );
     alice.configure_cluster(cluster, "https://localhost:1");
@@ -158,13 +150,15 @@ fn emergency_session_is_audited_after_issuer_outage() {
     assert_eq!(alice.machine.whoami()["username"], "alice");
 
     // During a long outage the API server drops its audit events, so `close` uses the certificate once more to cause a finding.
-    // To test that, run no kubectl command in this session.
-    world.issuer.shut_down();
+    // To test that, make the issuer forget the finding that `open` caused, and run no kubectl command in this session.
     let credential_id = open_session();
-    world.issuer.start_again();
-    assert_eq!(findings_for(&world.issuer, &credential_id), [""; 0]);
-    alice.run(&["close"]).expect_ok();
     wait_for_finding(&world, &credential_id);
+    world.issuer.restart();
+    let count_before = findings_for(&world.issuer, &credential_id).len();
+    alice.run(&["close"]).expect_ok();
+    until("`close` causes a finding", || {
+        (findings_for(&world.issuer, &credential_id).len() > count_before).then_some(())
+    });
 
     // An attacker copies the key of an emergency session.
     let credential_id = open_session();

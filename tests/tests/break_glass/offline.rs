@@ -278,7 +278,15 @@ fn last_remote_holder_needs_one_round_trip() {
     let mut command = alice.command(&[&OPEN_ARGS[..], &["--as", "alice"]].concat());
     command.env("USER", "asmith");
     let mut requester = PipedProcess::start("alice", command);
-    requester.wait_for("Share file of a holder who is at this machine (press Enter if there are no more):");
+    let shown = requester
+        .wait_for("Share file of a holder who is at this machine (press Enter if there are no more):");
+    for expected in [
+        "55 minutes, until ",
+        "Using your share file",
+        "Approvals so far: 1 of 2",
+    ] {
+        assert!(shown.contains(expected), "{expected}: {shown}");
+    }
     requester.send("");
     let request = requester.next_message();
     let mut approver = bob.start_piped(&["approve"]);

@@ -121,8 +121,8 @@ pub enum LeafError {
     UnexpectedContent,
     /// The certificate is from a fleet kit, and does not list this gateway.
     #[error(
-        "the holders signed this break-glass certificate for other clusters; to get one for this cluster, run `kubectl gatepass \
-         break-glass open --contexts NAME`"
+        "the holders signed this break-glass certificate for other clusters; to get one for this cluster, select its context \
+         and run `kubectl gatepass break-glass open`"
     )]
     OtherIssuers,
 }

@@ -220,9 +220,9 @@ impl Request {
                 (
                     "for",
                     format!(
-                        "{} minutes from {} UTC",
-                        seconds.div_ceil(60),
-                        format_time(self.validity().unwrap_or_default().0)
+                        "{} minutes, until {} UTC\n(and the 5 minutes before the request, for slow clocks)",
+                        seconds.div_ceil(60).saturating_sub(5),
+                        format_time(self.validity().unwrap_or_default().1)
                     ),
                 ),
             ],

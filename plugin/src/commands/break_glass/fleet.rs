@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use gatepass_break_glass::{issuers::Issuers, kit::Kit};
 
-use super::BreakGlassContext;
+use super::{BreakGlassContext, rbac};
 use crate::{
     break_glass::{
         error::BreakGlassError,
-        evidence::{Evidence, GatewayError},
+        evidence::{Evidence, RequestError},
         probe::Endpoint,
         route::{Problem, Route, Verdict},
         terminal::CeremonyTerminal,
@@ -20,9 +20,14 @@ use crate::{
     },
     config::trusted_issuers::TrustedIssuersFile,
     error::Error,
-    os::{parallel::for_each_cluster, runtime::block_on},
+    os::{
+        parallel::{for_each_cluster, for_each_cluster_up_to},
+        runtime::block_on,
+    },
     text::{escape::Escaped, hints::SETUP_HINT},
 };
+
+const MAX_KUBECTL_PROCESSES: usize = 8;
 
 pub(super) struct Fleet {
     /// The issuers of all selected gateways, including those that failed their probe, because they may recover during the session.
@@ -96,18 +101,11 @@ impl Fleet {
         self.clusters.len()
     }
 
-    /// The gateway with the median time, so that one wrong clock does not make the certificate invalid everywhere else.
-    pub(super) fn reference_clock(&self) -> &Route {
-        let mut routes: Vec<_> = self
-            .clusters
-            .iter()
-            .flat_map(|cluster| &cluster.gateway)
-            .collect();
-        if routes.iter().any(|route| route.time.is_some()) {
-            routes.retain(|route| route.time.is_some());
-        }
-        routes.sort_by_key(|route| route.time);
-        routes[routes.len() / 2]
+    pub(super) fn routes_mut(&mut self) -> Vec<&mut Route> {
+        self.clusters
+            .iter_mut()
+            .flat_map(|cluster| &mut cluster.gateway)
+            .collect()
     }
 
     /// Prints whether each gateway would accept the certificate. Returns the number of clusters that would not.
@@ -117,6 +115,23 @@ impl Fleet {
             None => Ok("ready".to_owned()),
         });
         self.report(outcomes.collect(), terminal)
+    }
+
+    /// Like [`Self::report_probes`], and also checks each cluster's bindings.
+    pub(super) fn report_drill(&self, terminal: &CeremonyTerminal) -> Result<usize, Error> {
+        let check = async |cluster: &Cluster| match cluster.problem() {
+            Some(problem) => Err(problem.clone()),
+            None => Ok(format!(
+                "ready\npermissions: {}",
+                rbac::check(&cluster.context).await?
+            )),
+        };
+        let outcomes = block_on(for_each_cluster_up_to(
+            MAX_KUBECTL_PROCESSES,
+            &self.clusters,
+            check,
+        ))?;
+        Ok(self.report(outcomes, terminal))
     }
 
     /// Sends the evidence to each gateway, tries the certificate there, and prints the outcomes. Returns the number of clusters without
@@ -165,18 +180,14 @@ fn gateway_of(context: &Context) -> Result<(&str, Endpoint), Problem> {
 }
 
 /// A missing record is not a failure, because the user still has access.
-fn outcome(probe: &Verdict, access: Result<(), GatewayError>, record: Result<(), GatewayError>) -> Outcome {
+fn outcome(probe: &Verdict, access: Result<(), RequestError>, record: Result<(), RequestError>) -> Outcome {
     match (access, record) {
         (Ok(()), Ok(())) => Ok("open; its audit log has the reason and the holders".into()),
         (Ok(()), Err(error)) => Ok(format!(
             "open; WARNING: its audit log may lack the reason and the holders: {error}"
         )),
-        (Err(error), _) => Err(probe.problem().cloned().unwrap_or_else(|| {
-            Problem::new(
-                error.to_string(),
-                "check the gateway and its API server; the session works there once they recover",
-            )
-        })),
+        (Err(error @ RequestError::NoPermissions), _) => Err(error.into()),
+        (Err(error), _) => Err(probe.problem().cloned().unwrap_or_else(|| error.into())),
     }
 }
 
@@ -209,13 +220,11 @@ fn select_contexts(args: &ClusterArgs, ctx: &BreakGlassContext<'_>) -> Result<Ve
 
 #[cfg(test)]
 mod tests {
-    use time::OffsetDateTime;
-
     use super::*;
 
     #[test]
     fn only_missing_access_is_a_failure() {
-        let timeout = || Err(GatewayError::Timeout);
+        let timeout = || Err(RequestError::Timeout);
         assert!(
             outcome(&Verdict::Accepts, Ok(()), timeout())
                 .unwrap()
@@ -227,27 +236,5 @@ mod tests {
             outcome(&refused, Ok(()), Ok(())).is_ok(),
             "the gateway has recovered"
         );
-    }
-
-    #[test]
-    fn ignores_one_wrong_clock() {
-        let cluster = |seconds: Option<i64>| Cluster {
-            context: String::new(),
-            gateway: Ok(Route {
-                endpoint: Endpoint::new("", None),
-                is_gateway: true,
-                time: seconds.map(|seconds| OffsetDateTime::from_unix_timestamp(seconds).unwrap()),
-                verdict: Verdict::Accepts,
-            }),
-        };
-        for wrong in [0, 9000] {
-            let fleet = Fleet {
-                issuers: Issuers::default(),
-                clusters: [Some(wrong), Some(5000), None, None, None, Some(5000)]
-                    .map(cluster)
-                    .into(),
-            };
-            assert_eq!(fleet.reference_clock().time.unwrap().unix_timestamp(), 5000);
-        }
     }
 }

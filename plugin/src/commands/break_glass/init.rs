@@ -121,34 +121,33 @@ fn next_steps(
         .iter()
         .map(|(path, _)| format!("  {}", escape::path(path)));
     let share_paths: Vec<_> = share_paths.collect();
-    let drill_step =
-        "run drills until every holder has taken part in one: kubectl gatepass break-glass drill";
     let set_kit = format!(
-        "--set-file 'breakGlass[0].kit'={}",
+        "or add this to `helm upgrade`. Helm replaces the whole list, so pass each kit that must keep working too, with its own \
+         index:\n     --set-file 'breakGlass[0].kit'={}",
         argument(&files[0].0.to_string_lossy(), "KIT")
     );
-    let gateway_step = format!(
-        "configure the gateway with the kit: add it to `breakGlass` in issuer.yaml, or add this to `helm upgrade`:\n     {set_kit}"
-    );
-    let opt_in_step = format!(
-        "opt in at each gateway: add the kit with `fleet: true` to `breakGlass` in issuer.yaml, or add this to `helm upgrade`:\n     \
-         {set_kit} --set 'breakGlass[0].fleet=true'"
-    );
-    let fleet_drill_step = format!("{drill_step} --all-contexts");
-    let api_server_step = "bind the group gatepass:break-glass to a ClusterRole (see deploy/break-glass in the Gatepass repository), and \
-                      append the output of this command to the API server's --client-ca-file:\n     \
-                      kubectl gatepass break-glass verify --ca";
-    let (step_2, step_3) = if kit.payload().fleet {
-        (opt_in_step.as_str(), fleet_drill_step.as_str())
+    let trust_step = if kit.payload().fleet {
+        format!(
+            "opt in at each gateway: add the kit with `fleet: true` to `breakGlass` in issuer.yaml,\n     {set_kit} --set \
+             'breakGlass[0].fleet=true'"
+        )
     } else if is_for_gateway {
-        (gateway_step.as_str(), drill_step)
+        format!("configure the gateway with the kit: add it to `breakGlass` in issuer.yaml,\n     {set_kit}")
     } else {
-        (drill_step, api_server_step)
+        "bind the group gatepass:break-glass to a ClusterRole (see deploy/break-glass in the Gatepass repository), and append the output \
+         of this command to the API server's --client-ca-file:\n     kubectl gatepass break-glass verify --ca"
+            .into()
+    };
+    let selection = if kit.payload().fleet {
+        " --all-contexts"
+    } else {
+        ""
     };
     format!(
         "\nCreated the kit for {}. These verification words identify it:\n\n    {}\n\nNext steps:\n  1. give each holder only their \
          own share file, then delete it from this machine:\n{}\n     Holders must be able to reach their share file and its key while \
-         your identity provider is down.\n  2. {step_2}\n  3. {step_3}\n  4. print the emergency runbook: kubectl gatepass break-glass \
+         your identity provider is down.\n  2. {trust_step}\n  3. run drills until every holder has taken part in one: kubectl gatepass \
+         break-glass drill{selection}\n  4. print the emergency runbook: kubectl gatepass break-glass \
          verify --print\nThe kit is not secret. Anyone who may need emergency access should store a copy: \
          kubectl gatepass break-glass verify {} --keep",
         Escaped(&kit.payload().cluster),

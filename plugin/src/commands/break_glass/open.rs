@@ -26,6 +26,7 @@ use crate::{
     break_glass::{
         error::BreakGlassError,
         evidence::Evidence,
+        files::check_writable,
         kits::KitStore,
         probe::PROBE_TIMEOUT,
         route::Route,
@@ -35,6 +36,7 @@ use crate::{
     cli::break_glass::{CeremonyArgs, DrillArgs, OpenArgs},
     error::{Error, with_hint},
     keys::CredentialKey,
+    os::paths::create_private_dir,
     store::Store,
     text::escape::{self, Escaped},
 };
@@ -52,8 +54,8 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
     if !(MIN_LIFETIME_SECONDS..=MAX_LIFETIME_SECONDS).contains(&seconds) {
         return Err(BreakGlassError::Usage("--for must be between 10m and 1h".into()).into());
     }
-    let targets = Targets::probe(&kit, &args.ceremony, &args.clusters, FLEET_PROBE_TIMEOUT, ctx)?;
-    let offset = clock_offset(targets.reference_clock(), ctx);
+    let mut targets = Targets::probe(&kit, &args.ceremony, &args.clusters, FLEET_PROBE_TIMEOUT, ctx)?;
+    let offset = clock_offset(&targets.reconcile_clocks(&kit, ctx.clock.now()), ctx);
     if let Some(blocker) = targets.begin_open(ctx)
         && !terminal.prompt_yes_no(&format!(
             "The certificate would not grant access: {blocker}. Ask the quorum anyway?"
@@ -156,19 +158,22 @@ pub(super) fn drill(
 ) -> Result<(), Error> {
     let kit = select_kit(&args.ceremony, &args.clusters, ctx)?;
     let requester = ctx.participant_name(args.ceremony.by.as_deref())?;
-    let targets = Targets::probe(&kit, &args.ceremony, &args.clusters, PROBE_TIMEOUT, ctx)?;
+    // `open` stores the session in this directory.
+    create_private_dir(&ctx.paths.break_glass_dir())?;
+    check_writable(&ctx.paths.break_glass_dir())?;
+    let mut targets = Targets::probe(&kit, &args.ceremony, &args.clusters, PROBE_TIMEOUT, ctx)?;
     let proposal = Proposal {
         requester: &requester,
         kind: RequestKind::Drill {},
         issuers: targets.issuers(),
-        offset: clock_offset(targets.reference_clock(), ctx),
+        offset: clock_offset(&targets.reconcile_clocks(&kit, ctx.clock.now()), ctx),
     };
     let grant = run_ceremony(&kit, &proposal, &args.ceremony, ctx, out)?;
     ctx.terminal.say(&format!(
         "\nDRILL: signing succeeded, and no access was granted. {} have proven that they can use their shares.",
         Name::join(&grant.holders)
     ));
-    Ok(targets.finish_drill(&kit, &args.ceremony, ctx)?)
+    targets.finish_drill(&kit, &args.ceremony, ctx)
 }
 
 fn parse_reason(input: &str) -> Result<Reason, BreakGlassError> {
@@ -301,17 +306,20 @@ fn collect_local_shares(
         .map(|path| shares::share_files(path.clone(), &args.identities));
     let mut queue: VecDeque<_> = files_from_args.collect();
     let should_prompt = queue.is_empty();
-    if should_prompt {
-        queue.extend(kits.share_files(kit));
+    if should_prompt && let Some(files) = kits.share_files(kit) {
+        terminal.say(&format!("Using your share file {}.", escape::path(&files.share)));
+        queue.push_back(files);
     }
     let mut shares: Vec<Share> = Vec::new();
     while shares.len() < kit.threshold() {
         let files = match queue.pop_front() {
             Some(files) => files,
             None if !should_prompt => break,
-            None => match terminal.prompt_path(
-                "Share file of a holder who is at this machine (press Enter if there are no more):",
-            )? {
+            None => match terminal.prompt_path(&format!(
+                "Approvals so far: {} of {}.\nShare file of a holder who is at this machine (press Enter if there are no more):",
+                shares.len(),
+                kit.threshold()
+            ))? {
                 Some(path) => shares::share_files(path, &args.identities),
                 None => break,
             },

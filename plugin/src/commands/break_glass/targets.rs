@@ -3,17 +3,20 @@
 use std::time::Duration;
 
 use gatepass_break_glass::{issuers::Issuers, kit::Kit};
+use time::OffsetDateTime;
 
 use super::{BreakGlassContext, fleet::Fleet, rbac};
 use crate::{
     break_glass::{
+        clocks,
         error::BreakGlassError,
-        evidence::Evidence,
+        evidence::{Evidence, RequestError},
         kits::KitStore,
         kubeconfig_entry,
         route::{Problem, Route, Routes, Verdict},
     },
     cli::break_glass::{CeremonyArgs, ClusterArgs},
+    clients::kubeconfig::Config,
     error::Error,
     os::{parallel::for_each_cluster, runtime::block_on},
     text::escape::{self, Escaped},
@@ -78,12 +81,13 @@ impl Targets {
         }
     }
 
-    /// The server by whose clock the certificate must be valid.
-    pub(super) fn reference_clock(&self) -> &Route {
-        match self {
-            Self::Cluster(routes) => routes.primary(),
-            Self::Fleet(fleet) => fleet.reference_clock(),
-        }
+    /// See [`clocks::reconcile`].
+    pub(super) fn reconcile_clocks(&mut self, kit: &Kit, local_time: OffsetDateTime) -> Route {
+        let routes = match self {
+            Self::Cluster(routes) => routes.all_mut().iter_mut().collect(),
+            Self::Fleet(fleet) => fleet.routes_mut(),
+        };
+        clocks::reconcile(routes, kit, local_time)
     }
 
     /// Reports a fleet's probes before the ceremony. Returns the reason if the certificate would grant no access at all.
@@ -98,7 +102,7 @@ impl Targets {
         }
     }
 
-    /// Sends the evidence to the gateways. Call this only when the session is usable.
+    /// Sends the evidence to the gateways, and tries the certificate. Call this only when the session is usable.
     pub(super) fn finish_open(
         &self,
         kit: &Kit,
@@ -134,6 +138,19 @@ impl Targets {
             ctx.terminal.say(&message);
         }
         warn_about_kubeconfig(kit, routes, args, ctx);
+        let Some(route) = routes.accepting().next() else {
+            return Ok(());
+        };
+        match block_on(evidence.check_access(route))? {
+            Ok(()) => {}
+            Err(error @ RequestError::Timeout) => ctx
+                .terminal
+                .say(&format!("NOTE: access was not checked: {error}")),
+            Err(error) => {
+                let Problem { reason, remedy } = error.into();
+                return Err(BreakGlassError::NoAccess { reason, remedy }.into());
+            }
+        }
         Ok(())
     }
 
@@ -143,31 +160,48 @@ impl Targets {
         kit: &Kit,
         args: &CeremonyArgs,
         ctx: &BreakGlassContext<'_>,
-    ) -> Result<(), BreakGlassError> {
+    ) -> Result<(), Error> {
         let routes = match self {
             Self::Cluster(routes) => routes,
             Self::Fleet(fleet) => {
-                return match fleet.report_probes(&ctx.terminal) {
+                return match fleet.report_drill(&ctx.terminal)? {
                     0 => Ok(()),
                     failed => Err(BreakGlassError::FleetNotReady {
                         failed,
                         total: fleet.len(),
-                    }),
+                    }
+                    .into()),
                 };
             }
         };
-        let blocker = routes.blocker();
-        if blocker.is_none() {
+        let route_problem = routes.problem();
+        if route_problem.is_none() {
             for route in routes.all() {
                 ctx.terminal.say(&describe_route(route));
             }
         }
-        ctx.terminal.say(&rbac::describe_bindings());
+        let permissions = block_on(check_permissions(kit, routes))?;
+        ctx.terminal.say(&match &permissions {
+            Ok(description) => format!("Permissions: {description}"),
+            Err(_) if route_problem.is_none() => "Permissions: FAILS".into(),
+            Err(Problem { reason, remedy }) => format!("Permissions: FAILS: {reason}\n  next: {remedy}"),
+        });
         warn_about_kubeconfig(kit, routes, args, ctx);
-        match blocker {
-            Some(Problem { reason, remedy }) => Err(BreakGlassError::CaNotTrusted { reason, remedy }),
+        match route_problem.or(permissions.err()) {
+            Some(Problem { reason, remedy }) => Err(BreakGlassError::NotReady { reason, remedy }.into()),
             None => Ok(()),
         }
+    }
+}
+
+/// Uses a context of the kit's cluster, which the current context may not be.
+async fn check_permissions(kit: &Kit, routes: &Routes) -> Result<String, Problem> {
+    let urls = routes.all().iter().map(|route| route.endpoint.url.as_str());
+    let urls: Vec<_> = urls.chain(kit.payload().issuer.as_deref()).collect();
+    let config = Config::read().await.ok();
+    match config.as_ref().and_then(|config| config.context_for(&urls)) {
+        Some(context) => rbac::check(context).await,
+        None => Ok("not checked, because kubectl has no context for this cluster".into()),
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::io::Write;
 
-use gatepass_break_glass::{kit::Kit, log, name::Name, request::format_time};
+use gatepass_break_glass::{kit::Kit, request::format_time};
 
 use super::{BreakGlassContext, runbook};
 use crate::{
-    break_glass::{error::BreakGlassError, kits::KitStore, kubeconfig_entry, log_file},
+    break_glass::{error::BreakGlassError, kits::KitStore, kubeconfig_entry},
     cli::break_glass::VerifyArgs,
     text::escape::{self, Escaped},
 };
@@ -27,7 +27,6 @@ pub(super) fn verify(
         if kit.payload().fleet && !ctx.terminal.prompt_yes_no(FLEET_CA_QUESTION)? {
             return Err(BreakGlassError::Declined);
         }
-        confirm_if_untested(&kit, ctx)?;
         kit.certificate_pem()
     } else if args.kubeconfig {
         if kit.payload().fleet {
@@ -48,29 +47,6 @@ pub(super) fn verify(
         ));
     }
     Ok(())
-}
-
-/// Asks for confirmation before the CA is exported if a holder has never taken part in a drill. A CA whose shares cannot be decrypted
-/// provides no emergency access.
-fn confirm_if_untested(kit: &Kit, ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
-    let last_drills = log::last_drills(&log_file::read(ctx.paths)?, kit);
-    let untested_holders: Vec<_> = kit
-        .holders()
-        .map(|(_, name)| name)
-        .filter(|name| !last_drills.contains_key(name))
-        .collect();
-    if untested_holders.is_empty() {
-        return Ok(());
-    }
-    let question = format!(
-        "This machine has no record of a drill for these holders, so they may be unable to decrypt their share files: {}. Print the CA \
-         certificate anyway?",
-        Name::join(untested_holders)
-    );
-    match ctx.terminal.prompt_yes_no(&question)? {
-        true => Ok(()),
-        false => Err(BreakGlassError::Declined),
-    }
 }
 
 /// Describes a kit for the user.
