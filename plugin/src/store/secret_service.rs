@@ -129,7 +129,11 @@ fn run_with_retry<T>(operation: impl Fn(&SecretService) -> Result<T, ServiceErro
     if !matches!(result, Err(StoreError::Disconnected)) {
         return result;
     }
-    thread::park_timeout(RESTART_DELAY);
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "nothing announces that the restarted keyring is ready"
+    )]
+    thread::sleep(RESTART_DELAY);
     try_once().map_err(|error| match StoreError::from(&error) {
         // Report a timeout: dbus-secret-service waits two seconds for a reply, and there were two attempts.
         StoreError::Disconnected => StoreError::Timeout {
