@@ -5,6 +5,7 @@
 
 use std::{cmp::Reverse, collections::HashMap, thread, time::Duration};
 
+use data_encoding::BASE64;
 use dbus_secret_service::{EncryptionType, Error as ServiceError, Item, SecretService};
 use zeroize::Zeroizing;
 
@@ -12,6 +13,8 @@ use super::{Attributes, Backend, SERVICE, Secret, StoreError, timeout::Timeout};
 
 const NAME: &str = "the Secret Service";
 const USERNAME: &str = "username";
+/// Marks a secret that [`encode`] has encoded.
+const BASE64_PREFIX: &[u8] = b"base64:";
 
 /// Items of the default collection, found by the attributes `service` and `username`.
 #[derive(Debug)]
@@ -52,7 +55,7 @@ impl Backend for DesktopKeyring {
         self.run(key, |keyring, attributes| {
             let found = keyring.search_items(attributes)?;
             match newest(&found.unlocked)? {
-                Some(item) => Ok(Some(Zeroizing::new(item.get_secret()?))),
+                Some(item) => Ok(decode(Zeroizing::new(item.get_secret()?))),
                 None if found.locked.is_empty() => Ok(None),
                 None => Err(ServiceError::Locked),
             }
@@ -60,7 +63,8 @@ impl Backend for DesktopKeyring {
     }
 
     fn set(&self, key: &str, secret: &[u8], metadata: &Attributes) -> Result<(), StoreError> {
-        let (secret, label) = (Zeroizing::new(secret.to_vec()), metadata.label.clone());
+        let secret = encode(secret);
+        let label = metadata.label.clone();
         self.run(key, move |keyring, attributes| {
             let collection = keyring.get_default_collection()?;
             if collection.is_locked()? {
@@ -101,6 +105,29 @@ impl Backend for DesktopKeyring {
                 Ok(keys)
             })
         })
+    }
+}
+
+/// Encodes a secret that a keyring could alter. Without a password, gnome-keyring writes secrets to a text file as they are, but unescapes
+/// them when it reads the file. A line break even makes it discard the file, with all other programs' secrets. KWallet stores only UTF-8.
+fn encode(secret: &[u8]) -> Secret {
+    let is_safe = |byte: &u8| byte.is_ascii_graphic() && *byte != b'\\';
+    if secret.iter().all(is_safe) && !secret.starts_with(BASE64_PREFIX) {
+        return Zeroizing::new(secret.to_vec());
+    }
+    let encoded = Zeroizing::new(BASE64.encode(secret));
+    Zeroizing::new([BASE64_PREFIX, encoded.as_bytes()].concat())
+}
+
+fn decode(stored: Secret) -> Option<Secret> {
+    match stored.strip_prefix(BASE64_PREFIX) {
+        Some(encoded) => BASE64.decode(encoded).ok().map(Zeroizing::new),
+        // Up to f24d16de, sessions were never encoded. They are one line of JSON, so a line break is a `\n` that gnome-keyring unescaped.
+        None if stored.starts_with(b"{") => {
+            let lines: Vec<_> = stored.split(|byte| *byte == b'\n').collect();
+            Some(Zeroizing::new(lines.join(br"\n".as_slice())))
+        }
+        None => Some(stored),
     }
 }
 
@@ -190,6 +217,40 @@ fn from_dbus_name(name: &str, message: impl FnOnce() -> String) -> StoreError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn encodes_whatever_a_keyring_could_alter() {
+        let secrets: [&[u8]; 7] = [
+            br#"{"idpCa":"line\nline","cannotRefresh":"\"quoted\""}"#,
+            b"-----BEGIN PRIVATE KEY-----\nAAAA\n",
+            b" leading space",
+            b"\0\xff",
+            "é".as_bytes(),
+            b"base64:AAAA",
+            b"",
+        ];
+        for secret in secrets {
+            let encoded = encode(secret);
+            assert!(encoded.iter().all(u8::is_ascii_graphic) && !encoded.contains(&b'\\'));
+            assert_eq!(*decode(encoded).unwrap(), secret);
+        }
+    }
+
+    #[test]
+    fn leaves_plain_session_readable_for_earlier_releases() {
+        let session = br#"{"version":1,"idpCa":""}"#;
+        assert_eq!(*encode(session), session);
+    }
+
+    #[test]
+    fn reads_secrets_of_earlier_releases() {
+        let read = |stored: &str| String::from_utf8(decode(Zeroizing::new(stored.into())).unwrap().to_vec());
+        let session = r#"{"version":1,"idpCa":"line\nline\n"}"#;
+        assert_eq!(read(session).unwrap(), session);
+        assert_eq!(read(&session.replace(r"\n", "\n")).unwrap(), session);
+        let key = "-----BEGIN PRIVATE KEY-----\nAAAA\n";
+        assert_eq!(read(key).unwrap(), key);
+    }
 
     #[test]
     fn maps_dbus_errors() {

@@ -12,7 +12,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use aws_lc_rs::digest::{SHA256, digest};
-use data_encoding::BASE64URL_NOPAD;
+use data_encoding::{BASE64, BASE64URL_NOPAD};
 use serde_json::{Value, json};
 
 use crate::idp::Provider;
@@ -405,7 +405,13 @@ impl Machine {
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         text.lines()
             .filter_map(|line| line.strip_prefix("secret = "))
-            .map(str::to_owned)
+            .map(|secret| match secret.strip_prefix("base64:") {
+                Some(encoded) => {
+                    let decoded = BASE64.decode(encoded.as_bytes()).expect("valid Base64");
+                    String::from_utf8_lossy(&decoded).into_owned()
+                }
+                None => secret.to_owned(),
+            })
             .collect()
     }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use e2e::client::machine::{Browser, CommandOutput, Keyring, Machine};
 use e2e::issuer::IssuerSetup;
+use e2e::system::paths::released;
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
@@ -329,7 +330,7 @@ fn session_resumes_after_keyring_is_unlocked() {
         "the new credential is reused until it expires"
     );
 
-    unlock_keyring(&alice);
+    restart_keyring(&alice);
     alice.forget_credential();
     whoami(&alice);
     assert_eq!(
@@ -339,17 +340,66 @@ fn session_resumes_after_keyring_is_unlocked() {
     );
 }
 
-/// Restarts gnome-keyring, unlocked.
-fn unlock_keyring(machine: &Machine) {
+/// Restarts gnome-keyring, unlocked, and waits until it has read the plugin's session from its file.
+fn restart_keyring(machine: &Machine) {
+    let owner = || {
+        let args = "--print-reply=literal --dest=org.freedesktop.DBus / org.freedesktop.DBus.GetNameOwner \
+                    string:org.freedesktop.secrets";
+        machine
+            .run(machine.command("dbus-send").args(args.split(' ')))
+            .stdout
+    };
+    let old_owner = owner();
     machine.signal_keyring("TERM");
-    until("the keyring is unlocked", || {
-        let search = machine.run(
-            machine
-                .command("secret-tool")
-                .args(["search", "service", "gatepass"]),
-        );
-        search.stdout.contains("secret = ").then_some(())
+    until("the keyring has restarted", || {
+        let mut search = machine.command("secret-tool");
+        search.args(["search", "service", "gatepass"]);
+        (owner() != old_owner && machine.run(&mut search).stdout.contains("secret = ")).then_some(())
     });
+}
+
+#[test]
+fn session_survives_restart_of_keyring_without_password() {
+    let world = World::new(&DIRS, "no-password");
+    let alice = machine_with_keyring(&world, "alice", Keyring::NoPassword);
+    whoami(&alice);
+    let stored = alice.keyring_secrets();
+    assert!(
+        stored[0].contains(r"\n"),
+        "the session includes the provider's CA"
+    );
+    restart_keyring(&alice);
+    assert_eq!(alice.keyring_secrets(), stored);
+
+    // Earlier releases stored the JSON as it is.
+    overwrite_session(&alice, "--collection=default", stored[0].as_bytes());
+    restart_keyring(&alice);
+    alice.forget_credential();
+    whoami(&alice);
+    assert_eq!(alice.opened_urls().len(), 1);
+    assert_once(
+        &alice.gatepass(&["logout"]).expect_ok().stderr,
+        "its refresh token was revoked",
+    );
+}
+
+#[test]
+#[ignore = "extended: needs git history"]
+fn opens_session_that_f24d16de_stored() {
+    let world = World::new(&DIRS, "upgrade");
+    for (name, keyring) in [
+        ("password", Keyring::Unlocked),
+        ("no-password", Keyring::NoPassword),
+    ] {
+        let alice = machine_with_keyring(&world, name, keyring);
+        let old_plugin = released("f24d16de", "kubectl-gatepass");
+        let mut login = alice.command(old_plugin.to_str().expect("a UTF-8 path"));
+        alice.run(login.args(["login", &world.issuer.url])).expect_ok();
+        restart_keyring(&alice);
+        alice.forget_credential();
+        whoami(&alice);
+        assert_eq!(alice.opened_urls().len(), 1, "{name}");
+    }
 }
 
 #[test]

@@ -28,6 +28,8 @@ pub enum Browser {
 pub enum Keyring {
     /// gnome-keyring, unlocked as after a desktop login. [`super::Machine`] can lock and stop it.
     Unlocked,
+    /// gnome-keyring without a password, as on a desktop that logs in automatically. It is a text file.
+    NoPassword,
     /// gnome-keyring that was never set up.
     NoCollection,
     /// D-Bus denies access to the keyring.
@@ -55,6 +57,7 @@ impl Desktop {
     pub(super) fn start(dir: &Path, keyring: Keyring) -> Self {
         let mode = match keyring {
             Keyring::Unlocked => "--unlocked",
+            Keyring::NoPassword => "--no-password",
             Keyring::NoCollection => "--no-login",
             Keyring::Denied => "--denied",
             Keyring::NoService => "--no-service",
