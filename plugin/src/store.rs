@@ -303,7 +303,7 @@ impl Store {
         let backends = backends.into_iter().enumerate();
         backends.map(move |(index, backend)| {
             let falls_back = match index {
-                // Do not fall back from a locked or unresponsive desktop keyring: its sessions are usable again once it recovers.
+                // Do not fall back from a desktop keyring that is unresponsive or has the session locked away: it is usable again once it recovers.
                 0 if starts_persistent => StoreError::is_unavailable,
                 _ => StoreError::allows_fallback,
             };

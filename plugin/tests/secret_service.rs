@@ -107,13 +107,12 @@ fn unlocked_in_parallel() {
 #[test]
 #[ignore = "needs a locked Secret Service: run by make test"]
 fn locked() {
-    // A missing entry is reported as missing even if the keyring is locked. Saving requires it to be unlocked.
-    let store = keyring_store(Path::new("/home/test"));
+    let state_dir = tempfile::tempdir().unwrap();
+    let store = keyring_store(state_dir.path());
     assert_eq!(store.load(&SESSION).unwrap(), None);
-    assert_eq!(
-        store.save(&SESSION, b"s3cret", None).unwrap_err(),
-        StoreError::Locked
-    );
+    store.save(&SESSION, b"s3cret", None).unwrap();
+    assert_eq!(store.find(&SESSION).unwrap().unwrap().backend, "memory");
+    assert!(store.delete(&SESSION).unwrap());
 }
 
 #[test]

@@ -106,9 +106,12 @@ pub async fn doctor(
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let now = clock.now();
-    let mut results = vec![check_keyring(settings.store(paths))];
-    results.extend(agent::check(settings).await);
     let trusted = TrustedIssuersFile::new(paths.state_dir()).all();
+    let mut results = vec![check_keyring(
+        settings.store(paths),
+        trusted.as_deref().unwrap_or_default(),
+    )];
+    results.extend(agent::check(settings).await);
     let store = settings.store(paths).ok();
     let mut gateways = Vec::new();
     match &trusted {
@@ -183,9 +186,15 @@ pub async fn doctor(
 }
 
 /// Stores, reads and deletes a test entry, because a keyring that responds may still be locked.
-fn check_keyring(store: Result<Store, StoreError>) -> CheckResult {
+fn check_keyring(store: Result<Store, StoreError>, issuers: &[TrustedIssuer]) -> CheckResult {
     const CHECK: &str = "keyring";
     let result = store.and_then(|store| {
+        // The test entry would go to another backend if the keyring is locked, but the sessions that are in it cannot.
+        for issuer in issuers {
+            for profile in issuer.profiles() {
+                store.find(&issuer.identity_provider.session_entry(profile))?;
+            }
+        }
         let entry = Entry::Probe;
         store.save(&entry, b"trial", None)?;
         let found = store.find(&entry)?;

@@ -15,8 +15,8 @@ pub enum StoreError {
     /// The session bus has no Secret Service.
     #[error("no keyring (Secret Service) is running on this D-Bus session bus")]
     NoService,
-    /// The keyring is running but has never been set up.
-    #[error("the keyring has no default collection")]
+    /// The keyring has never been set up, or it is locked and does not hold the entry. Both are usual over SSH and in WSL.
+    #[error("the keyring has no unlocked default collection")]
     NoCollection,
     /// The keyring prompts the user before it stores or deletes anything, as KeePassXC does.
     #[error("the desktop keyring requires confirmation for every change, as KeePassXC does")]
@@ -60,7 +60,9 @@ impl StoreError {
             }
             Self::NoBus | Self::NeedsPrompt => return USE_ANOTHER_STORE.into(),
             Self::NoService => "start a keyring such as gnome-keyring or KWallet",
-            Self::NoCollection => "create a default keyring, for example with Passwords and Keys (seahorse)",
+            Self::NoCollection => {
+                "create or unlock the default keyring, for example with Passwords and Keys (seahorse)"
+            }
             Self::Timeout { .. } => {
                 "check for an open keyring dialog and respond to it; if there is none, restart the keyring (on Linux, \
                  gnome-keyring-daemon or KWallet)"
@@ -97,7 +99,10 @@ impl StoreError {
 
     /// Whether there is no keyring that works without user interaction, as is usual in containers and on servers.
     pub fn is_unavailable(&self) -> bool {
-        matches!(self, Self::NoBus | Self::NoService | Self::NeedsPrompt)
+        matches!(
+            self,
+            Self::NoBus | Self::NoService | Self::NoCollection | Self::NeedsPrompt
+        )
     }
 
     /// Whether to try the next backend after this error from a volatile backend.

@@ -68,7 +68,14 @@ impl Backend for DesktopKeyring {
         self.run(key, move |keyring, attributes| {
             let collection = keyring.get_default_collection()?;
             if collection.is_locked()? {
-                return Err(ServiceError::Locked);
+                // Another backend may take the secret, unless an older version of it here would shadow the new one after an unlock.
+                let found = keyring.search_items(attributes)?;
+                let is_new = found.locked.is_empty() && found.unlocked.is_empty();
+                return Err(if is_new {
+                    ServiceError::NoResult
+                } else {
+                    ServiceError::Locked
+                });
             }
             let created = collection.create_item(&label, attributes.clone(), &secret, true, "text/plain")?;
             // Delete duplicates of the item in any collection. `get` returns the most recently modified item, so it could otherwise return

@@ -139,7 +139,7 @@ fn sessions_use_kernel_only_without_desktop() {
         (StoreError::NoService, true),
         (StoreError::NeedsPrompt, true),
         (StoreError::Locked, false),
-        (StoreError::NoCollection, false),
+        (StoreError::NoCollection, true),
         (StoreError::Denied { store: "desktop" }, false),
         (
             StoreError::Timeout {

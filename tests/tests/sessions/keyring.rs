@@ -170,6 +170,7 @@ fn falls_back_to_memory_without_secret_service() {
     for (name, keyring, use_kernel_keyring, store_name) in [
         ("server", Keyring::NoBus, true, "the kernel keyring"),
         ("server-with-bus", Keyring::NoService, true, "the kernel keyring"),
+        ("never-set-up", Keyring::NoCollection, true, "the kernel keyring"),
         ("container", Keyring::NoBus, false, "memory"),
     ] {
         let alice = machine_with_keyring(&world, name, keyring);
@@ -245,52 +246,48 @@ fn other_container_cannot_use_kernel_session() {
 #[test]
 fn login_works_if_keyring_refuses_writes() {
     let world = World::new(&DIRS, "refusing");
-    for (name, keyring, phrase, hint) in [
-        (
-            "no-collection",
-            Keyring::NoCollection,
-            "the keyring has no default collection",
-            "create a default keyring",
+    let alice = machine_with_keyring(&world, "alice", Keyring::Denied);
+    let phrase = "the Secret Service denied access";
+    let first = whoami(&alice);
+    assert_once(
+        &first.stderr,
+        &format!(
+            "could not be stored, so you will have to log in again when the credential expires: {phrase}"
         ),
-        (
-            "denied",
-            Keyring::Denied,
-            "the Secret Service denied access",
-            "set `store: file`",
-        ),
-    ] {
-        let alice = machine_with_keyring(&world, name, keyring);
-        let first = whoami(&alice);
-        assert_once(
-            &first.stderr,
-            &format!(
-                "could not be stored, so you will have to log in again when the credential expires: {phrase}"
-            ),
-        );
-        assert_once(&first.stderr, hint);
-        let second = whoami(&alice);
-        assert_eq!(
-            (second.stderr.as_str(), alice.opened_urls().len()),
-            ("", 1),
-            "{name}: the credential is stored"
-        );
-        alice.forget_credential();
-        let non_interactive = expect_no_credential(&alice);
-        assert!(
-            non_interactive.stderr.contains("kubectl gatepass login")
-                || non_interactive.stderr.contains(hint),
-            "{name}: {}",
-            non_interactive.stderr
-        );
+    );
+    assert_once(&first.stderr, "set `store: file`");
+    let second = whoami(&alice);
+    assert_eq!(
+        (second.stderr.as_str(), alice.opened_urls().len()),
+        ("", 1),
+        "the credential is stored"
+    );
+    alice.forget_credential();
+    assert_once(&expect_no_credential(&alice).stderr, "set `store: file`");
 
-        // Switching to another store avoids the error.
-        for (logins, store) in [(2, "kernel"), (3, "file")] {
-            set_config(&alice, "store", json!(store));
-            assert!(!whoami(&alice).stderr.contains(phrase), "{name}: {store}");
-            assert_eq!(whoami(&alice).stderr, "", "{name}: {store}");
-            assert_eq!(alice.opened_urls().len(), logins, "{name}: {store}");
-        }
+    // Switching to another store avoids the error.
+    for (logins, store) in [(2, "kernel"), (3, "file")] {
+        set_config(&alice, "store", json!(store));
+        assert!(!whoami(&alice).stderr.contains(phrase), "{store}");
+        assert_eq!(whoami(&alice).stderr, "", "{store}");
+        assert_eq!(alice.opened_urls().len(), logins, "{store}");
     }
+}
+
+#[test]
+fn falls_back_if_locked_keyring_has_no_session() {
+    let world = World::new(&DIRS, "locked-empty");
+    let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
+    alice.lock_keyring();
+    assert!(!whoami(&alice).stderr.contains("could not be stored"));
+    alice.forget_credential();
+    whoami(&alice);
+    assert_eq!(alice.opened_urls().len(), 1);
+    assert_once(
+        &alice.gatepass(&["logout"]).expect_ok().stderr,
+        "its refresh token was revoked",
+    );
+    assert_eq!(alice.kernel_credential_count(), 0);
 }
 
 #[test]
@@ -316,6 +313,12 @@ fn session_resumes_after_keyring_is_unlocked() {
         "{}",
         status.stdout
     );
+
+    let doctor = alice.gatepass(&["doctor"]).expect_refused(&[]).stdout;
+    assert_once(&doctor, "FAILED   keyring      the keyring is locked");
+    alice
+        .gatepass(&["logout"])
+        .expect_refused(&["the keyring is locked"]);
 
     let login = whoami(&alice);
     assert_once(

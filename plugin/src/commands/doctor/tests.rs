@@ -54,16 +54,19 @@ fn settings_for(issuer: &str) -> Settings {
 fn keyring_check_leaves_no_entry() {
     let dir = tempfile::tempdir().unwrap();
     let store = || Store::new(StoreKind::File, Some(false), dir.path(), CHECK_TIMEOUT);
-    let line = check_keyring(store());
+    let line = check_keyring(store(), &[]);
     assert_eq!((line.state, line.hint), (CheckStatus::Ok, None));
     let secrets = dir.path().join("secrets");
     assert_eq!(fs::read_dir(&secrets).unwrap().count(), 0);
     fs::remove_dir(&secrets).unwrap();
     fs::write(&secrets, "").unwrap();
-    let line = check_keyring(store());
+    let line = check_keyring(store(), &[]);
     assert_eq!(line.state, CheckStatus::Failed);
     assert!(line.hint.is_some(), "{line:?}");
-    assert_eq!(check_keyring(Err(StoreError::Locked)).state, CheckStatus::Failed);
+    assert_eq!(
+        check_keyring(Err(StoreError::Locked), &[]).state,
+        CheckStatus::Failed
+    );
 }
 
 #[test]
