@@ -9,6 +9,7 @@
 use std::{
     io::ErrorKind::TimedOut,
     path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use aws_lc_rs::{
@@ -35,11 +36,15 @@ pub(super) struct Encrypted<B> {
     /// The backends that may hold the encryption key. The key is created in the first writable one when the first secret is saved. A logout
     /// keeps the key, because other sessions may need it.
     pub(super) key_backends: Vec<Box<dyn Backend>>,
+    /// The key that last worked. Each read of the macOS keychain may prompt the user, and a login needs the key nine times.
+    pub(super) cached_key: CachedKey,
     /// The lock file. It must be the same for all processes that share the key.
     pub(super) lock_file: PathBuf,
     /// Selects the entries to encrypt, by name.
     pub(super) should_encrypt: fn(&str) -> bool,
 }
+
+pub(super) type CachedKey = Arc<Mutex<Option<RandomizedNonceKey>>>;
 
 /// The name of the encryption key's entry. Despite the name, this is not a session's P-256 key.
 const KEY_ENTRY: &str = "session-key";
@@ -55,6 +60,7 @@ impl<B: Backend> Encrypted<B> {
                 Box::new(Files::new(state_dir.join("secrets"))),
                 Box::new(InMemory),
             ],
+            cached_key: CachedKey::default(),
             lock_file: state_dir.join(LOCK_FILE),
             should_encrypt,
         }
@@ -99,14 +105,45 @@ impl<B: Backend> Encrypted<B> {
     }
 
     fn encrypt(&self, name: &str, secret: &[u8]) -> Result<Vec<u8>, StoreError> {
-        let key = RandomizedNonceKey::new(&AES_256_GCM, &self.get_or_create_key()?)
-            .map_err(|error| self.store_error(error))?;
+        let mut cached_key = self.cached_key.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = match cached_key.take() {
+            Some(key) => key,
+            None => RandomizedNonceKey::new(&AES_256_GCM, &self.get_or_create_key()?)
+                .map_err(|error| self.store_error(error))?,
+        };
+        let key = cached_key.insert(key);
         // Reserve space for the tag and nonce, because a growing vector leaves a copy of the secret in memory.
         let mut ciphertext = Vec::with_capacity(secret.len() + AES_256_GCM.tag_len() + NONCE_LEN);
         ciphertext.extend(secret);
         let nonce = key.seal_in_place_append_tag(Aad::from(name), &mut ciphertext);
         ciphertext.extend(nonce.map_err(|error| self.store_error(error))?.as_ref());
         Ok(ciphertext)
+    }
+
+    fn decrypt(&self, name: &str, ciphertext: &Secret) -> Result<Option<Secret>, StoreError> {
+        let mut cached_key = self.cached_key.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(secret) = cached_key
+            .as_ref()
+            .and_then(|key| decrypt_with(key, name, ciphertext.clone()))
+        {
+            return Ok(Some(secret));
+        }
+        // Read the key again if there is a cached one, because another process may have replaced it.
+        *cached_key = None;
+        let mut outcome = Ok(None);
+        for backend in &self.key_backends {
+            let key = backend.get(KEY_ENTRY).unwrap_or_else(|error| {
+                outcome = Err(error);
+                None
+            });
+            if let Some(key) = key.and_then(|key| RandomizedNonceKey::new(&AES_256_GCM, &key).ok())
+                && let Some(secret) = decrypt_with(&key, name, ciphertext.clone())
+            {
+                *cached_key = Some(key);
+                return Ok(Some(secret));
+            }
+        }
+        outcome
     }
 
     fn store_error(&self, error: Unspecified) -> StoreError {
@@ -124,11 +161,10 @@ pub(super) fn is_session(name: &str) -> bool {
 }
 
 /// Decrypts a secret. Returns `None` if it was encrypted with another key or name, or is not a ciphertext.
-fn decrypt(key: &[u8], name: &str, mut ciphertext: Secret) -> Option<Secret> {
+fn decrypt_with(key: &RandomizedNonceKey, name: &str, mut ciphertext: Secret) -> Option<Secret> {
     let nonce_start = ciphertext.len().checked_sub(NONCE_LEN)?;
     let nonce = ciphertext.split_off(nonce_start);
     let nonce = Nonce::try_assume_unique_for_key(&nonce).ok()?;
-    let key = RandomizedNonceKey::new(&AES_256_GCM, key).ok()?;
     let length = key
         .open_in_place(nonce, Aad::from(name), &mut ciphertext)
         .ok()?
@@ -144,19 +180,7 @@ impl<B: Backend> Backend for Encrypted<B> {
 
     fn get(&self, name: &str) -> Result<Option<Secret>, StoreError> {
         match self.backend.get(name)? {
-            Some(ciphertext) if (self.should_encrypt)(name) => {
-                let mut outcome = Ok(None);
-                for backend in &self.key_backends {
-                    let key = backend.get(KEY_ENTRY);
-                    let decrypted = key.map(|key| decrypt(&key?, name, ciphertext.clone()));
-                    match decrypted {
-                        Ok(None) => {}
-                        Ok(secret) => return Ok(secret),
-                        Err(error) => outcome = Err(error),
-                    }
-                }
-                outcome
-            }
+            Some(ciphertext) if (self.should_encrypt)(name) => self.decrypt(name, &ciphertext),
             found => Ok(found),
         }
     }

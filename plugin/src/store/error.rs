@@ -10,6 +10,9 @@ use crate::os::paths;
 pub enum StoreError {
     #[error("the keyring is locked")]
     Locked,
+    /// macOS could not show its dialog, as over SSH and in the background process, or the user dismissed it.
+    #[error("the macOS keychain is locked, or does not allow this version of the plugin to use it")]
+    KeychainLocked,
     #[error("no keyring is available (there is no D-Bus session bus)")]
     NoBus,
     /// The session bus has no Secret Service.
@@ -57,6 +60,11 @@ impl StoreError {
         let first_step = match self {
             Self::Locked => {
                 "unlock it: log in to the desktop, or open a program that asks for the keyring's password"
+            }
+            Self::KeychainLocked => {
+                return "over SSH, run `security unlock-keychain`; after an upgrade, run `kubectl gatepass status` on the Mac's desktop \
+                        and choose Always Allow"
+                    .into();
             }
             Self::NoBus | Self::NeedsPrompt => return USE_ANOTHER_STORE.into(),
             Self::NoService => "start a keyring such as gnome-keyring or KWallet",

@@ -2,13 +2,20 @@
 //!
 //! `make test-extended` runs this module's test under Wine, and `.github/workflows/test.yml` runs it on both systems.
 
-use std::{collections::HashMap, path::Path, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    path::Path,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use keyring_core::{CredentialStore, Entry, Error};
 use zeroize::Zeroizing;
 
 use super::{
-    Attributes, Backend, Keyrings, SERVICE, Secret, StoreError, encrypted::Encrypted, file::Files,
+    Attributes, Backend, Keyrings, SERVICE, Secret, StoreError,
+    encrypted::{CachedKey, Encrypted},
+    file::Files,
     timeout::Timeout,
 };
 
@@ -37,10 +44,13 @@ const PROMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Opens the system keyring. There are no volatile backends, because neither system has a kernel keyring.
 pub(super) fn keyrings(dir: &Path, _: Option<bool>, limit: Duration) -> Result<Keyrings, StoreError> {
+    /// One process may open several stores, which all have the same key.
+    static KEY: LazyLock<CachedKey> = LazyLock::new(CachedKey::default);
     let encrypted = Encrypted {
         name: NAME,
         backend: Files::new(dir.join("sealed")),
         key_backends: vec![Box::new(Keyring::new(limit.max(PROMPT_TIMEOUT))?)],
+        cached_key: Arc::clone(&KEY),
         // All home directories of a user share the key. On both systems, the temporary directory is per user.
         lock_file: std::env::temp_dir().join("gatepass-session-key.lock"),
         should_encrypt: |_| true,
@@ -114,6 +124,14 @@ impl Backend for Keyring {
 }
 
 fn store_error(error: &Error) -> StoreError {
+    #[cfg(target_os = "macos")]
+    if let Error::PlatformFailure(source) = error
+        && let Some(status) = source.downcast_ref::<security_framework::base::Error>()
+        // errSecUserCanceled, errSecAuthFailed, errSecInteractionNotAllowed and errSecInteractionRequired.
+        && matches!(status.code(), -128 | -25293 | -25308 | -25315)
+    {
+        return StoreError::KeychainLocked;
+    }
     StoreError::Failed {
         store: NAME,
         reason: error.to_string(),

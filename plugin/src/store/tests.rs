@@ -230,8 +230,50 @@ fn kernel_session_requires_key_from_its_home() {
     bob.key_backends[0]
         .set("session-key", b"junk", &Attributes::default())
         .unwrap();
+    let bob = Encrypted::new(other_home.path(), kernel.clone(), is_session);
     set(&bob, &name(SESSION), b"after junk as a key");
     assert_eq!(get(&bob, &name(SESSION)).unwrap(), b"after junk as a key");
+}
+
+/// The store of one process on macOS or Windows.
+fn with_key_in(keychain: &FakeBackend, files: &FakeBackend, home: &Path) -> Encrypted<FakeBackend> {
+    Encrypted {
+        key_backends: vec![Box::new(keychain.clone())],
+        ..Encrypted::new(home, files.clone(), |_| true)
+    }
+}
+
+#[test]
+fn reads_keychain_once_in_a_process() {
+    let home = tempfile::tempdir().unwrap();
+    let keychain = FakeBackend::default();
+    let files = FakeBackend::default();
+    let login = with_key_in(&keychain, &files, home.path());
+    login.set("session", b"s", &Attributes::default()).unwrap();
+
+    let calls_before = keychain.calls();
+    let renewal = with_key_in(&keychain, &files, home.path());
+    for _ in 0..3 {
+        assert_eq!(*renewal.get("session").unwrap().unwrap(), b"s");
+        renewal.set("credential", b"c", &Attributes::default()).unwrap();
+    }
+    assert_eq!(keychain.calls() - calls_before, 1);
+}
+
+#[test]
+fn running_process_notices_replaced_key() {
+    let home = tempfile::tempdir().unwrap();
+    let keychain = FakeBackend::default();
+    let files = FakeBackend::default();
+    let running = with_key_in(&keychain, &files, home.path());
+    running.set("session", b"old", &Attributes::default()).unwrap();
+
+    keychain.delete("session-key").unwrap();
+    let login = with_key_in(&keychain, &files, home.path());
+    login.set("session", b"new", &Attributes::default()).unwrap();
+    assert_eq!(*running.get("session").unwrap().unwrap(), b"new");
+    running.set("credential", b"c", &Attributes::default()).unwrap();
+    assert_eq!(*login.get("credential").unwrap().unwrap(), b"c");
 }
 
 /// Concurrent first saves occur when an IDE opens the clusters of several identity providers for the first time.

@@ -13,17 +13,18 @@ use super::StoreError;
 #[derive(Debug)]
 pub(super) struct Timeout {
     limit: Duration,
-    last_timeout: Mutex<Option<(Instant, StoreError)>>,
+    last_failure: Mutex<Option<(Instant, StoreError)>>,
 }
 
-/// After a timeout, calls fail immediately for this long. Otherwise each later call in the same command would wait for the timeout again.
+/// After a timeout or a dismissed dialog, calls fail immediately for this long. Otherwise each later call in the same command would wait
+/// or prompt again.
 const FAIL_FAST_PERIOD: Duration = Duration::from_secs(30);
 
 impl Timeout {
     pub(super) fn new(limit: Duration) -> Self {
         Self {
             limit,
-            last_timeout: Mutex::new(None),
+            last_failure: Mutex::new(None),
         }
     }
 
@@ -32,10 +33,10 @@ impl Timeout {
         &self,
         call: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let mut last_timeout = self.last_timeout.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, error)) = last_timeout
+        let mut last_failure = self.last_failure.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, error)) = last_failure
             .as_ref()
-            .filter(|(timed_out_at, _)| timed_out_at.elapsed() < FAIL_FAST_PERIOD)
+            .filter(|(failed_at, _)| failed_at.elapsed() < FAIL_FAST_PERIOD)
         {
             return Err(error.clone());
         }
@@ -59,8 +60,10 @@ impl Timeout {
                 Err(store_error("the worker thread exited unexpectedly".into()))
             }
         };
-        *last_timeout = match &result {
-            Err(error @ StoreError::Timeout { .. }) => Some((Instant::now(), error.clone())),
+        *last_failure = match &result {
+            Err(error @ (StoreError::Timeout { .. } | StoreError::KeychainLocked)) => {
+                Some((Instant::now(), error.clone()))
+            }
             _ => None,
         };
         result
@@ -89,6 +92,14 @@ mod tests {
                 after: Duration::from_millis(50)
             })
         );
+    }
+
+    #[test]
+    fn does_not_repeat_dismissed_dialog() {
+        let timeout = Timeout::new(Duration::from_secs(60));
+        let dismissed = Err::<(), _>(StoreError::KeychainLocked);
+        assert_eq!(timeout.run(|| Err(StoreError::KeychainLocked)), dismissed);
+        assert_eq!(timeout.run(|| Ok(())), dismissed);
     }
 
     #[test]

@@ -164,6 +164,7 @@ fn keyring_errors() {
     let store = "the kernel keyring";
     let errors = [
         Locked,
+        KeychainLocked,
         NoBus,
         NoService,
         NoCollection,

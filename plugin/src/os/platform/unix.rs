@@ -145,7 +145,7 @@ pub fn spawn_detached(arguments: &[String]) -> io::Result<()> {
 }
 
 /// Leaves the terminal's session, and closes the other files that were inherited through kubectl, such as a script's lock or pipe. Call this
-/// before opening any file.
+/// before opening any file. On macOS, it also turns off the keychain's dialogs, which no command of the user would explain.
 pub fn detach() {
     // This fails only if a user has run the command in a shell, where it may as well stay.
     let _ = process::setsid();
@@ -157,6 +157,9 @@ pub fn detach() {
         // The list includes the directory's own descriptor, which is already closed.
         let _ = nix::unistd::close(descriptor);
     }
+    // Dropping the result would turn the dialogs on again.
+    #[cfg(target_os = "macos")]
+    std::mem::forget(security_framework::os::macos::keychain::SecKeychain::disable_user_interaction());
 }
 
 /// Opens a file without blocking on a pipe. A new file is accessible only to its owner.
