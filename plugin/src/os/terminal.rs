@@ -10,9 +10,7 @@ use std::{
 use tokio::{sync::mpsc, time::timeout};
 
 use crate::{
-    os::platform::{
-        can_read_stdin, drain_input, is_in_raw_mode, process_ancestry, stdin_is_idle, stdin_lines,
-    },
+    os::platform::{LineEditor, can_read_stdin, drain_input, is_in_raw_mode, process_ancestry, stdin_lines},
     text::escape,
 };
 
@@ -30,12 +28,12 @@ pub trait Ui: Sync {
     fn confirm(&self, question: &str) -> bool;
     /// Receives the lines that the user enters until the returned value is dropped. The default implementation yields none.
     fn lines(&self) -> LineReceiver {
-        LineReceiver(mpsc::channel(1).1)
+        LineReceiver(mpsc::channel(1).1, LineEditor::default())
     }
 }
 
 /// Lines that the user types or pastes.
-pub struct LineReceiver(mpsc::Receiver<String>);
+pub struct LineReceiver(mpsc::Receiver<String>, LineEditor);
 
 impl LineReceiver {
     /// Returns the next group of lines that arrive together, as from a paste, or `None` at the end of input.
@@ -58,6 +56,7 @@ impl Drop for LineReceiver {
     fn drop(&mut self) {
         self.0.close();
         drain_input(&mut *stdin_lines());
+        self.1.stop();
     }
 }
 
@@ -122,22 +121,17 @@ impl Ui for Terminal {
 
     fn lines(&self) -> LineReceiver {
         let (sender, lines) = mpsc::channel(1);
-        // Terminal reads block, so they need a thread. A read cannot be cancelled and would steal a line from the terminal's next
-        // reader, so start a read only when a line is available.
+        let editor = LineEditor::start();
+        let receiver = LineReceiver(lines, editor.clone());
+        // Terminal reads block, so they need a thread.
         thread::spawn(move || {
-            while !sender.is_closed() {
-                if stdin_is_idle() {
-                    #[expect(clippy::disallowed_methods, reason = "macOS cannot poll a terminal")]
-                    thread::sleep(Duration::from_millis(20));
-                    continue;
-                }
-                let Some(Ok(line)) = io::stdin().lock().split(b'\n').next() else {
-                    break;
-                };
-                let _closed = sender.blocking_send(String::from_utf8_lossy(&line).into_owned());
-            }
+            while let Some(line) = editor.read_line(|| sender.is_closed())
+                && sender
+                    .blocking_send(String::from_utf8_lossy(&line).into_owned())
+                    .is_ok()
+            {}
         });
-        LineReceiver(lines)
+        receiver
     }
 }
 

@@ -69,10 +69,6 @@ fn accepts_only_redirect_url_of_own_login() {
         ("yes", "not the redirect URL of this login"),
         (&bobs_url, "belongs to another login"),
         (&own_url.replace("state=", "state=x"), "belongs to another login"),
-        (
-            &format!("{own_url}{}", "x".repeat(5000)),
-            "the terminal truncated this URL",
-        ),
     ] {
         login.type_line(pasted);
         login.wait_for(problem);
@@ -93,6 +89,41 @@ fn accepts_only_redirect_url_of_own_login() {
     alice
         .run(device_login)
         .expect_refused(&["does not offer this login flow"]);
+}
+
+/// Starts a login in a shell that survives Ctrl-C and then prints the terminal's modes.
+fn start_login_then_stty(world: &World, machine: &Machine) -> Terminal {
+    let script = r#"trap : INT; kubectl-gatepass login "$0"; echo "exit code $?"; stty -a"#;
+    Terminal::start(machine.command("sh").args(["-c", script, &world.issuer.url]))
+}
+
+#[track_caller]
+fn assert_terminal_is_restored(mut login: Terminal, exit_code: u8) {
+    login.wait_for(&format!("exit code {exit_code}"));
+    let output = login.finish().output;
+    assert!(output.contains("\nisig icanon "), "{output}");
+}
+
+#[test]
+fn accepts_url_longer_than_a_terminal_line() {
+    let world = World::new(&DIRS, "long-paste");
+    let alice = headless_machine(&world, "alice");
+    let mut login = start_login_then_stty(&world, &alice);
+    let url = log_in_on_other_device(&alice, &line_after(&mut login, URL_PROMPT));
+    let long_url = url.replace('?', &format!("?session_state={}&", "x".repeat(5000)));
+    // Backspace still corrects a slip.
+    login.type_line(&long_url.replace("code=", "code=x\x7f"));
+    assert_terminal_is_restored(login, 0);
+}
+
+#[test]
+fn interrupted_paste_restores_terminal() {
+    let world = World::new(&DIRS, "interrupted-paste");
+    let alice = headless_machine(&world, "alice");
+    let mut login = start_login_then_stty(&world, &alice);
+    login.wait_for(URL_PROMPT);
+    login.press("http://\x03");
+    assert_terminal_is_restored(login, 130);
 }
 
 #[test]

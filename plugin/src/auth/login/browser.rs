@@ -95,6 +95,8 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<
     };
     let timed_out = |_| Error::LoginTimeout(timeout.as_secs());
     let response = tokio::time::timeout(timeout, response).await;
+    // Restore the terminal now, so that Ctrl-C works while the provider is slow.
+    drop(lines);
     let (response, browser) = response.map_err(timed_out)?.map_err(listen_error)?;
     match input.provider.redeem(authorization, response).await {
         Ok(tokens) => Ok((tokens, browser)),

@@ -1,9 +1,11 @@
 //! Linux and macOS.
 
+mod line_editor;
+
 use std::{
     env::{args_os, current_exe},
     fs::{self, DirBuilder, File, Metadata, OpenOptions},
-    io::{self, BufRead, BufReader, IsTerminal as _, Read},
+    io::{self, BufRead, BufReader, Read},
     os::{
         fd::AsFd,
         unix::{
@@ -21,7 +23,7 @@ use std::{
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     fs::OFlags,
-    io::{ioctl_fionread, retry_on_intr},
+    io::retry_on_intr,
     process::{self, Pid, geteuid, getpgrp, kill_process},
     termios::{LocalModes, QueueSelector, tcflush, tcgetattr, tcgetpgrp},
 };
@@ -32,6 +34,7 @@ use tokio::{
 };
 
 use super::LineInput;
+pub use line_editor::LineEditor;
 
 /// The environment variable that holds the home directory.
 pub const HOME: &str = "HOME";
@@ -82,11 +85,6 @@ impl Signal {
 /// Whether this process is in the foreground process group of its controlling terminal.
 fn is_in_foreground() -> bool {
     File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()))
-}
-
-/// Whether stdin is a terminal that has no line to read yet.
-pub fn stdin_is_idle() -> bool {
-    io::stdin().is_terminal() && ioctl_fionread(io::stdin()) == Ok(0)
 }
 
 pub fn parent_pid() -> u32 {
@@ -186,10 +184,14 @@ pub fn insecure_permissions(metadata: &Metadata, forbidden_bits: u32) -> Option<
     })
 }
 
-/// Whether a full-screen program such as k9s has put the terminal in raw mode. An Emacs shell, which only disables echo, does not
-/// qualify.
+/// Whether a full-screen program such as k9s has put the terminal in raw mode. An Emacs shell only disables echo, and a [`LineEditor`]
+/// only line editing, so neither qualifies.
 pub fn is_in_raw_mode(terminal: impl AsFd) -> bool {
-    tcgetattr(terminal).is_ok_and(|termios| !termios.local_modes.contains(LocalModes::ICANON))
+    tcgetattr(terminal).is_ok_and(|termios| {
+        !termios
+            .local_modes
+            .intersects(LocalModes::ICANON | LocalModes::ECHO)
+    })
 }
 
 /// Whether this process can read stdin. A background process cannot: reading from the terminal would suspend it with `SIGTTIN`.
@@ -242,22 +244,31 @@ impl<T: Read + AsFd + Send> LineInput for TerminalInput<T> {
 #[cfg(test)]
 mod tests {
     use rustix::{
-        pty::{OpenptFlags, grantpt, openpt, unlockpt},
+        pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt},
         termios::{OptionalActions, tcsetattr},
     };
 
     use super::*;
 
     #[test]
-    fn disabled_echo_alone_is_not_raw_mode() {
-        let terminal = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
-        grantpt(&terminal).unwrap();
-        unlockpt(&terminal).unwrap();
-        let mut modes = tcgetattr(&terminal).unwrap();
-        for (mode, is_raw) in [(LocalModes::ECHO, false), (LocalModes::ICANON, true)] {
-            modes.local_modes.remove(mode);
+    fn raw_mode_has_neither_echo_nor_line_editing() {
+        let controller = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
+        grantpt(&controller).unwrap();
+        unlockpt(&controller).unwrap();
+        // On macOS, only the program's end of a pseudoterminal has modes.
+        let path = ptsname(&controller, Vec::new()).unwrap();
+        let flags = OFlags::RDWR | OFlags::NOCTTY;
+        let terminal = rustix::fs::open(path, flags, rustix::fs::Mode::empty()).unwrap();
+        let original = tcgetattr(&terminal).unwrap();
+        for (disabled, is_raw) in [
+            (LocalModes::ECHO, false),
+            (LocalModes::ICANON, false),
+            (LocalModes::ECHO | LocalModes::ICANON, true),
+        ] {
+            let mut modes = original.clone();
+            modes.local_modes.remove(disabled);
             tcsetattr(&terminal, OptionalActions::Now, &modes).unwrap();
-            assert_eq!(is_in_raw_mode(&terminal), is_raw, "without {mode:?}");
+            assert_eq!(is_in_raw_mode(&terminal), is_raw, "without {disabled:?}");
         }
     }
 }

@@ -62,9 +62,21 @@ impl Signal {
     }
 }
 
-/// Always false. A Windows console assembles lines only during a read, so there is no way to check for a complete line beforehand.
-pub fn stdin_is_idle() -> bool {
-    false
+/// Reads lines with the console's own editing.
+#[derive(Clone, Default)]
+pub struct LineEditor(());
+
+impl LineEditor {
+    pub fn start() -> Self {
+        Self(())
+    }
+
+    pub fn stop(&self) {}
+
+    /// Cannot be cancelled, because a console assembles lines only during a read.
+    pub fn read_line(&self, _: impl Fn() -> bool) -> Option<Vec<u8>> {
+        io::stdin().lock().split(b'\n').next()?.ok()
+    }
 }
 
 pub fn parent_pid() -> u32 {

@@ -5,18 +5,8 @@ use url::Url;
 
 use crate::clients::oidc::Redirect;
 
-/// The terminal truncates input lines to this length.
-const MAX_LINE_BYTES: usize = if cfg!(target_os = "macos") { 1023 } else { 4095 };
-
 /// Finds the redirect for the login with this `redirect_uri` and `state` in the pasted text. The error is a message for the user.
 pub(super) fn parse(text: &str, redirect_uri: &Url, state: &str) -> Result<Redirect, String> {
-    if text.lines().any(|line| line.len() == MAX_LINE_BYTES) {
-        let port = redirect_uri.port().unwrap_or_default();
-        return Err(format!(
-            "the terminal truncated this URL to {MAX_LINE_BYTES} characters\n  next: on the device with the browser, run \
-             ssh -N -L {port}:127.0.0.1:{port} <this machine>, and reload the page"
-        ));
-    }
     // Chat programs may percent-encode the whole URL, so try the decoded text too. Try it first if `%25` shows a doubly encoded escape.
     let decoded = percent_decode_str(text).decode_utf8_lossy();
     let mut candidates = [text, &*decoded];
@@ -123,7 +113,6 @@ mod tests {
             ),
             (VALID_URL.replace("&state=s", ""), "is incomplete"),
             (VALID_URL.replace("code=c-1%2F2&", ""), "is incomplete"),
-            (format!("{VALID_URL:x<MAX_LINE_BYTES$}"), "truncated this URL"),
         ] {
             let problem = parse_pasted(&text).unwrap_err();
             assert!(problem.contains(expected), "{text}: {problem}");
