@@ -218,8 +218,8 @@ impl LogoutContext<'_> {
             return "";
         };
         let Some(endpoint) = &session.revocation_endpoint else {
-            return " on this machine; the identity provider does not support token revocation, so a copy of the refresh token would work \
-             until it expires";
+            return " on this machine; the identity provider's discovery document has no usable revocation_endpoint, so a copy of the \
+             refresh token would work until it expires or you end the session at the provider";
         };
         // Several issuers may use this identity provider. Prefer one that pins the provider's CA.
         let pinned = matching_issuers.iter().map(|trusted| &trusted.identity_provider);

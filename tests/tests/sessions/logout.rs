@@ -152,7 +152,7 @@ fn succeeds_without_revocation_endpoint() {
     let alice = world.machine("alice");
     alice.whoami();
     let logout = alice.gatepass(&["logout"]).expect_ok();
-    let notice = "does not support token revocation";
+    let notice = "has no usable revocation_endpoint";
     assert_eq!(logout.stderr.matches(notice).count(), 1, "{}", logout.stderr);
     assert_nothing_stored(&alice);
     assert_eq!(
