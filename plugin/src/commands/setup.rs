@@ -21,14 +21,18 @@ use serde_json::Value;
 
 use crate::{
     auth::{context::AuthContext, login},
-    cli::{LoginArgs, SetupArgs},
-    clients::issuer::IssuerError,
-    config::{settings::Environment, trusted_issuers},
+    cli::SetupArgs,
+    config::{
+        settings::Environment,
+        trusted_issuers::{self, TrustedIssuer},
+    },
     error::Error,
+    os::terminal::Ui,
     text::escape::{self, Escaped},
 };
 use entries::{Names, context_entry, entries, server_settings};
-use kubeconfig::{Kubeconfig, kuberc_with_plugin, merge};
+use kubeconfig::{Kubeconfig, merge};
+use yaml_file::{Prepared, YamlFile, prepare_all};
 
 pub use error::SetupError;
 
@@ -41,106 +45,25 @@ pub async fn setup(
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let old_pins = ctx.trusted_issuers().find(ctx.issuer)?;
-    let pinned_ca = old_pins
-        .as_ref()
-        .and_then(|old_pins| old_pins.certificate_authority.clone());
-    let issuer_ca = match &command.ca_hash {
-        Some(hash) => {
-            let ca = ca::fetch_by_hash(ctx.issuer, hash).await?;
-            Some(ca.ok_or_else(|| SetupError::CaHashMismatch(ctx.issuer.clone()))?)
-        }
-        None if command.system_ca => None,
-        None => ctx.settings.issuer_ca.clone().or(pinned_ca.clone()),
-    };
-    let uses_pinned_ca = issuer_ca.is_some() && issuer_ca == pinned_ca;
-    let login_args = LoginArgs {
-        idp: command.idp.clone(),
-        ..LoginArgs::default()
-    };
-    let proposed_pins = proxy::propose_pins(ctx, issuer_ca, &login_args, old_pins.as_ref()).await;
-    let (trusted, discovery) = proposed_pins.map_err(|error| match error {
-        Error::Issuer(IssuerError::Unreachable(url, source)) if source.is_unknown_ca() => {
-            match uses_pinned_ca {
-                true => SetupError::CaChanged(url).into(),
-                false => SetupError::UnknownCa(url).into(),
-            }
-        }
-        error => error,
-    })?;
-
-    let info = &discovery.cluster;
+    let (pins, discovery) = contact_issuer(command, ctx, old_pins.as_ref()).await?;
     let mut kubeconfig = Kubeconfig::read(command.kubeconfig.as_deref(), env)?;
-    let mut server = api_server(command, ctx, info, &kubeconfig)?;
+    let mut server = api_server(command, ctx, &discovery.cluster, &kubeconfig)?;
     proxy::add_proxy_ca(ctx, &mut server).await;
-    let name = kubeconfig.available_name(&info.name, &trusted.url);
-    let names = Names {
-        context: name.clone(),
-        cluster: name.clone(),
-        user: kubeconfig.available_user_name(&name, &trusted.url),
-    };
     let program = exec_command::command(env).await;
+    let names = kubeconfig.names(&discovery.cluster.name, &pins.url);
     let profile = kubeconfig.user(&names.user).and_then(profile::argument);
-    let mut entries = entries(&names, &server, &trusted, &discovery, &program, profile);
-    // Also switch the cluster's other contexts from the legacy shared user entry to the new one.
-    let other_contexts = kubeconfig
-        .contexts_with_legacy_user(&name)
-        .filter(|other| *other != name);
-    let contexts = once(name.as_str()).chain(other_contexts);
-    entries["contexts"] = contexts.map(|name| context_entry(name, &names)).collect();
-    let will_be_current =
-        command.switch || kubeconfig.current_context().is_none_or(|current| current == name);
-    if will_be_current {
-        entries["current-context"] = name.as_str().into();
-    }
-    if let Some(kubelogin_context) = &command.from_kubelogin {
-        entries["contexts"][0]["context"]["namespace"] =
-            kubeconfig.context(kubelogin_context)?["namespace"].clone();
-    }
+    let mut entries = entries(&names, &server, &pins, &discovery, &program, profile);
+    add_contexts(command, &kubeconfig, &names, &mut entries)?;
     kubeconfig.merge(&entries);
-    profile::copy_to_arguments(&mut kubeconfig, &[trusted.url.as_str()].into());
-    let kuberc = kuberc_with_plugin(env, &program)?;
-    let files = kubeconfig.files.iter().chain([&kuberc]);
-    let changed_files: Vec<_> = files.filter(|file| file.is_changed()).collect();
+    profile::copy_to_arguments(&mut kubeconfig, &[pins.url.as_str()].into());
+    let files = kubeconfig.into_changed_files(env, &program)?;
 
-    login::show_pins(ctx, "the issuer", &trusted);
+    login::show_pins(ctx, "the issuer", &pins);
     if let Some(old_pins) = &old_pins {
-        const CAUTION: &str = "continue only if your platform team announced this change";
-        if let Err(change) = trusted_issuers::check_pins(old_pins, ctx.issuer, info) {
-            // If `--yes` is given, fail, so that a script cannot silently trust a different cluster in place of the old one.
-            if command.yes {
-                return Err(change.into());
-            }
-            ctx.say(&format!("WARNING: {change}; {CAUTION}"));
-        }
-        if old_pins.certificate_authority != trusted.certificate_authority {
-            ctx.say(&format!(
-                "WARNING: the issuer's CA differs from the one that you trusted before; {CAUTION}"
-            ));
-        }
-        if old_pins.identity_provider.certificate_authority != trusted.identity_provider.certificate_authority
-        {
-            ctx.say(&format!(
-                "WARNING: the identity provider's CA differs from the one that you trusted before; {CAUTION}"
-            ));
-        }
+        warn_about_changes(command, ctx, old_pins, &pins, &discovery.cluster)?;
     }
-    let paths: Vec<_> = changed_files
-        .iter()
-        .map(|file| escape::path(&file.path))
-        .collect();
-    ctx.say(&format!(
-        "kubeconfig entry\n  context            {name}\n  API server         {}\n  credentials        from {program}\n  \
-         files to write     {}",
-        Escaped(server["server"].as_str().unwrap_or_default()),
-        match paths.is_empty() {
-            true => "none (already up to date)".into(),
-            false => paths.join(", "),
-        }
-    ));
-    if let Some(notice) = proxy::proxy_ca_notice(ctx.settings) {
-        ctx.say(&notice);
-    }
-    proxy::warn_if_incompatible(ctx, &trusted, discovery.gateway.as_ref()).await;
+    show_entry(ctx, &names.context, &server, &program, &files);
+    proxy::warn_if_incompatible(ctx, &pins, discovery.gateway.as_ref()).await;
     if command.dry_run {
         let mut file = Value::Null;
         merge(&mut file, entries);
@@ -148,31 +71,113 @@ pub async fn setup(
         return out.write_all(text.as_bytes()).map_err(Error::Output);
     }
 
-    let is_already_trusted = old_pins.as_ref() == Some(&trusted);
-    if !(command.yes || is_already_trusted && changed_files.is_empty()) {
-        if !ctx.ui.interactive() {
-            return Err(SetupError::NoTerminal.into());
-        }
-        if !ctx.ui.confirm("Trust this issuer and write the entry?") {
-            return Err(SetupError::Declined.into());
-        }
+    let is_already_trusted = old_pins.as_ref() == Some(&pins);
+    if !(command.yes || is_already_trusted && files.is_empty()) {
+        confirm(ctx.ui, "Trust this issuer and write the entry?")?;
     }
-    let prepared_files = changed_files.iter().map(|file| file.prepare());
-    let prepared_files: Vec<_> = prepared_files.collect::<Result<_, _>>()?;
+    let prepared_files = prepare_all(&files)?;
     if !is_already_trusted {
-        ctx.trusted_issuers().save(trusted, ctx.issuer, None)?;
+        ctx.trusted_issuers().save(pins, ctx.issuer, None)?;
     }
-    for file in prepared_files {
-        file.write()?;
-    }
+    prepared_files.into_iter().try_for_each(Prepared::write)?;
     discard_unusable_credential(ctx, &discovery);
-    ctx.say(&match will_be_current {
-        true => "done; now run: kubectl get pods".into(),
-        false => format!(
+    let name = &names.context;
+    ctx.say(&match entries.get("current-context") {
+        Some(_) => "done; now run: kubectl get pods".into(),
+        None => format!(
             "done; now run: kubectl --context {name} get pods\n  to make it the current context: kubectl config use-context {name}"
         ),
     });
     Ok(())
+}
+
+/// Fetches the proposed pins, without sending a token.
+async fn contact_issuer(
+    command: &SetupArgs,
+    ctx: &AuthContext<'_>,
+    old_pins: Option<&TrustedIssuer>,
+) -> Result<(TrustedIssuer, Discovery), Error> {
+    let pinned_ca = old_pins.and_then(|pins| pins.certificate_authority.clone());
+    let ca = match &command.ca_hash {
+        Some(hash) => {
+            let ca = ca::fetch_by_hash(ctx.issuer, hash).await?;
+            Some(ca.ok_or_else(|| SetupError::CaHashMismatch(ctx.issuer.clone()))?)
+        }
+        None if command.system_ca => None,
+        None => ctx.settings.issuer_ca.clone().or(pinned_ca.clone()),
+    };
+    let unknown_ca = if ca.is_some() && ca == pinned_ca {
+        SetupError::CaChanged(ctx.issuer.clone())
+    } else {
+        SetupError::UnknownCa(ctx.issuer.clone())
+    };
+    proxy::propose_pins(ctx, ca, command.idp.clone(), old_pins, unknown_ca.into()).await
+}
+
+/// Adds the contexts to update, and `current-context` if it will be this cluster's.
+fn add_contexts(
+    command: &SetupArgs,
+    kubeconfig: &Kubeconfig,
+    names: &Names,
+    entries: &mut Value,
+) -> Result<(), SetupError> {
+    let name = names.context.as_str();
+    // Also switch the cluster's other contexts from the legacy shared user entry to the new one.
+    let others = kubeconfig.contexts_with_legacy_user(&names.cluster);
+    let contexts = once(name).chain(others.filter(|other| *other != name));
+    entries["contexts"] = contexts.map(|name| context_entry(name, names)).collect();
+    if command.switch || kubeconfig.current_context().is_none_or(|current| current == name) {
+        entries["current-context"] = name.into();
+    }
+    if let Some(source) = &command.from_kubelogin {
+        entries["contexts"][0]["context"]["namespace"] = kubeconfig.context(source)?["namespace"].clone();
+    }
+    Ok(())
+}
+
+fn warn_about_changes(
+    command: &SetupArgs,
+    ctx: &AuthContext<'_>,
+    old: &TrustedIssuer,
+    new: &TrustedIssuer,
+    info: &ClusterInfo,
+) -> Result<(), Error> {
+    const CAUTION: &str = "continue only if your platform team announced this change";
+    let warn = |change: &str| ctx.say(&format!("WARNING: {change}; {CAUTION}"));
+    match trusted_issuers::check_pins(old, ctx.issuer, info) {
+        // A script must not silently trust a different cluster in place of the old one.
+        Err(change) if command.yes => return Err(change.into()),
+        Err(change) => warn(&change.to_string()),
+        Ok(_) => {}
+    }
+    if old.certificate_authority != new.certificate_authority {
+        warn("the issuer's CA differs from the one that you trusted before");
+    }
+    if old.identity_provider.certificate_authority != new.identity_provider.certificate_authority {
+        warn("the identity provider's CA differs from the one that you trusted before");
+    }
+    Ok(())
+}
+
+fn show_entry(ctx: &AuthContext<'_>, context: &str, server: &Value, program: &str, files: &[YamlFile]) {
+    let mut paths: Vec<_> = files.iter().map(|file| escape::path(&file.path)).collect();
+    if paths.is_empty() {
+        paths.push("none (already up to date)".into());
+    }
+    ctx.say(&format!(
+        "kubeconfig entry\n  context            {context}\n  API server         {}\n  credentials        from {program}\n  \
+         files to write     {}",
+        Escaped(server["server"].as_str().unwrap_or_default()),
+        paths.join(", ")
+    ));
+    proxy::show_proxy_ca(ctx.settings, ctx.ui);
+}
+
+fn confirm(ui: &dyn Ui, question: &str) -> Result<(), SetupError> {
+    if !ui.interactive() {
+        return Err(SetupError::NoTerminal);
+    }
+    ui.confirm(question).then_some(()).ok_or(SetupError::Declined)
 }
 
 /// Deletes a cached credential that has no bearer token, if the gateway requires one. Behind a proxy that terminates TLS, the gateway would

@@ -15,16 +15,16 @@ mod report;
 use std::io::Write;
 
 use super::{
-    SetupError, ca,
+    ca, confirm,
     entries::server_settings,
     exec_command,
-    kubeconfig::{Kubeconfig, kuberc_with_plugin},
+    kubeconfig::Kubeconfig,
     proxy,
+    yaml_file::{Prepared, prepare_all},
 };
 use crate::{
     auth::context::AuthContext,
-    cli::{FleetArgs, LoginArgs, OutputFormat, SetupArgs},
-    clients::issuer::IssuerError,
+    cli::{FleetArgs, OutputFormat, SetupArgs},
     config::{
         settings::{Environment, Settings, read_pem},
         trusted_issuers::{TrustedIssuer, TrustedIssuersFile},
@@ -103,17 +103,12 @@ impl FleetSetup<'_> {
         }
         let plan = planner.finish();
         plan.apply_to(&mut kubeconfig, is_first_run);
-        let kuberc = kuberc_with_plugin(self.env, &program)?;
-        let files = kubeconfig.files.iter().chain([&kuberc]);
-        let changed_files: Vec<_> = files.filter(|file| file.is_changed()).collect();
+        let files = kubeconfig.into_changed_files(self.env, &program)?;
         let mut report = Report {
             source: source.as_str(),
             dry_run: command.dry_run,
             applied: false,
-            files: changed_files
-                .iter()
-                .map(|file| file.path.to_string_lossy())
-                .collect(),
+            files: files.iter().map(|file| file.path.to_string_lossy()).collect(),
             clusters: &plan.rows,
         };
 
@@ -124,30 +119,20 @@ impl FleetSetup<'_> {
             return Ok(report.check_failures()?);
         }
         self.ui.say(&report.summary());
-        if let Some(notice) = proxy::proxy_ca_notice(self.settings) {
-            self.ui.say(&format!("kubectl-gatepass: {notice}"));
-        }
-        let apply_result = self
-            .require_consent(&report, is_first_run)
-            .and_then(|should_apply| {
-                if !should_apply {
-                    return Ok(());
-                }
-                let prepared_files = changed_files.iter().map(|file| file.prepare());
-                let prepared_files: Vec<_> = prepared_files.collect::<Result<_, _>>()?;
-                // Write the history first. Otherwise, a failure could leave issuers trusted without a history, and the next run would be
-                // treated as a first run, in which `--yes` accepts new clusters.
-                history.record(
-                    plan.rows
-                        .iter()
-                        .filter_map(|row| Some((&row.name, row.pins.as_ref()?))),
-                )?;
-                issuers_file.save_all(&plan.issuers)?;
-                for file in prepared_files {
-                    file.write()?;
-                }
-                Ok(())
-            });
+        proxy::show_proxy_ca(self.settings, self.ui);
+        let apply = || -> Result<(), Error> {
+            if !self.require_consent(&report, is_first_run)? {
+                return Ok(());
+            }
+            let prepared_files = prepare_all(&files)?;
+            // Write the history first. Otherwise, a failure could leave issuers trusted without a history, and the next run would be
+            // treated as a first run, in which `--yes` accepts new clusters.
+            let rows = plan.rows.iter();
+            history.record(rows.filter_map(|row| Some((&row.name, row.pins.as_ref()?))))?;
+            issuers_file.save_all(&plan.issuers)?;
+            Ok(prepared_files.into_iter().try_for_each(Prepared::write)?)
+        };
+        let apply_result = apply();
         report.applied = apply_result.is_ok();
         if args.output() != OutputFormat::Text {
             print(args.output(), &report, out, |_| Ok(()))?;
@@ -182,13 +167,8 @@ impl FleetSetup<'_> {
             0 => "Update the kubeconfig?",
             _ => "Trust these issuers and update the kubeconfig?",
         };
-        if !self.ui.interactive() {
-            return Err(SetupError::NoTerminal.into());
-        }
-        match self.ui.confirm(question) {
-            true => Ok(true),
-            false => Err(SetupError::Declined.into()),
-        }
+        confirm(self.ui, question)?;
+        Ok(true)
     }
 }
 
@@ -209,17 +189,8 @@ async fn contact_issuer(
             path.map(read_pem).transpose()?
         }
     };
-    let args = LoginArgs {
-        idp,
-        ..LoginArgs::default()
-    };
-    let proposed_pins = proxy::propose_pins(ctx, ca, &args, old_pins).await;
-    let (issuer, discovery) = proposed_pins.map_err(|error| match error {
-        Error::Issuer(IssuerError::Unreachable(_, source)) if source.is_unknown_ca() => {
-            ClusterError::UnknownCa.into()
-        }
-        error => error,
-    })?;
+    let unknown_ca = ClusterError::UnknownCa.into();
+    let (issuer, discovery) = proxy::propose_pins(ctx, ca, idp, old_pins, unknown_ca).await?;
     let mut server = (discovery.cluster.api_server.as_ref()).map_or_else(Default::default, server_settings);
     proxy::add_proxy_ca(ctx, &mut server).await;
     Ok(ContactedIssuer {

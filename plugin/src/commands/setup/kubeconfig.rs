@@ -10,21 +10,10 @@ use std::{
 use gatepass_api::kubeconfig::{GATEWAY_FLAG, GATEWAY_VARIABLE, USER, user_name};
 use serde_json::{Map, Value, json};
 
-use super::{SetupError, yaml_file::YamlFile};
+use super::{SetupError, entries::Names, yaml_file::YamlFile};
 use crate::{config::settings::Environment, text::document::expand_tilde};
 
 pub(super) const PROFILE_FLAG: &str = "--profile";
-
-/// Reads kubectl's preferences, and adds `program` to their credential plugin allowlist. `KUBERC=off` needs no special case: it is read as
-/// a missing file, which has no allowlist to edit.
-pub(super) fn kuberc_with_plugin(env: &Environment, program: &str) -> Result<YamlFile, SetupError> {
-    let path = env.var("KUBERC").map(PathBuf::from);
-    let mut kuberc = YamlFile::read(&path.unwrap_or_else(|| kube_dir_file(env, "kuberc")))?;
-    for document in &mut kuberc.documents {
-        allow_plugin(document, program);
-    }
-    Ok(kuberc)
-}
 
 /// The path of a file in the `.kube` directory. On Windows, there are up to three home directories, and kubectl uses the first that
 /// contains a kubeconfig. If none does, kubectl prefers `HOME`, then `USERPROFILE`, because `HOMEDRIVE` may be a network drive that is not
@@ -99,6 +88,22 @@ impl Kubeconfig {
         }
     }
 
+    /// The files to write, including kubectl's preferences if their credential plugin allowlist lacks `program`. `KUBERC=off` needs no
+    /// special case: it is read as a missing file, which has no allowlist to edit.
+    pub(super) fn into_changed_files(
+        self,
+        env: &Environment,
+        program: &str,
+    ) -> Result<Vec<YamlFile>, SetupError> {
+        let path = env.var("KUBERC").map(PathBuf::from);
+        let mut kuberc = YamlFile::read(&path.unwrap_or_else(|| kube_dir_file(env, "kuberc")))?;
+        for document in &mut kuberc.documents {
+            allow_plugin(document, program);
+        }
+        let files = self.files.into_iter().chain([kuberc]);
+        Ok(files.filter(YamlFile::is_changed).collect())
+    }
+
     /// Finds an entry by name in a list such as `clusters`, and returns it with the index of its file.
     fn find(&self, list: &str, name: &Value) -> Option<(usize, &Value)> {
         let mut files = self.files.iter().enumerate();
@@ -164,9 +169,19 @@ impl Kubeconfig {
         contexts.find(|context| !context.is_empty())
     }
 
+    /// Picks the names of the entries for the cluster that an issuer calls `preferred`.
+    pub(super) fn names(&self, preferred: &str, issuer: &str) -> Names {
+        let name = self.available_name(preferred, issuer);
+        Names {
+            user: self.available_user_name(&name, issuer),
+            context: name.clone(),
+            cluster: name,
+        }
+    }
+
     /// Picks the name of a cluster's user entry. Reuses an existing entry only if it runs this plugin for this issuer. Other entries are
     /// left alone, because other contexts may need them.
-    pub(super) fn available_user_name(&self, cluster: &str, issuer: &str) -> String {
+    fn available_user_name(&self, cluster: &str, issuer: &str) -> String {
         let mut name = user_name(cluster);
         while self
             .user(&name)
@@ -179,17 +194,10 @@ impl Kubeconfig {
 
     /// The contexts of this cluster that use the legacy user entry, which earlier versions shared among all clusters.
     pub(super) fn contexts_with_legacy_user(&self, cluster: &str) -> impl Iterator<Item = &str> {
-        let lists = self
-            .files
-            .iter()
-            .filter_map(|file| file.documents[0]["contexts"].as_array());
-        let names = lists.flatten().filter_map(|entry| entry["name"].as_str());
-        names.filter(move |name| {
-            self.context(name).is_ok_and(|context| {
-                let user = generated_user(context);
-                context["cluster"] == cluster
-                    && user.and_then(|name| self.user(name)).is_some_and(is_legacy_user)
-            })
+        let contexts = self.entries(List::Contexts).into_iter();
+        contexts.filter_map(move |(name, context)| {
+            let user = self.user(generated_user(context)?)?;
+            (context["cluster"] == cluster && is_legacy_user(user)).then_some(name)
         })
     }
 
@@ -198,7 +206,7 @@ impl Kubeconfig {
     }
 
     /// Derives a name for the context and cluster from `preferred`. No unrelated entry has that name, and it is safe to paste into a shell.
-    pub(super) fn available_name(&self, preferred: &str, issuer: &str) -> String {
+    fn available_name(&self, preferred: &str, issuer: &str) -> String {
         let is_shell_safe = |c: char| c.is_alphanumeric() || "-_.".contains(c);
         let mut name: String = preferred
             .chars()

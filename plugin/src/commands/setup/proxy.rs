@@ -18,6 +18,7 @@ use crate::{
     config::{settings::Settings, trusted_issuers::TrustedIssuer},
     error::{CommandError, Error},
     http::Trust,
+    os::terminal::Ui,
     text::escape,
 };
 
@@ -28,35 +29,41 @@ impl CommandError for Interception {
 }
 
 /// Like [`login::propose_pins`], with a specific error if the URL has a wrong path, or if a proxy has replaced the issuer's certificate.
+/// Any other certificate that `ca` does not verify fails with `unknown_ca`.
 pub(super) async fn propose_pins(
     ctx: &AuthContext<'_>,
     ca: Option<String>,
-    args: &LoginArgs,
+    idp: Option<String>,
     previous_pins: Option<&TrustedIssuer>,
+    unknown_ca: Error,
 ) -> Result<(TrustedIssuer, Discovery), Error> {
-    let proposal = login::propose_pins(ctx, ca.clone(), args, previous_pins).await;
+    let args = LoginArgs {
+        idp,
+        ..LoginArgs::default()
+    };
+    let proposal = login::propose_pins(ctx, ca.clone(), &args, previous_pins).await;
     let Err(Error::Issuer(error)) = &proposal else {
         return proposal;
     };
     if !ctx.issuer.path().is_empty() && (error.is_unknown_ca() || error.code() == Some(&Code::NotFound)) {
         require_issuer(ctx.issuer).await?;
     }
-    if error.is_unknown_ca()
-        && let Some(interception) = Interception::detect(ctx.issuer.as_str(), ca.as_deref()).await
-    {
-        return Err(interception.into());
+    if !error.is_unknown_ca() {
+        return proposal;
     }
-    proposal
+    let interception = Interception::detect(ctx.issuer.as_str(), ca.as_deref()).await;
+    Err(interception.map_or(unknown_ca, Error::from))
 }
 
-/// Returns a reminder that `proxyCertificateAuthority` is set, to show before the confirmation prompt.
-pub(super) fn proxy_ca_notice(settings: &Settings) -> Option<String> {
-    let path = settings.file.proxy_certificate_authority.as_ref()?;
-    Some(format!(
-        "the plugin and kubectl also trust the CA in {} (proxyCertificateAuthority); a proxy with this CA can read your tokens and \
-         requests",
-        escape::path(path)
-    ))
+/// Reminds the user, before the confirmation prompt, if `proxyCertificateAuthority` is set.
+pub(super) fn show_proxy_ca(settings: &Settings, ui: &dyn Ui) {
+    if let Some(path) = &settings.file.proxy_certificate_authority {
+        ui.say(&format!(
+            "kubectl-gatepass: the plugin and kubectl also trust the CA in {} (proxyCertificateAuthority); a proxy with this CA can read \
+             your tokens and requests",
+            escape::path(path)
+        ));
+    }
 }
 
 /// Adds `proxyCertificateAuthority` to a gateway's cluster entry, so that kubectl trusts the proxy. In direct mode, the entry stays

@@ -102,6 +102,10 @@ impl YamlFile {
     }
 }
 
+pub(super) fn prepare_all(files: &[YamlFile]) -> Result<Vec<Prepared>, SetupError> {
+    files.iter().map(YamlFile::prepare).collect()
+}
+
 /// The new content of a file.
 pub(super) struct Prepared {
     path: PathBuf,
