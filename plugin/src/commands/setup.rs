@@ -50,7 +50,7 @@ pub async fn setup(
     let mut server = api_server(command, ctx, &discovery.cluster, &kubeconfig)?;
     proxy::add_proxy_ca(ctx, &mut server).await;
     let program = exec_command::command(env).await;
-    let names = kubeconfig.names(&discovery.cluster.name, &pins.url);
+    let names = kubeconfig.names(&discovery.cluster.name, &pins.url, &server);
     let profile = kubeconfig.user(&names.user).and_then(profile::argument);
     let mut entries = entries(&names, &server, &pins, &discovery, &program, profile);
     add_contexts(command, &kubeconfig, &names, &mut entries)?;
@@ -81,7 +81,7 @@ pub async fn setup(
     }
     prepared_files.into_iter().try_for_each(Prepared::write)?;
     discard_unusable_credential(ctx, &discovery);
-    let name = &names.context;
+    let name = escape::argument(&names.context, "CONTEXT");
     ctx.say(&match entries.get("current-context") {
         Some(_) => "done; now run: kubectl get pods".into(),
         None => format!(
@@ -165,8 +165,9 @@ fn show_entry(ctx: &AuthContext<'_>, context: &str, server: &Value, program: &st
         paths.push("none (already up to date)".into());
     }
     ctx.say(&format!(
-        "kubeconfig entry\n  context            {context}\n  API server         {}\n  credentials        from {program}\n  \
+        "kubeconfig entry\n  context            {}\n  API server         {}\n  credentials        from {program}\n  \
          files to write     {}",
+        Escaped(context),
         Escaped(server["server"].as_str().unwrap_or_default()),
         paths.join(", ")
     ));

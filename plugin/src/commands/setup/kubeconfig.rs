@@ -169,13 +169,38 @@ impl Kubeconfig {
         contexts.find(|context| !context.is_empty())
     }
 
-    /// Picks the names of the entries for the cluster that an issuer calls `preferred`.
-    pub(super) fn names(&self, preferred: &str, issuer: &str) -> Names {
+    /// Picks the names of the entries for the cluster that an issuer calls `preferred`. If the user or the issuer has renamed what an earlier
+    /// run wrote, returns the current names. `server` has the settings of the new cluster entry.
+    pub(super) fn names(&self, preferred: &str, issuer: &str, server: &Value) -> Names {
         let name = self.available_name(preferred, issuer);
+        let contexts = self.entries(List::Contexts).into_iter();
+        let own_contexts = contexts.filter_map(|(context, settings)| {
+            let cluster = settings["cluster"].as_str()?;
+            let user = settings["user"].as_str()?;
+            let has_own_user = self
+                .user(user)
+                .is_some_and(|user| is_user_entry_for_issuer(user, issuer));
+            let is_own = if cluster == name {
+                has_own_user || self.has_replaceable_user(settings, issuer)
+            } else {
+                // An entry with another server is a second route to the cluster, such as a tunnel or the one for break-glass.
+                let entry = self.cluster(cluster).ok()?;
+                has_own_user && has_issuer(&entry, issuer) && entry["server"] == server["server"]
+            };
+            is_own.then_some((context, cluster, has_own_user.then_some(user)))
+        });
+        let best = own_contexts.min_by_key(|&(context, cluster, _)| {
+            (
+                context != name,
+                cluster != name,
+                Some(context) != self.current_context(),
+            )
+        });
+        let (context, cluster, user) = best.unwrap_or((&name, &name, None));
         Names {
-            user: self.available_user_name(&name, issuer),
-            context: name.clone(),
-            cluster: name,
+            context: context.into(),
+            cluster: cluster.into(),
+            user: user.map_or_else(|| self.available_user_name(cluster, issuer), str::to_owned),
         }
     }
 
@@ -219,22 +244,19 @@ impl Kubeconfig {
     }
 
     fn is_name_available(&self, name: &str, issuer: &str) -> bool {
-        let has_issuer = |extension: &Value| extension["extension"]["issuer"] == issuer;
-        let is_cluster_available = self.find("clusters", &name.into()).is_none_or(|(_, entry)| {
-            let extensions = entry["cluster"]["extensions"].as_array();
-            extensions.is_some_and(|extensions| extensions.iter().any(has_issuer))
-        });
-        let context = self.find("contexts", &name.into());
         // Reuse an existing context only if `setup` wrote it for this issuer. Otherwise, an issuer could choose a cluster name that
         // redirects an unrelated context to its own API server.
-        let is_replaceable = |user: &str| {
-            let user = self.user(user);
-            user.is_none_or(|user| is_legacy_user(user) || is_user_entry_for_issuer(user, issuer))
-        };
-        let is_generated = |context: &Value| {
-            context["cluster"] == name && generated_user(context).is_some_and(is_replaceable)
-        };
-        is_cluster_available && context.is_none_or(|(_, entry)| is_generated(&entry["context"]))
+        let is_generated =
+            |context: &Value| context["cluster"] == name && self.has_replaceable_user(context, issuer);
+        self.cluster(name)
+            .ok()
+            .is_none_or(|cluster| has_issuer(&cluster, issuer))
+            && self.context(name).ok().is_none_or(is_generated)
+    }
+
+    fn has_replaceable_user(&self, context: &Value, issuer: &str) -> bool {
+        let is_replaceable = |user| is_legacy_user(user) || is_user_entry_for_issuer(user, issuer);
+        generated_user(context).is_some_and(|name| self.user(name).is_none_or(is_replaceable))
     }
 
     /// The settings of a cluster, with absolute paths, so that they can be copied into any file.
@@ -255,6 +277,11 @@ impl Kubeconfig {
         let (_, entry) = found.ok_or_else(|| SetupError::NoEntry(format!("context {name}")))?;
         Ok(&entry["context"])
     }
+}
+
+fn has_issuer(cluster: &Value, issuer: &str) -> bool {
+    let mut extensions = cluster["extensions"].as_array().into_iter().flatten();
+    extensions.any(|extension| extension["extension"]["issuer"] == issuer)
 }
 
 /// The name of a context's user entry, if it has the prefix that `setup` uses.

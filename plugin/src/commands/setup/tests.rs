@@ -600,6 +600,53 @@ async fn repairs_entry_but_keeps_user_additions() {
     assert_eq!(machine.read_text("first"), first_text);
 }
 
+/// A kubeconfig's only context, cluster and user get these names.
+fn rename(config: &mut Value, [context, cluster, user]: [&str; 3]) {
+    config["contexts"][0] = json!({"name": context, "context": {"cluster": cluster, "user": user}});
+    config["clusters"][0]["name"] = cluster.into();
+    config["users"][0]["name"] = user.into();
+}
+
+#[tokio::test]
+async fn repairs_renamed_entries_in_place() {
+    for names in [
+        ["short", "prod", "gatepass-prod"],
+        ["short", "prod", "me"],
+        ["short", "my-cluster", "me"],
+        // After a migration from kubelogin, the new context took over the old one's name.
+        ["prod", "prod-gatepass", "gatepass-prod-gatepass"],
+    ] {
+        let (issuer, mut command) = issuer_and_args(2, |_| {});
+        let machine = Machine::new(&issuer);
+        machine.setup(&command).await.unwrap();
+        let mut expected = machine.read("config");
+        rename(&mut expected, names);
+        let mut broken = expected.clone();
+        broken["clusters"][0]["cluster"]["certificate-authority-data"] = "AAAA".into();
+        machine.write("config", &broken);
+
+        command.switch = true;
+        machine.setup(&command).await.unwrap();
+        expected["current-context"] = names[0].into();
+        assert_eq!(machine.read("config"), expected, "{names:?}");
+    }
+}
+
+#[tokio::test]
+async fn keeps_second_route_to_the_cluster() {
+    let (issuer, command) = issuer_and_args(2, |_| {});
+    let machine = Machine::new(&issuer);
+    machine.setup(&command).await.unwrap();
+    let mut before = machine.read("config");
+    rename(&mut before, ["tunnel", "tunnel", "gatepass-prod"]);
+    before["clusters"][0]["cluster"]["server"] = "https://localhost:6443".into();
+    machine.write("config", &before);
+    machine.setup(&command).await.unwrap();
+    let after = machine.read("config");
+    assert_eq!(after["clusters"][0], before["clusters"][0]);
+    assert_eq!(after["contexts"][1]["name"], "prod");
+}
+
 #[tokio::test]
 async fn copies_apiserver_from_existing_entry() {
     let (issuer, command) = issuer_and_args(4, |info| info["apiServer"] = Value::Null);
