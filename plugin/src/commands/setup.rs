@@ -160,7 +160,8 @@ fn warn_about_changes(
 }
 
 fn show_entry(ctx: &AuthContext<'_>, context: &str, server: &Value, program: &str, files: &[YamlFile]) {
-    let mut paths: Vec<_> = files.iter().map(|file| escape::path(&file.path)).collect();
+    let paths = files.iter().flat_map(YamlFile::paths_to_write);
+    let mut paths: Vec<_> = paths.map(|path| escape::path(&path)).collect();
     if paths.is_empty() {
         paths.push("none (already up to date)".into());
     }

@@ -20,7 +20,7 @@ use super::{
     exec_command,
     kubeconfig::Kubeconfig,
     proxy,
-    yaml_file::{Prepared, prepare_all},
+    yaml_file::{Prepared, YamlFile, prepare_all},
 };
 use crate::{
     auth::context::AuthContext,
@@ -104,11 +104,12 @@ impl FleetSetup<'_> {
         let plan = planner.finish();
         plan.apply_to(&mut kubeconfig, is_first_run);
         let files = kubeconfig.into_changed_files(self.env, &program)?;
+        let paths: Vec<_> = files.iter().flat_map(YamlFile::paths_to_write).collect();
         let mut report = Report {
             source: source.as_str(),
             dry_run: command.dry_run,
             applied: false,
-            files: files.iter().map(|file| file.path.to_string_lossy()).collect(),
+            files: paths.iter().map(|path| path.to_string_lossy()).collect(),
             clusters: &plan.rows,
         };
 

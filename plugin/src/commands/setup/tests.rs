@@ -335,7 +335,9 @@ async fn preserves_existing_kubeconfig() {
         assert_eq!(added_entry["name"], name, "the name prod is taken");
     }
     assert_eq!(after, kubelogin_config());
-    assert_eq!(machine.read_text("real.before-gatepass"), before);
+    assert_eq!(machine.read_text("config.before-gatepass"), before);
+    assert_eq!(machine.file_count(), 3, "no backup is beside the link's target");
+    assert!(machine.home.ui.output().contains("config.before-gatepass"));
     assert!(fs::symlink_metadata(&machine.kubeconfig).unwrap().is_symlink());
     assert_eq!(mode(link_target.to_str().unwrap()), 0o640);
 
@@ -346,10 +348,25 @@ async fn preserves_existing_kubeconfig() {
     machine.setup(&switch).await.unwrap();
     assert_eq!(machine.read("real")["current-context"], "prod-gatepass");
     assert_eq!(
-        machine.read_text("real.before-gatepass"),
+        machine.read_text("config.before-gatepass"),
         before,
         "the first backup is kept"
     );
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn backup_stays_out_of_linked_kube_directory() {
+    let (issuer, command) = issuer_and_args(1, |_| {});
+    let mut machine = Machine::new(&issuer);
+    let dotfiles = machine.dir.path().join("dotfiles");
+    fs::create_dir(&dotfiles).unwrap();
+    std::os::unix::fs::symlink(&dotfiles, machine.dir.path().join(".kube")).unwrap();
+    machine.kubeconfig = machine.dir.path().join(".kube/config").to_str().unwrap().into();
+    let before = machine.write(".kube/config", &kubelogin_config());
+    machine.setup(&command).await.unwrap();
+    assert_eq!(fs::read_dir(&dotfiles).unwrap().count(), 1);
+    assert_eq!(machine.read_text(".kube.config.before-gatepass"), before);
 }
 
 #[tokio::test]

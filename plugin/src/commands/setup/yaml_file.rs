@@ -3,6 +3,7 @@
 use std::{
     fs::{self, File},
     io::{self, Seek as _, Write as _},
+    iter::once,
     path::{Path, PathBuf, absolute},
 };
 
@@ -49,8 +50,27 @@ impl YamlFile {
         self.documents != self.original_documents
     }
 
-    /// Prepares the new content and a backup with the suffix `.before-gatepass`, so that most failures occur before the file itself is
-    /// modified. There is no backup if the directory is not writable.
+    /// The paths that [`Self::prepare`] and [`Prepared::write`] create or change.
+    pub(super) fn paths_to_write(&self) -> impl Iterator<Item = PathBuf> {
+        once(self.path.clone()).chain(self.new_backup())
+    }
+
+    /// The path of the backup, unless none is needed. The first backup is kept, because later versions of the file have lost their comments.
+    ///
+    /// The backup has other clusters' keys, and a link often leads into a dotfiles repository, so the backup stays beside the link.
+    fn new_backup(&self) -> Option<PathBuf> {
+        let dir = self.path.parent()?;
+        let backup = if dir.ends_with(".kube") && dir.is_symlink() {
+            dir.with_added_extension(self.path.file_name()?)
+        } else {
+            self.path.clone()
+        };
+        Some(backup.with_added_extension("before-gatepass"))
+            .filter(|backup| self.exists() && !backup.exists())
+    }
+
+    /// Prepares the new content and the backup, so that most failures occur before the file itself is
+    /// modified. There is no backup if its directory is not writable.
     pub(super) fn prepare(&self) -> Result<Prepared, SetupError> {
         let prepared = self.stage_replacement();
         prepared.map_err(|source| SetupError::File {
@@ -65,16 +85,16 @@ impl YamlFile {
         let text = document::to_yaml(&self.documents)?;
         let dir = path.parent().ok_or(io::ErrorKind::NotFound)?;
         fs::create_dir_all(dir)?;
+        if let Some(backup) = self.new_backup()
+            && let Err(error) = fs::copy(&path, backup)
+            && !is_not_replaceable(&error)
+        {
+            return Err(error);
+        }
         let write_temp_file = || {
             let mut file = NamedTempFile::new_in(dir)?;
             file.write_all(text.as_bytes())?;
             if self.exists() {
-                let mut backup = path.clone().into_os_string();
-                backup.push(".before-gatepass");
-                // Keep the first backup, because later versions of the file have lost their comments.
-                if !Path::new(&backup).exists() {
-                    fs::copy(&path, backup)?;
-                }
                 file.as_file()
                     .set_permissions(fs::metadata(&path)?.permissions())?;
             }
