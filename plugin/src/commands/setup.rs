@@ -146,7 +146,7 @@ fn warn_about_changes(
     let warn = |change: &str| ctx.say(&format!("WARNING: {change}; {CAUTION}"));
     match trusted_issuers::check_pins(old, ctx.issuer, info) {
         // A script must not silently trust a different cluster in place of the old one.
-        Err(change) if command.yes => return Err(change.into()),
+        Err(change) if command.yes => return Err(SetupError::PinChanged(change).into()),
         Err(change) => warn(&change.to_string()),
         Ok(_) => {}
     }

@@ -1,6 +1,10 @@
 use std::{io, path::PathBuf};
 
-use crate::{config::settings::IssuerUrl, error::CommandError, text::escape::Escaped};
+use crate::{
+    config::{settings::IssuerUrl, trusted_issuers::TrustError},
+    error::CommandError,
+    text::escape::Escaped,
+};
 
 /// Why `setup` failed. Only [`SetupError::WriteFailed`] leaves changes behind.
 #[derive(Debug, thiserror::Error)]
@@ -19,6 +23,9 @@ pub enum SetupError {
     NoApiServer(IssuerUrl),
     #[error("the kubeconfig has no {}; nothing was written", Escaped(.0))]
     NoEntry(String),
+    /// A pin has changed, which `--yes` does not accept.
+    #[error("{0}; nothing was written")]
+    PinChanged(TrustError),
     /// There is no terminal, and `--yes` is missing.
     #[error("setup needs confirmation, but there is no terminal; nothing was written")]
     NoTerminal,
@@ -50,6 +57,9 @@ impl CommandError for SetupError {
             Self::NoApiServer(_) => {
                 "ask your platform team to set cluster.apiServer in the issuer's configuration; or, if your kubeconfig has \
                  the cluster already, add --cluster NAME or --from-kubelogin CONTEXT"
+            }
+            Self::PinChanged(_) => {
+                "if your platform team announced this change, repeat the command in a terminal without --yes, and confirm it"
             }
             Self::NoEntry(_) => "list the entries: kubectl config view",
             Self::NoTerminal => "review the changes with --dry-run, then add --yes",

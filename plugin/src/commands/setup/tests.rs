@@ -243,6 +243,21 @@ async fn warns_about_changed_ca_before_prompt() {
 }
 
 #[tokio::test]
+async fn changed_client_id_needs_a_prompt() {
+    let (issuer, mut command) = issuer_and_args(2, |_| {});
+    let machine = Machine::new(&issuer);
+    machine
+        .home
+        .trust(|trusted| trusted.identity_provider.client_id = "mistyped".into());
+    command.yes = true;
+    let error = machine.setup_error(&command).await;
+    assert!(error.contains("without --yes"), "{error}");
+    assert_eq!(machine.file_count(), 0);
+    command.yes = false;
+    machine.setup(&command).await.unwrap();
+}
+
+#[tokio::test]
 async fn ignores_pinned_ca_only_with_system_ca_flag() {
     let other_ca = rcgen::generate_simple_self_signed(["other.test".to_owned()]).unwrap();
     // Neither the pinned CA nor the system's CAs can verify the issuer's certificate. The hint shows which of the two `setup` used.
