@@ -105,12 +105,13 @@ pub enum Error {
     Runtime(#[from] RuntimeError),
 }
 
+/// Separates a message from its hint.
+pub const HINT_MARKER: &str = "\n  next: ";
+
 /// Formats a message, followed by the hint on its own line if there is one.
 pub fn with_hint(message: impl Display, hint: Option<String>) -> String {
-    match hint {
-        Some(hint) => format!("{message}\n  next: {hint}"),
-        None => message.to_string(),
-    }
+    let hint = hint.map(|hint| format!("{HINT_MARKER}{hint}"));
+    format!("{message}{}", hint.unwrap_or_default())
 }
 
 /// The error of one command, defined in that command's module together with its hint.

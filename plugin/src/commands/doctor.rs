@@ -92,6 +92,8 @@ impl CheckResult {
 /// Timeout for one check or one kubectl invocation.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
+const NETWORK_HINT: &str = "check your network, VPN and proxy variables";
+
 /// The limit for concurrent checks that run kubectl or open several connections. Each needs a few files, and a hundred kubectl processes
 /// would starve each other until they time out.
 const MAX_HEAVY_CHECKS: usize = 16;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gatepass_api::gateway::Authentication;
 use time::Duration;
 
-use super::{CHECK_TIMEOUT, CheckResult, sessions_by_profile};
+use super::{CHECK_TIMEOUT, CheckResult, NETWORK_HINT, sessions_by_profile};
 use crate::{
     clients::{
         issuer::{IssuerClient, proxy::Interception},
@@ -158,7 +158,7 @@ async fn run_probe(
         Err(_) => CheckResult::failed(
             check,
             format!("{server} did not respond within {} s", CHECK_TIMEOUT.as_secs()),
-            "check your network, VPN and proxy variables",
+            NETWORK_HINT,
         ),
     }
 }

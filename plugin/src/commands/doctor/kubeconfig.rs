@@ -4,12 +4,13 @@ use std::iter::once;
 
 use serde_json::Value;
 
-use super::{CheckResult, CheckStatus, MAX_HEAVY_CHECKS};
+use super::{CheckResult, CheckStatus, MAX_HEAVY_CHECKS, NETWORK_HINT};
 use crate::{
     clients::{
         kubeconfig::{Cluster, Config, KubeconfigError, User},
         kubectl::{self, KubectlError},
     },
+    error::HINT_MARKER,
     os::parallel::for_each_cluster_up_to,
     text::{
         escape::{Escaped, argument},
@@ -18,6 +19,7 @@ use crate::{
 };
 
 const CHECK: &str = "kubeconfig";
+const REFUSAL_HINT: &str = "fix any failed check above, or log in again: kubectl gatepass login; if that does not help, ask your platform team";
 
 /// The inputs of the kubeconfig check. Most are results of other checks.
 #[derive(Clone, Copy, Default)]
@@ -276,22 +278,15 @@ fn interpret_whoami(context: &str, uses_gateway: bool, output: Result<Vec<u8>, K
         Err(KubectlError::Failed(stderr)) => stderr,
         Err(error) => error.to_string(),
     };
-    // If the plugin itself failed under kubectl, show its hint. Require the plugin's prefix, because an error message from the API server
-    // could imitate a hint.
-    let is_plugin_error = stderr.starts_with("kubectl-gatepass: ");
-    let message_and_hint = stderr.split_once("\n  next: ").filter(|_| is_plugin_error);
-    let default_hint = match &stderr {
-        stderr if stderr.contains("Gatepass: access was revoked") => {
-            "log in again: kubectl gatepass login; if that does not help, ask your platform team"
-        }
-        // Either kubectl does not trust the server's certificate (a new CA, or a proxy), or its client certificate did not reach the
-        // gateway.
-        stderr if stderr.contains("x509: ") || stderr.contains("kubectl gatepass doctor") => setup_hint,
-        stderr if stderr.contains("Gatepass: ") => "ask your platform team",
-        stderr if stderr.starts_with("Unable to connect") => "check your network, VPN and proxy variables",
-        _ => setup_hint,
+    // Only markers and kubectl's own words decide here, so that our sentences can be reworded.
+    let (message, hint) = match stderr.split_once(HINT_MARKER) {
+        // Show the plugin's own hint. Require its name, because an error message from the API server could imitate a hint.
+        Some(report) if stderr.starts_with("kubectl-gatepass: ") => report,
+        _ if stderr.contains("x509: ") => (&*stderr, setup_hint),
+        _ if stderr.contains("Gatepass: ") => (&*stderr, REFUSAL_HINT),
+        _ if stderr.starts_with("Unable to connect") => (&*stderr, NETWORK_HINT),
+        _ => (&*stderr, setup_hint),
     };
-    let (message, hint) = message_and_hint.unwrap_or((&stderr, default_hint));
     let hint = hint.lines().next().unwrap_or(setup_hint);
     CheckResult::failed(CHECK, format!("context {context}: {message}"), hint)
 }
