@@ -104,7 +104,7 @@ pub enum Command {
     ///
     /// Checks the keyring, clock, issuers, identity providers, kubeconfig and break-glass kits. Prints one line per check, with the next
     /// step. Exits with 1 if a check fails. Warnings do not affect the exit code.
-    Doctor(FormatArgs),
+    Doctor(DoctorArgs),
     /// For operators: list the gateway's active users and recently rejected users
     ///
     /// Lists users who were active in the last ten minutes. Idle sessions are hidden but still valid.
@@ -309,7 +309,17 @@ pub struct SshArgs {
     pub arguments: Vec<OsString>,
 }
 
-/// Arguments of `status` and `doctor`.
+/// Arguments of `doctor`.
+#[derive(Clone, Debug, Args)]
+pub struct DoctorArgs {
+    /// Check only this kubeconfig context and its issuer [default: all contexts]
+    #[arg(long, value_name = "NAME")]
+    pub context: Option<String>,
+    #[command(flatten)]
+    pub format: FormatArgs,
+}
+
+/// The output option of `status` and `doctor`.
 #[derive(Clone, Debug, Args)]
 pub struct FormatArgs {
     /// Output format

@@ -224,7 +224,7 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
         }
         Command::Doctor(command) => {
             let (paths, settings) = paths_and_settings(TargetArgs::default())?;
-            block_on(doctor::doctor(command.output, &settings, env, &paths, clock, out))?
+            block_on(doctor::doctor(&command, &settings, env, &paths, clock, out))?
         }
         Command::Revoke(command) if command.selection.is_set() => fleet::revoke(&command, &fleet()?, out),
         Command::Who(command) if command.selection.is_set() => fleet::who(&command, &fleet()?, out),

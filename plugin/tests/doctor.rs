@@ -132,6 +132,37 @@ fn reports_kubectl_connection_error() {
 }
 
 #[test]
+fn checks_only_the_given_context() {
+    let issuer = |url: &str| {
+        json!({
+            "url": url, "clusterId": url, "clusterName": "c",
+            "identityProvider": {"issuer": url, "clientId": "k", "scopes": [], "maxTokenAgeSeconds": 600},
+        })
+    };
+    let prod = "https://127.0.0.1:1/prod";
+    let issuers = [issuer(prod), issuer("https://127.0.0.1:1/staging")];
+    let config = kubeconfig(valid_user()).replace("https://issuer.example.com", prod);
+    let mut config: Value = serde_json::from_str(&config).unwrap();
+    let context = |name| json!({"name": name, "context": {"cluster": "c", "user": "g"}});
+    config["contexts"] = json!([context("staging"), context("prod")]);
+    let output = run_doctor_with_issuers(&config.to_string(), &issuers, &["--context", "prod"]);
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(text.contains("context prod") && text.contains(prod), "{text}");
+    assert!(!text.contains("staging"), "{text}");
+}
+
+#[test]
+fn fails_for_unknown_context() {
+    let output = run_doctor(&kubeconfig(valid_user()), &["--context", "prud"]);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(
+        String::from_utf8(output.stdout)
+            .unwrap()
+            .contains("no context named prud")
+    );
+}
+
+#[test]
 fn unparsable_kubeconfig_is_reported_as_unknown() {
     let output = run_doctor("nonsense", &["-o", "json"]);
     assert!(

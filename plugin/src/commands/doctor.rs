@@ -18,8 +18,8 @@ use time::OffsetDateTime;
 use crate::{
     auth::context::stored_session,
     break_glass::{health::check_online, session::EmergencySessionStore},
-    cli::OutputFormat,
-    clients::kubeconfig::Config,
+    cli::{DoctorArgs, OutputFormat},
+    clients::kubeconfig::{Config, same_url},
     config::{
         settings::{Environment, Settings},
         trusted_issuers::{TrustedIssuer, TrustedIssuersFile},
@@ -100,7 +100,7 @@ const MAX_HEAVY_CHECKS: usize = 16;
 
 /// Runs all checks and prints one line for each. Returns an error if a check fails.
 pub async fn doctor(
-    output: OutputFormat,
+    command: &DoctorArgs,
     settings: &Settings,
     env: &Environment,
     paths: &Paths,
@@ -108,7 +108,11 @@ pub async fn doctor(
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let now = clock.now();
-    let trusted = TrustedIssuersFile::new(paths.state_dir()).all();
+    let config = Config::read().await;
+    let mut trusted = TrustedIssuersFile::new(paths.state_dir()).all();
+    if let (Some(context), Ok(config), Ok(trusted)) = (&command.context, &config, &mut trusted) {
+        retain_issuer_of(context, config, settings, trusted);
+    }
     let mut results = vec![check_keyring(
         settings.store(paths),
         trusted.as_deref().unwrap_or_default(),
@@ -142,7 +146,6 @@ pub async fn doctor(
         .iter()
         .filter(|trusted| !sessions_by_profile(trusted, store.as_ref(), now).is_empty());
     let logged_in_issuers: Vec<_> = logged_in_issuers.map(|trusted| trusted.url.as_str()).collect();
-    let config = Config::read().await;
     let kit_statuses = check_online(settings, paths).await;
     let kits = (kit_statuses.iter().flatten()).filter_map(|health| health.kit.as_ref().ok());
     let break_glass_servers: Vec<_> = kits
@@ -154,6 +157,7 @@ pub async fn doctor(
         .map(|(issuer, _)| issuer.url.clone())
         .collect();
     let local_state = kubeconfig::LocalState {
+        context: command.context.as_deref(),
         default_issuer: settings.file.issuer.as_deref(),
         break_glass_servers: &break_glass_servers,
         logged_in_issuers: &logged_in_issuers,
@@ -176,7 +180,7 @@ pub async fn doctor(
             "make sure that this path exists and that you can read it",
         )],
     });
-    print(&results, output, out)?;
+    print(&results, command.format.output, out)?;
     match results
         .iter()
         .filter(|result| result.state == CheckStatus::Failed)
@@ -184,6 +188,16 @@ pub async fn doctor(
     {
         0 => Ok(()),
         failed => Err(Error::ChecksFailed(failed)),
+    }
+}
+
+/// Leaves only the issuer that a context uses, if that is among `trusted`.
+fn retain_issuer_of(context: &str, config: &Config, settings: &Settings, trusted: &mut Vec<TrustedIssuer>) {
+    let entry = config.contexts.iter().find(|entry| entry.name == context);
+    let entries = entry.and_then(|entry| config.user_and_cluster(&entry.context));
+    let url = entries.and_then(|(user, cluster)| user.issuer(cluster).or(settings.file.issuer.as_deref()));
+    if let Some(issuer) = url.and_then(|url| trusted.iter().find(|issuer| same_url(&issuer.url, url))) {
+        *trusted = vec![issuer.clone()];
     }
 }
 

@@ -24,6 +24,8 @@ const REFUSAL_HINT: &str = "fix any failed check above, or log in again: kubectl
 /// The inputs of the kubeconfig check. Most are results of other checks.
 #[derive(Clone, Copy, Default)]
 pub(super) struct LocalState<'a> {
+    /// The only context to check.
+    pub(super) context: Option<&'a str>,
     pub(super) default_issuer: Option<&'a str>,
     /// The server URLs of break-glass kits that have no issuer. A context for such a server works only in an emergency, so it is not
     /// tested. The exception is a context whose server is its issuer's gateway.
@@ -56,7 +58,18 @@ pub(super) async fn check(
         let (user, cluster) = config.user_and_cluster(&entry.context)?;
         user.uses_plugin().then_some((entry.name.as_str(), user, cluster))
     });
-    let plugin_contexts: Vec<_> = plugin_contexts.collect();
+    let mut plugin_contexts: Vec<_> = plugin_contexts.collect();
+    if let Some(context) = local_state.context {
+        plugin_contexts.retain(|(name, ..)| *name == context);
+        if plugin_contexts.is_empty() {
+            let message = format!("no context named {} uses kubectl-gatepass", Escaped(context));
+            return vec![CheckResult::failed(
+                CHECK,
+                message,
+                "list the contexts: kubectl config get-contexts",
+            )];
+        }
+    }
     if plugin_contexts.is_empty() {
         return vec![CheckResult::warning(
             CHECK,
