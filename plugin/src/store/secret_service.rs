@@ -1,12 +1,12 @@
 //! The desktop keyring: the Secret Service on the session bus (gnome-keyring, KWallet).
 //!
-//! This module never opens an unlock dialog, so a locked keyring is an error. Secrets cross D-Bus unencrypted. Encryption would cost 10 ms
+//! This module never opens an unlock dialog, so a keyring that needs one is an error. Secrets cross D-Bus unencrypted. Encryption would cost 10 ms
 //! and protect nothing, because a process that can monitor the bus can also request the secret.
 
 use std::{cmp::Reverse, collections::HashMap, thread, time::Duration};
 
 use data_encoding::BASE64;
-use dbus_secret_service::{EncryptionType, Error as ServiceError, Item, SecretService};
+use dbus_secret_service::{EncryptionType, Error as ServiceError, Item, SearchItemsResult, SecretService};
 use zeroize::Zeroizing;
 
 use super::{Attributes, Backend, SERVICE, Secret, StoreError, timeout::Timeout};
@@ -53,7 +53,7 @@ impl Backend for DesktopKeyring {
 
     fn get(&self, key: &str) -> Result<Option<Secret>, StoreError> {
         self.run(key, |keyring, attributes| {
-            let found = keyring.search_items(attributes)?;
+            let found = search(keyring, attributes)?;
             match newest(&found.unlocked)? {
                 Some(item) => Ok(decode(Zeroizing::new(item.get_secret()?))),
                 None if found.locked.is_empty() => Ok(None),
@@ -67,7 +67,7 @@ impl Backend for DesktopKeyring {
         let label = metadata.label.clone();
         self.run(key, move |keyring, attributes| {
             let collection = keyring.get_default_collection()?;
-            if collection.is_locked()? {
+            if collection.is_locked()? && collection.unlock().is_err() {
                 // Another backend may take the secret, unless an older version of it here would shadow the new one after an unlock.
                 let found = keyring.search_items(attributes)?;
                 let is_new = found.locked.is_empty() && found.unlocked.is_empty();
@@ -92,7 +92,7 @@ impl Backend for DesktopKeyring {
 
     fn delete(&self, key: &str) -> Result<bool, StoreError> {
         self.run(key, |keyring, attributes| {
-            let found = keyring.search_items(attributes)?;
+            let found = search(keyring, attributes)?;
             if !found.locked.is_empty() {
                 return Err(ServiceError::Locked);
             }
@@ -113,6 +113,19 @@ impl Backend for DesktopKeyring {
             })
         })
     }
+}
+
+/// Finds items, and unlocks them if that needs no dialog. A keyring without a password starts locked too.
+fn search<'a>(
+    keyring: &'a SecretService,
+    attributes: HashMap<&str, &str>,
+) -> Result<SearchItemsResult<Item<'a>>, ServiceError> {
+    let found = keyring.search_items(attributes.clone())?;
+    let locked: Vec<_> = found.locked.iter().collect();
+    if !locked.is_empty() && keyring.unlock_all(&locked).is_ok() {
+        return keyring.search_items(attributes);
+    }
+    Ok(found)
 }
 
 /// Encodes a secret that a keyring could alter. Without a password, gnome-keyring writes secrets to a text file as they are, but unescapes

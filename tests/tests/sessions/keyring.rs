@@ -343,21 +343,26 @@ fn session_resumes_after_keyring_is_unlocked() {
     );
 }
 
-/// Restarts gnome-keyring, unlocked, and waits until it has read the plugin's session from its file.
+/// Restarts gnome-keyring, which then reads its file again. One with a password is unlocked, as at a desktop login; one without starts locked.
 fn restart_keyring(machine: &Machine) {
-    let owner = || {
-        let args = "--print-reply=literal --dest=org.freedesktop.DBus / org.freedesktop.DBus.GetNameOwner \
-                    string:org.freedesktop.secrets";
+    let default_collection = || {
+        let args = "--print-reply --dest=org.freedesktop.secrets /org/freedesktop/secrets \
+                    org.freedesktop.Secret.Service.ReadAlias string:default";
         machine
             .run(machine.command("dbus-send").args(args.split(' ')))
             .stdout
     };
-    let old_owner = owner();
+    let sender = |reply: &str| {
+        reply
+            .split(' ')
+            .find(|word| word.starts_with("sender="))
+            .map(str::to_owned)
+    };
+    let old_sender = sender(&default_collection());
     machine.signal_keyring("TERM");
     until("the keyring has restarted", || {
-        let mut search = machine.command("secret-tool");
-        search.args(["search", "service", "gatepass"]);
-        (owner() != old_owner && machine.run(&mut search).stdout.contains("secret = ")).then_some(())
+        let reply = default_collection();
+        (reply.contains("/collection/") && sender(&reply) != old_sender).then_some(())
     });
 }
 
@@ -395,6 +400,12 @@ fn opens_session_that_f24d16de_stored() {
         ("no-password", Keyring::NoPassword),
     ] {
         let alice = machine_with_keyring(&world, name, keyring);
+        // That release could use a keyring without a password only after another program had opened it.
+        let mut other_program = alice.command("secret-tool");
+        run_with_stdin(
+            other_program.args(["store", "--label=browser", "of", "browser"]),
+            b"secret",
+        );
         let old_plugin = released("f24d16de", "kubectl-gatepass");
         let mut login = alice.command(old_plugin.to_str().expect("a UTF-8 path"));
         alice.run(login.args(["login", &world.issuer.url])).expect_ok();
