@@ -4,11 +4,13 @@ use std::cell::OnceCell;
 
 use cel::Value as CelValue;
 use serde_json::{Map, Value};
+use strsim::osa_distance;
 
 use super::expression::{EvalError, Expression, Variable};
 use super::{Error, NameKind, standard_scope};
 use crate::encoding::escape::sanitize;
 
+const MAX_NAME_BYTES: usize = 128;
 const WRONG_TYPE: &str = "has the wrong type: it must be a string (or, for groups, a list of strings)";
 /// The hint for nested claims, which Keycloak uses for roles.
 const NESTED_CLAIMS_HINT: &str = "contains nested claims, but `claim` supports only top-level claims. Select the nested claim with an \
@@ -156,7 +158,6 @@ impl<'a> TokenClaims<'a> {
     /// A sentence to append to a hint, which names the claims that may hold the user's groups. It is empty if the token has none.
     pub(super) fn suggest_groups_claims(&self) -> String {
         const MAX_CLAIMS: usize = 5;
-        const MAX_NAME_BYTES: usize = 128;
         const OTHER_LISTS: [&str; 4] = ["aud", "amr", "acrs", "allowed-origins"];
         let candidates = self.claims.iter().filter(|(name, value)| match value {
             Value::Array(_) => !OTHER_LISTS.contains(&name.as_str()),
@@ -194,6 +195,12 @@ impl<'a> TokenClaims<'a> {
         {
             return format!("`{outer}` {NESTED_CLAIMS_HINT}");
         }
+        if let Some(similar) = self.claims.keys().find(|name| is_misspelling(claim, name)) {
+            return format!(
+                "the token has `{}`, so check the claim's name in the issuer's configuration",
+                sanitize(similar, MAX_NAME_BYTES)
+            );
+        }
         let scope = standard_scope(claim);
         if self
             .requested_scopes
@@ -212,6 +219,15 @@ impl<'a> TokenClaims<'a> {
             ))
         )
     }
+}
+
+/// Whether an operator who configured the missing claim `configured` probably meant the token's claim `actual`.
+fn is_misspelling(configured: &str, actual: &str) -> bool {
+    // Short names such as `oid` and `sid` are all alike.
+    let tolerance = (configured.len() / 4).min(2);
+    let is_similar = actual.len() <= MAX_NAME_BYTES
+        && osa_distance(&configured.to_lowercase(), &actual.to_lowercase()) <= tolerance;
+    configured != actual && is_similar || (configured, actual) == ("username", "preferred_username")
 }
 
 /// Converts an expression's result to strings; `None` unless it is a string, a list of strings or null. As in the API server, empty strings

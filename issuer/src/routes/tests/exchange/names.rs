@@ -206,6 +206,24 @@ async fn suggests_scope_that_is_not_requested() {
 }
 
 #[tokio::test]
+async fn suggests_spelling_of_mistyped_claim() {
+    for mistyped in [
+        "prefered_username",
+        "preferredUsername",
+        "preferred-username",
+        "username",
+    ] {
+        let issuer = TestIssuer::configured(move |yaml| yaml.replace("preferred_username", mistyped));
+        let response = issuer.exchange(&ExchangeRequest::with_claims(json!({}))).await;
+        let detail = response.body["detail"].as_str().unwrap();
+        assert!(
+            detail.contains(": the token has `preferred_username`, so check"),
+            "{detail}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn suggests_claims_that_may_hold_groups() {
     let claims = json!({"groups": null, "memberOf": ["dev"], "role": "dev", "amr": ["pwd"]});
     let response = TestIssuer::new()
