@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use gatepass_core::policy::revocation::{Mode, RevocationCache};
+use gatepass_core::timestamp::Timestamp;
 use gatepass_issuer::telemetry::metrics::Metrics;
 use regex_lite::Regex;
 
@@ -19,7 +20,7 @@ Counters start at 0 for each listed label value. Labels never contain usernames 
 
 #[test]
 fn metrics_page_is_current() {
-    let text = Metrics::default().render(&RevocationCache::new(Mode::Strict), 0);
+    let text = Metrics::default().render(&RevocationCache::new(Mode::Strict), Timestamp::default());
     let mut rows: Vec<_> = text.split("# HELP ").skip(1).map(row).collect();
     rows.sort();
     let page = INTRODUCTION.to_owned() + &table(["Metric", "Type", "Description"], rows);
