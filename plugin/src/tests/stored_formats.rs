@@ -21,6 +21,7 @@ use crate::{
         clock::FixedClock,
         paths::{Paths, create_private_dir},
     },
+    session::Session,
     tests::fake_home::FakeUi,
 };
 
@@ -125,4 +126,27 @@ fn reads_files_from_first_release() {
         .attempts()
         .opened_browser_recently(&context.credential_entry());
     assert!(opened_browser, "the recent browser launch is remembered");
+}
+
+/// Every release stores a sentence in `cannotRefresh`. Only a refusal stops the session's ID tokens from being exchanged.
+#[test]
+fn reads_why_session_cannot_be_refreshed() {
+    let session = SESSION.replace("KEY", &BASE64.encode(&SessionKey::generate().unwrap().1));
+    for (sentence, is_refusal) in [
+        ("your session at the identity provider has ended: disabled", true),
+        (
+            "the identity provider returns no ID token for a refresh token",
+            false,
+        ),
+        ("the identity provider returns no ID token when refreshing", false),
+    ] {
+        let mut stored: Value = serde_json::from_str(&session).unwrap();
+        stored["cannotRefresh"] = sentence.into();
+        stored["idpCa"] = "".into();
+        let session = Session::read(stored.to_string().as_bytes(), LOGIN_TIME).unwrap();
+        assert!(!session.can_refresh());
+        assert_eq!(session.refusal().is_some(), is_refusal, "{sentence}");
+        let rewritten: Value = serde_json::from_slice(&session.write()).unwrap();
+        assert!(rewritten == stored || sentence.ends_with("when refreshing"));
+    }
 }
