@@ -1,7 +1,8 @@
 //! Obtains credentials: short-lived client certificates, with a gateway token where the cluster has a gateway.
 //!
-//! [`login`] starts a session at the identity provider. [`renewal`] refreshes the session and exchanges its ID token for a [`credential`],
-//! whose [`certificate`] is checked before it is stored. Login and renewal take their dependencies from a [`context`].
+//! The [`cache`] holds a [`credential`] that is usually still fresh. [`login`] starts a session at the identity provider, and [`renewal`]
+//! continues one. Both [`exchange`] the session's ID token for a [`certificate`], and [`store`] the result. They take their dependencies
+//! from a [`context`].
 //!
 //! [`attempts`] and the locks in [`crate::store::lock`] let concurrent processes share one login, one renewal and one error message. A
 //! [`batch`] renews the credentials of many clusters at once. On a remote host, `forwarded_sockets` finds the sockets that `kubectl
@@ -10,11 +11,14 @@
 pub mod attempts;
 pub mod background;
 pub mod batch;
+pub mod cache;
 pub mod certificate;
 pub mod context;
 pub mod credential;
+pub mod exchange;
 #[cfg(unix)]
 pub mod forwarded_sockets;
 pub mod login;
 pub mod renewal;
+pub mod store;
 pub mod streams;

@@ -1,7 +1,7 @@
 //! Break-glass state on this machine. The ceremony itself is in the crate `gatepass-break-glass`, and its subcommands are in
 //! [`crate::commands::break_glass`].
 //!
-//! A certificate signed by a quorum is stored as an emergency [`session`]. `get-credential` returns the certificate ([`serve`]) until
+//! A certificate signed by a quorum is stored as an emergency [`session`]. `get-credential` returns the certificate ([`emergency`]) until
 //! the session expires or is closed.
 //!
 //! [`kits`] stores the public kits, [`shares`] decrypts share files, [`terminal`] prompts the holders, and [`log_file`] records each
@@ -10,6 +10,7 @@
 //! gateway who signed and why.
 
 pub mod clocks;
+pub mod emergency;
 pub mod error;
 pub mod evidence;
 pub mod files;
@@ -19,7 +20,7 @@ pub mod kubeconfig_entry;
 pub mod log_file;
 pub mod probe;
 pub mod route;
-pub mod serve;
+
 pub mod session;
 pub mod shares;
 pub mod terminal;

@@ -1,7 +1,8 @@
 //! `kubectl-gatepass`: a kubectl credential plugin that exchanges an OIDC login for a short-lived client certificate.
 //!
-//! kubectl runs [`commands::get_credential`], which usually just prints a credential from the [`store`]. If none is valid, [`auth`]
-//! refreshes the [`session`] or starts a login, and requests a new certificate from the issuer.
+//! **Start at `run_steps` in [`commands::get_credential`]**, the command that kubectl runs. It takes the credential from an emergency
+//! session or the cache. Otherwise it refreshes the [`session`] or logs in, exchanges the ID token for a certificate at the issuer, and
+//! stores that in the keyring. Each step is a module of that name.
 //!
 //! Each layer depends only on itself and the layers below it:
 //!
@@ -54,7 +55,7 @@ use std::{
 
 use crate::{
     auth::context::AuthContext,
-    cli::{Command, TargetArgs},
+    cli::{Command, ContextArgs, SetupArgs, TargetArgs},
     commands::{
         completion, doctor,
         fleet::{self, Fleet},
@@ -66,7 +67,7 @@ use crate::{
     config::settings::{ConfigFile, Environment, Settings},
     error::{Error, with_hint},
     os::{
-        clock::{Clock, SystemClock},
+        clock::SystemClock,
         logging,
         paths::Paths,
         platform::{HOME, detach, reexec_as_home_owner},
@@ -91,7 +92,7 @@ pub fn main() -> ExitCode {
     }
     let command = cli::parse(&args);
     let env = Environment::new(std::env::vars_os());
-    let Err(error) = run(command, &env, &SystemClock, &mut io::stdout().lock()) else {
+    let Err(error) = run(command, &env, &mut io::stdout().lock()) else {
         return ExitCode::SUCCESS;
     };
     // Do not repeat an error that a child process or an earlier run has printed. kubectl runs a failing plugin several times.
@@ -102,145 +103,74 @@ pub fn main() -> ExitCode {
 }
 
 /// Runs one command. Its output goes to `out`, and messages for the user go to stderr.
-fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Write) -> Result<(), Error> {
+fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), Error> {
     if let Some(command) = command.forbidden_in_kubeconfig()
         && env.var("KUBERNETES_EXEC_INFO").is_some()
     {
         return Err(Error::ForbiddenInKubeconfig(command));
     }
-    // Under `sudo`, this may also re-execute the plugin as the owner of the home directory.
-    let load_paths = || {
-        let paths = Paths::from_env(|name| env.var(name).map(PathBuf::from))?;
-        if let Some(home) = env.var(HOME) {
-            let ci_variables = ["CI", "GATEPASS_ID_TOKEN", "GATEPASS_ID_TOKEN_FILE"];
-            reexec_as_home_owner(
-                Path::new(home),
-                ci_variables.iter().any(|name| env.var(name).is_some()),
-            );
-        }
-        Ok::<_, Error>(paths)
-    };
-    let load_settings = |target: TargetArgs, paths: &Paths| {
-        let settings = Settings::for_user(&target, env, ConfigFile::read(&paths.config_file())?)?;
-        logging::start(settings.log_level());
-        Ok::<_, Error>(settings)
-    };
-    let paths_and_settings = |target: TargetArgs| {
-        let paths = load_paths()?;
-        load_settings(target, &paths).map(|settings| (paths, settings))
-    };
+    let clock = &SystemClock;
+    let ui = &Terminal::INTERACTIVE;
     let fleet = || {
-        load_paths().map(|paths| Fleet {
+        paths(env).map(|paths| Fleet {
             env,
             paths,
             clock,
-            ui: &Terminal::INTERACTIVE,
+            ui,
         })
     };
     match command {
-        Command::GetCredential(command) => {
-            get_credential::get_credential(&command, env, &load_paths()?, clock, out)
-        }
+        Command::GetCredential(args) => get_credential::get_credential(&args, env, &paths(env)?, clock, out),
         Command::RenewStreams(target) => {
             detach();
-            renew_streams::renew_streams(&target, env, &load_paths()?, clock)
+            renew_streams::renew_streams(&target, env, &paths(env)?, clock)
         }
-        Command::Setup(command) => {
-            let (paths, settings) = paths_and_settings(command.target())?;
-            let ui = &Terminal {
-                interactive: io::stdin().is_terminal(),
-                ..Terminal::INTERACTIVE
-            };
-            if let Some(source) = &command.fleet.source {
-                let setup = FleetSetup {
-                    command: &command,
-                    settings: &settings,
-                    env,
-                    paths: &paths,
-                    clock,
-                    ui,
-                };
-                return block_on(setup.run(source, out))?;
-            }
-            let ctx = AuthContext {
-                settings: &settings,
-                issuer: settings.issuer()?,
-                paths: &paths,
-                store: &settings.store(&paths)?,
-                clock,
-                ui,
-                cluster_ca: None,
-            };
-            block_on(setup::setup(&command, &ctx, env, out))?
+        Command::Setup(args) => run_setup(&args, env, out),
+        Command::Login(args) => {
+            let (paths, settings) = paths_and_settings(&args.target(), env)?;
+            login::login(&args, &settings, &paths, clock, ui)
         }
-        Command::Login(command) => {
-            let (paths, settings) = paths_and_settings(command.target())?;
-            login::login(&command, &settings, &paths, clock, &Terminal::INTERACTIVE)
-        }
-        Command::Logout(command) => {
-            let (paths, settings) = paths_and_settings(command.target())?;
-            block_on(logout::logout(
-                &command,
-                &settings,
-                &paths,
-                clock,
-                &Terminal::INTERACTIVE,
-            ))?
+        Command::Logout(args) => {
+            let (paths, settings) = paths_and_settings(&args.target(), env)?;
+            block_on(logout::logout(&args, &settings, &paths, clock, ui))?
         }
         // Logging stays off, because log lines would corrupt the display of the interactive ssh session.
         #[cfg(unix)]
-        Command::Ssh(command) => commands::ssh::ssh(&command, env, &load_paths()?, clock),
+        Command::Ssh(args) => commands::ssh::ssh(&args, env, &paths(env)?, clock),
         #[cfg(not(unix))]
         Command::Ssh(_) => Err(Error::NeedsUnix),
-        Command::Lend(command) => {
-            Gateway::run_command(&command.cluster, env, &load_paths()?, clock, async |gateway| {
-                lend::lend(&command, gateway, env).await
-            })
+        Command::Lend(args) => at_gateway(&args.cluster, env, async |at| lend::lend(&args, at, env).await),
+        Command::Sudo(args) => at_gateway(&args.cluster, env, async |at| sudo::sudo(&args, at, env).await),
+        Command::Approve(args) => {
+            let paths = paths(env)?;
+            let approve = async |at: &Gateway<'_>| sudo::approve(&args.id, at).await;
+            Gateway::run_command(&sudo::approval_context(&args)?, env, &paths, clock, approve)
         }
-        Command::Sudo(command) => {
-            Gateway::run_command(&command.cluster, env, &load_paths()?, clock, async |gateway| {
-                sudo::sudo(&command, gateway, env).await
-            })
+        Command::Requests(args) if args.selection.is_set() => fleet::requests(&args, &fleet()?, out),
+        Command::Requests(args) => at_gateway(&args.cluster, env, async |at| {
+            sudo::list(args.output, at, out).await
+        }),
+        Command::Status(args) => {
+            let (paths, settings) = paths_and_settings(&TargetArgs::default(), env)?;
+            status::status(args.output, &settings, &paths, clock, out)
         }
-        Command::Approve(command) => {
-            let paths = load_paths()?;
-            Gateway::run_command(
-                &sudo::approval_context(&command)?,
-                env,
-                &paths,
-                clock,
-                async |gateway| sudo::approve(&command.id, gateway).await,
-            )
+        Command::Doctor(args) => {
+            let (paths, settings) = paths_and_settings(&TargetArgs::default(), env)?;
+            block_on(doctor::doctor(&args, &settings, env, &paths, clock, out))?
         }
-        Command::Requests(command) if command.selection.is_set() => fleet::requests(&command, &fleet()?, out),
-        Command::Requests(command) => {
-            Gateway::run_command(&command.cluster, env, &load_paths()?, clock, async |gateway| {
-                sudo::list(command.output, gateway, out).await
-            })
-        }
-        Command::Status(command) => {
-            let (paths, settings) = paths_and_settings(TargetArgs::default())?;
-            status::status(command.output, &settings, &paths, clock, out)
-        }
-        Command::Doctor(command) => {
-            let (paths, settings) = paths_and_settings(TargetArgs::default())?;
-            block_on(doctor::doctor(&command, &settings, env, &paths, clock, out))?
-        }
-        Command::Revoke(command) if command.selection.is_set() => fleet::revoke(&command, &fleet()?, out),
-        Command::Who(command) if command.selection.is_set() => fleet::who(&command, &fleet()?, out),
-        Command::Unrevoke(command) if command.selection.is_set() => fleet::unrevoke(&command, &fleet()?, out),
-        Command::Revocations(command) if command.selection.is_set() => {
-            fleet::revocations(&command, &fleet()?, out)
-        }
+        Command::Revoke(args) if args.selection.is_set() => fleet::revoke(&args, &fleet()?, out),
+        Command::Who(args) if args.selection.is_set() => fleet::who(&args, &fleet()?, out),
+        Command::Unrevoke(args) if args.selection.is_set() => fleet::unrevoke(&args, &fleet()?, out),
+        Command::Revocations(args) if args.selection.is_set() => fleet::revocations(&args, &fleet()?, out),
         // With a single context, these commands read neither the settings nor the keyring, so that a problem with either cannot block an
         // urgent revocation.
-        Command::Revoke(command) => revocation::revoke(&command, clock, &Terminal::INTERACTIVE, out),
-        Command::Who(command) => who::who(&command, &Terminal::INTERACTIVE, out),
-        Command::Unrevoke(command) => revocation::unrevoke(&command),
-        Command::Revocations(command) => revocation::revocations(&command),
+        Command::Revoke(args) => revocation::revoke(&args, clock, ui, out),
+        Command::Who(args) => who::who(&args, ui, out),
+        Command::Unrevoke(args) => revocation::unrevoke(&args),
+        Command::Revocations(args) => revocation::revocations(&args),
         Command::BreakGlass { command } => {
-            let paths = load_paths()?;
-            let settings = load_settings(TargetArgs::default(), &paths);
+            let paths = paths(env)?;
+            let settings = settings(&TargetArgs::default(), env, &paths);
             commands::break_glass::run(command, settings, env, &paths, clock, out)
         }
         Command::Version { path: true } => {
@@ -251,4 +181,58 @@ fn run(command: Command, env: &Environment, clock: &dyn Clock, out: &mut impl Wr
             writeln!(out, "kubectl-gatepass {}", env!("CARGO_PKG_VERSION")).map_err(Error::Output)
         }
     }
+}
+
+fn run_setup(command: &SetupArgs, env: &Environment, out: &mut impl Write) -> Result<(), Error> {
+    let (paths, settings) = &paths_and_settings(&command.target(), env)?;
+    let clock = &SystemClock;
+    let ui = &Terminal {
+        interactive: io::stdin().is_terminal(),
+        ..Terminal::INTERACTIVE
+    };
+    if let Some(source) = &command.fleet.source {
+        let setup = FleetSetup {
+            command,
+            settings,
+            env,
+            paths,
+            clock,
+            ui,
+        };
+        return block_on(setup.run(source, out))?;
+    }
+    let store = settings.store(paths)?;
+    let ctx = AuthContext::new(settings.issuer()?, settings, paths, &store, clock, ui);
+    block_on(setup::setup(command, &ctx, env, out))?
+}
+
+fn at_gateway(
+    context: &ContextArgs,
+    env: &Environment,
+    command: impl AsyncFnOnce(&Gateway<'_>) -> Result<(), Error>,
+) -> Result<(), Error> {
+    Gateway::run_command(context, env, &paths(env)?, &SystemClock, command)
+}
+
+/// Locates the plugin's directories. Under `sudo`, this may also re-execute the plugin as the owner of the home directory.
+fn paths(env: &Environment) -> Result<Paths, Error> {
+    let paths = Paths::from_env(|name| env.var(name).map(PathBuf::from))?;
+    if let Some(home) = env.var(HOME) {
+        let ci_variables = ["CI", "GATEPASS_ID_TOKEN", "GATEPASS_ID_TOKEN_FILE"];
+        let in_ci = ci_variables.iter().any(|name| env.var(name).is_some());
+        reexec_as_home_owner(Path::new(home), in_ci);
+    }
+    Ok(paths)
+}
+
+/// Loads the settings, and starts logging.
+fn settings(target: &TargetArgs, env: &Environment, paths: &Paths) -> Result<Settings, Error> {
+    let settings = Settings::for_user(target, env, ConfigFile::read(&paths.config_file())?)?;
+    logging::start(settings.log_level());
+    Ok(settings)
+}
+
+fn paths_and_settings(target: &TargetArgs, env: &Environment) -> Result<(Paths, Settings), Error> {
+    let paths = paths(env)?;
+    settings(target, env, &paths).map(|settings| (paths, settings))
 }

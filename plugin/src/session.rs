@@ -7,7 +7,10 @@ use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 use zeroize::Zeroizing;
 
-use crate::keys::{KeyError, SessionKey, random, sha256_base64url};
+use crate::{
+    keys::{KeyError, SessionKey, random, sha256_base64url},
+    os::clock::{from_unix, seconds},
+};
 
 /// A session as stored in the keyring. It is secret, because it contains the session key and the tokens.
 #[derive(Clone, Serialize, Deserialize)]
@@ -24,21 +27,20 @@ pub struct Session {
     /// The latest ID token, if a refresh returned one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     refreshed: Option<IdToken>,
-    /// The `iat` claim of `login_token`, in Unix seconds.
-    login_token_iat: i64,
-    /// The `exp` claim of `login_token`. Older versions did not store it.
-    #[serde(default)]
-    login_token_exp: Option<i64>,
+    #[serde(with = "seconds")]
+    login_token_iat: OffsetDateTime,
+    /// Older versions did not store it.
+    #[serde(default, with = "seconds")]
+    login_token_exp: Option<OffsetDateTime>,
     /// The OAuth scopes requested at login. Older versions did not store them.
     #[serde(default)]
     pub scopes: Vec<String>,
-    /// The identity provider's CA (PEM) that was trusted at login, or empty for the system's CAs. Refreshes use only this CA, because
-    /// another issuer that shares the session may specify a different one. Older versions did not store it.
+    /// Refreshes trust only this CA, because another issuer that shares the session may name another. Older versions did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub idp_ca: Option<String>,
-    /// The reason that the session can no longer be refreshed, escaped for display. The refresh token is kept so that logout can revoke it.
+    pub idp_ca: Option<LoginCa>,
+    /// If this is set, the refresh token is kept only so that logout can revoke it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cannot_refresh: Option<String>,
+    pub cannot_refresh: Option<CannotRefresh>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refresh_token: Option<Token>,
     /// The token endpoint for refreshes, taken from the identity provider's metadata at login.
@@ -49,6 +51,36 @@ pub struct Session {
     /// Earlier sessions that may still be valid, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<ReplacedSession>,
+}
+
+/// The identity provider's CA that a login trusted.
+#[derive(Clone, Serialize, Deserialize)]
+pub enum LoginCa {
+    #[serde(rename = "")]
+    System,
+    #[serde(untagged)]
+    Pem(String),
+}
+
+/// Why a refresh token is no longer used. The serialized sentences are a stored format, which earlier releases compare.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum CannotRefresh {
+    #[error("the identity provider returns no ID token for a refresh token")]
+    #[serde(rename = "the identity provider returns no ID token for a refresh token")]
+    #[serde(alias = "the identity provider returns no ID token when refreshing")]
+    NoIdToken,
+    /// The identity provider refused the token. Any unknown sentence is read as this, to fail closed.
+    #[error("{0}")]
+    #[serde(untagged)]
+    Refused(String),
+}
+
+impl CannotRefresh {
+    pub fn refused(problem: &str) -> Self {
+        Self::Refused(format!(
+            "your session at the identity provider has ended: {problem}"
+        ))
+    }
 }
 
 /// A session that a later login replaced. Its `sudo` roles, `lend` credentials and open streams remain valid, so a logout must still
@@ -67,17 +99,32 @@ pub struct ReplacedSession {
 #[serde(rename_all = "camelCase")]
 pub struct IdToken {
     pub token: Token,
-    /// The `iat` claim, in Unix seconds by the identity provider's clock.
-    pub iat: i64,
-    /// The `exp` claim. Older versions did not store it.
-    #[serde(default)]
-    pub exp: Option<i64>,
+    /// By the identity provider's clock.
+    #[serde(with = "seconds")]
+    pub iat: OffsetDateTime,
+    /// Older versions did not store it.
+    #[serde(default, with = "seconds")]
+    pub exp: Option<OffsetDateTime>,
     pub subject: String,
     /// The user's name, for messages. It is neither escaped nor stored.
     #[serde(skip)]
     pub display_name: String,
     /// Whether the token contains the login's nonce.
     pub has_nonce: bool,
+}
+
+impl IdToken {
+    /// A token that contains the nonce, and whose other claims are not needed.
+    pub fn new(token: Token, subject: &str, iat: OffsetDateTime) -> Self {
+        Self {
+            token,
+            iat,
+            exp: None,
+            subject: subject.into(),
+            display_name: subject.into(),
+            has_nonce: true,
+        }
+    }
 }
 
 /// The session key and salt (login time and random bytes) that are chosen before a login. Their hash is sent as the OIDC nonce, which binds
@@ -106,14 +153,14 @@ impl Commitment {
         })
     }
 
-    /// The time at which the login began, in Unix seconds by the issuer's clock.
-    pub fn login_time(&self) -> i64 {
+    /// The time at which the login began, by the issuer's clock.
+    pub fn login_time(&self) -> OffsetDateTime {
         login_time(&self.salt)
     }
 }
 
-fn login_time(salt: &Salt) -> i64 {
-    salt.login_time().try_into().unwrap_or_default()
+fn login_time(salt: &Salt) -> OffsetDateTime {
+    from_unix(salt.login_time().try_into().unwrap_or_default())
 }
 
 /// The tokens that an identity provider returns for a login.
@@ -129,9 +176,6 @@ pub struct Tokens {
 }
 
 const VERSION: u8 = 1;
-
-/// How [`Session::cannot_refresh`] begins if the identity provider refused the refresh token. It is stored, so it must not change.
-pub const REFUSED_PREFIX: &str = "your session at the identity provider has ended: ";
 
 /// The plugin stops using a session this long after its login, even if issuers would still accept it.
 pub const MAX_AGE: Duration = Duration::days(30);
@@ -158,6 +202,18 @@ impl Session {
             revocation_endpoint: tokens.revocation_endpoint,
             replaced: Vec::new(),
         }
+    }
+
+    /// A session that cannot be refreshed, such as a workload's.
+    pub fn from_id_token(commitment: &Commitment, id_token: IdToken) -> Self {
+        let tokens = Tokens {
+            id_token,
+            refresh_token: None,
+            scopes: Vec::new(),
+            token_endpoint: String::new(),
+            revocation_endpoint: None,
+        };
+        Self::new(commitment, tokens)
     }
 
     /// Returns the sessions that this session replaced, followed by this session itself without its refresh token, refreshed ID token
@@ -190,9 +246,8 @@ impl Session {
 
     /// The time until the session reaches its maximum age.
     pub fn remaining(&self, now: OffsetDateTime) -> std::time::Duration {
-        let age = now.unix_timestamp().saturating_sub(self.login_time());
-        let remaining = MAX_AGE - Duration::seconds(age);
-        remaining.max(Duration::ZERO).min(MAX_AGE).unsigned_abs()
+        let age = now.truncate_to_second() - self.login_time();
+        (MAX_AGE - age).clamp(Duration::ZERO, MAX_AGE).unsigned_abs()
     }
 
     pub fn key(&self) -> Result<SessionKey, KeyError> {
@@ -205,8 +260,8 @@ impl Session {
         Salt::from(self.salt)
     }
 
-    /// The time at which the login began, in Unix seconds by the issuer's clock.
-    pub fn login_time(&self) -> i64 {
+    /// The time at which the login began, by the issuer's clock.
+    pub fn login_time(&self) -> OffsetDateTime {
         login_time(&self.salt())
     }
 
@@ -240,18 +295,13 @@ impl Session {
     /// issuer's time.
     pub fn needs_refresh(&self, now: OffsetDateTime, max_token_age: Duration) -> bool {
         let (iat, exp) = self.iat_and_exp();
-        let half_lifetime = exp.map_or(Duration::MAX, |exp| {
-            Duration::seconds(exp.saturating_sub(iat)) / 2
-        });
-        Duration::seconds(now.unix_timestamp().saturating_sub(iat))
-            >= half_lifetime.min(max_token_age * REFRESH_FRACTION)
+        let half_lifetime = exp.map_or(Duration::MAX, |exp| (exp - iat) / 2);
+        now - iat >= half_lifetime.min(max_token_age * REFRESH_FRACTION)
     }
 
     /// Whether the latest ID token has expired. `now` is the issuer's time.
     pub fn is_id_token_expired(&self, now: OffsetDateTime) -> bool {
-        self.iat_and_exp()
-            .1
-            .is_some_and(|exp| exp <= now.unix_timestamp())
+        self.iat_and_exp().1.is_some_and(|exp| exp <= now)
     }
 
     /// Whether there is a refresh token that may still work.
@@ -262,14 +312,15 @@ impl Session {
     /// The identity provider's refusal to refresh this session, if any. The account may be disabled, so the session's ID tokens must no
     /// longer be exchanged for certificates, even if issuers would still accept them.
     pub fn refusal(&self) -> Option<&str> {
-        self.cannot_refresh
-            .as_deref()
-            .filter(|reason| reason.starts_with(REFUSED_PREFIX))
+        match self.cannot_refresh.as_ref()? {
+            CannotRefresh::Refused(reason) => Some(reason),
+            CannotRefresh::NoIdToken => None,
+        }
     }
 
     /// Whether the issuer still accepts the latest ID token. `now` is the issuer's time.
     pub fn is_fresh(&self, now: OffsetDateTime, max_token_age: Duration) -> bool {
-        let age = Duration::seconds(now.unix_timestamp().saturating_sub(self.iat_and_exp().0));
+        let age = now.truncate_to_second() - self.iat_and_exp().0;
         age <= max_token_age && !self.is_id_token_expired(now)
     }
 
@@ -286,18 +337,13 @@ impl Session {
         self.salt == other.salt
     }
 
-    /// Whether `other` holds the same ID token.
-    pub fn has_same_token(&self, other: &Self) -> bool {
-        self.id_token().expose() == other.id_token().expose()
-    }
-
     /// A non-secret identifier of this session: the hash of its salt.
     pub fn fingerprint(&self) -> String {
         sha256_base64url(&self.salt)
     }
 
     /// `iat` and `exp` of the latest ID token.
-    fn iat_and_exp(&self) -> (i64, Option<i64>) {
+    fn iat_and_exp(&self) -> (OffsetDateTime, Option<OffsetDateTime>) {
         let login_claims = (self.login_token_iat, self.login_token_exp);
         self.refreshed
             .as_ref()
@@ -307,29 +353,15 @@ impl Session {
 
 /// A test ID token that contains the nonce.
 #[cfg(test)]
-pub(crate) fn test_id_token(subject: &str, iat: i64, token: &str) -> IdToken {
-    IdToken {
-        token: Token::new(token.into()),
-        iat,
-        exp: None,
-        subject: subject.into(),
-        display_name: subject.into(),
-        has_nonce: true,
-    }
+pub(crate) fn test_id_token(subject: &str, iat: OffsetDateTime, token: &str) -> IdToken {
+    IdToken::new(Token::new(token.into()), subject, iat)
 }
 
 /// A test session as it would be stored after a login at `login_time`.
 #[cfg(test)]
-pub(crate) fn test_session(subject: &str, login_time: i64, id_token: &str) -> Session {
-    let login_time = OffsetDateTime::from_unix_timestamp(login_time).unwrap();
-    let tokens = Tokens {
-        id_token: test_id_token(subject, login_time.unix_timestamp(), id_token),
-        refresh_token: None,
-        scopes: Vec::new(),
-        token_endpoint: "https://127.0.0.1:1/token".into(),
-        revocation_endpoint: None,
-    };
-    Session::new(&Commitment::new(login_time).unwrap(), tokens)
+pub(crate) fn test_session(subject: &str, login_time: OffsetDateTime, id_token: &str) -> Session {
+    let id_token = test_id_token(subject, login_time, id_token);
+    Session::from_id_token(&Commitment::new(login_time).unwrap(), id_token)
 }
 
 #[cfg(test)]
@@ -339,7 +371,7 @@ mod tests {
     use super::*;
 
     fn session() -> Session {
-        test_session("sub", 1000, "login")
+        test_session("sub", NOW, "login")
     }
 
     const NOW: OffsetDateTime = datetime!(1970-01-01 00:16:40 UTC);
@@ -349,7 +381,7 @@ mod tests {
         let original = session();
         let parsed = Session::read(&original.write(), NOW).unwrap();
         assert_eq!(original.nonce().unwrap(), parsed.nonce().unwrap());
-        assert_eq!(parsed.login_time(), 1000);
+        assert_eq!(parsed.login_time(), NOW);
     }
 
     #[test]
@@ -360,13 +392,8 @@ mod tests {
             assert!(!text.contains(newer_field), "{text}");
         }
         let session = Session::read(text.as_bytes(), NOW).unwrap();
-        assert_eq!(
-            (
-                session.revocation_endpoint.as_ref(),
-                session.missing_scopes(&["openid".into()])
-            ),
-            (None, None)
-        );
+        assert!(session.revocation_endpoint.is_none());
+        assert_eq!(session.missing_scopes(&["openid".into()]), None);
     }
 
     #[test]
@@ -392,11 +419,11 @@ mod tests {
     fn sends_login_token_only_if_nonce_is_lost() {
         let mut session = session();
         assert!(session.login_token_to_send().is_none());
-        session.apply_refresh(Some(test_id_token("sub", 2000, "r")), None);
+        session.apply_refresh(Some(test_id_token("sub", NOW, "r")), None);
         assert!(session.login_token_to_send().is_none());
         let without_nonce = IdToken {
             has_nonce: false,
-            ..test_id_token("sub", 2000, "r")
+            ..test_id_token("sub", NOW, "r")
         };
         session.apply_refresh(Some(without_nonce), None);
         assert_eq!(session.login_token_to_send().unwrap().expose(), "login");
@@ -414,7 +441,7 @@ mod tests {
             "a session without `exp` is refreshed at 80% of the maximum age"
         );
         for (lifetime, age) in [(3600, 480), (300, 150), (20, 10)] {
-            session.login_token_exp = Some(1000 + lifetime);
+            session.login_token_exp = Some(NOW + Duration::seconds(lifetime));
             assert!(!is_due(&session, age - 1) && is_due(&session, age), "{lifetime}");
         }
     }

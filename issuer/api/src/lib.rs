@@ -22,7 +22,7 @@ pub use code::Code;
 pub use marker::{GROUP_PREFIX, Marker};
 pub use token::Token;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
@@ -249,7 +249,8 @@ pub struct IdentityProvider {
     /// The port of the loopback redirect, for providers that match redirect URIs exactly. If absent, any free port is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redirect_port: Option<u16>,
-    /// The login flows, in order of preference. Unrecognized names become [`Flow::Other`].
+    /// The allowed login flows. The plugin chooses by whether it can open a browser, not by their order. Unrecognized
+    /// names become [`Flow::Other`].
     pub flows: Vec<Flow>,
     /// Whether tokens must be bound to the session key.
     pub binding: Binding,
@@ -349,8 +350,8 @@ pub struct LogoutRequest {
     pub lent: Option<String>,
 }
 
-/// The 201 response to `POST /v1/certificates`.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+/// The 201 response to `POST /v1/certificates`. `Debug` omits the gateway token.
+#[derive(Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CertificateResponse {
     /// PEM: the leaf, then intermediates.
@@ -385,6 +386,16 @@ pub struct CertificateResponse {
     pub bound: bool,
     /// The issuer's clock, RFC 3339.
     pub server_time: String,
+}
+
+impl fmt::Debug for CertificateResponse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CertificateResponse")
+            .field("credential_id", &self.credential_id)
+            .field("username", &self.username)
+            .field("not_after", &self.not_after)
+            .finish_non_exhaustive()
+    }
 }
 
 /// An error response (RFC 9457).

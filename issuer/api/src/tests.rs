@@ -22,7 +22,11 @@ fn rejects_unknown_request_member() {
 fn debug_redacts_tokens() {
     let request: CertificateRequest =
         from_value(json!({"idToken": "secret-one", "loginToken": "secret-two", "csr": "c"})).unwrap();
-    assert!(!format!("{request:?}").contains("secret"));
+    let response: CertificateResponse = from_value(json!({
+        "certificate": "c", "notBefore": "", "notAfter": "", "credentialId": "", "pass": "secret-three", "username": "", "uid": "",
+        "groups": [], "session": "", "sessionEnd": "", "bound": true, "serverTime": "",
+    })).unwrap();
+    assert!(!format!("{request:?} {response:?}").contains("secret"));
 }
 
 #[test]

@@ -4,16 +4,17 @@
 //! login. Each process checks these records first, so that it does not repeat a message, wait for the same timeout or open
 //! another browser.
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, path::Path};
 
 use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 
 use crate::{
-    error::Error, keys::sha256_base64url, os::state_file::StateFile, session::Session, store::Entry,
+    error::Error,
+    keys::sha256_base64url,
+    os::{clock::seconds, state_file::StateFile},
+    session::Session,
+    store::Entry,
 };
 
 /// The time after a failed login during which no process opens another browser.
@@ -34,12 +35,18 @@ const REPORT_INTERVAL: Duration = Duration::seconds(5);
 /// may have a cause that a new login fixes, such as session expiry.
 const REJECTED_LOGIN_MAX_AGE: Duration = Duration::hours(8);
 
-/// The last attempts in one home directory, keyed by the keyring entry that each tried to obtain: a credential from an issuer, or
-/// a session from an identity provider.
+/// The last attempt to obtain one keyring entry: a credential from an issuer, or a session from an identity provider.
 pub struct Attempts {
     file: StateFile<BTreeMap<String, Attempt>>,
-    state_dir: PathBuf,
+    key: String,
     now: OffsetDateTime,
+}
+
+/// Whether the user has been prompted to log in. Only a failure after the prompt delays the next login, because it interrupted the user.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    BeforePrompt,
+    AfterPrompt,
 }
 
 /// The stored record for one keyring entry. It contains no secrets.
@@ -80,14 +87,16 @@ struct RejectedLogin {
     at: OffsetDateTime,
     /// The [`Session::fingerprint`] of the rejected session.
     login: String,
-    /// The time after which a new login can succeed, as reported in the rejection. Unix seconds by the issuer's clock.
-    login_after: Option<i64>,
+    /// The time after which a new login can succeed, as reported in the rejection, by the issuer's clock.
+    #[serde(default, with = "seconds")]
+    login_after: Option<OffsetDateTime>,
 }
 
 #[derive(Serialize, Deserialize)]
 struct LastLogin {
-    /// Unix seconds by the issuer's clock.
-    time: i64,
+    /// By the issuer's clock.
+    #[serde(with = "seconds")]
+    time: OffsetDateTime,
     /// A digest of the account's `sub`.
     account: String,
 }
@@ -103,18 +112,18 @@ impl LastLogin {
 
 impl Attempts {
     /// Uses `attempts.json` in the state directory. `now` is by the local clock.
-    pub fn new(state_dir: &Path, now: OffsetDateTime) -> Self {
+    pub fn new(state_dir: &Path, entry: &Entry<'_>, now: OffsetDateTime) -> Self {
         Self {
             file: StateFile::new(state_dir.join("attempts.json")),
-            state_dir: state_dir.to_owned(),
+            key: entry.key(state_dir),
             now,
         }
     }
 
     /// Returns a failure that another process recorded since `started`, while the current process was waiting. Earlier failures are
     /// ignored, so that a process that starts after a failure makes its own attempt.
-    pub fn failure_since(&self, entry: &Entry<'_>, started: OffsetDateTime) -> Option<Error> {
-        let failure = self.last_attempt(entry).failure?;
+    pub fn failure_since(&self, started: OffsetDateTime) -> Option<Error> {
+        let failure = self.last().failure?;
         // Ignore a failure dated in the future: the clock has been set back since.
         (started <= failure.at && failure.at <= self.now).then_some(Error::RecentFailure {
             message: failure.message,
@@ -122,66 +131,63 @@ impl Attempts {
         })
     }
 
-    pub fn last_failure(&self, entry: &Entry<'_>) -> Option<String> {
-        Some(self.last_attempt(entry).failure?.message)
+    pub fn last_failure(&self) -> Option<String> {
+        Some(self.last().failure?.message)
     }
 
     /// Returns the last failure if it was a failed login within `LOGIN_RETRY_INTERVAL`.
-    pub fn recent_login_failure(&self, entry: &Entry<'_>) -> Option<Error> {
-        let was_login = self.last_attempt(entry).failure?.was_login;
-        was_login.then(|| self.failure_since(entry, self.now - LOGIN_RETRY_INTERVAL))?
+    pub fn recent_login_failure(&self) -> Option<Error> {
+        let was_login = self.last().failure?.was_login;
+        was_login.then(|| self.failure_since(self.now - LOGIN_RETRY_INTERVAL))?
     }
 
-    pub fn opened_browser_recently(&self, entry: &Entry<'_>) -> bool {
-        let browser_opened = self.last_attempt(entry).browser_opened;
+    pub fn opened_browser_recently(&self) -> bool {
+        let browser_opened = self.last().browser_opened;
         browser_opened.is_some_and(|at| self.is_within(BROWSER_INTERVAL, at))
     }
 
     /// Whether the user seems to be away, because they have ignored several login pages for this session.
-    pub fn is_unattended(&self, session: &Entry<'_>) -> bool {
-        self.last_attempt(session).unanswered_pages >= MAX_UNANSWERED_PAGES
+    pub fn is_unattended(&self) -> bool {
+        self.last().unanswered_pages >= MAX_UNANSWERED_PAGES
     }
 
     /// Records that a process without a terminal opened a login page. The page counts as unanswered until [`Self::record_login`].
-    pub fn record_unanswered_page(&self, session: &Entry<'_>) {
-        self.update(session, |attempt| {
-            attempt.unanswered_pages = attempt.unanswered_pages.saturating_add(1)
-        });
+    pub fn record_unanswered_page(&self) {
+        self.update(|attempt| attempt.unanswered_pages = attempt.unanswered_pages.saturating_add(1));
     }
 
     /// Whether prompting for a new login is pointless, because the issuer already rejected `session` immediately after its login.
     /// `login_after` is the time after which a login can succeed, according to the issuer's latest response.
-    pub fn would_reject_login(&self, entry: &Entry<'_>, session: &Session, login_after: Option<i64>) -> bool {
-        self.last_attempt(entry)
-            .rejected_login
-            .is_some_and(|rejected_login| {
-                // If the login was rejected only because it happened before `login_after`, a new login may succeed. But if the issuer has
-                // since moved `login_after` forward, it may do so after every login, and no login would ever succeed.
-                let was_early = login_after.is_some() && login_after <= rejected_login.login_after;
-                rejected_login.login == session.fingerprint()
-                    && !was_early
-                    && self.is_within(REJECTED_LOGIN_MAX_AGE, rejected_login.at)
-            })
+    pub fn would_reject_login(&self, session: &Session, login_after: Option<OffsetDateTime>) -> bool {
+        let Some(rejected) = self.last().rejected_login else {
+            return false;
+        };
+        // If the login was rejected only because it happened before `login_after`, a new login may succeed. But if the issuer has since
+        // moved `login_after` forward, it may do so after every login, and no login would ever succeed.
+        let was_early = login_after.is_some() && login_after <= rejected.login_after;
+        rejected.login == session.fingerprint()
+            && !was_early
+            && self.is_within(REJECTED_LOGIN_MAX_AGE, rejected.at)
     }
 
     /// Whether another account has logged in since `stored` began.
-    pub fn is_superseded_by_other_account(&self, entry: &Entry<'_>, stored: &Session) -> bool {
+    pub fn is_superseded_by_other_account(&self, stored: &Session) -> bool {
         let stored = LastLogin::from_session(stored);
-        let last = self.last_attempt(entry).login;
+        let last = self.last().login;
         last.is_some_and(|last| stored.time <= last.time && stored.account != last.account)
     }
 
     /// Whether the failure was reported to this caller within `REPORT_INTERVAL`.
-    pub fn was_reported(&self, entry: &Entry<'_>, caller: &str) -> bool {
-        let reported = self.last_attempt(entry).reported;
+    pub fn was_reported(&self, caller: &str) -> bool {
+        let reported = self.last().reported;
         reported
             .get(caller)
             .is_some_and(|at| self.is_within(REPORT_INTERVAL, *at))
     }
 
     /// Records that this caller was shown the failure.
-    pub fn record_reported(&self, entry: &Entry<'_>, caller: &str) {
-        self.update(entry, |attempt| {
+    pub fn record_reported(&self, caller: &str) {
+        self.update(|attempt| {
             attempt
                 .reported
                 .retain(|_, at| self.is_within(REPORT_INTERVAL, *at));
@@ -189,31 +195,36 @@ impl Attempts {
         });
     }
 
-    /// Records that a browser is being opened, or clears the record if `is_opening` is false. Returns whether the write succeeded.
-    pub fn record_browser_opened(&self, entry: &Entry<'_>, is_opening: bool) -> bool {
-        self.update(entry, |attempt| {
-            attempt.browser_opened = is_opening.then_some(self.now)
-        })
+    /// Records that a browser is being opened. Returns whether the write succeeded.
+    pub fn record_browser_opened(&self) -> bool {
+        self.update(|attempt| attempt.browser_opened = Some(self.now))
     }
 
-    /// Records a failure. `was_login` is true if the user was prompted to log in.
-    pub fn record_failure(&self, entry: &Entry<'_>, error: &Error, was_login: bool) {
+    pub fn forget_browser_opened(&self) {
+        self.update(|attempt| attempt.browser_opened = None);
+    }
+
+    pub fn record_failure(&self, error: &Error) {
+        self.record_failure_at(Stage::BeforePrompt, error);
+    }
+
+    pub fn record_failure_at(&self, stage: Stage, error: &Error) {
         // This error only repeats a failure that is already recorded.
         if matches!(error, Error::RecentFailure { .. }) {
             return;
         }
         let failure = Failure {
             at: self.now,
-            was_login,
+            was_login: stage == Stage::AfterPrompt,
             message: error.to_string(),
             hint: error.hint(),
         };
-        self.update(entry, |attempt| attempt.failure = Some(failure));
+        self.update(|attempt| attempt.failure = Some(failure));
     }
 
     /// Records that the issuer rejected a new login immediately.
-    pub fn record_rejected_login(&self, entry: &Entry<'_>, session: &Session, login_after: Option<i64>) {
-        self.update(entry, |attempt| {
+    pub fn record_rejected_login(&self, session: &Session, login_after: Option<OffsetDateTime>) {
+        self.update(|attempt| {
             // A stored `login_after` lets `would_reject_login` allow another login. Store it only for the first rejection, so that the user
             // is not prompted a third time after two consecutive logins were rejected as too early.
             let last = attempt.rejected_login.take();
@@ -227,9 +238,9 @@ impl Attempts {
     }
 
     /// Records a login and clears earlier failures.
-    pub fn record_login(&self, entry: &Entry<'_>, session: &Session) {
+    pub fn record_login(&self, session: &Session) {
         let login = Some(LastLogin::from_session(session));
-        self.update(entry, |attempt| {
+        self.update(|attempt| {
             *attempt = Attempt {
                 login,
                 ..Attempt::default()
@@ -238,24 +249,22 @@ impl Attempts {
     }
 
     /// Records that the session was logged out or revoked.
-    pub fn record_session_ended(&self, entry: &Entry<'_>) {
-        self.update(entry, |attempt| {
+    pub fn record_session_ended(&self) {
+        self.update(|attempt| {
             attempt.ended.get_or_insert(self.now);
         });
     }
 
     /// The time since the session was logged out or found revoked. `None` if the user has logged in since.
-    pub fn since_session_ended(&self, entry: &Entry<'_>) -> Option<Duration> {
-        Some(self.now - self.last_attempt(entry).ended?)
+    pub fn since_session_ended(&self) -> Option<Duration> {
+        Some(self.now - self.last().ended?)
     }
 
     /// Clears the last failure and the rejected login.
-    pub fn record_success(&self, entry: &Entry<'_>) {
-        let last = self.last_attempt(entry);
+    pub fn record_success(&self) {
+        let last = self.last();
         if last.failure.is_some() || last.rejected_login.is_some() {
-            self.update(entry, |attempt| {
-                (attempt.failure, attempt.rejected_login) = (None, None)
-            });
+            self.update(|attempt| (attempt.failure, attempt.rejected_login) = (None, None));
         }
     }
 
@@ -263,20 +272,18 @@ impl Attempts {
         (Duration::ZERO..interval).contains(&(self.now - at))
     }
 
-    fn last_attempt(&self, entry: &Entry<'_>) -> Attempt {
+    fn last(&self) -> Attempt {
         let mut attempts = self.file.read().unwrap_or_default();
-        attempts.remove(&entry.key(&self.state_dir)).unwrap_or_default()
+        attempts.remove(&self.key).unwrap_or_default()
     }
 
     /// Updates an attempt and returns whether the write succeeded. A write error is only logged, so that it does not hide the
     /// error that the user needs to see.
-    fn update(&self, entry: &Entry<'_>, update: impl FnOnce(&mut Attempt)) -> bool {
-        let key = entry.key(&self.state_dir);
-        let result = self
-            .file
-            .update(|attempts| update(attempts.entry(key).or_default()))
-            .inspect_err(|error| tracing::warn!(%error, "failed to record the result of the last attempt"));
-        result.is_ok()
+    fn update(&self, update: impl FnOnce(&mut Attempt)) -> bool {
+        let key = self.key.clone();
+        let result = self.file.update(|all| update(all.entry(key).or_default()));
+        let log = |error| tracing::warn!(%error, "failed to record the result of the last attempt");
+        result.map_err(log).is_ok()
     }
 }
 
@@ -299,11 +306,11 @@ mod tests {
     };
 
     /// A temporary directory, and a function that returns the attempts in it as seen the given number of seconds after [`START`].
-    fn temp_attempts() -> (tempfile::TempDir, impl Fn(i64) -> Attempts) {
+    fn temp_attempts() -> (tempfile::TempDir, impl Fn(Entry<'_>, i64) -> Attempts) {
         let dir = tempfile::tempdir().unwrap();
         let state = dir.path().join("state");
-        (dir, move |seconds| {
-            Attempts::new(&state, START + Duration::seconds(seconds))
+        (dir, move |entry: Entry<'_>, seconds| {
+            Attempts::new(&state, &entry, START + Duration::seconds(seconds))
         })
     }
 
@@ -311,47 +318,30 @@ mod tests {
     fn shares_recent_failures_between_processes() {
         let (_dir, attempts) = temp_attempts();
         let time_at = |seconds| START + Duration::seconds(seconds);
-        attempts(0).record_failure(&ISSUER, &Error::LoginTimeout(5), false);
-        assert!(
-            attempts(20).failure_since(&ISSUER, time_at(-20)).is_some(),
-            "a waiting process gets the failure"
-        );
-        assert!(
-            attempts(1).failure_since(&ISSUER, time_at(1)).is_none(),
-            "a later process retries"
-        );
-        assert!(
-            attempts(1).recent_login_failure(&ISSUER).is_none(),
-            "the failure was not a login failure"
-        );
-        assert!(
-            attempts(1).failure_since(&IDP, time_at(-20)).is_none(),
-            "failures are per entry"
-        );
-        attempts(0).record_failure(&IDP, &Error::LoginTimeout(5), true);
-        assert!(
-            attempts(9).recent_login_failure(&IDP).is_some()
-                && attempts(11).recent_login_failure(&IDP).is_none()
-        );
-        assert!(attempts(60).failure_since(&IDP, time_at(-60)).is_some());
-        assert!(
-            attempts(-60).failure_since(&IDP, time_at(-60)).is_none(),
-            "a record dated in the future is ignored"
-        );
-        attempts(1).record_success(&IDP);
-        assert!(attempts(1).recent_login_failure(&IDP).is_none());
-        assert!(attempts(1).failure_since(&ISSUER, time_at(0)).is_some());
+        attempts(ISSUER, 0).record_failure(&Error::LoginTimeout(5));
+        let is_shared = |entry, now, started| attempts(entry, now).failure_since(time_at(started)).is_some();
+        let delays_login = |entry, now| attempts(entry, now).recent_login_failure().is_some();
+        assert!(is_shared(ISSUER, 20, -20), "a waiting process gets the failure");
+        assert!(!is_shared(ISSUER, 1, 1), "a later process retries");
+        assert!(!delays_login(ISSUER, 1), "the user was not prompted");
+        assert!(!is_shared(IDP, 1, -20), "failures are per entry");
+        attempts(IDP, 0).record_failure_at(Stage::AfterPrompt, &Error::LoginTimeout(5));
+        assert!(delays_login(IDP, 9) && !delays_login(IDP, 11));
+        assert!(is_shared(IDP, 60, -60));
+        assert!(!is_shared(IDP, -60, -60), "a record in the future is ignored");
+        attempts(IDP, 1).record_success();
+        assert!(!delays_login(IDP, 1) && is_shared(ISSUER, 1, 0));
     }
 
     #[test]
     fn remembers_opened_browser_for_an_hour() {
         let (_dir, attempts) = temp_attempts();
-        assert!(!attempts(0).opened_browser_recently(&ISSUER));
-        attempts(0).record_browser_opened(&ISSUER, true);
-        attempts(1).record_success(&ISSUER);
+        assert!(!attempts(ISSUER, 0).opened_browser_recently());
+        attempts(ISSUER, 0).record_browser_opened();
+        attempts(ISSUER, 1).record_success();
         assert!(
-            attempts(3599).opened_browser_recently(&ISSUER)
-                && !attempts(3600).opened_browser_recently(&ISSUER)
+            attempts(ISSUER, 3599).opened_browser_recently()
+                && !attempts(ISSUER, 3600).opened_browser_recently()
         );
     }
 
@@ -359,26 +349,26 @@ mod tests {
     fn three_unanswered_pages_mean_unattended_until_login() {
         let (_dir, attempts) = temp_attempts();
         for _ in 0..3 {
-            assert!(!attempts(0).is_unattended(&IDP));
-            attempts(0).record_unanswered_page(&IDP);
+            assert!(!attempts(IDP, 0).is_unattended());
+            attempts(IDP, 0).record_unanswered_page();
         }
-        assert!(attempts(86_400).is_unattended(&IDP));
-        attempts(86_400).record_login(&IDP, &test_session("a", 1000, "t"));
-        assert!(!attempts(86_400).is_unattended(&IDP));
+        assert!(attempts(IDP, 86_400).is_unattended());
+        attempts(IDP, 86_400).record_login(&test_session("a", START, "t"));
+        assert!(!attempts(IDP, 86_400).is_unattended());
     }
 
     #[test]
     fn suppresses_repeated_report_to_same_caller() {
         let (_dir, attempts) = temp_attempts();
-        assert!(!attempts(0).was_reported(&ISSUER, "kubectl 7"));
-        attempts(0).record_reported(&ISSUER, "kubectl 7");
-        let was_reported = |seconds, entry, caller| attempts(seconds).was_reported(entry, caller);
-        assert!(was_reported(0, &ISSUER, "kubectl 7") && was_reported(4, &ISSUER, "kubectl 7"));
-        assert!(!was_reported(5, &ISSUER, "kubectl 7") && !was_reported(-1, &ISSUER, "kubectl 7"));
-        assert!(!was_reported(0, &ISSUER, "kubectl 8") && !was_reported(0, &IDP, "kubectl 7"));
-        attempts(60).record_reported(&ISSUER, "kubectl 8");
+        assert!(!attempts(ISSUER, 0).was_reported("kubectl 7"));
+        attempts(ISSUER, 0).record_reported("kubectl 7");
+        let was_reported = |seconds, entry, caller| attempts(entry, seconds).was_reported(caller);
+        assert!(was_reported(0, ISSUER, "kubectl 7") && was_reported(4, ISSUER, "kubectl 7"));
+        assert!(!was_reported(5, ISSUER, "kubectl 7") && !was_reported(-1, ISSUER, "kubectl 7"));
+        assert!(!was_reported(0, ISSUER, "kubectl 8") && !was_reported(0, IDP, "kubectl 7"));
+        attempts(ISSUER, 60).record_reported("kubectl 8");
         assert!(
-            !was_reported(0, &ISSUER, "kubectl 7"),
+            !was_reported(0, ISSUER, "kubectl 7"),
             "the first caller is forgotten"
         );
     }
@@ -386,9 +376,10 @@ mod tests {
     #[test]
     fn rejected_login_suppresses_prompts_until_expiry_or_success() {
         let (_dir, attempts) = temp_attempts();
-        let (rejected_session, other_session) = (test_session("a", 1000, "t"), test_session("a", 1000, "t"));
-        attempts(0).record_rejected_login(&ISSUER, &rejected_session, None);
-        let would_reject = |seconds, session| attempts(seconds).would_reject_login(&ISSUER, session, None);
+        let rejected_session = test_session("a", START, "t");
+        let other_session = test_session("a", START, "t");
+        attempts(ISSUER, 0).record_rejected_login(&rejected_session, None);
+        let would_reject = |seconds, session| attempts(ISSUER, seconds).would_reject_login(session, None);
         let max_age = REJECTED_LOGIN_MAX_AGE.whole_seconds();
         assert!(would_reject(0, &rejected_session) && would_reject(max_age - 1, &rejected_session));
         assert!(!would_reject(0, &other_session) && !would_reject(max_age, &rejected_session));
@@ -396,7 +387,7 @@ mod tests {
             !would_reject(-1, &rejected_session),
             "a record dated in the future is ignored"
         );
-        attempts(1).record_success(&ISSUER);
+        attempts(ISSUER, 1).record_success();
         assert!(!would_reject(1, &rejected_session));
     }
 
@@ -404,13 +395,13 @@ mod tests {
     fn stops_after_two_logins_rejected_as_too_early() {
         let (_dir, attempts) = temp_attempts();
         let gives_up_after_rejection = |seconds| {
-            let session = test_session("a", 1000, "t");
-            attempts(seconds).record_rejected_login(&ISSUER, &session, Some(5000));
-            attempts(seconds + 1).would_reject_login(&ISSUER, &session, Some(5000))
+            let session = test_session("a", START, "t");
+            attempts(ISSUER, seconds).record_rejected_login(&session, Some(START));
+            attempts(ISSUER, seconds + 1).would_reject_login(&session, Some(START))
         };
         assert!(!gives_up_after_rejection(0), "a second login may still succeed");
         assert!(gives_up_after_rejection(60) && gives_up_after_rejection(120));
-        attempts(121).record_success(&ISSUER);
+        attempts(ISSUER, 121).record_success();
         assert!(!gives_up_after_rejection(180));
     }
 }

@@ -9,8 +9,7 @@ use tokio::time::timeout;
 
 use crate::{
     auth::{
-        context::AuthContext,
-        credential::Credential,
+        context::{AuthContext, Purpose, TrustedContext},
         streams::{Lease, Progress},
     },
     config::{settings::IssuerUrl, trusted_issuers::TrustedIssuer},
@@ -57,13 +56,13 @@ pub fn state(store: &Store, entry: &Entry<'_>) -> Option<Record> {
 }
 
 /// Records the progress of the current process.
-pub fn record(context: &AuthContext<'_>, progress: &Progress) {
-    let key = context.credential_entry().key(&context.store.metadata_dir());
+pub fn record(ctx: &AuthContext<'_>, progress: &Progress) {
+    let key = ctx.credential_entry().key(&ctx.store.metadata_dir());
     let record = Record {
         pid: Some(std::process::id()),
         progress: progress.clone(),
     };
-    let file = records(context.store);
+    let file = records(ctx.store);
     if file
         .read()
         .is_ok_and(|records| records.get(&key) == Some(&record))
@@ -76,10 +75,10 @@ pub fn record(context: &AuthContext<'_>, progress: &Progress) {
 }
 
 /// Makes the current process the background process. Returns `None` if there already is one.
-pub async fn lock(context: &AuthContext<'_>) -> Option<LockGuard> {
-    let entry = context.credential_entry();
-    context
-        .locks()
+pub async fn lock(ctx: &AuthContext<'_>) -> Option<LockGuard> {
+    let entry = ctx.credential_entry();
+    let locks = ctx.locks();
+    locks
         .acquire(&entry, LockKind::Background, HANDOVER_TIMEOUT)
         .await
         .ok()
@@ -94,14 +93,12 @@ pub fn arguments<'a>(issuer: &'a str, profile: &'a str) -> [String; 3] {
     ]
 }
 
-/// Stores a new credential, and starts the background process if the gateway requires renewals.
-pub fn save_and_start(context: &AuthContext<'_>, credential: &Credential) {
-    context.save_credential(credential);
-    if credential.requires_renewal()
-        && !context.settings.is_background
-        && let Err(error) = spawn_detached(&arguments(context.issuer.as_str(), &context.settings.profile))
+/// Starts the background process, unless this is that process.
+pub fn start(ctx: &AuthContext<'_>) {
+    if ctx.purpose != Purpose::Background
+        && let Err(error) = spawn_detached(&arguments(ctx.issuer.as_str(), &ctx.settings.profile))
     {
-        context.say(&format!(
+        ctx.say(&format!(
             "cannot start the background process that renews your session, so shells and watches will be closed after a few minutes: {error}"
         ));
     }
@@ -109,19 +106,15 @@ pub fn save_and_start(context: &AuthContext<'_>, credential: &Credential) {
 
 /// Warns that a login replaces a session that has open requests. They are not handed over to the new session, because that would also keep
 /// a thief's requests open.
-pub async fn warn_before_login(context: &AuthContext<'_>, trusted: &TrustedIssuer) {
-    let issuers = context
-        .trusted_issuers()
-        .sharing_session(&trusted.identity_provider)
-        .unwrap_or_default();
+pub async fn warn_before_login(ctx: &TrustedContext<'_>) {
+    let issuers = ctx.issuers_sharing_session().unwrap_or_default();
     let count_open = async |trusted: &TrustedIssuer| {
         let issuer = &IssuerUrl::parse(&trusted.url).ok()?;
-        let context = AuthContext { issuer, ..*context };
-        let record =
-            state(context.store, &context.credential_entry()).filter(|record| record.pid.is_some())?;
+        let ctx = AuthContext { issuer, ..**ctx };
+        let record = state(ctx.store, &ctx.credential_entry()).filter(|record| record.pid.is_some())?;
         // Ask the gateway, because the record does not include the requests of the last minute.
-        let lease = Lease::from_credential(&context.credential()?, context.clock.now())?;
-        let count = match timeout(WARNING_TIMEOUT, lease.present(&context)).await {
+        let lease = Lease::from_credential(&ctx.credential()?, ctx.clock.now())?;
+        let count = match timeout(WARNING_TIMEOUT, lease.present(&ctx)).await {
             Ok(Ok(response)) => response.open_requests,
             _ => record.progress.open_requests,
         };
@@ -130,7 +123,7 @@ pub async fn warn_before_login(context: &AuthContext<'_>, trusted: &TrustedIssue
     let counts = stream::iter(&issuers).map(count_open).buffered(MAX_CONCURRENCY);
     let counts: Vec<_> = counts.collect::<Vec<_>>().await.into_iter().flatten().collect();
     if !counts.is_empty() {
-        context.say(&format!(
+        ctx.say(&format!(
             "this login replaces your session, so its open shells, port forwards and watches will be closed within minutes: {}\n  \
              next: to keep them, press Ctrl-C instead of logging in",
             counts.join(", ")

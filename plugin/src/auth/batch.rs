@@ -6,14 +6,16 @@
 use std::{cell::RefCell, collections::HashMap, rc::Rc};
 
 use gatepass_api::Code;
+use time::Duration;
 use tokio::sync::OnceCell;
 
 use crate::{
     auth::{
-        context::AuthContext,
+        context::{AuthContext, TrustedContext},
         credential::Credential,
+        exchange::{self, Scope},
         login::check_settings,
-        renewal::{Renewal, Scope, build_credential, exchange, request_certificate, session_lifetime},
+        renewal::with_session,
     },
     clients::issuer::IssuerError,
     config::{
@@ -33,22 +35,26 @@ pub struct Batch {
     /// By profile, identity provider and client ID.
     sessions: RefCell<HashMap<[String; 3], Rc<OnceCell<SharedSession>>>>,
     /// The session lifetimes that issuers granted, by issuer URL. Contains only values that exceed the one in the trusted issuers file.
-    lifetimes: RefCell<HashMap<String, Option<i64>>>,
+    lifetimes: RefCell<HashMap<String, Option<Duration>>>,
 }
 
-type SharedSession = Result<Renewal<Session>, SharedFailure>;
+type SharedSession = Result<Session, SharedFailure>;
 
 /// An error in reading or refreshing a session, which every cluster that shares the session reports.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{message}")]
-struct SharedFailure {
-    message: String,
-    hint: Option<String>,
+enum SharedFailure {
+    #[error("{0}")]
+    LoginNeeded(String),
+    #[error("{message}")]
+    Other { message: String, hint: Option<String> },
 }
 
 impl CommandError for SharedFailure {
     fn hint(&self) -> Option<String> {
-        self.hint.clone()
+        match self {
+            Self::LoginNeeded(_) => None,
+            Self::Other { hint, .. } => hint.clone(),
+        }
     }
 }
 
@@ -65,29 +71,24 @@ impl Batch {
     }
 
     /// Returns the issuer's pins and the shared session, or `None` if the issuer is not yet trusted or requires more OAuth scopes.
-    pub async fn session(
+    pub async fn session<'a>(
         &self,
-        context: &AuthContext<'_>,
-    ) -> Result<Option<(&TrustedIssuer, Session)>, Error> {
-        let Some(trusted) = self.issuers.get(context.issuer.as_str()) else {
+        ctx: &AuthContext<'a>,
+    ) -> Result<Option<(TrustedContext<'a>, Session)>, Error> {
+        let Some(trusted) = self.issuers.get(ctx.issuer.as_str()) else {
             return Ok(None);
         };
-        check_settings(context, trusted)?;
+        check_settings(ctx, trusted)?;
         let idp = &trusted.identity_provider;
-        let cache_key = [&context.settings.profile, &idp.issuer, &idp.client_id].map(String::clone);
+        let cache_key = [&ctx.settings.profile, &idp.issuer, &idp.client_id].map(String::clone);
         let session_cell = Rc::clone(self.sessions.borrow_mut().entry(cache_key).or_default());
-        let session = match session_cell
-            .get_or_init(|| self.load_session(context, trusted))
-            .await
-        {
-            Ok(Renewal::Success(session)) if session.missing_scopes(&idp.scopes).is_some() => {
-                return Ok(None);
-            }
-            Ok(Renewal::Success(session)) => session,
-            Ok(Renewal::LoginNeeded(reason)) => return Err(context.login_required(reason.clone())),
-            Err(failure) => return Err(failure.clone().into()),
-        };
-        Ok(Some((trusted, Session::clone(session))))
+        let shared = session_cell.get_or_init(|| self.load_session(ctx, trusted));
+        match shared.await {
+            Ok(session) if session.missing_scopes(&idp.scopes).is_some() => Ok(None),
+            Ok(session) => Ok(Some((ctx.with_pins(trusted.clone()), session.clone()))),
+            Err(SharedFailure::LoginNeeded(reason)) => Err(ctx.login_required(reason.clone())),
+            Err(failure) => Err(failure.clone().into()),
+        }
     }
 
     /// Whether the issuer requires a newer ID token or has revoked the session, which only the standard renewal can handle.
@@ -96,65 +97,55 @@ impl Batch {
     }
 
     /// Requests a credential with the shared session. Returns `None` if the caller must fall back to the standard renewal.
-    pub async fn credential(&self, context: &AuthContext<'_>) -> Result<Option<Credential>, Error> {
-        let Some((trusted, ref session)) = self.session(context).await? else {
+    pub async fn credential(&self, ctx: &AuthContext<'_>) -> Result<Option<Credential>, Error> {
+        let Some((ref ctx, ref session)) = self.session(ctx).await? else {
             return Ok(None);
         };
         let key = CredentialKey::generate()?;
-        let issued = match request_certificate(context, trusted, session, key.csr()?, Scope::Standard).await {
-            Err(Error::Issuer(error)) if Self::needs_standard_renewal(&error) => {
-                return Ok(None);
-            }
+        let issued = match exchange::send(ctx, session, key.csr()?, Scope::Standard).await {
+            Err(Error::Issuer(error)) if Self::needs_standard_renewal(&error) => return Ok(None),
             issued => issued?,
         };
-        let lifetime = session_lifetime(&issued, session);
-        if lifetime > trusted.longest_session_seconds {
-            self.lifetimes.borrow_mut().insert(trusted.url.clone(), lifetime);
+        let lifetime = exchange::session_lifetime(&issued, session);
+        if lifetime > ctx.pins.longest_session {
+            self.lifetimes.borrow_mut().insert(ctx.pins.url.clone(), lifetime);
         }
-        build_credential(context, issued, &key, session.fingerprint(), None).map(Some)
+        exchange::accept(ctx, issued, &key).map(Some)
     }
 
     /// Reads the session and refreshes it if necessary. Also records the session in the trusted issuers file for every issuer that may
     /// receive it, so that a logout contacts all of those issuers.
-    async fn load_session(&self, context: &AuthContext<'_>, trusted: &TrustedIssuer) -> SharedSession {
+    async fn load_session(&self, ctx: &AuthContext<'_>, trusted: &TrustedIssuer) -> SharedSession {
         // Skip the scope check here, because `credential` checks each cluster's scopes separately.
         let mut without_scopes = trusted.clone();
         without_scopes.identity_provider.scopes.clear();
         let clone_session = async |session: &Session| Ok(session.clone());
-        let loaded = exchange(
-            context,
-            &without_scopes,
-            context.clock.now(),
-            clone_session,
-            |_| {},
-        )
-        .await;
-        if let Ok(Renewal::Success(session)) = &loaded {
-            let login = session.fingerprint();
-            let is_unrecorded = |issuer: &TrustedIssuer| {
-                self.issuers.contains_key(&issuer.url)
-                    && issuer
-                        .identity_provider
-                        .shares_session_with(&without_scopes.identity_provider)
-                    && !issuer.logins.contains(&login)
-            };
-            if self.issuers.values().any(is_unrecorded) {
-                self.update_issuers(|issuer| {
-                    if is_unrecorded(issuer) {
-                        issuer.record_login(&context.settings.profile, &login);
-                    }
-                });
+        let loaded = with_session(&ctx.with_pins(without_scopes), clone_session).await;
+        let session = loaded.map_err(|error| match error {
+            // A rejection after a login is specific to the cluster that `ctx` names. A new login can still succeed at the others.
+            Error::LoginRequired { why, .. } | Error::RejectedAfterLogin(why) => {
+                SharedFailure::LoginNeeded(why)
             }
-        }
-        loaded.or_else(|error| match error {
-            // The rejection is specific to the cluster that `context` names, so do not share it as a failure. A new login can still succeed
-            // at the other clusters.
-            Error::RejectedAfterLogin(reason) => Ok(Renewal::LoginNeeded(reason)),
-            error => Err(SharedFailure {
+            error => SharedFailure::Other {
                 message: error.to_string(),
                 hint: error.hint(),
-            }),
-        })
+            },
+        })?;
+        let login = session.fingerprint();
+        let idp = &trusted.identity_provider;
+        let is_unrecorded = |issuer: &TrustedIssuer| {
+            self.issuers.contains_key(&issuer.url)
+                && issuer.identity_provider.shares_session_with(idp)
+                && !issuer.logins.contains(&login)
+        };
+        if self.issuers.values().any(is_unrecorded) {
+            self.update_issuers(|issuer| {
+                if is_unrecorded(issuer) {
+                    issuer.record_login(&ctx.settings.profile, &login);
+                }
+            });
+        }
+        Ok(session)
     }
 
     /// Records the session lifetimes that the issuers granted.
@@ -163,7 +154,7 @@ impl Batch {
         if !lifetimes.is_empty() {
             self.update_issuers(|issuer| {
                 let granted = lifetimes.get(&issuer.url).copied().flatten();
-                issuer.longest_session_seconds = granted.max(issuer.longest_session_seconds);
+                issuer.longest_session = granted.max(issuer.longest_session);
             });
         }
     }
@@ -180,27 +171,20 @@ impl Batch {
 mod tests {
     use super::*;
     use crate::{
-        os::clock::{Clock as _, SystemClock},
-        session::{test_id_token, test_session},
+        auth::renewal::tests::expired_session,
         tests::fake_home::{FakeHome, UNREACHABLE_URL},
     };
 
     #[tokio::test]
     async fn rejection_by_one_cluster_does_not_prevent_login() {
         let home = FakeHome::new(UNREACHABLE_URL, true);
-        let (trusted, context) = (home.trust(|_| {}), home.context());
-        // The ID token has expired, and there is no refresh token.
-        let login_time = SystemClock.now().unix_timestamp() - 7200;
-        let mut session = test_session("alice", login_time, "t");
-        let mut expired = test_id_token("alice", login_time, "t");
-        expired.exp = Some(login_time + 60);
-        session.apply_refresh(Some(expired), None);
-        home.save_session(&trusted, &session);
-        let attempts = context.attempts();
-        attempts.record_rejected_login(&context.credential_entry(), &session, None);
+        let ctx = home.trusted(|_| {});
+        let session = expired_session();
+        ctx.save_session(&session, "session");
+        ctx.attempts().record_rejected_login(&session, None);
 
-        let batch = Batch::new(context.trusted_issuers(), &[context.issuer]).unwrap();
-        let error = batch.credential(&context).await.err().unwrap();
+        let batch = Batch::new(ctx.trusted_issuers(), &[ctx.issuer]).unwrap();
+        let error = batch.credential(&ctx).await.err().unwrap();
         assert!(matches!(error, Error::LoginRequired { .. }), "{error}");
     }
 }

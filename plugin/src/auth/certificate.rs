@@ -1,6 +1,7 @@
 //! Validates an issued certificate before it is stored, so that kubectl does not receive an unusable certificate from the cache.
 
 use gatepass_api::{CertificateResponse, revocation::CREDENTIAL_ID_PREFIX};
+use time::OffsetDateTime;
 use x509_parser::pem::parse_x509_pem;
 
 use crate::keys::{CredentialKey, sha256_hex};
@@ -20,9 +21,12 @@ pub fn credential_id(der: &[u8]) -> String {
     format!("{CREDENTIAL_ID_PREFIX}{}", sha256_hex(der))
 }
 
-/// Checks that the certificate matches `key` and the credential ID in the response. Returns the certificate's own expiry in Unix
-/// seconds, because that is what the API server enforces.
-pub fn check(response: &CertificateResponse, key: &CredentialKey) -> Result<i64, CertificateError> {
+/// Checks that the certificate matches `key` and the credential ID in the response. Returns the certificate's own expiry,
+/// because that is what the API server enforces.
+pub fn check(
+    response: &CertificateResponse,
+    key: &CredentialKey,
+) -> Result<OffsetDateTime, CertificateError> {
     let (_, leaf) =
         parse_x509_pem(response.certificate.as_bytes()).map_err(|_| CertificateError::Malformed)?;
     let certificate = leaf.parse_x509().map_err(|_| CertificateError::Malformed)?;
@@ -32,7 +36,7 @@ pub fn check(response: &CertificateResponse, key: &CredentialKey) -> Result<i64,
     if response.credential_id != credential_id(&leaf.contents) {
         return Err(CertificateError::CredentialIdMismatch);
     }
-    Ok(certificate.validity().not_after.timestamp())
+    Ok(certificate.validity().not_after.to_datetime())
 }
 
 #[cfg(test)]
@@ -42,6 +46,7 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
     use super::*;
+    use crate::auth::credential::tests::issuer_response;
 
     fn response(key: &CredentialKey) -> CertificateResponse {
         let pair = KeyPair::from_pem(&key.pem()).unwrap();
@@ -54,34 +59,22 @@ mod tests {
                 HEXLOWER.encode(digest(&SHA256, certificate.der()).as_ref())
             ),
             certificate: certificate.pem(),
-            not_before: String::new(),
             not_after: "9999-12-31T00:00:00Z".into(),
-            username: String::new(),
-            uid: String::new(),
-            groups: vec![],
-            missing_groups_claim: None,
-            warnings: vec![],
-            pass: None,
-            session: String::new(),
-            session_end: String::new(),
-            bound: true,
-            server_time: String::new(),
+            ..issuer_response("alice")
         }
     }
 
     #[test]
     fn takes_expiry_from_certificate() {
         let key = CredentialKey::generate().unwrap();
-        let not_after = date_time_ymd(2026, 11, 22).unix_timestamp();
-        assert_eq!(check(&response(&key), &key), Ok(not_after));
+
+        assert_eq!(check(&response(&key), &key), Ok(date_time_ymd(2026, 11, 22)));
     }
 
     #[test]
     fn rejects_unusable_certificate() {
-        let (key, other_key) = (
-            CredentialKey::generate().unwrap(),
-            CredentialKey::generate().unwrap(),
-        );
+        let key = CredentialKey::generate().unwrap();
+        let other_key = CredentialKey::generate().unwrap();
         assert_eq!(
             check(&response(&other_key), &key).err(),
             Some(CertificateError::KeyMismatch)

@@ -1,36 +1,44 @@
 //! [`AuthContext`]: the settings, issuer, store, clock and terminal that one command works with.
 
+use std::ops::Deref;
+
 use time::{Duration, OffsetDateTime};
 
 #[cfg(unix)]
 use crate::auth::forwarded_sockets;
 use crate::{
-    auth::{
-        attempts::Attempts,
-        credential::{Credential, Freshness},
-    },
+    auth::{attempts::Attempts, credential::Credential},
     clients::{
         issuer::{IssuerClient, IssuerError},
-        ssh_agent::SshAgent,
+        ssh_agent::{SshAgent, extra_timeout},
     },
     config::{
         settings::{IssuerUrl, Settings},
-        trusted_issuers::{TrustedIssuer, TrustedIssuersFile},
+        trusted_issuers::{TrustError, TrustedIssuer, TrustedIssuersFile},
     },
     error::Error,
+    http::Route,
     os::{
         clock::{Clock, describe_offset},
+        files::LockGuard,
         paths::Paths,
         terminal::Ui,
     },
     session::Session,
-    store::{Entry, Store, StoreError, lock::Locks},
+    store::{
+        Entry, Store, StoreError,
+        lock::{LockError, LockKind, Locks},
+    },
 };
 
-/// The `consequence` argument of [`AuthContext::warn_not_saved`] when a session could not be stored.
-pub const LOG_IN_AGAIN: &str = "you will have to log in again when the credential expires";
+/// How long to wait for another process's refresh, which takes one request and a few keyring reads.
+const REFRESH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(45);
+
+/// How long to wait for another process to obtain this cluster's certificate: a refresh and two issuer requests with retries.
+const ISSUE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
 
 /// The settings and services that a command uses to authenticate.
+#[derive(Clone, Copy)]
 pub struct AuthContext<'a> {
     pub settings: &'a Settings,
     /// The issuer to get a credential from.
@@ -43,6 +51,19 @@ pub struct AuthContext<'a> {
     pub ui: &'a dyn Ui,
     /// Digest of the target API server's CA, if kubectl provided it.
     pub cluster_ca: Option<&'a str>,
+    /// The proxy or tunnel to the issuer, if the kubeconfig specifies one.
+    pub route: Option<&'a Route>,
+    pub purpose: Purpose,
+}
+
+/// What a credential is obtained for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    Command,
+    /// A client library other than client-go, which connects to a gateway and may run the plugin only once.
+    Library,
+    /// The background process that renews while streams are open.
+    Background,
 }
 
 /// Returns the stored session and the name of the backend that holds it. `(None, Some(backend))` means that the entry exists but is
@@ -55,13 +76,34 @@ pub fn stored_session(
     let Some(found) = store.find(entry)? else {
         return Ok((None, None));
     };
-    let attempts = Attempts::new(&store.metadata_dir(), now);
-    let session = Session::read(&found.secret, now)
-        .filter(|stored| !attempts.is_superseded_by_other_account(entry, stored));
+    let attempts = Attempts::new(&store.metadata_dir(), entry, now);
+    let session = Session::read(&found.secret, now);
+    let session = session.filter(|stored| !attempts.is_superseded_by_other_account(stored));
     Ok((session, Some(found.backend)))
 }
 
-impl AuthContext<'_> {
+impl<'a> AuthContext<'a> {
+    pub fn new(
+        issuer: &'a IssuerUrl,
+        settings: &'a Settings,
+        paths: &'a Paths,
+        store: &'a Store,
+        clock: &'a dyn Clock,
+        ui: &'a dyn Ui,
+    ) -> Self {
+        Self {
+            settings,
+            issuer,
+            paths,
+            store,
+            clock,
+            ui,
+            cluster_ca: None,
+            route: None,
+            purpose: Purpose::Command,
+        }
+    }
+
     /// Prints a message for the user, prefixed with the program name.
     pub fn say(&self, text: &str) {
         self.ui.say(&format!("kubectl-gatepass: {text}"));
@@ -72,6 +114,13 @@ impl AuthContext<'_> {
         Locks::new(self.store.metadata_dir().join("locks"))
     }
 
+    /// Acquires the lock for obtaining this cluster's certificate.
+    pub async fn lock_credential(&self) -> Result<LockGuard, LockError> {
+        let entry = self.credential_entry();
+        let timeout = ISSUE_TIMEOUT + extra_timeout(self.settings);
+        self.locks().acquire(&entry, LockKind::Issue, timeout).await
+    }
+
     pub fn agent(&self) -> SshAgent<'_> {
         SshAgent {
             settings: self.settings,
@@ -80,12 +129,24 @@ impl AuthContext<'_> {
         }
     }
 
+    /// The attempts to obtain this cluster's credential.
     pub fn attempts(&self) -> Attempts {
-        Attempts::new(&self.store.metadata_dir(), self.clock.now())
+        let entry = self.credential_entry();
+        Attempts::new(&self.store.metadata_dir(), &entry, self.clock.now())
     }
 
     pub fn trusted_issuers(&self) -> TrustedIssuersFile {
         TrustedIssuersFile::new(self.paths.state_dir())
+    }
+
+    pub fn with_pins(self, pins: TrustedIssuer) -> TrustedContext<'a> {
+        TrustedContext { context: self, pins }
+    }
+
+    /// Adds the stored pins, for a command that never trusts a new issuer.
+    pub fn pinned(self) -> Result<TrustedContext<'a>, TrustError> {
+        let pins = self.trusted_issuers().find(self.issuer)?;
+        Ok(self.with_pins(pins.ok_or_else(|| TrustError::NotTrusted(self.issuer.clone()))?))
     }
 
     /// Updates the issuer's entry in the trusted issuers file. A failure is logged and does not fail the command.
@@ -102,15 +163,6 @@ impl AuthContext<'_> {
         }
     }
 
-    pub fn session_entry<'e>(&'e self, trusted: &'e TrustedIssuer) -> Entry<'e> {
-        trusted.identity_provider.session_entry(&self.settings.profile)
-    }
-
-    /// Loads the stored session. Returns `None` if there is no usable session, or if another account has logged in since it was stored.
-    pub fn session(&self, trusted: &TrustedIssuer) -> Result<Option<Session>, StoreError> {
-        Ok(stored_session(self.store, &self.session_entry(trusted), self.clock.now())?.0)
-    }
-
     /// Loads the cached credential.
     pub fn credential(&self) -> Option<Credential> {
         if !self.settings.caches_credentials {
@@ -124,31 +176,18 @@ impl AuthContext<'_> {
         stored
     }
 
-    /// Loads the cached credential if it needs no renewal. Call this again after each wait: another process may have renewed it.
-    pub fn fresh_credential(&self) -> Option<Credential> {
-        let is_fresh = |stored: &Credential| {
-            let now = self.clock.now();
-            stored.freshness(now) == Freshness::Fresh
-                && stored.matches_cluster(self.cluster_ca)
-                && (!self.settings.is_for_library || stored.is_usable_by_library(now))
-        };
-        self.credential().filter(is_fresh)
-    }
-
     /// Stores a credential. If that fails, the command still uses the credential.
     pub fn save_credential(&self, credential: &Credential) {
-        let ttl = credential.storage_ttl(self.clock.now());
-        let saved = self
-            .store
-            .save(&self.credential_entry(), &credential.write(), Some(ttl));
-        if let Err(error) = saved {
+        let ttl = Some(credential.storage_ttl(self.clock.now()));
+        let entry = self.credential_entry();
+        if let Err(error) = self.store.save(&entry, &credential.write(), ttl) {
             self.warn_not_saved("credential", "the next command will request a new one", &error);
         }
     }
 
     /// Warns the user that a secret could not be stored. `kind` names the secret, and `consequence` describes the effect on the user. If
     /// the session and the credential fail for the same reason, the reason and the hint are shown only once.
-    pub fn warn_not_saved(&self, kind: &str, consequence: &str, error: &StoreError) {
+    fn warn_not_saved(&self, kind: &str, consequence: &str, error: &StoreError) {
         self.say(&match self.store.check_hint_shown(error) {
             false => format!(
                 "the {kind} could not be stored, so {consequence}: {error}\n  next: {}",
@@ -169,18 +208,84 @@ impl AuthContext<'_> {
 
     /// Builds a client for the issuer. `ca` is the issuer's private CA, if it has one.
     pub fn issuer_client(&self, ca: Option<&str>) -> Result<IssuerClient<'_>, IssuerError> {
-        IssuerClient::new(
-            self.issuer,
-            self.settings.trust(ca),
-            self.settings.route.as_ref(),
-            self.clock,
-        )
+        IssuerClient::new(self.issuer, self.settings.trust(ca), self.route, self.clock)
+    }
+}
+
+/// A context whose issuer is trusted. Only such a context has access to the session.
+#[derive(Clone)]
+pub struct TrustedContext<'a> {
+    context: AuthContext<'a>,
+    pub pins: TrustedIssuer,
+}
+
+impl<'a> Deref for TrustedContext<'a> {
+    type Target = AuthContext<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.context
+    }
+}
+
+impl TrustedContext<'_> {
+    /// The time by the issuer's clock.
+    pub fn issuer_time(&self) -> OffsetDateTime {
+        self.clock.now() + self.pins.clock_offset()
+    }
+
+    pub fn session_entry(&self) -> Entry<'_> {
+        self.pins.identity_provider.session_entry(&self.settings.profile)
+    }
+
+    pub fn session_attempts(&self) -> Attempts {
+        let entry = self.session_entry();
+        Attempts::new(&self.store.metadata_dir(), &entry, self.clock.now())
+    }
+
+    /// Loads the stored session. Returns `None` if there is no usable session, or if another account has logged in since it was stored.
+    pub fn session(&self) -> Result<Option<Session>, StoreError> {
+        Ok(stored_session(self.store, &self.session_entry(), self.clock.now())?.0)
+    }
+
+    /// Acquires the lock for refreshing or changing the stored session.
+    pub async fn lock_session(&self) -> Result<LockGuard, LockError> {
+        let entry = self.session_entry();
+        self.locks()
+            .acquire(&entry, LockKind::Refresh, REFRESH_TIMEOUT)
+            .await
+    }
+
+    /// Stores a session, and returns whether that succeeded. `kind` names it in the warning.
+    pub fn save_session(&self, session: &Session, kind: &str) -> bool {
+        let ttl = Some(session.remaining(self.clock.now()));
+        let saved = self.store.save(&self.session_entry(), &session.write(), ttl);
+        let consequence = "you will have to log in again when the credential expires";
+        saved
+            .map_err(|error| self.warn_not_saved(kind, consequence, &error))
+            .is_ok()
+    }
+
+    /// Records that a session is about to be sent to the issuer, so that a logout contacts this issuer even if the response is lost.
+    pub fn record_session_use(&self, session: &Session) {
+        let fingerprint = session.fingerprint();
+        if !self.pins.logins.contains(&fingerprint) {
+            self.update_issuer(|trusted| trusted.record_login(&self.settings.profile, &fingerprint));
+        }
+    }
+
+    pub fn issuers_sharing_session(&self) -> Result<Vec<TrustedIssuer>, TrustError> {
+        self.trusted_issuers()
+            .sharing_session(&self.pins.identity_provider)
+    }
+
+    pub fn client(&self) -> Result<IssuerClient<'_>, IssuerError> {
+        self.issuer_client(self.pins.certificate_authority.as_deref())
     }
 
     /// Stores `offset`, the issuer's clock minus the local clock, and warns if it exceeds a minute. Does neither if the offset is within
     /// 5 s of the stored one, to avoid needless writes.
-    pub fn save_clock_offset(&self, trusted: &TrustedIssuer, offset: Duration) {
-        if (offset - trusted.clock_offset()).abs() <= Duration::seconds(5) {
+    pub fn save_clock_offset(&self, offset: Duration) {
+        if (offset - self.pins.clock_offset()).abs() <= Duration::seconds(5) {
             return;
         }
         if offset.abs() > Duration::minutes(1) {
@@ -189,7 +294,7 @@ impl AuthContext<'_> {
                 "this machine's clock is {difference} the issuer's; check this machine's time synchronization"
             ));
         }
-        self.update_issuer(|trusted| trusted.clock_offset_seconds = offset.whole_seconds());
+        self.update_issuer(|trusted| trusted.measured_offset = offset);
     }
 }
 

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use gatepass_api::{CertificateResponse, Token, gateway::Authentication};
 use serde::{Deserialize, Serialize};
-use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
+use time::{Duration, OffsetDateTime};
 use zeroize::Zeroizing;
 
 use crate::{
     clients::exec_credential::{ExecCredential, ServerKind},
     http::Route,
+    os::clock::{from_rfc3339, seconds},
     text::escape::Escaped,
 };
 
@@ -38,22 +39,23 @@ pub struct Credential {
     /// The first certificate issued for this key, if `certificate` is a later one.
     #[serde(default)]
     first_certificate: Option<String>,
-    /// The [`Session::fingerprint`](crate::session::Session::fingerprint) of the login that the credential was issued for, or the session
-    /// ID if the credential was forwarded.
+    /// With `ssh_client`, the stored form of the [`Origin`].
     #[serde(default)]
     login: String,
-    /// The ID of the SSH client that holds the session, if `kubectl gatepass ssh` forwarded the credential. Otherwise empty.
-    #[serde(default)]
-    #[serde(rename = "laptop")]
-    pub ssh_client: String,
-    /// Certificate expiry, in Unix seconds by the issuer's clock.
-    pub not_after: i64,
-    /// The time at which the credential was obtained, in Unix seconds by the local clock.
-    obtained: i64,
-    /// The time at which renewal is due, in Unix seconds by the issuer's clock.
-    renew_at: i64,
-    /// The issuer's clock minus the local clock when the credential was obtained, in seconds.
-    offset: i64,
+    #[serde(default, rename = "laptop")]
+    ssh_client: String,
+    /// Certificate expiry, by the issuer's clock.
+    #[serde(with = "seconds")]
+    pub not_after: OffsetDateTime,
+    /// When the credential was obtained, by the local clock.
+    #[serde(with = "seconds")]
+    obtained: OffsetDateTime,
+    /// When renewal is due, by the issuer's clock.
+    #[serde(with = "seconds")]
+    renew_at: OffsetDateTime,
+    /// The issuer's clock minus the local clock when the credential was obtained.
+    #[serde(with = "seconds")]
+    offset: Duration,
     /// `X509SHA256=` followed by the certificate's SHA-256 hash.
     pub credential_id: String,
     /// The certificate's common name.
@@ -77,19 +79,28 @@ pub struct Credential {
 
 const VERSION: u8 = 1;
 
-/// A credential with fewer seconds left is not served, because it could expire before the request arrives.
-const MIN_REMAINING_SECONDS: i64 = 10;
+/// A credential with less time left is not served, because it could expire before the request arrives.
+const MIN_REMAINING: Duration = Duration::seconds(10);
 
-/// Renewal is due at a random point between 70% and 85% of the lifetime, so that clients do not all renew at once. Both values are in
-/// thousandths of the lifetime.
-const RENEW_FROM_PERMILLE: i64 = 700;
-const RENEW_SPREAD_PERMILLE: i64 = 150;
+/// Renewal is due at a random point between 70% and 85% of the lifetime, so that clients do not all renew at once.
+const RENEW_FROM_PERMILLE: u32 = 700;
+const RENEW_SPREAD_PERMILLE: u32 = 150;
 
-/// Maximum certificate lifetime, in seconds.
-const MAX_LIFETIME_SECONDS: i64 = 3600;
+const MAX_LIFETIME: Duration = Duration::HOUR;
 
-/// Delay before a failed renewal is retried, in seconds.
-const RETRY_DELAY_SECONDS: i64 = 30;
+/// Delay before a failed renewal is retried.
+const RETRY_DELAY: Duration = Duration::seconds(30);
+
+/// Where a credential came from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Origin<'a> {
+    /// The login with this [`Session::fingerprint`](crate::session::Session::fingerprint).
+    Login(&'a str),
+    /// A workload, which starts a new session for each certificate.
+    Job,
+    /// The client of `kubectl gatepass ssh` with this ID, which holds the session.
+    SshClient(&'a str),
+}
 
 /// The state of a cached credential.
 #[derive(Debug, PartialEq, Eq)]
@@ -108,17 +119,16 @@ impl Credential {
     /// minus the local one, and `jitter` is a random number.
     pub fn new(
         issued: CertificateResponse,
-        not_after: i64,
+        not_after: OffsetDateTime,
         key: Zeroizing<String>,
         now: OffsetDateTime,
         offset: Duration,
         jitter: u16,
     ) -> Self {
-        let issuer_now = now.saturating_add(offset).unix_timestamp();
-        let lifetime = not_after
-            .saturating_sub(issuer_now)
-            .clamp(0, MAX_LIFETIME_SECONDS);
-        let permille = RENEW_FROM_PERMILLE + i64::from(jitter) * RENEW_SPREAD_PERMILLE / i64::from(u16::MAX);
+        let obtained = now.truncate_to_second();
+        let issuer_now = obtained.saturating_add(offset);
+        let lifetime = (not_after - issuer_now).clamp(Duration::ZERO, MAX_LIFETIME);
+        let permille = RENEW_FROM_PERMILLE + u32::from(jitter) * RENEW_SPREAD_PERMILLE / u32::from(u16::MAX);
         let escaped = |text: &String| Escaped(text).to_string();
         Self {
             version: VERSION,
@@ -132,9 +142,9 @@ impl Credential {
             login: String::new(),
             ssh_client: String::new(),
             not_after,
-            obtained: now.unix_timestamp(),
+            obtained,
             renew_at: issuer_now.saturating_add(lifetime * permille / 1000),
-            offset: offset.whole_seconds(),
+            offset,
             credential_id: escaped(&issued.credential_id),
             username: escaped(&issued.username),
             uid: escaped(&issued.uid),
@@ -149,27 +159,30 @@ impl Credential {
     /// Marks the credential as obtained for the API server with this CA. It also inherits the clusters of `previous`, which it
     /// replaces.
     pub fn with_cluster_ca(mut self, cluster_ca: Option<&str>, previous: Option<&Self>) -> Self {
-        self.clusters.extend(
-            previous
-                .into_iter()
-                .flat_map(|previous| previous.clusters.iter().cloned()),
-        );
+        let inherited = previous.into_iter().flat_map(|previous| &previous.clusters);
+        self.clusters.extend(inherited.cloned());
         self.clusters.extend(cluster_ca.map(str::to_owned));
         self
     }
 
-    /// Records the credential's login. `previous` is the previous credential with the same key.
-    pub fn with_login(mut self, login: String, previous: Option<Self>) -> Self {
-        self.login = login;
+    /// Records where the credential came from. `previous` is the previous credential with the same key.
+    pub fn with_origin(mut self, origin: Origin<'_>, previous: Option<Self>) -> Self {
+        (self.login, self.ssh_client) = match origin {
+            Origin::Login(fingerprint) => (fingerprint.into(), String::new()),
+            Origin::Job => ("job".into(), String::new()),
+            Origin::SshClient(client) => (self.session.clone(), client.into()),
+        };
         self.first_certificate =
             previous.map(|previous| previous.first_certificate.unwrap_or(previous.certificate));
         self
     }
 
-    /// Whether the next credential for this login must reuse the key. kubectl drops its open connections when its certificate changes, so
-    /// for a gateway the plugin keeps returning the first certificate, and each new gateway token must be bound to that certificate's key.
-    pub fn reuses_key(&self, login: &str) -> bool {
-        self.pass.is_some() && self.login == login
+    pub fn origin(&self) -> Origin<'_> {
+        match self.login.as_str() {
+            "job" => Origin::Job,
+            login if !login.is_empty() && login == self.session => Origin::SshClient(&self.ssh_client),
+            fingerprint => Origin::Login(fingerprint),
+        }
     }
 
     /// Whether the gateway closes this credential's open requests unless the session keeps renewing.
@@ -183,9 +196,8 @@ impl Credential {
         self.pass.as_deref()
     }
 
-    /// Whether `kubectl gatepass ssh` forwarded the credential from another machine. Only then does `login` hold the session ID.
     pub fn is_forwarded(&self) -> bool {
-        !self.login.is_empty() && self.login == self.session
+        matches!(self.origin(), Origin::SshClient(_))
     }
 
     /// Builds the `ExecCredential` for this kind of server. If the kind is unknown, returns the newest certificate and the gateway token.
@@ -212,8 +224,7 @@ impl Credential {
     /// Whether this cached credential may be returned to a client library. The library may never run the plugin again, so at least half of
     /// the lifetime must remain. `gateway` must also be set, because it tells which form of the credential the library can use.
     pub fn is_usable_by_library(&self, now: OffsetDateTime) -> bool {
-        let age = now.unix_timestamp().saturating_sub(self.obtained);
-        self.gateway.is_some() && age <= self.remaining(now).whole_seconds()
+        self.gateway.is_some() && now.truncate_to_second() - self.obtained <= self.remaining(now)
     }
 
     /// Parses a keyring entry. Returns `None` if this version cannot use it.
@@ -231,11 +242,9 @@ impl Credential {
     /// Classifies the credential at `now`, which is by the local clock.
     pub fn freshness(&self, now: OffsetDateTime) -> Freshness {
         // If the local clock was set back since issuance, the stored offset is wrong.
-        if now.unix_timestamp() < self.obtained.saturating_sub(60)
-            || self.remaining(now) < Duration::seconds(MIN_REMAINING_SECONDS)
-        {
+        if self.obtained - now > Duration::MINUTE || self.remaining(now) < MIN_REMAINING {
             Freshness::Expired
-        } else if now.unix_timestamp().saturating_add(self.offset) < self.renew_at {
+        } else if self.issuer_time(now) < self.renew_at {
             Freshness::Fresh
         } else {
             Freshness::RenewalDue
@@ -244,42 +253,33 @@ impl Credential {
 
     /// Delays the next renewal briefly after a failed one.
     pub fn postpone_renewal(mut self, now: OffsetDateTime) -> Self {
-        self.renew_at = now
-            .unix_timestamp()
-            .saturating_add(self.offset)
-            .saturating_add(RETRY_DELAY_SECONDS);
+        self.renew_at = self.issuer_time(now).saturating_add(RETRY_DELAY);
         self
     }
 
     /// The time to keep the credential in the store. With a gateway token, it is kept until the session expires, because the next
     /// credential must reuse its key.
     pub fn storage_ttl(&self, now: OffsetDateTime) -> std::time::Duration {
-        let session_end = OffsetDateTime::parse(&self.session_end, &Rfc3339).ok();
-        let ttl = match session_end.filter(|_| self.pass.is_some()) {
-            Some(session_end) => session_end - now.saturating_add(Duration::seconds(self.offset)),
-            None => self.remaining(now),
-        };
+        let session_end = from_rfc3339(&self.session_end).filter(|_| self.pass.is_some());
+        let ttl = session_end.unwrap_or(self.not_after) - self.issuer_time(now);
         ttl.max(Duration::ZERO).unsigned_abs()
     }
 
     /// The remaining lifetime. `now` is by the local clock.
     pub fn remaining(&self, now: OffsetDateTime) -> Duration {
-        Duration::seconds(
-            self.not_after
-                .saturating_sub(self.offset)
-                .saturating_sub(now.unix_timestamp()),
-        )
+        self.not_after - self.issuer_time(now)
     }
 
     /// The expiry reported to kubectl, by the local clock. It is slightly early, so that the certificate does not expire with a
     /// request in flight. It is still later than the time at which [`Self::freshness`] starts to return [`Freshness::Expired`], so kubectl
     /// never receives an expiry in the past.
     pub fn expires(&self) -> OffsetDateTime {
-        let expiry = self
-            .not_after
-            .saturating_sub(self.offset)
-            .saturating_sub(MIN_REMAINING_SECONDS / 2);
-        OffsetDateTime::from_unix_timestamp(expiry).unwrap_or(OffsetDateTime::UNIX_EPOCH)
+        let expiry = self.not_after.saturating_sub(self.offset);
+        expiry.saturating_sub(MIN_REMAINING / 2)
+    }
+
+    fn issuer_time(&self, now: OffsetDateTime) -> OffsetDateTime {
+        now.truncate_to_second().saturating_add(self.offset)
     }
 }
 
@@ -311,9 +311,23 @@ pub(crate) mod tests {
         }
     }
 
+    /// A credential that is issued at `now`, and valid for ten minutes.
+    pub(crate) fn test_credential(response: CertificateResponse, now: OffsetDateTime) -> Credential {
+        let not_after = now.truncate_to_second() + Duration::minutes(10);
+        Credential::new(
+            response,
+            not_after,
+            String::from("key").into(),
+            now,
+            Duration::ZERO,
+            0,
+        )
+    }
+
     fn credential(offset: i64, jitter: u16) -> Credential {
-        let not_after = NOW.unix_timestamp() + offset + 600;
-        let (key, offset) = (Zeroizing::new("K".into()), Duration::seconds(offset));
+        let offset = Duration::seconds(offset);
+        let not_after = NOW + offset + Duration::minutes(10);
+        let key = Zeroizing::default();
         Credential::new(issuer_response("alice"), not_after, key, NOW, offset, jitter)
     }
 
@@ -335,28 +349,15 @@ pub(crate) mod tests {
 
     #[test]
     fn inherits_clusters_of_replaced_credential() {
-        let without_cluster = credential(0, 0);
-        assert!(
-            without_cluster.matches_cluster(Some("a")) && without_cluster.matches_cluster(None),
-            "no cluster was recorded"
-        );
-        let first = without_cluster.with_cluster_ca(Some("a"), None);
-        assert!(
-            first.matches_cluster(Some("a"))
-                && first.matches_cluster(None)
-                && !first.matches_cluster(Some("b"))
-        );
+        let matches = |credential: &Credential| {
+            [None, Some("a"), Some("b"), Some("c")].map(|ca| credential.matches_cluster(ca))
+        };
+        assert_eq!(matches(&credential(0, 0)), [true; 4], "no cluster was recorded");
+        let first = credential(0, 0).with_cluster_ca(Some("a"), None);
+        assert_eq!(matches(&first), [true, true, false, false]);
         let second = credential(0, 0).with_cluster_ca(Some("b"), Some(&first));
-        assert!(
-            second.matches_cluster(Some("a"))
-                && second.matches_cluster(Some("b"))
-                && !second.matches_cluster(Some("c"))
-        );
-        assert!(
-            Credential::read(&second.write())
-                .unwrap()
-                .matches_cluster(Some("b"))
-        );
+        let second = Credential::read(&second.write()).unwrap();
+        assert_eq!(matches(&second), [true, true, true, false]);
     }
 
     #[test]
@@ -368,24 +369,17 @@ pub(crate) mod tests {
                 session_end: "2026-11-22T12:00:00Z".into(),
                 ..issuer_response("alice")
             };
-            Credential::new(
-                response,
-                NOW.unix_timestamp() + 600,
-                Zeroizing::new("K".into()),
-                NOW,
-                Duration::ZERO,
-                0,
-            )
+            test_credential(response, NOW)
         };
-        let first = issue("first", "1").with_login("login".into(), None);
-        assert!(first.reuses_key("login") && !first.reuses_key("another login"));
+        let first = issue("first", "1").with_origin(Origin::Job, None);
+
         assert_eq!(
             first.storage_ttl(NOW).as_secs(),
             12 * 3600,
             "the next credential reuses the key"
         );
-        let second = issue("second", "2").with_login("login".into(), Some(first));
-        let third = issue("third", "3").with_login("login".into(), Some(second));
+        let second = issue("second", "2").with_origin(Origin::Job, Some(first));
+        let third = issue("third", "3").with_origin(Origin::Job, Some(second));
         for (server, certificate, token) in [
             (ServerKind::Gateway, "first", Some("3")),
             (ServerKind::Api, "third", None),
@@ -410,8 +404,7 @@ pub(crate) mod tests {
 
     #[test]
     fn names_are_escaped() {
-        let key = Zeroizing::new("K".into());
-        let credential = Credential::new(issuer_response("a\u{1b}[2J"), 0, key, NOW, Duration::ZERO, 0);
+        let credential = test_credential(issuer_response("a\u{1b}[2J"), NOW);
         assert_eq!(credential.username, "a\\u{1b}[2J");
     }
 
@@ -452,23 +445,20 @@ pub(crate) mod tests {
     #[test]
     fn extreme_timestamps_do_not_panic() {
         for extreme in [i64::MIN, i64::MAX] {
-            let mut credential = credential(0, 0);
-            (credential.not_after, credential.obtained, credential.offset) = (extreme, extreme, extreme);
-            let _ = (
-                credential.freshness(NOW),
-                credential.remaining(NOW),
-                credential.expires(),
-            );
+            let mut stored = serde_json::to_value(credential(0, 0)).unwrap();
+            for member in ["notAfter", "obtained", "renewAt", "offset"] {
+                stored[member] = extreme.into();
+                let credential = Credential::read(stored.to_string().as_bytes()).unwrap();
+                let _ = (credential.freshness(NOW), credential.expires());
+            }
         }
     }
 
     #[test]
     fn round_trips_through_storage_format() {
         let original = credential(5, 9);
-        assert_eq!(
-            Credential::read(&original.write()).unwrap().not_after,
-            original.not_after
-        );
+        let parsed = Credential::read(&original.write()).unwrap();
+        assert_eq!(parsed.not_after, original.not_after);
         assert!(Credential::read(b"{}").is_none());
     }
 }

@@ -8,7 +8,7 @@ use std::{
 
 use rustix::process::geteuid;
 
-use crate::auth::credential::Credential;
+use crate::auth::credential::{Credential, Origin};
 
 /// The directory in which ssh creates the sockets.
 pub const SOCKET_DIR: &str = "/tmp";
@@ -40,5 +40,6 @@ pub fn client_id(socket: &Path) -> String {
 /// Whether a cached credential may be used for this command. A forwarded credential is not used while another SSH client is connected,
 /// because the command may come from that client's user, who shares this Unix account.
 pub fn may_use_cached(dir: &Path, stored: &Credential) -> bool {
-    !stored.is_forwarded() || sockets(dir).all(|(path, _)| client_id(&path) == stored.ssh_client)
+    !stored.is_forwarded()
+        || sockets(dir).all(|(path, _)| stored.origin() == Origin::SshClient(&client_id(&path)))
 }

@@ -15,15 +15,16 @@ mod workload;
 
 use std::{cell::Cell, time::Duration};
 
-use futures_util::future::{FutureExt as _, LocalBoxFuture};
 use gatepass_api::{Flow, IdentityProvider, seconds_dated_back};
+use time::OffsetDateTime;
 
 use crate::{
     auth::{
+        attempts::Stage,
         background,
-        context::AuthContext,
+        context::{AuthContext, TrustedContext},
         credential::Credential,
-        renewal::{self, lock_credential},
+        exchange, store,
     },
     cli::{LoginArgs, LoginFlow},
     clients::{
@@ -32,17 +33,19 @@ use crate::{
     },
     config::{settings::Settings, trusted_issuers::TrustedIssuer},
     error::Error,
-    os::clock::describe_offset,
-    session::{Commitment, Session, Tokens},
+    keys::SessionKey,
+    os::{clock::describe_offset, files::LockGuard},
+    session::{Commitment, LoginCa, Session, Tokens},
     text::{escape::Escaped, hints::login_command},
 };
 
+use browser::PendingResponse;
 pub use confirm::{Confirmation, confirm};
 use pending::PendingLogin;
 pub use pending::lock_login;
 pub use pinned::PinnedSession;
 use replace::{profile_of_same_account, replace_session, would_replace_other_account};
-pub use shared::{log_in_once, stored_fingerprint};
+pub use shared::{LoginNeed, once, retry_after_login, stored_fingerprint};
 pub use trust::{check_settings, ensure_trusted, propose_pins, show_pins, trust_for_login};
 pub use workload::{WorkloadError, credential as workload_credential};
 
@@ -56,46 +59,32 @@ pub fn total_timeout(settings: &Settings) -> Duration {
 /// Tolerated clock skew between the issuer, the identity provider and this machine.
 const LEEWAY: time::Duration = time::Duration::seconds(30);
 
-/// A login flow, which obtains tokens that carry the nonce. The browser flow also returns the response to the browser's redirect,
-/// which is held back until the result of the login is known.
-type GetTokens = for<'a> fn(
-    &'a FlowInput<'a>,
-) -> LocalBoxFuture<'a, Result<(Tokens, Option<browser::PendingResponse>), Error>>;
-
-/// The supported flows. To add one, create a module next to `login/browser.rs`, list it here, and select it in [`choose_flow`].
-const FLOWS: &[(Flow, GetTokens)] = &[
-    (Flow::Browser, |input| browser::get_tokens(input).boxed_local()),
-    (Flow::Device, |input| device::get_tokens(input).boxed_local()),
-];
+/// The flows that [`FlowInput::tokens`] implements.
+const FLOWS: [Flow; 2] = [Flow::Browser, Flow::Device];
 
 /// Selects one of the flows that the issuer offers. Without a local browser the device flow is preferred, because typing a code
 /// is easier than pasting the redirect URL.
-fn choose_flow(
-    context: &AuthContext<'_>,
-    args: &LoginArgs,
-    offered: &[Flow],
-) -> Option<&'static (Flow, GetTokens)> {
+fn choose_flow(ctx: &AuthContext<'_>, args: &LoginArgs, offered: &[Flow]) -> Option<Flow> {
     let preference_order: &[Flow] = match args.flow {
         Some(LoginFlow::Device) => &[Flow::Device],
         Some(LoginFlow::Browser | LoginFlow::Paste) => &[Flow::Browser],
-        None if opens_browser(context, args) => &[Flow::Browser, Flow::Device],
+        None if opens_browser(ctx, args) => &[Flow::Browser, Flow::Device],
         None => &[Flow::Device, Flow::Browser],
     };
-    let chosen = preference_order.iter().find(|flow| offered.contains(flow))?;
-    FLOWS.iter().find(|(flow, _)| flow == chosen)
+    let chosen = preference_order.iter().find(|flow| offered.contains(flow));
+    chosen.cloned()
 }
 
 /// Whether to open a browser on this machine.
-fn opens_browser(context: &AuthContext<'_>, args: &LoginArgs) -> bool {
+fn opens_browser(ctx: &AuthContext<'_>, args: &LoginArgs) -> bool {
     match args.flow {
         Some(flow) => flow == LoginFlow::Browser,
-        None => args.browser_command.is_some() || context.settings.has_browser,
+        None => args.browser_command.is_some() || ctx.settings.has_browser,
     }
 }
 
 struct FlowInput<'a> {
-    context: &'a AuthContext<'a>,
-    issuer: &'a TrustedIssuer,
+    context: &'a TrustedContext<'a>,
     provider: &'a Provider,
     /// The scopes, parameters and redirect port for this login.
     idp: &'a IdentityProvider,
@@ -103,103 +92,188 @@ struct FlowInput<'a> {
     args: &'a LoginArgs,
     /// Why a login is needed, for the prompt. `None` if the user ran `login` explicitly.
     reason: Option<&'a str>,
-    /// Set once the user has been prompted. If the login fails before the prompt, the next command may retry immediately, because the user
-    /// was not interrupted.
-    has_prompted: &'a Cell<bool>,
+    stage: &'a Cell<Stage>,
     /// Publishes the login URL to waiting commands. `None` when the user re-authenticates to confirm an action, because other commands must
     /// not offer that login page.
     pending: Option<&'a PendingLogin>,
 }
 
 impl FlowInput<'_> {
+    /// Obtains tokens that carry the nonce. The browser flow also returns the response to the browser's redirect, which is held back until
+    /// the result of the login is known.
+    async fn tokens(&self, flow: &Flow) -> Result<(Tokens, Option<PendingResponse>), Error> {
+        if *flow == Flow::Device {
+            return Ok((device::get_tokens(self).await?, None));
+        }
+        browser::get_tokens(self).await
+    }
+
     /// The start of the login prompt.
     fn title(&self) -> String {
-        let reason = self
-            .reason
-            .map(|reason| format!(" ({reason})"))
-            .unwrap_or_default();
-        format!("log in to cluster {}{reason}", Escaped(&self.issuer.cluster_name))
+        let reason = self.reason.map(|reason| format!(" ({reason})"));
+        let cluster = Escaped(&self.context.pins.cluster_name);
+        format!("log in to cluster {cluster}{}", reason.unwrap_or_default())
     }
 }
 
-/// Performs one login and returns its first credential. The caller must hold the lock from [`lock_login`].
-pub async fn log_in(
-    context: &AuthContext<'_>,
-    trusted: &TrustedIssuer,
+/// The outcome of [`log_in`].
+#[must_use]
+pub enum LoggedIn<'a> {
+    /// The user has logged in, and the new session is stored.
+    Session(Box<Login<'a>>),
+    /// No login was needed, because this is a workload or another process has just logged in.
+    Credential(Box<Credential>),
+}
+
+impl LoggedIn<'_> {
+    /// Obtains and stores the first credential.
+    pub async fn credential(self) -> Result<Credential, Error> {
+        let login = match self {
+            Self::Session(login) => login,
+            Self::Credential(credential) => return Ok(*credential),
+        };
+        let issued = exchange::credential(&login.ctx, &login.session).await;
+        let stored = issued.inspect(|credential| store::credential(&login.ctx, credential));
+        login.finish(stored).await
+    }
+}
+
+/// A login that has no credential yet. Until [`Self::finish`], the browser and other processes wait for it.
+pub struct Login<'a> {
+    pub ctx: TrustedContext<'a>,
+    pub session: Session,
+    account: String,
+    browser: Option<PendingResponse>,
+    credential_lock: LockGuard,
+    _login_lock: LockGuard,
+}
+
+/// Performs one login. `login_lock` comes from [`lock_login`], and `reason` is `None` if the user ran `login` explicitly.
+pub async fn log_in<'a>(
+    ctx: &TrustedContext<'a>,
+    login_lock: LockGuard,
     args: &LoginArgs,
     reason: Option<&str>,
-) -> Result<Credential, Error> {
-    if let Some(source) = &context.settings.workload {
-        return workload_credential(context, source).await;
+) -> Result<LoggedIn<'a>, Error> {
+    if let Some(source) = &ctx.settings.workload {
+        return Ok(LoggedIn::Credential(
+            workload_credential(ctx, source).await?.into(),
+        ));
     }
-    // Record a failure for the processes that are waiting on the same issuer. The user has not been prompted yet, so a later command may
-    // retry immediately.
-    let (trusted, idp_settings, get_tokens) =
-        trust::refresh_pins(context, trusted, args)
-            .await
-            .inspect_err(|error| {
-                context
-                    .attempts()
-                    .record_failure(&context.credential_entry(), error, false)
-            })?;
-    background::warn_before_login(context, &trusted).await;
-    let (has_prompted, pending) = (Cell::new(false), PendingLogin::new(context, &trusted));
-    let login = async {
-        let idp = &trusted.identity_provider;
-        let ca = idp.ca(context.settings)?;
-        let provider = Provider::discover(idp, context.settings.trust(ca.as_deref())).await?;
-        let now = || context.clock.now() + trusted.clock_offset();
-        let commitment = match &context.settings.file.session_key {
-            Some(key) => Commitment::with_key(
-                context.agent().find(key).await.map_err(IssuerError::from)?.into(),
-                now(),
-            )?,
-            None => Commitment::new(now())?,
-        };
+    // Record each failure for the processes that are waiting, and so that kubectl's next attempt does not prompt the user again.
+    let refreshed = trust::refresh_pins(ctx, args).await;
+    let (ctx, idp, flow) = refreshed.inspect_err(|error| ctx.attempts().record_failure(error))?;
+    background::warn_before_login(&ctx).await;
+    let stage = Cell::new(Stage::BeforePrompt);
+    let pending = PendingLogin::new(&ctx);
+    let authenticate = async {
+        let provider = &discover(&ctx).await?;
+        let commitment = commit_to_key(&ctx).await?;
         let input = FlowInput {
-            context,
-            issuer: &trusted,
-            provider: &provider,
-            idp: &idp_settings,
+            context: &ctx,
+            provider,
+            idp: &idp,
             nonce: &commitment.nonce,
             args,
             reason,
-            has_prompted: &has_prompted,
+            stage: &stage,
             pending: Some(&pending),
         };
-        let (tokens, browser) = get_tokens(&input).await?;
-        let account = tokens.id_token.display_name.clone();
-        let lacks_refresh_token = tokens.refresh_token.is_none()
-            && idp_settings.scopes.iter().any(|scope| scope == "offline_access");
-        let result = complete_login(context, &trusted, &commitment, tokens, reason.is_none()).await;
-        if let Some(browser) = browser {
-            browser::show_result(browser, result.as_ref().map(|_| (account.as_str(), &trusted))).await;
-        }
-        let credential = result?;
-        if lacks_refresh_token {
-            context.say(
+        Ok((input.tokens(&flow).await?, commitment))
+    };
+    let authenticated = authenticate.await;
+    pending.clear();
+    let ((tokens, browser), commitment) =
+        authenticated.inspect_err(|error| ctx.session_attempts().record_failure_at(stage.get(), error))?;
+    let account = tokens.id_token.display_name.clone();
+    match start_session(&ctx, &commitment, tokens, reason).await {
+        Ok((session, credential_lock)) => Ok(LoggedIn::Session(Box::new(Login {
+            ctx,
+            session,
+            account,
+            browser,
+            credential_lock,
+            _login_lock: login_lock,
+        }))),
+        Err(error) => report(&ctx, browser, &account, Err(error)).await,
+    }
+}
+
+impl Login<'_> {
+    /// Reports the result of the first certificate request to the browser, the terminal and the waiting processes.
+    pub async fn finish(self, result: Result<Credential, Error>) -> Result<Credential, Error> {
+        let ctx = &self.ctx;
+        let result = result.map_err(|error| self.record_rejection(error));
+        drop(self.credential_lock);
+        let credential = report(ctx, self.browser, &self.account, result).await?;
+        let session = &self.session;
+        if session.refresh_token.is_none() && session.scopes.iter().any(|scope| scope == "offline_access") {
+            ctx.say(
                 "the identity provider returned no refresh token, so you will have to log in again in a few minutes\n  next: ask your \
                  platform team to set `parameters: {prompt: consent}` for the issuer's client, under `idp` in the chart values; some \
                  providers must also allow refresh tokens for public clients",
             );
         }
         for warning in &credential.warnings {
-            context.say(&format!(
+            ctx.say(&format!(
                 "{warning}\n  next: if you lack access that you need, send this message to your platform team"
             ));
         }
-        warn_about_header_limit(context, &trusted, &credential).await;
+        warn_about_header_limit(ctx, &credential).await;
         Ok(credential)
-    };
-    let outcome = login.await;
-    pending.clear();
-    // Record the failure, or kubectl's next attempt would prompt the user again.
-    outcome.inspect_err(|error| {
-        let session_entry = context.session_entry(&trusted);
-        context
-            .attempts()
-            .record_failure(&session_entry, error, has_prompted.get());
+    }
+
+    fn record_rejection(&self, error: Error) -> Error {
+        let attempts = self.ctx.attempts();
+
+        attempts.record_failure(&error);
+        // Without this record, every later command could prompt for a login that cannot succeed.
+        if let Error::Issuer(rejection) = &error
+            && rejection.is_permanent()
+        {
+            attempts.record_rejected_login(&self.session, rejection.login_after());
+            if rejection.refresh_or_login_may_help() {
+                return Error::RejectedAfterLogin(rejection.to_string());
+            }
+        }
+        error
+    }
+}
+
+/// Shows the result of a login in the browser, and records a failure.
+async fn report<T>(
+    ctx: &TrustedContext<'_>,
+    browser: Option<PendingResponse>,
+    account: &str,
+    result: Result<T, Error>,
+) -> Result<T, Error> {
+    if let Some(browser) = browser {
+        browser::show_result(browser, result.as_ref().map(|_| (account, &ctx.pins))).await;
+    }
+    result.inspect_err(|error| {
+        ctx.session_attempts()
+            .record_failure_at(Stage::AfterPrompt, error)
     })
+}
+
+async fn discover(ctx: &TrustedContext<'_>) -> Result<Provider, Error> {
+    let idp = &ctx.pins.identity_provider;
+    let ca = idp.ca(ctx.settings)?;
+    Ok(Provider::discover(idp, ctx.settings.trust(ca.as_deref())).await?)
+}
+
+/// Chooses the session key: the configured key in the SSH agent, or else a new one.
+async fn commit_to_key(ctx: &TrustedContext<'_>) -> Result<Commitment, Error> {
+    let key = match &ctx.settings.file.session_key {
+        Some(fingerprint) => ctx
+            .agent()
+            .find(fingerprint)
+            .await
+            .map_err(IssuerError::from)?
+            .into(),
+        None => SessionKey::generate()?.1,
+    };
+    Ok(Commitment::with_key(key, ctx.issuer_time())?)
 }
 
 /// Detects clock skew by comparing the start of the login (issuer's clock) with the ID token's `iat` (identity provider's clock).
@@ -207,17 +281,22 @@ pub async fn log_in(
 /// `iat` must lie between the start of the login and its timeout, give or take [`LEEWAY`] and allowing for a provider that backdates its
 /// tokens. With more skew, the session would expire early or never become valid, at every cluster that shares it. The local clock serves as
 /// the reference to decide which of the two clocks the error reports as wrong.
-fn check_clocks(trusted: &TrustedIssuer, login_time: i64, iat: i64, timeout: Duration) -> Result<(), Error> {
-    let offset = trusted.clock_offset();
-    let iat_delay = time::Duration::seconds(iat.saturating_sub(login_time));
-    let backdating = time::Duration::seconds(seconds_dated_back(&trusted.identity_provider.issuer));
+fn check_clocks(
+    pins: &TrustedIssuer,
+    login_time: OffsetDateTime,
+    iat: OffsetDateTime,
+    timeout: Duration,
+) -> Result<(), Error> {
+    let offset = pins.clock_offset();
+    let iat_delay = iat - login_time;
+    let backdating = time::Duration::seconds(seconds_dated_back(&pins.identity_provider.issuer));
     let is_plausible = |delay: time::Duration| delay >= -LEEWAY - backdating && delay <= LEEWAY + timeout;
     if is_plausible(iat_delay) {
         return Ok(());
     }
-    let issuer = format!("the issuer {}", trusted.url);
+    let issuer = format!("the issuer {}", pins.url);
     let (server, skew, reference_clocks) = if offset.abs() <= LEEWAY {
-        let idp = format!("the identity provider {}", trusted.identity_provider.issuer);
+        let idp = format!("the identity provider {}", pins.identity_provider.issuer);
         (idp, iat_delay, "the issuer's and this machine's")
     } else if is_plausible(iat_delay + offset) {
         (issuer, -iat_delay, "the identity provider's and this machine's")
@@ -232,97 +311,66 @@ fn check_clocks(trusted: &TrustedIssuer, login_time: i64, iat: i64, timeout: Dur
     })
 }
 
-/// Replaces the old session for all clusters that share it, and obtains the first certificate.
-async fn complete_login(
-    context: &AuthContext<'_>,
-    trusted: &TrustedIssuer,
+/// Replaces the old session for all clusters that share it. Also returns the lock for the first certificate request.
+async fn start_session(
+    ctx: &TrustedContext<'_>,
     commitment: &Commitment,
     tokens: Tokens,
-    is_explicit: bool,
-) -> Result<Credential, Error> {
-    let timeout = context.settings.login_timeout();
-    check_clocks(trusted, commitment.login_time(), tokens.id_token.iat, timeout).map_err(|error| {
+    reason: Option<&str>,
+) -> Result<(Session, LockGuard), Error> {
+    let timeout = ctx.settings.login_timeout();
+    if let Err(error) = check_clocks(&ctx.pins, commitment.login_time(), tokens.id_token.iat, timeout) {
         // The timer stops while the machine is suspended, so a login can finish after its timeout. Do not report that as clock skew.
-        let now = (context.clock.now() + trusted.clock_offset()).unix_timestamp();
-        match time::Duration::seconds(now - commitment.login_time()) > LEEWAY + timeout {
-            true => Error::LoginTimeout(timeout.as_secs()),
-            false => error,
+        if ctx.issuer_time() - commitment.login_time() > LEEWAY + timeout {
+            return Err(Error::LoginTimeout(timeout.as_secs()));
         }
-    })?;
+        return Err(error);
+    }
     let account = tokens.id_token.display_name.clone();
     let mut session = Session::new(commitment, tokens);
-    session.idp_ca = Some(
-        trusted
-            .identity_provider
-            .ca(context.settings)?
-            .unwrap_or_default(),
-    );
-    if !is_explicit && would_replace_other_account(context, trusted, &session)? {
+    let ca = ctx.pins.identity_provider.ca(ctx.settings)?;
+    session.idp_ca = Some(ca.map_or(LoginCa::System, LoginCa::Pem));
+    if reason.is_some() && would_replace_other_account(ctx, &session)? {
         return Err(Error::AccountMismatch {
             account_name: account,
-            issuer: context.issuer.clone(),
-            profile: context.settings.profile.clone(),
+            issuer: ctx.issuer.clone(),
+            profile: ctx.settings.profile.clone(),
         });
     }
-    let entry = context.credential_entry();
-    let _credential_lock = lock_credential(context).await?;
-    replace_session(context, trusted, &mut session).await?;
-    if let Some(other_profile) = profile_of_same_account(context, trusted, &session) {
-        context.say(&format!(
+    let credential_lock = ctx.lock_credential().await?;
+    replace_session(ctx, &mut session).await?;
+    if let Some(other_profile) = profile_of_same_account(ctx, &session) {
+        ctx.say(&format!(
             "the profiles {} and {} now use the same account, {}: your browser was already logged in with it\n  \
              next: to use another account, run this command and open the URL that it prints in a private window: {} --flow paste",
-            Escaped(&context.settings.profile),
+            Escaped(&ctx.settings.profile),
             Escaped(&other_profile),
             Escaped(&account),
-            login_command(context.issuer.as_str(), &context.settings.profile),
+            login_command(ctx.issuer.as_str(), &ctx.settings.profile),
         ));
     }
-    let issued = renewal::obtain_credential(context, trusted, &session).await;
-    let error = match issued {
-        Ok(credential) => {
-            background::save_and_start(context, &credential);
-            return Ok(credential);
-        }
-        Err(error) => error,
-    };
-    context.attempts().record_failure(&entry, &error, false);
-    match error {
-        // Record the rejection, or every later command could prompt for a login that cannot succeed. Transient errors, such as an
-        // outage, are excluded.
-        Error::Issuer(error) if error.is_permanent() => {
-            context
-                .attempts()
-                .record_rejected_login(&entry, &session, error.login_after());
-            match error.refresh_or_login_may_help() {
-                true => Err(Error::RejectedAfterLogin(error.to_string())),
-                false => Err(error.into()),
-            }
-        }
-        error => Err(error),
-    }
+    ctx.record_session_use(&session);
+    Ok((session, credential_lock))
 }
 
 /// Warns if a proxy in front of the gateway rejects the user's bearer token as too large, because kubectl would show only the proxy's error
 /// page. The gateway is probed only if the token may exceed a common header limit.
-async fn warn_about_header_limit(context: &AuthContext<'_>, issuer: &TrustedIssuer, credential: &Credential) {
+async fn warn_about_header_limit(ctx: &TrustedContext<'_>, credential: &Credential) {
     /// The smallest common header limit is 8 KiB. Some proxies apply it to all headers together, so leave room for the other headers.
     const SAFE_TOKEN_BYTES: usize = 7 * 1024;
     let token_bytes = credential.bearer_token.as_ref().map(|token| token.expose().len());
-    let Some(gateway) = credential
-        .gateway
-        .as_ref()
-        .filter(|_| token_bytes > Some(SAFE_TOKEN_BYTES))
-    else {
+    let is_large = token_bytes > Some(SAFE_TOKEN_BYTES);
+    let Some(gateway) = credential.gateway.as_ref().filter(|_| is_large) else {
         return;
     };
     let target = proxy::Target {
-        issuer,
+        issuer: &ctx.pins,
         bearer_tokens: gateway.bearer_tokens,
         token_bytes,
-        route: context.settings.route.as_ref(),
+        route: ctx.route,
     };
-    for warning in target.warnings(context.settings).await {
-        context.say(&warning);
+    for warning in target.warnings(ctx.settings).await {
+        ctx.say(&warning);
     }
 }
 
@@ -331,6 +379,7 @@ mod tests {
     use super::*;
     use crate::{
         config::trusted_issuers::tests::pinned,
+        os::clock::from_unix,
         tests::fake_home::{FakeHome, UNREACHABLE_URL},
     };
 
@@ -353,7 +402,7 @@ mod tests {
                 flow: requested_flow,
                 ..LoginArgs::default()
             };
-            let chosen = choose_flow(&home.context(), &args, offered).map(|(flow, _)| flow.clone());
+            let chosen = choose_flow(&home.context(), &args, offered);
             assert_eq!(chosen, expected, "{requested_flow:?} {has_browser} {offered:?}");
         }
     }
@@ -363,10 +412,15 @@ mod tests {
         // Each argument is that clock's reading at the start of the login.
         let skew_message = |issuer: i64, idp: i64, machine: i64| {
             let trusted = TrustedIssuer {
-                clock_offset_seconds: issuer - machine,
+                measured_offset: time::Duration::seconds(issuer - machine),
                 ..pinned()
             };
-            let result = check_clocks(&trusted, issuer, idp, Duration::from_secs(180));
+            let result = check_clocks(
+                &trusted,
+                from_unix(issuer),
+                from_unix(idp),
+                Duration::from_secs(180),
+            );
             result.err().map(|error| error.to_string()).unwrap_or_default()
         };
         assert_eq!(
@@ -375,7 +429,7 @@ mod tests {
         );
         let mut entra = pinned();
         entra.identity_provider.issuer = "https://login.microsoftonline.com/T/v2.0".into();
-        let check_entra = |iat| check_clocks(&entra, 1000, iat, Duration::ZERO);
+        let check_entra = |iat| check_clocks(&entra, from_unix(1000), from_unix(iat), Duration::ZERO);
         assert!(check_entra(670).is_ok() && check_entra(669).is_err());
         for (clocks, expected) in [
             (

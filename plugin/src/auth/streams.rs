@@ -13,7 +13,7 @@ use gatepass_api::{
     },
 };
 use serde::{Deserialize, Serialize};
-use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
+use time::{Duration, OffsetDateTime};
 use tokio::sync::Notify;
 
 use crate::{
@@ -21,11 +21,9 @@ use crate::{
         context::AuthContext,
         credential::{Credential, Freshness},
     },
-    clients::issuer::IssuerClient,
-    config::trusted_issuers::TrustError,
     error::Error,
     http::Route,
-    os::clock::sleep,
+    os::clock::{from_rfc3339, sleep},
 };
 
 /// The grace period to assume until the gateway has responded.
@@ -62,28 +60,26 @@ impl Lease {
         })
     }
 
-    fn from_response(context: &AuthContext<'_>, issued: &Issued) -> Option<Self> {
-        let parse = |time| OffsetDateTime::parse(time, &Rfc3339).ok();
-        let lifetime = parse(&issued.response.not_after)? - parse(&issued.response.server_time)?;
-        let now = context.clock.now();
+    fn from_response(ctx: &AuthContext<'_>, issued: &Issued) -> Option<Self> {
+        let lifetime =
+            from_rfc3339(&issued.response.not_after)? - from_rfc3339(&issued.response.server_time)?;
+        let now = ctx.clock.now();
         Some(Self {
             token: Token::new(issued.response.pass.clone()?),
-            route: context.settings.route.clone(),
+            route: ctx.route.cloned(),
             renew_at: now.saturating_add(lifetime * 3 / 4),
             expires: now.saturating_add(lifetime),
         })
     }
 
     /// Presents the token to the gateway.
-    pub async fn present(&self, context: &AuthContext<'_>) -> Result<RenewalResponse, Error> {
-        let trusted = context.trusted_issuers().find(context.issuer)?;
-        let trusted = trusted.ok_or_else(|| TrustError::NotTrusted(context.issuer.clone()))?;
-        let trust = context.settings.trust(trusted.certificate_authority.as_deref());
-        let client = IssuerClient::new(context.issuer, trust, self.route.as_ref(), context.clock)?;
+    pub async fn present(&self, ctx: &AuthContext<'_>) -> Result<RenewalResponse, Error> {
+        let route = self.route.as_ref();
+        let ctx = AuthContext { route, ..*ctx }.pinned()?;
         let request = RenewalRequest {
             token: self.token.clone(),
         };
-        Ok(client.present_renewal(&request).await?)
+        Ok(ctx.client()?.present_renewal(&request).await?)
     }
 }
 
@@ -114,7 +110,7 @@ impl Failure {
 /// Presents the `latest` token regularly, and calls `renew` when that token is due and a request is open. Returns when there is no token,
 /// when it has expired and no request is open, or when it cannot be renewed without a login.
 pub async fn keep_open(
-    context: &AuthContext<'_>,
+    ctx: &AuthContext<'_>,
     latest: impl Fn() -> Option<Lease>,
     renew: impl AsyncFn() -> Result<(), Error>,
     report: impl Fn(&Progress),
@@ -126,12 +122,10 @@ pub async fn keep_open(
     let mut finished: Option<Token> = None;
     // Look for a newer token just before returning, because the command that obtained it relies on this loop.
     let is_finished = |lease: &Lease, finished: &Option<Token>| {
-        finished
-            .as_ref()
-            .is_some_and(|token| token.expose() == lease.token.expose())
+        finished.as_ref().map(Token::expose) == Some(lease.token.expose())
     };
     while let Some(mut lease) = latest().filter(|lease| !is_finished(lease, &finished)) {
-        if context.clock.now() > lease.expires.saturating_add(grace) {
+        if ctx.clock.now() > lease.expires.saturating_add(grace) {
             if progress.open_requests > 0 {
                 progress.open_requests = 0;
                 progress.failure.get_or_insert(Failure::new(
@@ -143,21 +137,21 @@ pub async fn keep_open(
             finished = Some(lease.token);
             continue;
         }
-        let mut outcome = lease.present(context).await;
+        let mut outcome = lease.present(ctx).await;
         let open_requests = match &outcome {
             Ok(response) => {
                 acknowledged = lease.expires;
                 grace = Duration::seconds(response.grace_seconds.into());
                 response.open_requests
             }
-            Err(_) if context.clock.now() <= acknowledged.saturating_add(grace) => progress.open_requests,
+            Err(_) if ctx.clock.now() <= acknowledged.saturating_add(grace) => progress.open_requests,
             Err(_) => 0,
         };
-        if open_requests > 0 && context.clock.now() >= lease.renew_at {
+        if open_requests > 0 && ctx.clock.now() >= lease.renew_at {
             outcome = match renew().await {
                 Ok(()) => {
                     lease = latest().unwrap_or(lease);
-                    lease.present(context).await
+                    lease.present(ctx).await
                 }
                 Err(error) => {
                     finished = needs_user(&error).then(|| lease.token.clone());
@@ -170,12 +164,12 @@ pub async fn keep_open(
             failure: failure(&outcome),
         };
         report(&progress);
-        let remaining = lease.expires - context.clock.now();
+        let remaining = lease.expires - ctx.clock.now();
         if progress == Progress::default() && !remaining.is_positive() {
             finished = Some(lease.token.clone());
         }
         if !is_finished(&lease, &finished) {
-            sleep(context.clock, delay(&progress, grace, remaining)).await;
+            sleep(ctx.clock, delay(&progress, grace, remaining)).await;
         }
     }
 }
@@ -221,13 +215,13 @@ pub struct HeldLease {
 
 impl HeldLease {
     /// Does nothing unless the gateway requires renewals for this token.
-    pub fn set(&self, context: &AuthContext<'_>, issued: &Issued) {
+    pub fn set(&self, ctx: &AuthContext<'_>, issued: &Issued) {
         if issued
             .gateway
             .as_ref()
             .is_some_and(|gateway| gateway.requires_renewal)
         {
-            self.lease.replace(Lease::from_response(context, issued));
+            self.lease.replace(Lease::from_response(ctx, issued));
             self.changed.notify_one();
         }
     }
@@ -235,12 +229,12 @@ impl HeldLease {
     /// Runs [`keep_open`] whenever there is a new token. `renew` must call [`Self::set`].
     pub async fn keep_open(
         &self,
-        context: &AuthContext<'_>,
+        ctx: &AuthContext<'_>,
         renew: impl AsyncFn() -> Result<(), Error>,
     ) -> Infallible {
         loop {
             self.changed.notified().await;
-            keep_open(context, || self.lease.borrow().clone(), &renew, |_| {}).await;
+            keep_open(ctx, || self.lease.borrow().clone(), &renew, |_| {}).await;
         }
     }
 }

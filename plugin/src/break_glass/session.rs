@@ -21,6 +21,7 @@ use crate::{
     auth::certificate::credential_id,
     clients::kubeconfig::same_url,
     keys::sha256_base64url,
+    os::clock::seconds,
     output::time_of_day,
     text::{escape::Escaped, hints::contexts_flags},
 };
@@ -52,14 +53,17 @@ pub struct EmergencySession {
     pub server_ca: String,
     /// The requester's name, without the `break-glass:` prefix.
     pub who: String,
-    /// Start of the certificate's validity, in Unix seconds by the API server's clock.
-    pub not_before: i64,
-    /// Expiry of the certificate, in Unix seconds by the API server's clock.
-    pub not_after: i64,
-    /// When the session was opened, in Unix seconds by the local clock.
-    opened: i64,
-    /// The API server's clock minus the local clock when the session was opened, in seconds.
-    offset: i64,
+    /// Start of the certificate's validity, by the API server's clock.
+    #[serde(with = "seconds")]
+    not_before: OffsetDateTime,
+    #[serde(with = "seconds")]
+    pub not_after: OffsetDateTime,
+    /// When the session was opened, by the local clock.
+    #[serde(with = "seconds")]
+    opened: OffsetDateTime,
+    /// The API server's clock minus the local clock when the session was opened.
+    #[serde(with = "seconds")]
+    offset: Duration,
     /// The certificate's credential ID: `X509SHA256=…`.
     pub credential_id: String,
     /// The client certificate (PEM).
@@ -68,17 +72,17 @@ pub struct EmergencySession {
 
 const VERSION: u8 = 1;
 
-/// A session with fewer seconds left counts as expired, because its certificate could expire before kubectl's request arrives.
-const MIN_REMAINING_SECONDS: i64 = 10;
+/// A session with less time left counts as expired, because its certificate could expire before kubectl's request arrives.
+const MIN_REMAINING: Duration = Duration::seconds(10);
 
-/// A local time more than this many seconds before the session was opened means that the clock was set back.
-const CLOCK_SET_BACK_SECONDS: i64 = 60;
+/// A local time more than this long before the session was opened means that the clock was set back.
+const CLOCK_SET_BACK: Duration = Duration::MINUTE;
 
 /// Maximum session lifetime. It is also the clock offset above which [`EmergencySession::state`] allows for a corrected local clock.
-const MAX_LIFETIME_SECONDS: i64 = 3600;
+const MAX_LIFETIME: Duration = Duration::HOUR;
 
-/// Maximum number of seconds that kubectl caches the credential, so that long-running clients notice a closed session.
-const MAX_CACHE_SECONDS: i64 = 300;
+/// How long kubectl caches the credential, so that long-running clients notice a closed session.
+const MAX_CACHE_AGE: Duration = Duration::minutes(5);
 
 /// The state of an emergency session at a given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,10 +122,10 @@ impl EmergencySession {
             server_ca: payload.server_ca.clone(),
             who: who.into(),
             // Use the certificate's own validity period, because that is what the API server checks.
-            not_before: validity.not_before.timestamp(),
-            not_after: validity.not_after.timestamp(),
-            opened: now.unix_timestamp(),
-            offset: offset.whole_seconds(),
+            not_before: validity.not_before.to_datetime(),
+            not_after: validity.not_after.to_datetime(),
+            opened: now.truncate_to_second(),
+            offset: Duration::seconds(offset.whole_seconds()),
             credential_id: credential_id(&leaf.contents),
             certificate: certificate.into(),
         })
@@ -133,16 +137,15 @@ impl EmergencySession {
     /// extends the session. If the local clock may have been adjusted since then, the uncorrected time is also tried. That is the case if
     /// the offset exceeds the maximum lifetime, or if the clock shows a time before the session was opened.
     pub fn state(&self, now: OffsetDateTime) -> State {
-        let now = now.unix_timestamp();
-        let is_set_back = now < self.opened.saturating_sub(CLOCK_SET_BACK_SECONDS);
-        let remaining = self.not_after.saturating_sub(self.offset).saturating_sub(now);
-        if !is_set_back && remaining >= MIN_REMAINING_SECONDS {
-            return State::Open(Duration::seconds(remaining));
+        let now = now.truncate_to_second();
+        let is_set_back = self.opened - now > CLOCK_SET_BACK;
+        let remaining = self.not_after - now.saturating_add(self.offset);
+        if !is_set_back && remaining >= MIN_REMAINING {
+            return State::Open(remaining);
         }
-        let remaining_without_offset = self.not_after.saturating_sub(now);
-        let may_be_adjusted = is_set_back || self.offset.saturating_abs() > MAX_LIFETIME_SECONDS;
-        if may_be_adjusted && now >= self.not_before && remaining_without_offset >= MIN_REMAINING_SECONDS {
-            return State::Open(Duration::seconds(remaining_without_offset));
+        let may_be_adjusted = is_set_back || self.offset.abs() > MAX_LIFETIME;
+        if may_be_adjusted && now >= self.not_before && self.not_after - now >= MIN_REMAINING {
+            return State::Open(self.not_after - now);
         }
         if is_set_back {
             State::ClockSetBack
@@ -154,13 +157,10 @@ impl EmergencySession {
     /// The local time at which kubectl must request the credential again. For an open session, it is after `now` and before the certificate
     /// expires. For any other session, it is `now`.
     pub fn cache_until(&self, now: OffsetDateTime) -> OffsetDateTime {
-        let cache_seconds = match self.state(now) {
-            State::Open(remaining) => remaining
-                .whole_seconds()
-                .saturating_sub(MIN_REMAINING_SECONDS / 2),
-            State::Expired | State::ClockSetBack => 0,
-        };
-        now.saturating_add(Duration::seconds(cache_seconds.min(MAX_CACHE_SECONDS)))
+        match self.state(now) {
+            State::Open(remaining) => now + MAX_CACHE_AGE.min(remaining - MIN_REMAINING / 2),
+            State::Expired | State::ClockSetBack => now,
+        }
     }
 
     /// Whether this kit's quorum signed the certificate, according to the recorded kit hash. The signature is not verified.
@@ -209,13 +209,12 @@ impl EmergencySession {
 
     /// The notice that is shown each time kubectl requests the session's credential.
     pub fn announcement(&self) -> String {
-        let end = OffsetDateTime::from_unix_timestamp(self.not_after).unwrap_or(OffsetDateTime::UNIX_EPOCH);
         format!(
             "BREAK-GLASS: {} as break-glass:{} until {}; close it with: kubectl gatepass break-glass \
              close",
             Escaped(&self.cluster),
             Escaped(&self.who),
-            time_of_day(end)
+            time_of_day(self.not_after)
         )
     }
 

@@ -25,7 +25,7 @@ const VERSIONS: [&str; 2] = [
 ];
 
 /// kubectl's request, from `KUBERNETES_EXEC_INFO`.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Default)]
 pub struct ExecInfo {
     /// The API version of the request, which the response must repeat.
     api_version: &'static str,
@@ -33,19 +33,8 @@ pub struct ExecInfo {
     pub is_client_go: bool,
     /// Whether standard input is a terminal. `interactiveMode: Never` looks the same as no terminal.
     pub interactive: bool,
-    /// A digest of the API server's CA. This field and the next five need `provideClusterInfo: true` in the kubeconfig, and a
-    /// client that supports it.
-    pub cluster_ca_digest: Option<String>,
-    /// URL of the API server or of the gateway.
-    pub server: Option<String>,
-    /// The name in the server's certificate, if it differs from the URL's host.
-    tls_server_name: Option<String>,
-    /// The proxy through which the server is reached.
-    proxy_url: Option<String>,
-    /// The API server's CA, as base64-encoded PEM.
-    cluster_ca_data: Option<String>,
-    /// The cluster's extension `client.authentication.k8s.io/exec`.
-    pub extension: Option<Value>,
+    /// Empty without `provideClusterInfo: true` in the kubeconfig, or with a client that does not support it.
+    pub cluster: Cluster,
 }
 
 /// The kind of server that the client connects to.
@@ -116,12 +105,15 @@ struct Spec {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct Cluster {
-    server: Option<String>,
+pub struct Cluster {
+    /// URL of the API server or of the gateway.
+    pub server: Option<String>,
+    /// The name in the server's certificate, if it differs from the URL's host.
     tls_server_name: Option<String>,
     proxy_url: Option<String>,
     certificate_authority_data: Option<String>,
-    config: Option<Value>,
+    /// The cluster's extension `client.authentication.k8s.io/exec`.
+    pub config: Option<Value>,
 }
 
 impl ExecInfo {
@@ -138,33 +130,31 @@ impl ExecInfo {
         let Some(api_version) = VERSIONS.into_iter().find(|version| *version == input.api_version) else {
             return Err(ExecInfoError::Version(input.api_version));
         };
-        let cluster = input.spec.cluster.unwrap_or_default();
-        let ca = cluster.certificate_authority_data;
-        let extension = cluster.config.filter(|config| !config.is_null());
         Ok(Self {
             api_version,
             // Only the trailing newline distinguishes client-go from kube-rs, which sends the same members in the same order.
             is_client_go: text.starts_with(r#"{"kind":"ExecCredential","apiVersion""#)
                 && text.ends_with('\n'),
             interactive: input.spec.interactive,
-            cluster_ca_digest: ca.as_ref().map(|ca| sha256_base64url(ca.as_bytes())),
-            server: cluster.server,
-            tls_server_name: cluster.tls_server_name,
-            proxy_url: cluster.proxy_url,
-            cluster_ca_data: ca,
-            extension,
+            cluster: input.spec.cluster.unwrap_or_default(),
         })
+    }
+
+    /// Identifies the server's CA.
+    pub fn ca_digest(&self) -> Option<String> {
+        let ca = self.cluster.certificate_authority_data.as_ref()?;
+        Some(sha256_base64url(ca.as_bytes()))
     }
 
     /// The server's CA as PEM. It is used only to distinguish servers, never as a trust anchor.
     pub fn server_ca(&self) -> Option<String> {
-        let pem = BASE64.decode(self.cluster_ca_data.as_ref()?.as_bytes()).ok()?;
-        Some(String::from_utf8_lossy(&pem).into_owned())
+        let ca = self.cluster.certificate_authority_data.as_ref()?;
+        Some(String::from_utf8_lossy(&BASE64.decode(ca.as_bytes()).ok()?).into_owned())
     }
 
     /// Determines whether the client connects to the gateway or directly to the API server.
     pub fn server_kind(&self, settings: &Settings) -> ServerKind {
-        let (Some(server), Some(issuer)) = (&self.server, &settings.issuer) else {
+        let (Some(server), Some(issuer)) = (&self.cluster.server, &settings.issuer) else {
             return ServerKind::Unknown;
         };
         if same_url(server, issuer.as_str()) {
@@ -175,7 +165,7 @@ impl ExecInfo {
         let without_proxy_ca = |pem: &str| certificates_without(pem, settings.proxy_ca.as_deref());
         let matches_issuer_ca = self.server_ca().as_deref().and_then(without_proxy_ca)
             == settings.issuer_ca.as_deref().and_then(without_proxy_ca);
-        let matches_issuer_host = self.tls_server_name.as_deref().is_some_and(|name| {
+        let matches_issuer_host = self.cluster.tls_server_name.as_deref().is_some_and(|name| {
             let issuer = server_url(issuer.as_str());
             issuer.is_some_and(|url| url.host_str().is_some_and(|host| host.eq_ignore_ascii_case(name)))
         });
@@ -188,11 +178,10 @@ impl ExecInfo {
 
     /// The route to the server, if the kubeconfig sets `proxy-url`, or sets `tls-server-name`, which indicates a tunnel.
     pub fn route(&self) -> Option<Route> {
-        self.proxy_url.as_ref().or(self.tls_server_name.as_ref())?;
-        Some(Route {
-            server: server_url(self.server.as_ref()?)?,
-            proxy: self.proxy_url.clone(),
-        })
+        let proxy = self.cluster.proxy_url.clone();
+        proxy.as_ref().or(self.cluster.tls_server_name.as_ref())?;
+        let server = server_url(self.cluster.server.as_ref()?)?;
+        Some(Route { server, proxy })
     }
 
     /// Writes the `ExecCredential` response.
@@ -253,7 +242,7 @@ mod tests {
         let info = parse_info(text);
         assert_eq!(info.api_version, "client.authentication.k8s.io/v1beta1");
         assert!(info.interactive);
-        assert_eq!(info.extension, Some(json!({"issuer": "https://i"})));
+        assert_eq!(info.cluster.config, Some(json!({"issuer": "https://i"})));
     }
 
     #[test]
@@ -301,14 +290,14 @@ mod tests {
     #[test]
     fn treats_null_extension_as_absent() {
         let text = r#"{"apiVersion":"client.authentication.k8s.io/v1","spec":{"cluster":{"server":"s","config":null}}}"#;
-        assert_eq!(parse_info(text).extension, None);
+        assert_eq!(parse_info(text).cluster.config, None);
         assert!(!parse_info(text).interactive);
     }
 
     #[test]
     fn reports_unsupported_version() {
         let text = r#"{"apiVersion":"client.authentication.k8s.io/v1alpha1","spec":{}}"#;
-        let error = ExecInfo::parse(Some(text), false).unwrap_err();
+        let error = ExecInfo::parse(Some(text), false).err().unwrap();
         assert!(error.to_string().contains("v1alpha1"), "{error}");
     }
 
@@ -334,32 +323,14 @@ mod tests {
         ]
         .concat();
         let (issuer_pem, other_pem) = (BASE64.encode(&issuer_pem), BASE64.encode(other_pem.as_bytes()));
+        let tunnel = "https://127.0.0.1:8443";
+        let name = Some("gate.example.com");
         for (server, tls_server_name, ca, expected) in [
             ("https://gate.example.com:443/", None, None, ServerKind::Gateway),
-            (
-                "https://127.0.0.1:8443",
-                Some("gate.example.com"),
-                Some(&issuer_pem),
-                ServerKind::Gateway,
-            ),
-            (
-                "https://127.0.0.1:8443",
-                Some("gate.example.com"),
-                Some(&bundle_with_proxy),
-                ServerKind::Gateway,
-            ),
-            (
-                "https://127.0.0.1:8443",
-                None,
-                Some(&issuer_pem),
-                ServerKind::Unknown,
-            ),
-            (
-                "https://127.0.0.1:6443",
-                Some("gate.example.com"),
-                Some(&other_pem),
-                ServerKind::Api,
-            ),
+            (tunnel, name, Some(&issuer_pem), ServerKind::Gateway),
+            (tunnel, name, Some(&bundle_with_proxy), ServerKind::Gateway),
+            (tunnel, None, Some(&issuer_pem), ServerKind::Unknown),
+            (tunnel, name, Some(&other_pem), ServerKind::Api),
             (
                 "https://gate.example.com:6443",
                 None,

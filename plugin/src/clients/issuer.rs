@@ -18,7 +18,7 @@ use gatepass_api::{
 use jsonwebtoken::{Algorithm, crypto};
 use reqwest::{Client, RequestBuilder, header};
 use serde::{Serialize, de::DeserializeOwned};
-use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
+use time::{Duration, OffsetDateTime};
 use tokio::time::Instant;
 
 use crate::{
@@ -26,7 +26,7 @@ use crate::{
     config::{settings::IssuerUrl, trusted_issuers::TrustedIssuer},
     http::{self, HttpError, Route, Trust},
     keys::{KeyError, PrivateKey, random, sha256_base64url},
-    os::clock::{Clock, MAX_OFFSET},
+    os::clock::{Clock, MAX_OFFSET, from_rfc3339},
     session::Session,
     text::{escape::Escaped, hints},
 };
@@ -70,8 +70,9 @@ pub struct IssuerRefusal {
 impl IssuerRefusal {
     /// The human-readable reason, without the code and request ID.
     fn reason(&self) -> String {
-        let Problem { code, detail, .. } = &self.problem;
-        let (meaning, detail) = (hints::for_code(code).0, Escaped(detail).to_string());
+        let code = &self.problem.code;
+        let meaning = hints::for_code(code).0;
+        let detail = Escaped(&self.problem.detail).to_string();
         if code.status() >= 500 && *code != Code::SignerUnavailable || *code == Code::SessionEnded {
             // For these codes the detail adds nothing.
             meaning.into()
@@ -86,10 +87,8 @@ impl IssuerRefusal {
 impl IssuerError {
     /// The reason shown in a login prompt. The code and request ID are omitted because they would only distract.
     pub fn login_reason(&self) -> String {
-        match self {
-            Self::Refused(refusal) => refusal.reason(),
-            other => other.to_string(),
-        }
+        self.refusal()
+            .map_or_else(|| self.to_string(), IssuerRefusal::reason)
     }
 
     /// The suggested next step.
@@ -111,28 +110,22 @@ impl IssuerError {
                 "compare this URL with the one that your platform team gave you".into()
             }
             Self::Refused(refusal) => {
-                let Problem {
-                    code, server_time, ..
-                } = &refusal.problem;
+                let code = &refusal.problem.code;
                 let next_step = hints::for_code(code).1;
-                let now = OffsetDateTime::parse(server_time, &Rfc3339)
-                    .map_or(i64::MAX, OffsetDateTime::unix_timestamp);
-                match self.login_after() {
-                    Some(login_after) if login_after >= now => {
-                        format!(
-                            "wait {} s, then log in again: kubectl gatepass login",
-                            login_after - now + 1
-                        )
+                match (self.login_after(), from_rfc3339(&refusal.problem.server_time)) {
+                    (Some(login_after), Some(now)) if login_after >= now => {
+                        let seconds = (login_after - now).whole_seconds() + 1;
+                        format!("wait {seconds} s, then log in again: kubectl gatepass login")
                     }
-                    Some(_) => {
+                    (Some(_), _) => {
                         format!("log in again: kubectl gatepass login. If that does not help, {next_step}")
                     }
-                    None if *code == Code::Revoked => {
+                    (None, _) if *code == Code::Revoked => {
                         format!(
                             "{next_step}; logging in again will not help until the revocation is lifted or expires"
                         )
                     }
-                    None => next_step.into(),
+                    (None, _) => next_step.into(),
                 }
             }
             Self::Agent(error) => error.hint().into(),
@@ -161,12 +154,16 @@ impl IssuerError {
             .is_some_and(|code| code.status() < 500 && *code != Code::RateLimited)
     }
 
-    /// The error code, if the issuer sent one.
-    pub fn code(&self) -> Option<&Code> {
+    pub fn refusal(&self) -> Option<&IssuerRefusal> {
         match self {
-            Self::Refused(refusal) => Some(&refusal.problem.code),
+            Self::Refused(refusal) => Some(refusal),
             _ => None,
         }
+    }
+
+    /// The error code, if the issuer sent one.
+    pub fn code(&self) -> Option<&Code> {
+        Some(&self.refusal()?.problem.code)
     }
 
     /// Whether a refreshed ID token may be accepted.
@@ -185,21 +182,13 @@ impl IssuerError {
 
     /// The issuer's clock minus the local clock, according to its error response.
     pub fn offset(&self) -> Option<Duration> {
-        match self {
-            Self::Refused(refusal) => refusal.offset,
-            _ => None,
-        }
+        self.refusal()?.offset
     }
 
-    /// For a revocation, the time after which a new login can succeed. Unix seconds by the issuer's clock.
-    pub fn login_after(&self) -> Option<i64> {
-        match self {
-            Self::Refused(refusal) if refusal.problem.code == Code::Revoked => {
-                let after = OffsetDateTime::parse(refusal.problem.login_after.as_ref()?, &Rfc3339).ok()?;
-                Some(after.unix_timestamp())
-            }
-            _ => None,
-        }
+    /// For a revocation, the time after which a new login can succeed, by the issuer's clock.
+    pub fn login_after(&self) -> Option<OffsetDateTime> {
+        let problem = &self.refusal()?.problem;
+        from_rfc3339(problem.login_after.as_ref()?).filter(|_| problem.code == Code::Revoked)
     }
 }
 
@@ -265,16 +254,13 @@ impl<'a> IssuerClient<'a> {
     /// Like [`Self::cluster`], but also returns the gateway's authentication methods.
     pub async fn discovery(&self) -> Result<(Discovery, Duration), IssuerError> {
         let url = format!("{}{}", self.base_url, path::CLUSTER);
-        let body = self
-            .with_retries(async || self.send(self.http.get(&url), 200).await)
-            .await?;
+        let body = self.send_with_retries(self.http.get(url), 200).await?;
         let discovery: Discovery = self.parse_body(&body)?;
         let info = &discovery.cluster;
         if info.url != self.url.as_str() {
             return Err(self.invalid_response(format!("it reports its URL as {}", Escaped(&info.url))));
         }
-        let offset =
-            clock_offset(self.clock, &info.server_time).map_err(|problem| self.invalid_response(problem))?;
+        let offset = clock_offset(self.url, self.clock, &info.server_time)?;
         Ok((discovery, offset))
     }
 
@@ -284,19 +270,15 @@ impl<'a> IssuerClient<'a> {
         call: &IssuerRequest<'_>,
     ) -> Result<(Issued, Duration), IssuerError> {
         let issued: Issued = self.parse_body(&self.post_with_proof(path::CERTIFICATES, call, 201).await?)?;
-        let offset = clock_offset(self.clock, &issued.response.server_time)
-            .map_err(|problem| self.invalid_response(problem))?;
+        let offset = clock_offset(self.url, self.clock, &issued.response.server_time)?;
         Ok((issued, offset))
     }
 
     /// Presents a gateway token, which keeps the requests of its session open.
     pub async fn present_renewal(&self, request: &RenewalRequest) -> Result<RenewalResponse, IssuerError> {
         let body = serde_json::to_vec(request).expect("a request is plain JSON");
-        let post = async || {
-            self.send(self.json_post_request(renewal::PATH, body.clone()), 200)
-                .await
-        };
-        self.parse_body(&self.with_retries(post).await?)
+        let post = self.json_post_request(renewal::PATH, body);
+        self.parse_body(&self.send_with_retries(post, 200).await?)
     }
 
     /// Calls the `sudo` endpoint.
@@ -310,11 +292,8 @@ impl<'a> IssuerClient<'a> {
     /// Long-polls the user's `sudo` request, and returns it when it changes or after a few seconds. `ticket` is [`SudoRequest::ticket`].
     pub async fn wait_for_sudo_decision(&self, ticket: &str) -> Result<SudoRequest, IssuerError> {
         let body = serde_json::json!({"ticket": ticket}).to_string();
-        self.parse_body(
-            &self
-                .send(self.json_post_request(path::SUDO_WAIT, body.into()), 200)
-                .await?,
-        )
+        let post = self.json_post_request(path::SUDO_WAIT, body.into());
+        self.parse_body(&self.send(post, 200).await?)
     }
 
     /// Ends the session at the issuer. Also succeeds if it has already expired or been revoked.
@@ -358,15 +337,9 @@ impl<'a> IssuerClient<'a> {
             // Sign once for all retries, because each signature may require touching a hardware token.
             let proof = call.sign_proof(&claims).await?;
             turn.succeed();
-            self.with_retries(async || {
-                self.send(
-                    self.json_post_request(path, body.clone())
-                        .header(PROOF_HEADER, &proof),
-                    expected_status,
-                )
+            let post = self.json_post_request(path, body.clone());
+            self.send_with_retries(post.header(PROOF_HEADER, proof), expected_status)
                 .await
-            })
-            .await
         };
         match sign_and_send(call.issuer.clock_offset()).await {
             Err(error) if error.code() == Some(&Code::ProofNotFresh) => {
@@ -384,13 +357,15 @@ impl<'a> IssuerClient<'a> {
     }
 
     /// Retries while the issuer, or a proxy in front of it, is briefly unavailable.
-    async fn with_retries<T>(
+    async fn send_with_retries(
         &self,
-        attempt: impl AsyncFn() -> Result<T, IssuerError>,
-    ) -> Result<T, IssuerError> {
+        request: RequestBuilder,
+        expected_status: u16,
+    ) -> Result<Vec<u8>, IssuerError> {
         let start = Instant::now();
         for delay in RETRY_DELAYS {
-            match attempt().await {
+            let Some(copy) = request.try_clone() else { break };
+            match self.send(copy, expected_status).await {
                 Err(error) if error.is_transient() && start.elapsed() < RETRY_TIMEOUT => {
                     tracing::info!(%error, "retrying the request to the issuer");
                     // Add up to 50% jitter, so that concurrent processes do not all retry at once.
@@ -400,7 +375,7 @@ impl<'a> IssuerClient<'a> {
                 response => return response,
             }
         }
-        attempt().await
+        self.send(request, expected_status).await
     }
 
     /// Sends a request and returns the response body if the status is `expected_status`.
@@ -415,7 +390,7 @@ impl<'a> IssuerClient<'a> {
         }
         Err(match serde_json::from_slice::<Problem>(&body) {
             Ok(problem) => {
-                let offset = clock_offset(self.clock, &problem.server_time).ok();
+                let offset = clock_offset(self.url, self.clock, &problem.server_time).ok();
                 IssuerError::Refused(Box::new(IssuerRefusal { problem, offset }))
             }
             Err(_) if status.is_server_error() => IssuerError::Outage(self.url.clone(), status.as_u16()),
@@ -436,11 +411,12 @@ impl<'a> IssuerClient<'a> {
 }
 
 /// Computes the issuer's clock minus the local clock. Network latency is ignored, because every time check tolerates at least 30 s of skew.
-pub fn clock_offset(clock: &dyn Clock, server_time: &str) -> Result<Duration, String> {
-    let issuer_now = OffsetDateTime::parse(server_time, &Rfc3339).ok();
+pub fn clock_offset(url: &IssuerUrl, clock: &dyn Clock, server_time: &str) -> Result<Duration, IssuerError> {
+    let issuer_now = from_rfc3339(server_time);
     let offset = issuer_now.map(|issuer_now| Duration::seconds((issuer_now - clock.now()).whole_seconds()));
     let plausible_offset = offset.filter(|offset| offset.abs() <= MAX_OFFSET);
-    plausible_offset.ok_or_else(|| "the time in its response (`serverTime`) is missing or invalid".into())
+    let problem = "the time in its response (`serverTime`) is missing or invalid";
+    plausible_offset.ok_or_else(|| IssuerError::InvalidResponse(url.clone(), problem.into()))
 }
 
 #[cfg(test)]

@@ -188,7 +188,7 @@ pub struct Authorization {
 }
 
 /// The parameters of a login's redirect.
-#[derive(Debug)]
+#[cfg_attr(test, derive(Debug))]
 pub struct Redirect {
     /// `code`, or `error` and `error_description`.
     pub outcome: Result<String, OauthError>,

@@ -21,7 +21,7 @@ use crate::{
     cli::{ConnectionArgs, SelectionArgs, TargetArgs},
     clients::ssh_agent::with_signing_queue,
     commands::{
-        get_credential::in_process::{Invocation, Services},
+        get_credential::invocation::{Invocation, Services},
         lend::ancestor,
     },
     config::{
@@ -95,9 +95,10 @@ impl Fleet<'_> {
         let config_file = ConfigFile::read(&self.paths.config_file())?;
         let settings = Settings::for_user(&TargetArgs::default(), self.env, config_file)?;
         logging::start(settings.log_level());
+        let store = settings.store(&self.paths)?;
         let services = Services {
             paths: &self.paths,
-            store: &settings.store(&self.paths)?,
+            store: Ok(&store),
             clock: self.clock,
             ui: &Terminal::NON_INTERACTIVE,
         };
@@ -111,8 +112,11 @@ impl Fleet<'_> {
             &issuers,
             |invocation| invocation.emergency_credential(services),
         )?;
-        let opens_browser = settings.file.browser_without_terminal.unwrap_or(true) && settings.has_browser;
-        let terminal = Terminal::for_kubectl(io::stdin().is_terminal(), opens_browser);
+
+        let terminal = Terminal::for_kubectl(
+            io::stdin().is_terminal(),
+            settings.opens_browser_without_terminal(),
+        );
         block_on(with_signing_queue(async {
             let all_contexts: Vec<_> = contexts.iter().collect();
             let mut rows = self.run_in_contexts(&all_contexts, services, &task).await?;
@@ -180,7 +184,7 @@ async fn log_in(contexts: &[&Context], services: Services<'_>) -> Result<(), Err
         match probed {
             Ok(invocation) => {
                 drop(probes);
-                return invocation.log_in(services).await;
+                return invocation.refresh_or_log_in(services).await.map(drop);
             }
             Err(error) => result = Err(error),
         }

@@ -7,7 +7,7 @@ use gatepass_api::{CertificateResponse, Delegation};
 use time::{Duration, OffsetDateTime};
 
 use crate::{
-    auth::{renewal::Scope, streams::needs_user},
+    auth::{exchange::Scope, streams::needs_user},
     cli::{DelegationArgs, LendArgs},
     commands::scoped::{
         credential_dir::{CredentialDir, KubeconfigSpec},
@@ -84,7 +84,9 @@ pub async fn lend(command: &LendArgs, gateway: &Gateway<'_>, env: &Environment) 
         .now()
         .saturating_add(command.delegation.time);
     let (request, key) = (
-        command.delegation.to_request(&recipient, until, &gateway.issuer),
+        command
+            .delegation
+            .to_request(&recipient, until, &gateway.context.pins),
         CredentialKey::generate()?,
     );
     let issued = gateway.issue_token(&key, Scope::Delegated(&request)).await?;
@@ -147,7 +149,7 @@ impl ActiveDelegation<'_> {
         };
         let (recipient, end_time) = (&self.request.by, time_of_day(self.until));
         let (cluster, credential_dir) = (
-            Escaped(&self.gateway.issuer.cluster_name),
+            Escaped(&self.gateway.context.pins.cluster_name),
             self.credential_dir.path().display(),
         );
         self.gateway.context.say(&match has_program {

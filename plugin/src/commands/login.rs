@@ -4,17 +4,17 @@ use crate::{
     auth::{
         context::{AuthContext, stored_session},
         login::{self, lock_login, log_in, stored_fingerprint},
-        renewal::{self, NO_ID_TOKEN, Renewal},
+        renewal::renew,
     },
     cli::LoginArgs,
     clients::kubeconfig::{Config, same_url},
     config::{
         settings::{IssuerUrl, Settings, SettingsError},
-        trusted_issuers::{TrustedIssuer, TrustedIssuersFile},
+        trusted_issuers::TrustedIssuersFile,
     },
     error::Error,
     os::{clock::Clock, paths::Paths, runtime::block_on, terminal::Ui},
-    session::Session,
+    session::{CannotRefresh, Session},
     store,
 };
 
@@ -30,34 +30,28 @@ pub fn login(
         Some(issuer) => issuer.clone(),
         None => default_issuer(paths)?,
     };
-    let ctx = AuthContext {
-        settings,
-        issuer: &issuer,
-        paths,
-        store: &settings.store(paths)?,
-        clock,
-        ui,
-        cluster_ca: None,
-    };
+    let store = settings.store(paths)?;
+    let ctx = AuthContext::new(&issuer, settings, paths, &store, clock, ui);
     let (credential, can_renew, backend) = block_on(async {
-        let trusted = login::trust_for_login(&ctx, args).await?;
-        let load_session = || stored_session(ctx.store, &ctx.session_entry(&trusted), clock.now());
+        let ctx = ctx.with_pins(login::trust_for_login(&ctx, args).await?);
+        let load_session = || stored_session(ctx.store, &ctx.session_entry(), clock.now());
         let old_session = load_session().map(|(session, _)| session);
-        let _login_lock = lock_login(&ctx, &trusted, Some(args)).await?;
+        let login_lock = lock_login(&ctx, Some(args)).await?;
         // If another command logged in while this one waited for the lock, reuse that session instead of prompting again.
         let has_concurrent_login = old_session.as_ref().is_ok_and(|old_session| {
-            old_session.as_ref().map(Session::fingerprint) != stored_fingerprint(&ctx, &trusted)
+            old_session.as_ref().map(Session::fingerprint) != stored_fingerprint(&ctx)
         });
         let credential = if has_concurrent_login
             && args.idp_ca.is_none()
-            && let Ok(Renewal::Success(credential)) = renewal::renew(&ctx, &trusted, None).await
+            && let Ok(credential) = renew(&ctx, None).await
         {
-            *credential
+            credential
         } else {
-            log_in(&ctx, &trusted, args, None).await?
+            log_in(&ctx, login_lock, args, None).await?.credential().await?
         };
         // If the identity provider returned no ID token when the old session was refreshed, expect the same for the new session.
-        let omits_id_token = matches!(old_session, Ok(Some(old_session)) if old_session.cannot_refresh.as_deref() == Some(NO_ID_TOKEN));
+        let omits_id_token =
+            matches!(old_session, Ok(Some(old)) if old.cannot_refresh == Some(CannotRefresh::NoIdToken));
         let (session, backend) = load_session().unwrap_or_default();
         let can_renew = !omits_id_token && session.is_some_and(|session| session.can_refresh());
         Ok::<_, Error>((credential, can_renew, backend))
@@ -89,25 +83,15 @@ pub fn login(
 /// The default issuer: the only trusted one, or else the one in kubectl's current context.
 fn default_issuer(paths: &Paths) -> Result<IssuerUrl, Error> {
     let issuers = TrustedIssuersFile::new(paths.state_dir()).all()?;
-    let url = match issuers.as_slice() {
+    let urls: Vec<_> = issuers.into_iter().map(|trusted| trusted.url).collect();
+    let url = match urls.as_slice() {
         [] => return Err(SettingsError::NoIssuer.into()),
-        [only_issuer] => &only_issuer.url,
-        candidates => {
-            let current_issuer = block_on(Config::current())?
-                .ok()
-                .and_then(|config| config.only_issuer());
-            let is_current = |trusted: &&TrustedIssuer| {
-                current_issuer
-                    .as_deref()
-                    .is_some_and(|url| same_url(url, &trusted.url))
-            };
-            match candidates.iter().find(is_current) {
-                Some(trusted) => &trusted.url,
-                None => {
-                    let urls = candidates.iter().map(|trusted| trusted.url.clone());
-                    return Err(Error::AmbiguousIssuer(urls.collect()));
-                }
-            }
+        [only] => only,
+        _ => {
+            let config = block_on(Config::current())?.ok();
+            let current = config.and_then(|config| config.only_issuer());
+            let found = current.and_then(|current| urls.iter().find(|url| same_url(&current, url)));
+            found.ok_or_else(|| Error::AmbiguousIssuer(urls.clone()))?
         }
     };
     IssuerUrl::parse(url).map_err(|_| SettingsError::NoIssuer.into())

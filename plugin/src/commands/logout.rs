@@ -144,7 +144,7 @@ impl LogoutContext<'_> {
             idp.issuer == name.idp && idp.client_id == name.client_id
         });
         let matching_issuers: Vec<_> = matching_issuers.collect();
-        Attempts::new(&self.store.metadata_dir(), self.clock.now()).record_session_ended(&entry);
+        Attempts::new(&self.store.metadata_dir(), &entry, self.clock.now()).record_session_ended();
         // Revoke at the issuers first, which cuts off cluster access for a stolen copy of the session, and then at the identity
         // provider. Delete local state last, because both steps need the stored key and token.
         let stored_items = self.store.all(&entry);

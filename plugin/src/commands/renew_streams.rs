@@ -8,16 +8,13 @@ use time::Duration;
 use crate::{
     auth::{
         background,
-        context::AuthContext,
+        context::{AuthContext, Purpose, TrustedContext},
         credential::Credential,
-        renewal::{Renewal, renew},
+        renewal::renew,
         streams::{Lease, Progress, keep_open},
     },
     cli::TargetArgs,
-    config::{
-        settings::{ConfigFile, Environment, Settings},
-        trusted_issuers::{TrustError, TrustedIssuer},
-    },
+    config::settings::{ConfigFile, Environment, Settings},
     error::Error,
     os::{
         clock::{Clock, sleep},
@@ -35,26 +32,13 @@ pub fn renew_streams(
 ) -> Result<(), Error> {
     // The issuer's CA is pinned by now, and this variable may name a temporary file.
     let env = env.with([("GATEPASS_ISSUER_CA", "")].into_iter());
-    let load_settings = || {
-        let settings = Settings::for_user(target, &env, ConfigFile::read(&paths.config_file())?)?;
-        Ok::<_, Error>(Settings {
-            is_background: true,
-            ..settings
-        })
-    };
+    let load_settings = || Settings::for_user(target, &env, ConfigFile::read(&paths.config_file())?);
     let settings = load_settings()?;
+    let store = settings.store(paths)?;
+    let ui = &Terminal::NON_INTERACTIVE;
     let context = AuthContext {
-        settings: &settings,
-        issuer: settings.issuer()?,
-        paths,
-        store: &settings.store(paths)?,
-        clock,
-        ui: &Terminal::NON_INTERACTIVE,
-        cluster_ca: None,
-    };
-    let trusted_issuer = || {
-        let trusted = context.trusted_issuers().find(context.issuer)?;
-        trusted.ok_or_else(|| TrustError::NotTrusted(context.issuer.clone()))
+        purpose: Purpose::Background,
+        ..AuthContext::new(settings.issuer()?, &settings, paths, &store, clock, ui)
     };
     let last_read = RefCell::new(None);
     let credential = || {
@@ -67,19 +51,15 @@ pub fn renew_streams(
     let latest = || Lease::from_credential(&credential()?, clock.now());
     let renew = async || {
         let route = credential().and_then(|credential| credential.route);
-        let settings = &Settings {
-            route,
-            ..load_settings()?
+        let context = AuthContext {
+            settings: &load_settings()?,
+            route: route.as_ref(),
+            ..context
         };
-        match renew(&AuthContext { settings, ..context }, &trusted_issuer()?, None).await? {
-            Renewal::Success(renewed) => {
-                last_read.replace(Some(*renewed));
-                Ok(())
-            }
-            Renewal::LoginNeeded(reason) => Err(context.login_required(reason)),
-        }
+        last_read.replace(Some(renew(&context.pinned()?, None).await?));
+        Ok(())
     };
-    let trusted = trusted_issuer()?;
+    let trusted = context.pinned()?;
     block_on(async {
         let Some(_lock) = background::lock(&context).await else {
             return;
@@ -89,22 +69,18 @@ pub fn renew_streams(
         let _ = std::env::set_current_dir(paths.state_dir());
         tokio::select! {
             () = keep_open(&context, latest, renew, |progress| background::record(&context, progress)) => {}
-            () = until_logout(&context, &trusted) => {}
+            () = until_logout(&trusted) => {}
         }
     })?;
     Ok(())
 }
 
 /// Waits until a logout has deleted the session. Queries the keyring only just after a logout has begun.
-async fn until_logout(context: &AuthContext<'_>, trusted: &TrustedIssuer) {
+async fn until_logout(context: &TrustedContext<'_>) {
     loop {
         sleep(context.clock, Duration::SECOND).await;
-        let since_logout = context
-            .attempts()
-            .since_session_ended(&context.session_entry(trusted));
-        if since_logout.is_some_and(|time| time < Duration::MINUTE)
-            && matches!(context.session(trusted), Ok(None))
-        {
+        let since_logout = context.session_attempts().since_session_ended();
+        if since_logout.is_some_and(|time| time < Duration::MINUTE) && matches!(context.session(), Ok(None)) {
             return;
         }
     }

@@ -56,8 +56,7 @@ struct Row {
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct SessionRow {
-    /// `present`, `absent`, or why the state is unknown.
-    state: String,
+    state: SessionState,
     #[serde(skip_serializing_if = "Option::is_none")]
     logged_in: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,6 +66,17 @@ struct SessionRow {
     can_get_credential: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     stored_in: Option<&'static str>,
+}
+
+#[derive(Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+enum SessionState {
+    Present,
+    #[default]
+    Absent,
+    /// Holds the reason and the next step.
+    #[serde(untagged)]
+    Unusable(String),
 }
 
 #[derive(Serialize)]
@@ -95,21 +105,17 @@ pub fn status(
     let store = settings.store(paths)?;
     let now = clock.now();
     let trusted = TrustedIssuersFile::new(paths.state_dir()).all()?;
-    let attempts = Attempts::new(&store.metadata_dir(), now);
+
     let kubeconfig =
         block_on(Config::read())?.inspect_err(|error| tracing::info!(%error, "cannot read the kubeconfig"));
-    let contexts = |issuer: &str, profile: &str| {
-        let config = kubeconfig.as_ref().ok();
-        config.map(|config| config.contexts_for_issuer(issuer, profile, settings))
-    };
-    let rows = trusted.iter().flat_map(|trusted| {
-        let profiles = trusted.profiles();
-        profiles.map(|profile| {
-            let contexts = contexts(&trusted.url, profile);
-            build_row(trusted, profile, contexts, &store, &attempts, now)
-        })
-    });
-    let rows: Vec<_> = rows.collect();
+    let mut rows = Vec::new();
+    for trusted in &trusted {
+        for profile in trusted.profiles() {
+            let config = kubeconfig.as_ref().ok();
+            let contexts = config.map(|config| config.contexts_for_issuer(&trusted.url, profile, settings));
+            rows.push(build_row(trusted, profile, contexts, &store, now));
+        }
+    }
     print(output, &rows, out, |out| {
         print_rows(&rows, out).and_then(|()| print_break_glass(paths, now, out))
     })
@@ -120,27 +126,27 @@ fn build_row(
     profile: &str,
     contexts: Option<Vec<String>>,
     store: &Store,
-    attempts: &Attempts,
+
     now: OffsetDateTime,
 ) -> Row {
     let idp = &trusted.identity_provider;
-    let no_session = |state: String| SessionRow {
-        state,
+    let unusable = |reason: String| SessionRow {
+        state: SessionState::Unusable(reason),
         ..SessionRow::default()
     };
     let session = match stored_session(store, &idp.session_entry(profile), now) {
         Ok((Some(session), stored_in)) => SessionRow {
-            state: "present".into(),
-            logged_in: i64::try_from(session.salt().login_time()).ok().and_then(rfc3339),
+            state: SessionState::Present,
+            logged_in: session.login_time().format(&Rfc3339).ok(),
             renewable: Some(session.can_refresh()),
             can_get_credential: session.can_refresh()
                 || session.refusal().is_none()
                     && session.is_fresh(now + trusted.clock_offset(), idp.max_token_age()),
             stored_in,
         },
-        Ok((None, Some(_))) => no_session("unreadable; the next login replaces it".into()),
-        Ok((None, None)) => no_session("absent".into()),
-        Err(error) => no_session(format!("unknown: {error}; next: {}", error.hint())),
+        Ok((None, Some(_))) => unusable("unreadable; the next login replaces it".into()),
+        Ok((None, None)) => SessionRow::default(),
+        Err(error) => unusable(format!("unknown: {error}; next: {}", error.hint())),
     };
     let entry = trusted.credential_entry(profile);
     let credential = store.find(&entry).ok().flatten().and_then(|stored| {
@@ -148,7 +154,7 @@ fn build_row(
             Credential::read(&stored.secret).filter(|cached| cached.freshness(now) != Freshness::Expired)?;
         Some(CredentialRow {
             seconds_left: credential.remaining(now).whole_seconds(),
-            not_after: rfc3339(credential.not_after)?,
+            not_after: credential.not_after.format(&Rfc3339).ok()?,
             username: credential.username,
             uid: credential.uid,
             groups: credential.groups,
@@ -159,7 +165,7 @@ fn build_row(
         })
     });
     let background_renewal = background::state(store, &entry).filter(|record| {
-        record.pid.is_some() || record.progress.failure.is_some() && session.renewable.is_some()
+        record.pid.is_some() || record.progress.failure.is_some() && session.state == SessionState::Present
     });
     Row {
         issuer: trusted.url.clone(),
@@ -171,14 +177,9 @@ fn build_row(
         client_id: idp.client_id.clone(),
         session,
         credential,
-        failure: attempts.last_failure(&entry),
+        failure: Attempts::new(&store.metadata_dir(), &entry, now).last_failure(),
         background_renewal,
     }
-}
-
-fn rfc3339(unix_seconds: i64) -> Option<String> {
-    let time = OffsetDateTime::from_unix_timestamp(unix_seconds).ok()?;
-    time.format(&Rfc3339).ok()
 }
 
 fn print_rows(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
@@ -201,7 +202,11 @@ fn print_rows(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
             "provider",
             &format!("{} (client ID {})", row.identity_provider, row.client_id),
         )?;
-        let mut session = row.session.state.clone();
+        let mut session = match &row.session.state {
+            SessionState::Present => "present".into(),
+            SessionState::Absent => "absent".into(),
+            SessionState::Unusable(reason) => reason.clone(),
+        };
         if let Some(login_time) = &row.session.logged_in {
             session.push_str(&format!(" since {login_time}"));
         }
@@ -214,7 +219,7 @@ fn print_rows(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
         line("session", &session)?;
         match &row.credential {
             None => {
-                let has_session = row.session.renewable.is_some();
+                let has_session = row.session.state == SessionState::Present;
                 let explanation = match &row.failure {
                     Some(failure) if has_session => &format!("the last attempt failed: {failure}"),
                     _ if row.session.can_get_credential => "the next kubectl command gets one",
@@ -292,53 +297,43 @@ mod tests {
             session::tests::{NOW, certificate_and_key, open_session, paths_and_stores, session_for},
         },
         cli::TargetArgs,
-        config::settings::{ConfigFile, Environment},
         os::clock::{FixedClock, SystemClock},
-        session::test_session,
-        store::StoreKind,
+        session::{CannotRefresh, test_session},
         tests::fake_home::{FakeHome, UNREACHABLE_URL},
     };
 
     #[test]
     fn predicts_next_command_without_credential() {
         let home = FakeHome::new(UNREACHABLE_URL, true);
-        let trusted = home.trust(|trusted| drop(trusted.shown.insert("default".into(), "login".into())));
+        let ctx = home.trusted(|trusted| drop(trusted.shown.insert("default".into(), "login".into())));
         let assert_status = |expected: &str| {
             let mut out = Vec::new();
-            status(
-                OutputFormat::Text,
-                &home.settings,
-                &home.paths,
-                &SystemClock,
-                &mut out,
-            )
-            .unwrap();
+            status(OutputFormat::Text, ctx.settings, ctx.paths, ctx.clock, &mut out).unwrap();
             let output = String::from_utf8(out).unwrap();
             assert!(output.contains(&format!("none; {expected}")), "{output}");
         };
         assert_status("the next kubectl command opens the browser");
-        let now = SystemClock.now().unix_timestamp();
-        home.save_session(&trusted, &test_session("alice", now, "t"));
+        let now = SystemClock.now();
+        ctx.save_session(&test_session("alice", now, "t"), "session");
         assert_status("the next kubectl command gets one");
-        let ctx = home.context();
+
         let record_login = |account| {
-            ctx.attempts()
-                .record_login(&ctx.session_entry(&trusted), &test_session(account, now, "t"))
+            ctx.session_attempts()
+                .record_login(&test_session(account, now, "t"))
         };
         record_login("bob");
         assert_status("the next kubectl command opens the browser");
         record_login("alice");
-        let mut session = test_session("alice", now - 601, "t");
-        home.save_session(&trusted, &session);
+        let mut session = test_session("alice", now - Duration::seconds(601), "t");
+        ctx.save_session(&session, "session");
         assert_status("the next kubectl command opens the browser");
         session.refresh_token = Some(Token::new("r".into()));
-        home.save_session(&trusted, &session);
+        ctx.save_session(&session, "session");
         assert_status("the next kubectl command gets one");
-        session.cannot_refresh = Some("it has ended".into());
-        home.save_session(&trusted, &session);
+        session.cannot_refresh = Some(CannotRefresh::refused("disabled"));
+        ctx.save_session(&session, "session");
         assert_status("the next kubectl command opens the browser");
-        ctx.attempts()
-            .record_failure(&ctx.credential_entry(), &Error::ChecksFailed(2), false);
+        ctx.attempts().record_failure(&Error::ChecksFailed(2));
         assert_status("the last attempt failed: 2 of the checks failed");
     }
 
@@ -366,11 +361,7 @@ mod tests {
         let (paths, sessions, store) = paths_and_stores(dir.path());
         let (certificate, key) = certificate_and_key(NOW);
         let session = open_session(&sessions, &store, &session_for(&certificate), &key);
-        let file = ConfigFile {
-            store: StoreKind::File,
-            ..ConfigFile::default()
-        };
-        let settings = Settings::for_user(&TargetArgs::default(), &Environment::default(), file).unwrap();
+        let settings = FakeHome::for_target(&TargetArgs::default()).settings;
         let status_text = |output, now| {
             let mut out = Vec::new();
             status(output, &settings, &paths, &FixedClock(now), &mut out).unwrap();

@@ -17,7 +17,7 @@ use gatepass_api::{
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::{
-    auth::renewal::{Scope, require_scope},
+    auth::exchange::{Scope, require_scope},
     cli::SudoArgs,
     commands::{
         lend::ancestor,
@@ -51,7 +51,7 @@ pub async fn sudo(command: &SudoArgs, gateway: &Gateway<'_>, env: &Environment) 
         Some((program, arguments)) => Program::find(program, arguments, env)?,
         None => Program::shell(env)?,
     };
-    require_scope(&gateway.context, &gateway.issuer, "sudo").await?;
+    require_scope(&gateway.context, "sudo").await?;
     let key = CredentialKey::generate()?;
     let action = Action::Ask(Wish {
         role: command.role.clone(),
@@ -85,11 +85,9 @@ pub async fn sudo(command: &SudoArgs, gateway: &Gateway<'_>, env: &Environment) 
             [] => String::new(),
             names => format!("approved by {}: ", Escaped(names.join(" and "))),
         };
-        let (ctx, cluster, program_name) = (
-            &gateway.context,
-            Escaped(&gateway.issuer.cluster_name),
-            program.name(),
-        );
+        let ctx = &gateway.context;
+        let cluster = Escaped(&gateway.context.pins.cluster_name);
+        let program_name = program.name();
         ctx.say(&format!(
             "{approved_by}you have the role {role} in cluster {cluster} until {}, or until {program_name} exits",
             time_of_day(expiry)
@@ -121,33 +119,23 @@ async fn wait_for_token(
     key: &CredentialKey,
 ) -> Result<CertificateResponse, Error> {
     if request.state == State::Waiting {
-        let link = || {
-            format!(
-                "\nor this link:\n  {}{}{}",
-                gateway.context.issuer,
-                path::APPROVE,
-                Escaped(&request.id)
-            )
-        };
-        let link = request.has_page.then(link);
-        let approval_count = if request.needed == 1 {
-            "1 approval".into()
-        } else {
-            format!("{} approvals", request.needed)
+        let issuer = gateway.context.issuer;
+        let id = Escaped(&request.id);
+        let link = format!("\nor this link:\n  {issuer}{}{id}", path::APPROVE);
+        let approval_count = match request.needed {
+            1 => "1 approval".into(),
+            count => format!("{count} approvals"),
         };
         // The flag has its own line, because scripts read the ID from the end of the command, and older plugins reject the flag.
         gateway.context.say(&format!(
             "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send the approvers this command:\n  \
-             kubectl gatepass approve {}\nwith this flag, unless their current context is this cluster:\n  --issuer {}{}",
+             kubectl gatepass approve {id}\nwith this flag, unless their current context is this cluster:\n  --issuer {}{}",
             Escaped(request.approvers.join(" or ")),
-            Escaped(&request.id),
-            argument(gateway.context.issuer.as_str(), "URL"),
-            link.unwrap_or_default(),
+            argument(issuer.as_str(), "URL"),
+if request.has_page { &link } else { "" },
         ));
     }
-    let issuer = gateway
-        .context
-        .issuer_client(gateway.issuer.certificate_authority.as_deref())?;
+    let issuer = gateway.context.client()?;
     let (ticket, mut last_response) = (request.ticket.clone(), Instant::now());
     let mut next_poll = last_response;
     while request.state == State::Waiting {

@@ -21,7 +21,7 @@ use tracing::level_filters::LevelFilter;
 
 use crate::{
     cli::TargetArgs,
-    http::{Route, Trust},
+    http::Trust,
     os::paths::{Paths, is_remote},
     store::{self, Store, StoreError},
     text::{
@@ -181,7 +181,7 @@ impl fmt::Display for IssuerUrl {
 
 const DEFAULT_PROFILE: &str = "default";
 
-/// The merged settings of one command.
+/// The merged settings of one command. They do not change after they are built.
 #[derive(Debug)]
 pub struct Settings {
     pub issuer: Option<IssuerUrl>,
@@ -189,12 +189,6 @@ pub struct Settings {
     pub issuer_ca: Option<String>,
     /// The CA of a proxy that inspects TLS, as PEM. Only the configuration file can set it.
     pub proxy_ca: Option<String>,
-    /// The proxy or tunnel to the issuer, if the kubeconfig specifies one.
-    pub route: Option<Route>,
-    /// Whether the caller connects to a gateway with a client library other than client-go.
-    pub is_for_library: bool,
-    /// Whether this is the background process that renews while streams are open.
-    pub is_background: bool,
     /// The SSH agent's socket.
     pub ssh_agent: Option<PathBuf>,
     /// The profile name, which selects one of the user's accounts.
@@ -219,9 +213,7 @@ impl Default for Settings {
             issuer: None,
             issuer_ca: None,
             proxy_ca: None,
-            route: None,
-            is_for_library: false,
-            is_background: false,
+
             ssh_agent: None,
             profile: DEFAULT_PROFILE.into(),
             workload: None,
@@ -272,68 +264,45 @@ impl Settings {
             .or(extension.issuer.as_deref())
             .or(file.issuer.as_deref());
         let issuer = issuer.map(IssuerUrl::parse).transpose()?;
-        let ca_file = target
-            .issuer_ca
-            .clone()
-            .or_else(|| env.var("GATEPASS_ISSUER_CA").map(PathBuf::from));
-        let ca_file = match &extension.certificate_authority_data {
-            None => ca_file.or(extension.certificate_authority),
-            Some(_) => ca_file,
-        };
+        let ca_variable = env.var("GATEPASS_ISSUER_CA").map(PathBuf::from);
         let file_entry = issuer.as_ref().and_then(|issuer| file.issuer_settings(issuer));
-        let issuer_ca = match (ca_file, extension.certificate_authority_data) {
+        let configured_ca = file_entry.and_then(|issuer| issuer.certificate_authority.clone());
+        let issuer_ca = match (
+            target.issuer_ca.clone().or(ca_variable),
+            extension.certificate_authority_data,
+        ) {
             (Some(path), _) => Some(read_pem(path)?),
             (None, Some(data)) => Some(decode_pem(&data)?),
-            (None, None) => (file_entry.and_then(|issuer| issuer.certificate_authority.clone()))
+            (None, None) => extension
+                .certificate_authority
+                .or(configured_ca)
                 .map(read_pem)
                 .transpose()?,
         };
-        let profile = target
-            .profile
-            .clone()
-            .or_else(|| env.var("GATEPASS_PROFILE").map(str::to_owned))
-            .or(extension.profile)
-            .unwrap_or_else(|| DEFAULT_PROFILE.into());
-        if profile.is_empty()
-            || profile.len() > 64
-            || !profile
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
-        {
-            return Err(SettingsError::InvalidValue {
-                name: format!("the profile {profile:?}"),
-                problem: "must be 1 to 64 characters from a–z, A–Z, 0–9, '-', '_' and '.'".into(),
-            });
-        }
+        let profile = target.profile.as_deref().or(env.var("GATEPASS_PROFILE"));
+        let profile = parse_profile(
+            profile
+                .or(extension.profile.as_deref())
+                .unwrap_or(DEFAULT_PROFILE),
+        )?;
         let workload = TokenSource::find(env, &file)?;
         // Most CI systems set this variable.
         let in_ci = env.var("CI").is_some();
         let may_cache = file.keep_job_credential && !in_ci;
-        let job_profile = workload
-            .as_ref()
-            .filter(|_| may_cache)
-            .and_then(TokenSource::job_profile);
+        let cached_workload = workload.as_ref().filter(|_| may_cache);
+        let job_profile = cached_workload.and_then(TokenSource::job_profile);
         let default_agent = if cfg!(windows) {
             Some(r"\\.\pipe\openssh-ssh-agent")
         } else {
             env.var("SSH_AUTH_SOCK")
         };
+        let ssh_agent = file.ssh_agent.as_deref().map(expand_tilde);
+        let proxy_ca = file.proxy_certificate_authority.clone();
         Ok(Self {
-            ssh_agent: file
-                .ssh_agent
-                .as_deref()
-                .map(document::expand_tilde)
-                .or(default_agent.map(PathBuf::from)),
+            ssh_agent: ssh_agent.or(default_agent.map(PathBuf::from)),
             issuer,
             issuer_ca,
-            proxy_ca: file
-                .proxy_certificate_authority
-                .clone()
-                .map(read_pem)
-                .transpose()?,
-            route: None,
-            is_for_library: false,
-            is_background: false,
+            proxy_ca: proxy_ca.map(read_pem).transpose()?,
             caches_credentials: workload.is_none() || job_profile.is_some(),
             // A separate profile keeps a job from getting the credential of a user or another job.
             profile: job_profile.unwrap_or(profile),
@@ -371,6 +340,11 @@ impl Settings {
         )
     }
 
+    /// Whether a command that has no terminal may open a browser for a login.
+    pub fn opens_browser_without_terminal(&self) -> bool {
+        self.file.browser_without_terminal.unwrap_or(true) && self.has_browser
+    }
+
     pub fn log_level(&self) -> LevelFilter {
         self.file.log.unwrap_or(LevelFilter::WARN)
     }
@@ -378,6 +352,17 @@ impl Settings {
     pub fn login_timeout(&self) -> Duration {
         self.file.login_timeout.unwrap_or(Duration::from_secs(180))
     }
+}
+
+fn parse_profile(name: &str) -> Result<String, SettingsError> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    if (1..=64).contains(&name.len()) && name.chars().all(is_allowed) {
+        return Ok(name.into());
+    }
+    Err(SettingsError::InvalidValue {
+        name: format!("the profile {name:?}"),
+        problem: "must be 1 to 64 characters from a–z, A–Z, 0–9, '-', '_' and '.'".into(),
+    })
 }
 
 /// The object under `extensions[name=client.authentication.k8s.io/exec]` of a cluster entry.

@@ -14,10 +14,9 @@ use time::{Duration, OffsetDateTime};
 
 use crate::{
     config::settings::{IssuerUrl, Settings, SettingsError, read_pem},
-    os::clock::MAX_OFFSET,
-    session::{MAX_AGE, ReplacedSession},
+    os::clock::{MAX_OFFSET, seconds},
+    session::{LoginCa, MAX_AGE, ReplacedSession},
     store::Entry,
-    text::escape::Escaped,
 };
 
 pub use error::TrustError;
@@ -37,11 +36,12 @@ pub struct TrustedIssuer {
     /// The identity provider in use.
     pub identity_provider: PinnedIdp,
     /// The issuer's clock minus the local clock, as measured at the last contact. It is never applied to other issuers.
-    #[serde(default)]
-    pub clock_offset_seconds: i64,
-    /// The longest session lifetime that this issuer has granted, in seconds. `None` if no lifetime has been recorded yet.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub longest_session_seconds: Option<i64>,
+    #[serde(default, rename = "clockOffsetSeconds", with = "seconds")]
+    pub measured_offset: Duration,
+    /// The longest session lifetime that this issuer has granted, if one has been recorded.
+    #[serde(default, rename = "longestSessionSeconds", with = "seconds")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub longest_session: Option<Duration>,
     /// The fingerprint of the last session used at this issuer, keyed by profile. A logout sets the value to an empty string.
     #[serde(default)]
     pub shown: BTreeMap<String, String>,
@@ -58,7 +58,7 @@ pub struct TrustedIssuer {
 impl TrustedIssuer {
     /// The issuer's clock minus the local clock.
     pub fn clock_offset(&self) -> Duration {
-        Duration::seconds(self.clock_offset_seconds).clamp(-MAX_OFFSET, MAX_OFFSET)
+        self.measured_offset.clamp(-MAX_OFFSET, MAX_OFFSET)
     }
 
     /// Whether the session with this fingerprint has been used at this issuer.
@@ -70,12 +70,10 @@ impl TrustedIssuer {
     pub fn may_accept(&self, replaced: &ReplacedSession, now: OffsetDateTime) -> bool {
         /// Allows for an inaccurate local clock.
         const LEEWAY: Duration = Duration::HOUR;
-        let lifetime = self.longest_session_seconds.map_or(MAX_AGE, Duration::seconds);
-        let now = (now + self.clock_offset() - LEEWAY).unix_timestamp();
-        let age = Duration::seconds(now.saturating_sub(replaced.session.login_time()));
+        let age = now + self.clock_offset() - LEEWAY - replaced.session.login_time();
         let was_used = replaced.clusters.contains(&self.cluster_id)
             || self.logins.contains(&replaced.session.fingerprint());
-        was_used && age < lifetime
+        was_used && age < self.longest_session.unwrap_or(MAX_AGE)
     }
 
     /// Records that the session with this fingerprint is about to be used at this issuer.
@@ -156,18 +154,17 @@ impl PinnedIdp {
         }
     }
 
-    /// The CA for requests that carry a session's refresh token. `login_ca` is the CA that the login trusted, if known; an empty string
-    /// means the system's CAs. It takes precedence over the pinned CA, but not over the configuration file.
+    /// The CA for requests that carry a session's refresh token. `login_ca` is the CA that the login trusted, if known. It takes
+    /// precedence over the pinned CA, but not over the configuration file.
     pub fn ca_for_session(
         &self,
-        login_ca: Option<&String>,
+        login_ca: Option<&LoginCa>,
         settings: &Settings,
     ) -> Result<Option<String>, SettingsError> {
-        match login_ca {
-            Some(ca) if settings.file.identity_provider(&self.issuer).is_none() => {
-                Ok(Some(ca.clone()).filter(|ca| !ca.is_empty()))
-            }
-            _ => self.ca(settings),
+        match login_ca.filter(|_| settings.file.identity_provider(&self.issuer).is_none()) {
+            Some(LoginCa::System) => Ok(None),
+            Some(LoginCa::Pem(ca)) => Ok(Some(ca.clone())),
+            None => self.ca(settings),
         }
     }
 
@@ -198,12 +195,7 @@ pub fn check_pins<'i>(
     url: &IssuerUrl,
     info: &'i ClusterInfo,
 ) -> Result<&'i IdentityProvider, TrustError> {
-    let pin_changed = |what, was: &str, now: &str| TrustError::PinChanged {
-        url: url.clone(),
-        what,
-        was: Escaped(was).to_string(),
-        now: Escaped(now).to_string(),
-    };
+    let pin_changed = |what, was: &str, now: &str| TrustError::pin_changed(url, what, was, now);
     if pinned.cluster_id != info.cluster_id {
         return Err(pin_changed(
             "the cluster ID",

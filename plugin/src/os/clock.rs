@@ -1,6 +1,6 @@
 //! The clock. Only this module reads the system time; other code takes a [`Clock`] or the time as a parameter.
 
-use time::{Duration, OffsetDateTime};
+use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
 
 /// The largest offset between two clocks that the plugin compensates for. A larger offset means that one of the clocks is broken.
 pub const MAX_OFFSET: Duration = Duration::days(366);
@@ -20,6 +20,66 @@ impl Clock for SystemClock {
     )]
     fn now(&self) -> OffsetDateTime {
         OffsetDateTime::now_utc()
+    }
+}
+
+/// Converts Unix seconds, such as a claim of a token. A value out of range becomes the earliest or the latest time.
+pub fn from_unix(seconds: i64) -> OffsetDateTime {
+    OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::seconds(seconds))
+}
+
+/// Parses a timestamp of the issuer's protocol.
+pub fn from_rfc3339(text: &str) -> Option<OffsetDateTime> {
+    OffsetDateTime::parse(text, &Rfc3339).ok()
+}
+
+/// For `#[serde(with)]`: stores a time as Unix seconds, and a duration as seconds.
+pub mod seconds {
+    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer, de::Error as _};
+    use time::{Duration, OffsetDateTime};
+
+    /// `None` stands for JSON's `null`.
+    pub trait Seconds: Sized {
+        fn store(&self) -> Option<i64>;
+        fn load(seconds: Option<i64>) -> Option<Self>;
+    }
+
+    impl Seconds for OffsetDateTime {
+        fn store(&self) -> Option<i64> {
+            Some(self.unix_timestamp())
+        }
+
+        fn load(seconds: Option<i64>) -> Option<Self> {
+            seconds.map(super::from_unix)
+        }
+    }
+
+    impl Seconds for Duration {
+        fn store(&self) -> Option<i64> {
+            Some(self.whole_seconds())
+        }
+
+        fn load(seconds: Option<i64>) -> Option<Self> {
+            seconds.map(Self::seconds)
+        }
+    }
+
+    impl<T: Seconds> Seconds for Option<T> {
+        fn store(&self) -> Option<i64> {
+            self.as_ref()?.store()
+        }
+
+        fn load(seconds: Option<i64>) -> Option<Self> {
+            Some(T::load(seconds))
+        }
+    }
+
+    pub fn serialize<S: Serializer>(value: &impl Seconds, serializer: S) -> Result<S::Ok, S::Error> {
+        value.store().serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>, T: Seconds>(deserializer: D) -> Result<T, D::Error> {
+        T::load(Option::deserialize(deserializer)?).ok_or_else(|| D::Error::custom("expected seconds"))
     }
 }
 
@@ -71,7 +131,7 @@ mod tests {
 
     impl Clock for JumpingClock {
         fn now(&self) -> OffsetDateTime {
-            OffsetDateTime::UNIX_EPOCH + Duration::seconds(self.1.fetch_add(self.0, Ordering::Relaxed))
+            from_unix(self.1.fetch_add(self.0, Ordering::Relaxed))
         }
     }
 

@@ -2,14 +2,15 @@
 
 use std::sync::Mutex;
 
-use zeroize::Zeroizing;
-
 use time::Duration;
 
 use crate::{
     auth::{
-        context::AuthContext,
-        credential::{Credential, tests::issuer_response},
+        context::{AuthContext, TrustedContext},
+        credential::{
+            Credential,
+            tests::{issuer_response, test_credential},
+        },
     },
     cli::TargetArgs,
     config::{
@@ -21,7 +22,6 @@ use crate::{
         paths::Paths,
         terminal::Ui,
     },
-    session::Session,
     store::{Store, StoreKind},
 };
 
@@ -96,15 +96,21 @@ impl FakeHome {
     }
 
     pub(crate) fn context(&self) -> AuthContext<'_> {
-        AuthContext {
-            settings: &self.settings,
-            issuer: self.settings.issuer().unwrap(),
-            paths: &self.paths,
-            store: &self.store,
-            clock: &SystemClock,
-            ui: &self.ui,
-            cluster_ca: None,
-        }
+        let Self {
+            settings,
+            paths,
+            store,
+            ui,
+            ..
+        } = self;
+        AuthContext::new(
+            settings.issuer().unwrap(),
+            settings,
+            paths,
+            store,
+            &SystemClock,
+            ui,
+        )
     }
 
     /// Stores default pins for the issuer, modified by `change`.
@@ -123,18 +129,14 @@ impl FakeHome {
         trusted
     }
 
-    pub(crate) fn save_session(&self, trusted: &TrustedIssuer, session: &Session) {
-        let context = self.context();
-        let entry = context.session_entry(trusted);
-        context.store.save(&entry, &session.write(), None).unwrap();
+    pub(crate) fn trusted(&self, change: impl FnOnce(&mut TrustedIssuer)) -> TrustedContext<'_> {
+        self.context().with_pins(self.trust(change))
     }
 }
 
 /// A credential that was just issued.
 pub(crate) fn fresh_credential(username: &str) -> Credential {
-    let now = SystemClock.now();
-    let (not_after, key) = (now.unix_timestamp() + 600, Zeroizing::new("K".into()));
-    Credential::new(issuer_response(username), not_after, key, now, Duration::ZERO, 0)
+    test_credential(issuer_response(username), SystemClock.now())
 }
 
 /// A credential that is due for renewal.

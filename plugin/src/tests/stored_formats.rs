@@ -102,29 +102,22 @@ fn reads_files_from_first_release() {
 
     let config_file = ConfigFile::read(&paths.config_file()).unwrap();
     let settings = Settings::for_user(&target, &env, config_file).unwrap();
-    let context = AuthContext {
-        settings: &settings,
-        issuer: settings.issuer().unwrap(),
-        paths: &paths,
-        store: &settings.store(&paths).unwrap(),
-        clock: &hour_after_login,
-        ui: &FakeUi::default(),
-        cluster_ca: None,
-    };
-    let trusted = context.trusted_issuers().find(context.issuer).unwrap().unwrap();
+    let store = settings.store(&paths).unwrap();
+    let issuer = settings.issuer().unwrap();
+    let ui = FakeUi::default();
+    let context = AuthContext::new(issuer, &settings, &paths, &store, &hour_after_login, &ui);
+    let context = context.pinned().unwrap();
     let session = context
-        .session(&trusted)
+        .session()
         .unwrap()
         .expect("the stored session is readable");
     assert_eq!(session.refresh_token.as_ref().unwrap().expose(), "refresh-token");
     assert_eq!(
-        trusted.shown["default"],
+        context.pins.shown["default"],
         session.fingerprint(),
         "the stored fingerprint must still match, so that logout finds the issuers that used the session"
     );
-    let opened_browser = context
-        .attempts()
-        .opened_browser_recently(&context.credential_entry());
+    let opened_browser = context.attempts().opened_browser_recently();
     assert!(opened_browser, "the recent browser launch is remembered");
 }
 

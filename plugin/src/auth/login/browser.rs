@@ -16,8 +16,12 @@ use url::Url;
 
 use super::{FlowInput, opens_browser};
 use crate::{
-    auth::context::AuthContext, cli::LoginArgs, clients::oidc::ErrorKind,
-    config::trusted_issuers::TrustedIssuer, error::Error, session::Tokens,
+    auth::{attempts::Stage, context::AuthContext},
+    cli::LoginArgs,
+    clients::oidc::ErrorKind,
+    config::trusted_issuers::TrustedIssuer,
+    error::Error,
+    session::Tokens,
 };
 use loopback::Loopback;
 pub(super) use loopback::PendingResponse;
@@ -41,8 +45,8 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<
     let (title, url) = (input.title(), &authorization.url);
     // Record the browser launch first, so that the next process does not open another browser. Without a terminal, open a browser only if
     // that record was written, or a background process could open one on every run.
-    let (attempts, entry) = (input.context.attempts(), input.context.credential_entry());
-    let is_recorded = attempts.record_browser_opened(&entry, true);
+    let attempts = input.context.attempts();
+    let is_recorded = attempts.record_browser_opened();
     let opened = listener.is_some()
         && (is_recorded || input.context.ui.interactive())
         && open(input.context, input.args, url);
@@ -50,13 +54,13 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<
         true => "your browser. If no page opens, use this URL:",
         false if can_paste => "a browser on any device:",
         false => {
-            attempts.record_browser_opened(&entry, false);
+            attempts.forget_browser_opened();
             return Err(input.context.login_required("no browser could be opened".into()));
         }
     };
     // Do not count a page that confirms an action, because completing it does not record a login.
     if !input.context.ui.interactive() && input.pending.is_some() {
-        attempts.record_unanswered_page(&input.context.session_entry(input.issuer));
+        input.context.session_attempts().record_unanswered_page();
     }
     // Let the user paste the redirect URL even if a browser opened, because the browser may be on an unattended desktop, such as the one
     // where tmux was started. In that case, read standard input only if it is a terminal, so as not to consume a script's input.
@@ -70,7 +74,7 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<
     input
         .context
         .say(&format!("{title} with {instructions}\n  {url}{paste_hint}"));
-    input.has_prompted.set(true);
+    input.stage.set(Stage::AfterPrompt);
     if let Some(pending) = input.pending.filter(|_| listener.is_some()) {
         pending.publish(url);
     }

@@ -4,10 +4,11 @@ use std::{cell::Cell, collections::BTreeMap};
 
 use gatepass_api::{Flow, Token, asks_for_refresh_token};
 
-use super::{FlowInput, browser, lock_login, trust};
+use super::{FlowInput, browser, discover, lock_login, trust};
 use crate::{
-    auth::context::AuthContext, cli::LoginArgs, clients::oidc::Provider,
-    config::trusted_issuers::TrustedIssuer, error::Error,
+    auth::{attempts::Stage, context::TrustedContext},
+    cli::LoginArgs,
+    error::Error,
 };
 
 /// The action that the user confirms.
@@ -22,53 +23,42 @@ pub struct Confirmation<'a> {
 
 /// Logs in, passes the ID token to `send`, and shows the result in the browser.
 pub async fn confirm<T>(
-    context: &AuthContext<'_>,
-    trusted: &TrustedIssuer,
+    ctx: &TrustedContext<'_>,
     confirmation: Confirmation<'_>,
     send: impl AsyncFnOnce(Token) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let (login_lock, args) = (lock_login(context, trusted, None).await?, LoginArgs::default());
-    let (trusted, mut idp_settings, fallback_flow) = trust::refresh_pins(context, trusted, &args).await?;
+    let login_lock = lock_login(ctx, None).await?;
+    let args = LoginArgs::default();
+    let (ref ctx, mut idp, mut flow) = trust::refresh_pins(ctx, &args).await?;
     // Do not request a refresh token, because Dex would invalidate the stored session's refresh token when it issues a new one.
-    idp_settings.scopes.retain(|scope| scope != "offline_access");
-    idp_settings
-        .parameters
+    idp.scopes.retain(|scope| scope != "offline_access");
+    idp.parameters
         .retain(|name, value| !asks_for_refresh_token(name, value));
-    idp_settings.parameters.extend(confirmation.parameters.clone());
-    let idp = &trusted.identity_provider;
+    idp.parameters.extend(confirmation.parameters.clone());
     let input = FlowInput {
-        context,
-        issuer: &trusted,
-        provider: &Provider::discover(idp, context.settings.trust(idp.ca(context.settings)?.as_deref()))
-            .await?,
-        idp: &idp_settings,
+        context: ctx,
+        provider: &discover(ctx).await?,
+        idp: &idp,
         nonce: confirmation.nonce,
         args: &args,
         reason: Some(confirmation.reason),
-        has_prompted: &Cell::new(false),
+        stage: &Cell::new(Stage::BeforePrompt),
         pending: None,
     };
     // Prefer the browser flow, because the device flow cannot send the required authorization parameters.
-    let login_result = match idp_settings.flows.contains(&Flow::Browser) {
-        true => browser::get_tokens(&input).await,
-        false => fallback_flow(&input).await,
-    };
+    if idp.flows.contains(&Flow::Browser) {
+        flow = Flow::Browser;
+    }
+    let login_result = input.tokens(&flow).await;
     // Clear the record of the browser launch. This login only confirmed an action, so it must not stop clients such as k9s from opening a
     // browser when they need a login.
-    context
-        .attempts()
-        .record_browser_opened(&context.credential_entry(), false);
+    ctx.attempts().forget_browser_opened();
     drop(login_lock);
     let (tokens, pending_response) = login_result?;
     let result = send(tokens.id_token.token).await;
     if let Some(pending_response) = pending_response {
-        browser::show_result(
-            pending_response,
-            result
-                .as_ref()
-                .map(|_| (&*tokens.id_token.display_name, &trusted)),
-        )
-        .await;
+        let account = &*tokens.id_token.display_name;
+        browser::show_result(pending_response, result.as_ref().map(|_| (account, &ctx.pins))).await;
     }
     result
 }

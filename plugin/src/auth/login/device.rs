@@ -9,8 +9,9 @@ use std::{
 use qrcode::{EcLevel, QrCode, render::unicode::Dense1x2};
 use tokio::time::{error::Elapsed, timeout};
 
-use super::{FlowInput, browser::PendingResponse};
+use super::FlowInput;
 use crate::{
+    auth::attempts::Stage,
     error::Error,
     os::{platform::is_in_raw_mode, terminal},
     session::Tokens,
@@ -18,18 +19,17 @@ use crate::{
 };
 
 /// Shows the code and waits for the user to approve the login.
-pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<PendingResponse>), Error> {
+pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<Tokens, Error> {
     if !input.context.ui.interactive() {
-        return Err(input
-            .context
-            .login_required("there is no terminal to show a device code on".into()));
+        let reason = "there is no terminal to show a device code on";
+        return Err(input.context.login_required(reason.into()));
     }
     let code = input.provider.device_code(input.nonce, input.idp).await?;
     // Some providers never report that the user declined, so the wait needs a timeout.
     let limit = code.expires_in().min(input.context.settings.login_timeout());
     let qr = code.verification_uri_complete();
     let qr = qr.and_then(|url| qr_code(url.secret(), terminal::columns()));
-    input.has_prompted.set(true);
+    input.stage.set(Stage::AfterPrompt);
     input.context.say(&format!(
         "{} with a browser on any device\n  open      {}\n  and type  {}\n{}  waiting for you to finish \
          there; the code is valid for {} s",
@@ -41,8 +41,7 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<
     ));
     let polling = input.provider.poll_for_tokens(&code, input.nonce, input.idp);
     let tokens = wait_with_countdown(limit, polling).await;
-    let tokens = tokens.map_err(|_| Error::LoginTimeout(limit.as_secs()))??;
-    Ok((tokens, None))
+    Ok(tokens.map_err(|_| Error::LoginTimeout(limit.as_secs()))??)
 }
 
 /// Waits up to `limit` for `work`. On a terminal, shows a countdown that is erased afterwards.

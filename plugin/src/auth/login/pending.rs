@@ -10,9 +10,8 @@ use url::Url;
 
 use super::{browser, total_timeout};
 use crate::{
-    auth::context::AuthContext,
+    auth::context::TrustedContext,
     cli::LoginArgs,
-    config::trusted_issuers::TrustedIssuer,
     error::Error,
     os::{files::LockGuard, state_file::StateFile},
     store::lock::LockKind,
@@ -34,11 +33,11 @@ pub(super) struct PendingLogin {
 }
 
 impl PendingLogin {
-    pub(super) fn new(context: &AuthContext<'_>, trusted: &TrustedIssuer) -> Self {
-        let dir = context.store.metadata_dir();
+    pub(super) fn new(ctx: &TrustedContext<'_>) -> Self {
+        let dir = ctx.store.metadata_dir();
         Self {
             file: StateFile::new(dir.join("pending.json")),
-            key: context.session_entry(trusted).key(&dir),
+            key: ctx.session_entry().key(&dir),
         }
     }
 
@@ -63,7 +62,7 @@ impl PendingLogin {
     }
 
     /// Prints each published URL, and opens it if the user ran `login` explicitly.
-    async fn show_urls(&self, context: &AuthContext<'_>, args: Option<&LoginArgs>) -> Infallible {
+    async fn show_urls(&self, ctx: &TrustedContext<'_>, args: Option<&LoginArgs>) -> Infallible {
         let mut printed_url = None;
         loop {
             // Sleep first, so that a new lock holder can clear the URL that a killed process left behind.
@@ -72,12 +71,12 @@ impl PendingLogin {
                 && let Ok(url) = Url::parse(&url)
                 && printed_url.as_ref() != Some(&url)
             {
-                context.say(&format!(
+                ctx.say(&format!(
                     "process {pid} is waiting for you to log in; stop it to cancel the login, or open this page in a browser on this \
                      machine:\n  {url}"
                 ));
                 if let Some(args) = args {
-                    browser::open(context, args, &url);
+                    browser::open(ctx, args, &url);
                 }
                 printed_url = Some(url);
             }
@@ -87,23 +86,17 @@ impl PendingLogin {
 
 /// Acquires the login lock, so that one process prompts the user while the others wait. `args` holds the arguments if the caller
 /// is the `login` command.
-pub async fn lock_login(
-    context: &AuthContext<'_>,
-    trusted: &TrustedIssuer,
-    args: Option<&LoginArgs>,
-) -> Result<LockGuard, Error> {
-    let (entry, locks, pending) = (
-        context.session_entry(trusted),
-        context.locks(),
-        PendingLogin::new(context, trusted),
-    );
+pub async fn lock_login(ctx: &TrustedContext<'_>, args: Option<&LoginArgs>) -> Result<LockGuard, Error> {
+    let entry = ctx.session_entry();
+    let locks = ctx.locks();
+    let pending = PendingLogin::new(ctx);
     let guard = match locks.try_acquire(&entry, LockKind::Login) {
         Some(guard) => guard,
         None => {
-            context.say("waiting for the login that another command started");
+            ctx.say("waiting for the login that another command started");
             tokio::select! {
-                guard = locks.acquire(&entry, LockKind::Login, total_timeout(context.settings)) => guard?,
-                never = pending.show_urls(context, args), if context.ui.interactive() => match never {},
+                guard = locks.acquire(&entry, LockKind::Login, total_timeout(ctx.settings)) => guard?,
+                never = pending.show_urls(ctx, args), if ctx.ui.interactive() => match never {},
             }
         }
     };

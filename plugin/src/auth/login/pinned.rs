@@ -3,11 +3,7 @@
 use std::cell::OnceCell;
 
 use crate::{
-    auth::{
-        context::AuthContext,
-        renewal::{Renewal, exchange},
-    },
-    config::trusted_issuers::TrustedIssuer,
+    auth::{context::TrustedContext, renewal},
     error::Error,
     session::Session,
 };
@@ -24,14 +20,13 @@ impl PinnedSession {
 
     /// Calls `request` with the stored session, and pins that session on the first success.
     ///
-    /// From then on the result is never [`Renewal::LoginNeeded`]: if the pinned session has expired, or was revoked, logged out or
+    /// From then on the result is never [`Error::LoginRequired`]: if the pinned session has expired, or was revoked, logged out or
     /// replaced, this fails with [`Error::SessionEnded`].
-    pub async fn exchange<T>(
+    pub async fn with_session<T>(
         &self,
-        context: &AuthContext<'_>,
-        trusted: &TrustedIssuer,
+        ctx: &TrustedContext<'_>,
         request: impl AsyncFn(&Session) -> Result<T, Error>,
-    ) -> Result<Renewal<T>, Error> {
+    ) -> Result<T, Error> {
         let request_and_pin = async |session: &Session| {
             self.check_same_login(session)?;
             let response = request(session).await?;
@@ -39,9 +34,9 @@ impl PinnedSession {
             self.0.get_or_init(|| session.clone());
             self.check_same_login(session).map(|()| response)
         };
-        match exchange(context, trusted, context.clock.now(), request_and_pin, |_| {}).await? {
-            Renewal::LoginNeeded(reason) if self.get().is_some() => Err(Error::SessionEnded(reason)),
-            renewed => Ok(renewed),
+        match renewal::with_session(ctx, request_and_pin).await {
+            Err(Error::LoginRequired { why, .. }) if self.get().is_some() => Err(Error::SessionEnded(why)),
+            result => result,
         }
     }
 
@@ -67,21 +62,19 @@ mod tests {
     #[tokio::test]
     async fn uses_only_first_session() {
         let home = FakeHome::new(UNREACHABLE_URL, true);
-        let (context, trusted, pinned) = (home.context(), home.trust(|_| {}), PinnedSession::default());
-        let request = async || pinned.exchange(&context, &trusted, async |_| Ok(())).await;
-        let log_in = || {
-            let session = test_session("alice", SystemClock.now().unix_timestamp(), "token");
-            home.save_session(&trusted, &session);
-        };
-        assert!(matches!(request().await, Ok(Renewal::LoginNeeded(_))));
+        let ctx = home.trusted(|_| {});
+        let pinned = PinnedSession::default();
+        let request = async || pinned.with_session(&ctx, async |_| Ok(())).await;
+        let log_in = || ctx.save_session(&test_session("alice", SystemClock.now(), "token"), "session");
+        assert!(matches!(request().await, Err(Error::LoginRequired { .. })));
         log_in();
         for _ in 0..2 {
-            assert!(matches!(request().await, Ok(Renewal::Success(_))));
+            request().await.unwrap();
         }
-        context.store.delete(&context.session_entry(&trusted)).unwrap();
+        ctx.store.delete(&ctx.session_entry()).unwrap();
         assert!(matches!(request().await, Err(Error::SessionEnded(_))));
         log_in();
-        let attempt = pinned.exchange::<()>(&context, &trusted, async |_| panic!("the new session was used"));
+        let attempt = pinned.with_session::<()>(&ctx, async |_| panic!("the new session was used"));
         assert!(matches!(attempt.await, Err(Error::SessionEnded(_))));
     }
 }

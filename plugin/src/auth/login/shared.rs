@@ -2,80 +2,92 @@
 
 use std::time::Duration;
 
-use super::{lock_login, log_in};
+use super::{LoggedIn, lock_login, log_in};
 use crate::{
-    auth::{
-        context::AuthContext,
-        credential::Credential,
-        renewal::{Renewal, lock_credential, renew},
-    },
+    auth::{cache, context::TrustedContext, renewal::renew},
     cli::LoginArgs,
-    config::trusted_issuers::TrustedIssuer,
     error::Error,
     os::platform::kubectl_run_time,
-    store::Entry,
 };
 
-/// Logs in under the login lock, while other processes wait for the result. `old_fingerprint` identifies the session that could not be
-/// renewed.
-pub async fn log_in_once(
-    context: &AuthContext<'_>,
-    trusted: &TrustedIssuer,
-    reason: &str,
-    old_fingerprint: Option<String>,
-) -> Result<Credential, Error> {
-    let started = context.clock.now();
-    let _lock = lock_login(context, trusted, None).await?;
-    let (credential_entry, session_entry) = (context.credential_entry(), context.session_entry(trusted));
+/// Why a login is needed.
+pub struct LoginNeed<'a> {
+    pub ctx: TrustedContext<'a>,
+    pub reason: String,
+    /// Identifies the session that could not be renewed.
+    pub old_fingerprint: Option<String>,
+}
+
+/// Logs in under the login lock, while other processes wait for the result.
+pub async fn once(need: LoginNeed<'_>) -> Result<LoggedIn<'_>, Error> {
+    let ctx = &need.ctx;
+    let started = ctx.clock.now();
+    let lock = lock_login(ctx, None).await?;
+
     // Wait for any renewal in progress, which may make the login unnecessary: another process may have read the session even though the
     // keyring timed out for this one.
-    drop(lock_credential(context).await?);
+    drop(ctx.lock_credential().await?);
     // Another process may have logged in meanwhile, for this cluster or one that shares the session.
-    if let Some(credential) = context.fresh_credential() {
-        return Ok(credential);
+    if let Some(credential) = cache::load(ctx).fresh() {
+        return Ok(LoggedIn::Credential(credential.into()));
     }
-    if stored_fingerprint(context, trusted) != old_fingerprint
-        && let Renewal::Success(credential) = renew(context, trusted, None).await?
-    {
-        return Ok(*credential);
-    }
-    let attempts = context.attempts();
-    let failure = attempts
-        .recent_login_failure(&session_entry)
-        .or_else(|| attempts.failure_since(&session_entry, started))
-        .or_else(|| attempts.failure_since(&credential_entry, started));
-    match failure {
-        Some(error) => Err(error),
-        // The user may be busy with something else, so a background process must not keep opening browsers.
-        None if !context.ui.interactive()
-            && (attempts.opened_browser_recently(&credential_entry)
-                || attempts.is_unattended(&session_entry)) =>
-        {
-            Err(context.login_required(reason.into()))
+    if stored_fingerprint(ctx) != need.old_fingerprint {
+        match renew(ctx, None).await {
+            Err(Error::LoginRequired { .. }) => {}
+            renewed => return Ok(LoggedIn::Credential(renewed?.into())),
         }
-        None if would_undo_logout(context, &session_entry) => Err(context.login_required(reason.into())),
-        None => log_in(context, trusted, &LoginArgs::default(), Some(reason)).await,
     }
+    let logins = ctx.session_attempts();
+    let requests = ctx.attempts();
+    let concurrent_failure = || logins.failure_since(started).or(requests.failure_since(started));
+    if let Some(error) = logins.recent_login_failure().or_else(concurrent_failure) {
+        return Err(error);
+    }
+    // The user may be busy with something else, so a background process must not keep opening browsers.
+    let would_disturb =
+        !ctx.ui.interactive() && (requests.opened_browser_recently() || logins.is_unattended());
+    if would_disturb || would_undo_logout(ctx) {
+        return Err(ctx.login_required(need.reason));
+    }
+    log_in(ctx, lock, &LoginArgs::default(), Some(&need.reason)).await
+}
+
+/// Calls `request`. If that needs a login, calls `announce`, logs in and calls `request` again.
+pub async fn retry_after_login<T>(
+    ctx: &TrustedContext<'_>,
+    request: impl AsyncFn() -> Result<T, Error>,
+    announce: impl AsyncFnOnce() -> Result<(), Error>,
+) -> Result<T, Error> {
+    let old_fingerprint = stored_fingerprint(ctx);
+    let reason = match request().await {
+        Err(Error::LoginRequired { why, .. }) => why,
+        result => return result,
+    };
+    announce().await?;
+    let need = LoginNeed {
+        ctx: ctx.clone(),
+        reason,
+        old_fingerprint,
+    };
+    once(need).await?.credential().await?;
+    request().await
 }
 
 /// Whether an automatic login would restore access after a logout or revocation without the user's intent. With single sign-on, merely
 /// opening the login page restores access. The login is considered intentional only if the command was started at a terminal after the
 /// logout or revocation. The start time is checked only if the caller is kubectl.
-fn would_undo_logout(context: &AuthContext<'_>, session_entry: &Entry<'_>) -> bool {
+fn would_undo_logout(ctx: &TrustedContext<'_>) -> bool {
     /// Process start times are rounded to seconds.
     const LEEWAY: Duration = Duration::from_secs(2);
-    context
-        .attempts()
-        .since_session_ended(session_entry)
-        .is_some_and(|since_ended| {
-            !context.ui.interactive()
-                || kubectl_run_time()
-                    .is_some_and(|run_time| run_time.saturating_sub(LEEWAY) > since_ended.abs())
-        })
+    let Some(since_ended) = ctx.session_attempts().since_session_ended() else {
+        return false;
+    };
+    let started_earlier = |run_time: Duration| run_time.saturating_sub(LEEWAY) > since_ended.abs();
+    !ctx.ui.interactive() || kubectl_run_time().is_some_and(started_earlier)
 }
 
 /// The fingerprint of the stored session.
-pub fn stored_fingerprint(context: &AuthContext<'_>, trusted: &TrustedIssuer) -> Option<String> {
-    let session = context.session(trusted).ok()??;
+pub fn stored_fingerprint(ctx: &TrustedContext<'_>) -> Option<String> {
+    let session = ctx.session().ok()??;
     Some(session.fingerprint())
 }

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use gatepass_api::{Binding, ClusterInfo, IdentityProvider, gateway::Discovery};
+use gatepass_api::{Binding, ClusterInfo, Flow, IdentityProvider, gateway::Discovery};
+use time::Duration;
 
-use super::{FLOWS, GetTokens, choose_flow};
+use super::{FLOWS, choose_flow};
 use crate::{
-    auth::context::AuthContext,
+    auth::context::{AuthContext, TrustedContext},
     cli::LoginArgs,
     config::{
         settings::{IssuerSettings, IssuerUrl, normalize_certificates, read_pem},
@@ -19,85 +20,78 @@ use crate::{
 
 /// Returns the issuer's pins for a command that logs in on demand, such as `get-credential`. A new issuer is trusted if the configuration
 /// file lists it or the user confirms it at the terminal.
-pub async fn ensure_trusted(context: &AuthContext<'_>) -> Result<TrustedIssuer, Error> {
-    if let Some(pinned) = context.trusted_issuers().find(context.issuer)? {
-        check_settings(context, &pinned)?;
-        return Ok(pinned);
+pub async fn ensure_trusted<'a>(ctx: &AuthContext<'a>) -> Result<TrustedContext<'a>, Error> {
+    if let Some(pinned) = ctx.trusted_issuers().find(ctx.issuer)? {
+        check_settings(ctx, &pinned)?;
+        return Ok(ctx.with_pins(pinned));
     }
-    let configured = context.settings.file.issuer_settings(context.issuer);
+    let configured = ctx.settings.file.issuer_settings(ctx.issuer);
     let ca = match configured {
-        Some(configured) => configured_ca(context, configured)?,
-        None if context.ui.interactive() => context.settings.issuer_ca.clone(),
-        None => return Err(TrustError::NotTrusted(context.issuer.clone()).into()),
+        Some(configured) => configured_ca(ctx, configured)?,
+        None if ctx.ui.interactive() => ctx.settings.issuer_ca.clone(),
+        None => return Err(TrustError::NotTrusted(ctx.issuer.clone()).into()),
     };
-    let (proposed, _) = propose_pins(context, ca, &LoginArgs::default(), None).await?;
-    show_pins(context, "new issuer", &proposed);
+    let (proposed, _) = propose_pins(ctx, ca, &LoginArgs::default(), None).await?;
+    show_pins(ctx, "new issuer", &proposed);
     // Repeat the URL: the issuer controls the names shown above, and long ones could push the URL off the screen.
     let question = format!(
         "Trust this issuer? Answer yes only if your platform team gave you this URL: {}",
-        Escaped(context.issuer.as_str())
+        Escaped(ctx.issuer.as_str())
     );
-    if configured.is_none() && !context.ui.confirm(&question) {
-        return Err(TrustError::Declined(context.issuer.clone()).into());
+    if configured.is_none() && !ctx.ui.confirm(&question) {
+        return Err(TrustError::Declined(ctx.issuer.clone()).into());
     }
-    context
-        .trusted_issuers()
-        .save(proposed.clone(), context.issuer, None)?;
-    Ok(proposed)
+    ctx.trusted_issuers().save(proposed.clone(), ctx.issuer, None)?;
+    Ok(ctx.with_pins(proposed))
 }
 
 /// Returns the trusted issuer for a workload, with the identity provider of the workload's token. Nothing is stored: a kubeconfig
 /// can set `GATEPASS_ID_TOKEN` or a similar variable, and must not be able to change how the user logs in.
-pub(super) async fn trust_for_workload(context: &AuthContext<'_>) -> Result<TrustedIssuer, Error> {
-    let pinned = context.trusted_issuers().find(context.issuer)?;
-    let ca = match (&pinned, context.settings.file.issuer_settings(context.issuer)) {
+pub(super) async fn trust_for_workload<'a>(ctx: &AuthContext<'a>) -> Result<TrustedContext<'a>, Error> {
+    let pinned = ctx.trusted_issuers().find(ctx.issuer)?;
+    let ca = match (&pinned, ctx.settings.file.issuer_settings(ctx.issuer)) {
         (Some(pinned), _) => {
-            check_settings(context, pinned)?;
+            check_settings(ctx, pinned)?;
             pinned.certificate_authority.clone()
         }
-        (None, Some(configured)) => configured_ca(context, configured)?,
-        (None, None) => return Err(TrustError::NotTrusted(context.issuer.clone()).into()),
+        (None, Some(configured)) => configured_ca(ctx, configured)?,
+        (None, None) => return Err(TrustError::NotTrusted(ctx.issuer.clone()).into()),
     };
-    let (current, _) = propose_pins(context, ca, &LoginArgs::default(), None).await?;
+    let (current, _) = propose_pins(ctx, ca, &LoginArgs::default(), None).await?;
     match pinned {
         Some(pinned) if pinned.cluster_id != current.cluster_id => {
-            Err(pin_changed(context, "the cluster ID", &pinned.cluster_id, &current.cluster_id).into())
+            Err(pin_changed(ctx, "the cluster ID", &pinned.cluster_id, &current.cluster_id).into())
         }
-        _ => Ok(current),
+        _ => Ok(ctx.with_pins(current)),
     }
 }
 
 /// Returns the issuer's pins for an explicit `login`. A new issuer becomes trusted if its URL is passed on the command line.
-pub async fn trust_for_login(context: &AuthContext<'_>, args: &LoginArgs) -> Result<TrustedIssuer, Error> {
-    if let Some(pinned) = context.trusted_issuers().find(context.issuer)? {
-        return apply_login_args(context, pinned, args);
+pub async fn trust_for_login(ctx: &AuthContext<'_>, args: &LoginArgs) -> Result<TrustedIssuer, Error> {
+    if let Some(pinned) = ctx.trusted_issuers().find(ctx.issuer)? {
+        return apply_login_args(ctx, pinned, args);
     }
-    if args.issuer.is_none() && context.settings.file.issuer_settings(context.issuer).is_none() {
-        return Err(TrustError::NotTrusted(context.issuer.clone()).into());
+    if args.issuer.is_none() && ctx.settings.file.issuer_settings(ctx.issuer).is_none() {
+        return Err(TrustError::NotTrusted(ctx.issuer.clone()).into());
     }
-    let (proposed, _) = propose_pins(context, context.settings.issuer_ca.clone(), args, None).await?;
-    show_pins(context, "new issuer", &proposed);
-    context
-        .trusted_issuers()
-        .save(proposed.clone(), context.issuer, args.replaces.as_deref())?;
+    let (proposed, _) = propose_pins(ctx, ctx.settings.issuer_ca.clone(), args, None).await?;
+    show_pins(ctx, "new issuer", &proposed);
+    ctx.trusted_issuers()
+        .save(proposed.clone(), ctx.issuer, args.replaces.as_deref())?;
     Ok(proposed)
 }
 
 /// Returns the pins of a trusted issuer, or fails if the command-line options conflict with them. The options may set a new CA for the
 /// identity provider, which is stored during the login.
 fn apply_login_args(
-    context: &AuthContext<'_>,
+    ctx: &AuthContext<'_>,
     mut pinned: TrustedIssuer,
     args: &LoginArgs,
 ) -> Result<TrustedIssuer, Error> {
-    check_settings(context, &pinned)?;
+    check_settings(ctx, &pinned)?;
     let idp = &mut pinned.identity_provider;
-    if let Some(requested_idp) = args
-        .idp
-        .as_ref()
-        .filter(|requested_idp| **requested_idp != idp.issuer)
-    {
-        return Err(pin_changed(context, "the identity provider", &idp.issuer, requested_idp).into());
+    if let Some(requested) = args.idp.as_ref().filter(|url| **url != idp.issuer) {
+        return Err(pin_changed(ctx, "the identity provider", &idp.issuer, requested).into());
     }
     if let Some(path) = args.idp_ca.clone() {
         idp.certificate_authority = Some(read_pem(path)?);
@@ -105,27 +99,22 @@ fn apply_login_args(
     Ok(pinned)
 }
 
-/// Fetches a trusted issuer's cluster information and checks it against the pins. Returns:
-///
-/// - the pins, updated with the current clock offset, scopes and maximum token age;
-/// - the settings for the request to the identity provider;
-/// - the flow to use.
-pub(super) async fn refresh_pins(
-    context: &AuthContext<'_>,
-    trusted: &TrustedIssuer,
+/// Checks the issuer's cluster information against the pins, and updates their clock offset, scopes and maximum token age. Also returns
+/// the settings for the request to the identity provider, and the flow to use.
+pub(super) async fn refresh_pins<'a>(
+    ctx: &TrustedContext<'a>,
     args: &LoginArgs,
-) -> Result<(TrustedIssuer, IdentityProvider, GetTokens), Error> {
-    let client = context.issuer_client(trusted.certificate_authority.as_deref())?;
-    let (info, offset) = client.cluster().await?;
-    let offered = trusted_issuers::check_pins(trusted, context.issuer, &info)?;
-    let chosen = choose_flow(context, args, &offered.flows);
-    let (_, get_tokens) = chosen.ok_or_else(|| TrustError::NoFlow(context.issuer.clone()))?;
-    context.save_clock_offset(trusted, offset);
-    let mut updated = trusted.clone();
-    updated.clock_offset_seconds = offset.whole_seconds();
+) -> Result<(TrustedContext<'a>, IdentityProvider, Flow), Error> {
+    let (info, offset) = ctx.client()?.cluster().await?;
+    let offered = trusted_issuers::check_pins(&ctx.pins, ctx.issuer, &info)?;
+    let chosen = choose_flow(ctx, args, &offered.flows);
+    let flow = chosen.ok_or_else(|| TrustError::NoFlow(ctx.issuer.clone()))?;
+    ctx.save_clock_offset(offset);
+    let mut updated = ctx.pins.clone();
+    updated.measured_offset = offset;
     let idp = &mut updated.identity_provider;
     if idp.scopes != offered.scopes {
-        context.say(&format!(
+        ctx.say(&format!(
             "the issuer's OAuth scopes have changed since the last login: {} (previously: {})",
             Escaped(&offered.scopes.join(" ")),
             Escaped(&idp.scopes.join(" "))
@@ -134,85 +123,69 @@ pub(super) async fn refresh_pins(
     idp.scopes = offered.scopes.clone();
     idp.client_secret = offered.client_secret.clone();
     idp.max_token_age_seconds = offered.max_token_age_seconds;
-    context.update_issuer(|stored| {
+    ctx.update_issuer(|stored| {
         // Skip the update if the user trusted a different identity provider during the request.
-        if stored
-            .identity_provider
-            .shares_session_with(&updated.identity_provider)
-        {
-            stored.identity_provider = updated.identity_provider.clone();
+        if stored.identity_provider.shares_session_with(idp) {
+            stored.identity_provider = idp.clone();
         }
     });
     // The new session replaces the one that other clusters share, so also request the scopes that they need. Include only scopes that the
     // old session had, because the provider might reject others and fail this login. A cluster that needs more starts its own login.
     let mut idp_settings = offered.clone();
-    let old_session = context.session(&updated).ok().flatten();
+    let old_session = ctx.session().ok().flatten();
     let old_scopes = old_session.map(|session| session.scopes).unwrap_or_default();
-    let issuers = context
-        .trusted_issuers()
-        .sharing_session(&updated.identity_provider)?
-        .into_iter();
+    let issuers = ctx.issuers_sharing_session()?.into_iter();
     for scope in issuers.flat_map(|other| other.identity_provider.scopes) {
         if old_scopes.contains(&scope) && !idp_settings.scopes.contains(&scope) {
             idp_settings.scopes.push(scope);
         }
     }
-    Ok((updated, idp_settings, *get_tokens))
+    Ok((ctx.with_pins(updated), idp_settings, flow))
 }
 
 /// Fetches an issuer's discovery document and builds its pins, without storing them. `ca` is the issuer's private CA. `existing` holds the
 /// current pins if the issuer is already trusted.
 pub async fn propose_pins(
-    context: &AuthContext<'_>,
+    ctx: &AuthContext<'_>,
     ca: Option<String>,
     args: &LoginArgs,
     existing: Option<&TrustedIssuer>,
 ) -> Result<(TrustedIssuer, Discovery), Error> {
-    let (discovery, offset) = context.issuer_client(ca.as_deref())?.discovery().await?;
+    let (discovery, offset) = ctx.issuer_client(ca.as_deref())?.discovery().await?;
     let info = &discovery.cluster;
-    let configured = context.settings.file.issuer_settings(context.issuer);
+    let configured = ctx.settings.file.issuer_settings(ctx.issuer);
+    let configured_idp = configured.and_then(|configured| configured.identity_provider.as_ref());
+    let requested_idp = args.idp.as_ref().or(configured_idp);
+    let is_offered = |url: &&String| info.identity_providers.iter().any(|idp| idp.issuer == **url);
     let pinned_idp = existing.map(|existing| &existing.identity_provider.issuer);
-    let requested_idp = args
-        .idp
-        .as_ref()
-        .or(configured.and_then(|configured| configured.identity_provider.as_ref()));
-    let idp = requested_idp.or(pinned_idp.filter(|idp| {
-        info.identity_providers
-            .iter()
-            .any(|offered| offered.issuer == **idp)
-    }));
-    let pins = match &context.settings.workload {
+    let idp = requested_idp.or(pinned_idp.filter(is_offered));
+    let mut proposed = match &ctx.settings.workload {
         Some(source) => TrustedIssuer {
-            clock_offset_seconds: offset.whole_seconds(),
+            measured_offset: offset,
             ..pins_for_idp(
-                context.issuer,
+                ctx.issuer,
                 info,
-                source.provider(context.issuer, info, requested_idp)?,
+                source.provider(ctx.issuer, info, requested_idp)?,
             )?
         },
-        None => pins_from_discovery(context.issuer, info, idp.map(String::as_str))?,
+        None => pins_from_discovery(ctx.issuer, info, idp.map(String::as_str))?,
     };
-    let mut proposed = TrustedIssuer {
-        certificate_authority: ca,
-        ..pins
-    };
+    proposed.certificate_authority = ca;
     if let Some(existing) = existing {
         proposed.shown = existing.shown.clone();
         proposed.logins = existing.logins.clone();
         proposed.hosts = existing.hosts.clone();
-        proposed.clock_offset_seconds = existing.clock_offset_seconds;
-        proposed.longest_session_seconds = existing.longest_session_seconds;
-        let (proposed_idp, existing_idp) = (&mut proposed.identity_provider, &existing.identity_provider);
-        if proposed_idp.issuer == existing_idp.issuer && proposed_idp.certificate_authority.is_none() {
-            proposed_idp
-                .certificate_authority
-                .clone_from(&existing_idp.certificate_authority);
+        proposed.measured_offset = existing.measured_offset;
+        proposed.longest_session = existing.longest_session;
+        let idp = &mut proposed.identity_provider;
+        if idp.issuer == existing.identity_provider.issuer && idp.certificate_authority.is_none() {
+            idp.certificate_authority = existing.identity_provider.certificate_authority.clone();
         }
     }
     if let Some(path) = args.idp_ca.clone() {
         proposed.identity_provider.certificate_authority = Some(read_pem(path)?);
     }
-    check_config_file(context, &proposed)?;
+    check_config_file(ctx, &proposed)?;
     Ok((proposed, discovery))
 }
 
@@ -238,7 +211,7 @@ fn pins_from_discovery(
         )));
     }
     usable.retain(|offered| {
-        let has_supported_flow = FLOWS.iter().any(|(flow, _)| offered.flows.contains(flow));
+        let has_supported_flow = FLOWS.iter().any(|flow| offered.flows.contains(flow));
         has_supported_flow && offered.binding == Binding::Required
     });
     // If one provider has several clients, take the first: the issuer lists the preferred one first.
@@ -293,8 +266,8 @@ fn pins_for_idp(
                 .and_then(normalize_certificates),
             max_token_age_seconds: chosen.max_token_age_seconds,
         },
-        clock_offset_seconds: 0,
-        longest_session_seconds: None,
+        measured_offset: Duration::ZERO,
+        longest_session: None,
         shown: BTreeMap::new(),
         logins: Vec::new(),
         hosts: BTreeMap::new(),
@@ -303,46 +276,40 @@ fn pins_for_idp(
 
 /// Checks the pins against the kubeconfig, the command line and the configuration file. This check runs each time the pins are used, not
 /// only when the issuer is first trusted.
-pub fn check_settings(context: &AuthContext<'_>, trusted: &TrustedIssuer) -> Result<(), TrustError> {
-    check_ca(context, trusted.certificate_authority.as_deref())?;
-    check_config_file(context, trusted)
+pub fn check_settings(ctx: &AuthContext<'_>, trusted: &TrustedIssuer) -> Result<(), TrustError> {
+    check_ca(ctx, trusted.certificate_authority.as_deref())?;
+    check_config_file(ctx, trusted)
 }
 
 /// Returns the CA of an issuer that the configuration file lists. Fails if the kubeconfig or the command line specifies a different CA,
 /// because a kubeconfig must not override the configuration file.
-fn configured_ca(context: &AuthContext<'_>, configured: &IssuerSettings) -> Result<Option<String>, Error> {
-    let ca = configured
-        .certificate_authority
-        .clone()
-        .map(read_pem)
-        .transpose()?;
-    check_ca(context, ca.as_deref())?;
+fn configured_ca(ctx: &AuthContext<'_>, configured: &IssuerSettings) -> Result<Option<String>, Error> {
+    let path = configured.certificate_authority.clone();
+    let ca = path.map(read_pem).transpose()?;
+    check_ca(ctx, ca.as_deref())?;
     Ok(ca)
 }
 
-fn check_ca(context: &AuthContext<'_>, current_ca: Option<&str>) -> Result<(), TrustError> {
-    match context.settings.issuer_ca.as_deref() {
+fn check_ca(ctx: &AuthContext<'_>, current_ca: Option<&str>) -> Result<(), TrustError> {
+    match ctx.settings.issuer_ca.as_deref() {
         Some(requested_ca) if current_ca != Some(requested_ca) => {
             let was = current_ca.map_or("a system CA", |_| "a private CA");
             let now = "a different CA, set by the kubeconfig, the configuration file or the command line";
-            Err(pin_changed(context, "its CA", was, now))
+            Err(pin_changed(ctx, "its CA", was, now))
         }
         _ => Ok(()),
     }
 }
 
-fn check_config_file(context: &AuthContext<'_>, trusted: &TrustedIssuer) -> Result<(), TrustError> {
-    let Some(configured) = context.settings.file.issuer_settings(context.issuer) else {
+fn check_config_file(ctx: &AuthContext<'_>, trusted: &TrustedIssuer) -> Result<(), TrustError> {
+    let Some(configured) = ctx.settings.file.issuer_settings(ctx.issuer) else {
         return Ok(());
     };
-    let (cluster, idp) = (&trusted.cluster_id, &trusted.identity_provider.issuer);
-    if let Some(expected) = configured
-        .cluster_id
-        .as_ref()
-        .filter(|expected| *expected != cluster)
-    {
+    let cluster = &trusted.cluster_id;
+    let idp = &trusted.identity_provider.issuer;
+    if let Some(expected) = configured.cluster_id.as_ref().filter(|id| *id != cluster) {
         return Err(TrustError::ClusterMismatch {
-            url: context.issuer.clone(),
+            url: ctx.issuer.clone(),
             expected: expected.clone(),
             reported: cluster.clone(),
         });
@@ -350,28 +317,23 @@ fn check_config_file(context: &AuthContext<'_>, trusted: &TrustedIssuer) -> Resu
     match &configured.identity_provider {
         Some(expected) if expected != idp => {
             let now = format!("{expected}, in the configuration file");
-            Err(pin_changed(context, "the identity provider", idp, &now))
+            Err(pin_changed(ctx, "the identity provider", idp, &now))
         }
         _ => Ok(()),
     }
 }
 
-fn pin_changed(context: &AuthContext<'_>, what: &'static str, was: &str, now: &str) -> TrustError {
-    TrustError::PinChanged {
-        url: context.issuer.clone(),
-        what,
-        was: Escaped(was).to_string(),
-        now: Escaped(now).to_string(),
-    }
+fn pin_changed(ctx: &AuthContext<'_>, what: &'static str, was: &str, now: &str) -> TrustError {
+    TrustError::pin_changed(ctx.issuer, what, was, now)
 }
 
-pub fn show_pins(context: &AuthContext<'_>, title: &str, trusted: &TrustedIssuer) {
+pub fn show_pins(ctx: &AuthContext<'_>, title: &str, trusted: &TrustedIssuer) {
     let idp = &trusted.identity_provider;
     let describe_ca = |ca: &Option<String>| match ca {
         Some(_) => "a private CA",
         None => "the system's CAs",
     };
-    context.say(&format!(
+    ctx.say(&format!(
         "{title}\n  URL                {} ({})\n  cluster            {} (id {})\n  identity provider  {} ({})\n  \
          client id          {}\n  scopes             {}",
         Escaped(&trusted.url),

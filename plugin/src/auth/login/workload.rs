@@ -19,7 +19,12 @@ use url::Url;
 
 use super::trust;
 use crate::{
-    auth::{context::AuthContext, credential::Credential, renewal},
+    auth::{
+        cache,
+        context::AuthContext,
+        credential::{Credential, Origin},
+        exchange::{self, Scope},
+    },
     clients::issuer::IssuerError,
     config::{
         settings::{IssuerUrl, TokenSource},
@@ -27,7 +32,8 @@ use crate::{
     },
     error::{CommandError, Error},
     http::{self, HttpError, Trust},
-    session::{Commitment, IdToken, Session, Tokens},
+    os::clock::seconds,
+    session::{Commitment, IdToken, Session},
     text::escape::Escaped,
 };
 
@@ -66,7 +72,8 @@ impl CommandError for WorkloadError {
 struct UnverifiedClaims {
     iss: String,
     aud: Value,
-    iat: i64,
+    #[serde(with = "seconds")]
+    iat: OffsetDateTime,
 }
 
 impl UnverifiedClaims {
@@ -74,11 +81,13 @@ impl UnverifiedClaims {
         let payload = token.expose().split('.').nth(1).unwrap_or_default();
         let payload = BASE64URL_NOPAD.decode(payload.as_bytes()).unwrap_or_default();
         // Discard the parser's error message, because it could contain part of the token.
-        serde_json::from_slice(&payload).map_err(|_| {
-            WorkloadError::Source(
-                "the job's token is not a JWT with the claims `iss`, `aud` and `iat`".into(),
-            )
-        })
+        let problem = "the job's token is not a JWT with the claims `iss`, `aud` and `iat`";
+        serde_json::from_slice(&payload).map_err(|_| WorkloadError::Source(problem.into()))
+    }
+
+    fn has_audience(&self, url: &IssuerUrl) -> bool {
+        let audiences = self.aud.as_array().into_iter().flatten();
+        audiences.chain([&self.aud]).any(|aud| aud == url.as_str())
     }
 }
 
@@ -96,15 +105,8 @@ impl TokenSource {
         };
         // Unless the identity provider was chosen explicitly, send a static token only if its audience is this issuer. A malicious issuer
         // could replay any other token to the service that it was meant for.
-        let has_issuer_audience = |token: &UnverifiedClaims| {
-            let issuer = url.as_str();
-            token.aud == issuer
-                || token
-                    .aud
-                    .as_array()
-                    .is_some_and(|audiences| audiences.iter().any(|audience| audience == issuer))
-        };
-        if requested_idp.is_none() && !static_token.as_ref().is_none_or(has_issuer_audience) {
+        let static_token = static_token.as_ref();
+        if requested_idp.is_none() && static_token.is_some_and(|token| !token.has_audience(url)) {
             let problem = format!("the audience (`aud`) of the job's token is not {url}");
             return Err(WorkloadError::Source(problem).into());
         }
@@ -113,9 +115,7 @@ impl TokenSource {
                 && requested_idp.is_none_or(|requested_idp| *requested_idp == offered.issuer)
                 && match self {
                     Self::GitHubActions { url, .. } => belongs_to_provider(url, &offered.issuer),
-                    _ => static_token
-                        .as_ref()
-                        .is_none_or(|token| token.iss == offered.issuer),
+                    _ => static_token.is_none_or(|token| token.iss == offered.issuer),
                 }
         };
         let found = info.identity_providers.iter().find(matches_job);
@@ -215,11 +215,8 @@ fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadErro
     let source_error = |problem: String| WorkloadError::Source(format!("idTokenCommand {problem}"));
     // The audience contains the client ID, which the issuer controls. Restrict its characters, so that a malicious issuer cannot inject an
     // option, a parameter or a command.
-    if audience.starts_with('-')
-        || !audience
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-._~:/".contains(c))
-    {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._~:/".contains(c);
+    if audience.starts_with('-') || !audience.chars().all(is_allowed) {
         return Err(source_error(
             "was not run: the audience begins with `-` or contains unsupported characters".into(),
         ));
@@ -228,11 +225,7 @@ fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadErro
         return Err(source_error("is empty".into()));
     };
     let output = Command::new(program)
-        .args(
-            arguments
-                .iter()
-                .map(|argument| argument.replace("{audience}", audience)),
-        )
+        .args(arguments.iter().map(|arg| arg.replace("{audience}", audience)))
         // Prevents infinite recursion if the program is a kubectl that uses this plugin: the plugin refuses to run when this
         // variable is set.
         .env("GATEPASS_ID_TOKEN_COMMAND", "runs")
@@ -249,64 +242,40 @@ fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadErro
     }
 }
 
-/// Stands in for the session fingerprint in a job's credential. A key is reused only if the fingerprint is unchanged, and a job starts a
-/// new session for each certificate, so jobs use a constant.
-const JOB_FINGERPRINT: &str = "job";
-
 /// Obtains a credential with the platform's ID token.
-pub async fn credential(context: &AuthContext<'_>, source: &TokenSource) -> Result<Credential, Error> {
-    if !context.settings.caches_credentials {
-        return log_in(context, source).await;
+pub async fn credential(ctx: &AuthContext<'_>, source: &TokenSource) -> Result<Credential, Error> {
+    if !ctx.settings.caches_credentials {
+        return log_in(ctx, source).await;
     }
-    let _lock = renewal::lock_credential(context).await?;
-    if let Some(credential) = context.fresh_credential() {
+    let _lock = ctx.lock_credential().await?;
+    if let Some(credential) = cache::load(ctx).fresh() {
         return Ok(credential);
     }
-    log_in(context, source)
+    log_in(ctx, source)
         .await
-        .inspect(|credential| context.save_credential(credential))
+        .inspect(|credential| ctx.save_credential(credential))
 }
 
-async fn log_in(context: &AuthContext<'_>, source: &TokenSource) -> Result<Credential, Error> {
-    let mut trusted = trust::trust_for_workload(context).await?;
-    let idp = &trusted.identity_provider;
-    let mut login_time = context.clock.now() + trusted.clock_offset();
+async fn log_in(ctx: &AuthContext<'_>, source: &TokenSource) -> Result<Credential, Error> {
+    let ctx = &trust::trust_for_workload(ctx).await?;
+    let idp = &ctx.pins.identity_provider;
+    let mut login_time = ctx.issuer_time();
     if let TokenSource::Static(token) = source {
         // Backdate the login to the token's `iat`, because the issuer rejects a login that began after its token was issued.
-        let issued_at = OffsetDateTime::from_unix_timestamp(UnverifiedClaims::read(token)?.iat);
-        login_time = login_time.min(issued_at.unwrap_or(login_time));
+        login_time = login_time.min(UnverifiedClaims::read(token)?.iat);
     }
     let commitment = Commitment::new(login_time)?;
     let audience = format!("{}/{}", idp.client_id, commitment.nonce);
-    let ca = idp.ca(context.settings)?;
-    let token = source
-        .fetch(&audience, context.settings.trust(ca.as_deref()))
-        .await?;
-    let tokens = Tokens {
-        id_token: IdToken {
-            token,
-            iat: commitment.login_time(),
-            exp: None,
-            subject: String::new(),
-            display_name: String::new(),
-            has_nonce: true,
-        },
-        refresh_token: None,
-        scopes: Vec::new(),
-        token_endpoint: String::new(),
-        revocation_endpoint: None,
-    };
-    let session = Session::new(&commitment, tokens);
-    // Mark the login as already recorded, so that it is not written to the trusted issuers file. That record is needed only for logouts,
-    // and jobs do not log out.
-    trusted.logins.push(session.fingerprint());
-    let (key, previous) = renewal::reuse_or_generate_key(context, JOB_FINGERPRINT)?;
-    let response = renewal::issue(context, &trusted, &session, key.csr()?, renewal::Scope::Standard).await;
+    let ca = idp.ca(ctx.settings)?;
+    let token = source.fetch(&audience, ctx.settings.trust(ca.as_deref())).await?;
+    let session = Session::from_id_token(&commitment, IdToken::new(token, "", login_time));
+    let (key, previous) = exchange::choose_key(ctx, |cached| cached.origin() == Origin::Job)?;
+    let response = exchange::certificate(ctx, &session, key.csr()?, Scope::Standard).await;
     let response = response.map_err(|error| match error {
         Error::Issuer(error) if error.is_permanent() => WorkloadError::Refused(error).into(),
         error => error,
     })?;
-    renewal::build_credential(context, response, &key, JOB_FINGERPRINT.into(), previous)
+    Ok(exchange::accept(ctx, response, &key)?.with_origin(Origin::Job, previous))
 }
 
 #[cfg(test)]

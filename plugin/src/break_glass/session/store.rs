@@ -4,13 +4,12 @@ use std::{
     cmp::Reverse,
     fs, io,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use time::OffsetDateTime;
 use zeroize::Zeroizing;
 
-use super::{EmergencySession, EmergencySessionError, MAX_LIFETIME_SECONDS, State, VERSION};
+use super::{EmergencySession, EmergencySessionError, MAX_LIFETIME, State, VERSION};
 use crate::{
     break_glass::files::{read_regular, write_atomically},
     os::paths::{Paths, create_private_dir},
@@ -26,7 +25,7 @@ pub struct EmergencySessionStore {
 }
 
 /// The stored sessions, grouped by state.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq)]
 pub struct EmergencySessions {
     /// Newest first, because the sessions of a fleet can overlap, and a new one may replace a revoked one.
     pub open: Vec<EmergencySession>,
@@ -38,13 +37,10 @@ pub struct EmergencySessions {
     pub warnings: Vec<String>,
 }
 
+#[cfg(test)]
 impl EmergencySessions {
-    /// Whether there are no sessions and no warnings, which is the usual case.
     pub fn is_empty(&self) -> bool {
-        self.open.is_empty()
-            && self.expired.is_empty()
-            && self.opened_in_future.is_empty()
-            && self.warnings.is_empty()
+        *self == Self::default()
     }
 }
 
@@ -76,7 +72,7 @@ impl EmergencySessionStore {
             path: path.clone(),
             source,
         })?;
-        let lifetime = Duration::from_secs(MAX_LIFETIME_SECONDS.unsigned_abs());
+        let lifetime = MAX_LIFETIME.unsigned_abs();
         let saved = store
             .map_err(Clone::clone)
             .and_then(|store| store.save(&key_entry(session), key.as_bytes(), Some(lifetime)));

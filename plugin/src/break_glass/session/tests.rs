@@ -50,8 +50,7 @@ fn session_with_offset(offset: Duration) -> EmergencySession {
 }
 
 fn state_after_minutes(session: &EmergencySession, minutes: i64) -> State {
-    let local_now = NOW - Duration::seconds(session.offset);
-    session.state(local_now + Duration::minutes(minutes))
+    session.state(NOW - session.offset + Duration::minutes(minutes))
 }
 
 pub(crate) fn paths_and_stores(dir: &Path) -> (Paths, EmergencySessionStore, Store) {
@@ -118,10 +117,11 @@ fn detects_clock_set_back() {
 
 #[test]
 fn extreme_timestamps_do_not_panic() {
-    for extreme in [i64::MIN, i64::MAX] {
+    for offset in [Duration::MIN, Duration::MAX] {
+        let extreme = NOW.saturating_add(offset);
         let mut session = session_with_offset(Duration::ZERO);
         (session.not_before, session.not_after) = (extreme, extreme);
-        (session.opened, session.offset) = (extreme, extreme);
+        (session.opened, session.offset) = (extreme, offset);
         let _ = (
             session.state(NOW),
             session.cache_until(NOW),

@@ -11,7 +11,7 @@ use openidconnect::{
 };
 use serde_json::{Map, Value};
 
-use crate::{config::trusted_issuers::PinnedIdp, session::IdToken};
+use crate::{config::trusted_issuers::PinnedIdp, os::clock::from_unix, session::IdToken};
 
 /// Why an ID token is rejected. The messages contain unescaped text from the provider.
 #[derive(Debug, thiserror::Error)]
@@ -48,8 +48,8 @@ pub(super) fn check(idp: &PinnedIdp, token: &Token, nonce: &str) -> Result<IdTok
     let display_name = display_name.or_else(|| claims.email().map(|email| email.as_str()));
     Ok(IdToken {
         token: token.clone(),
-        iat: claims.issue_time().timestamp(),
-        exp: Some(claims.expiration().timestamp()),
+        iat: from_unix(claims.issue_time().timestamp()),
+        exp: Some(from_unix(claims.expiration().timestamp())),
         subject: claims.subject().to_string(),
         display_name: display_name.unwrap_or(claims.subject()).to_owned(),
         has_nonce: claims.nonce().is_some(),

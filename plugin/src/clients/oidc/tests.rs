@@ -129,7 +129,10 @@ fn tolerates_missing_nonce_or_extra_audience() {
         .ok()
         .unwrap();
     assert!(!id_token.has_nonce);
-    assert_eq!((id_token.subject.as_str(), id_token.iat), ("s", 1000));
+    assert_eq!(
+        (id_token.subject.as_str(), id_token.iat.unix_timestamp()),
+        ("s", 1000)
+    );
 }
 
 /// A provider with minimal metadata. `sends_iss` advertises the `iss` response parameter (RFC 9207).

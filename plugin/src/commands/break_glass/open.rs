@@ -74,7 +74,7 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
         let question = format!(
             "An emergency session for {} is open until {} UTC, and kubectl uses it. Ask the quorum for a new one to replace it?",
             Escaped(&session.cluster),
-            format_time(session.not_after)
+            format_time(session.not_after.unix_timestamp())
         );
         if !terminal.prompt_yes_no(&question)? {
             return Err(BreakGlassError::Declined.into());
@@ -121,7 +121,7 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
     terminal.say(&format!(
         "\nEmergency session started: you are {USER_PREFIX}{requester} until {} UTC. kubectl uses the session automatically and prints a \
          notice each time.\n  credential ID   {}\n  when done       kubectl gatepass break-glass close{}",
-        format_time(session.not_after),
+        format_time(session.not_after.unix_timestamp()),
         certificate.credential_id,
         if session.is_for_fleet() {
             format!("\n  to revoke it    {}", session.revoke_command())
@@ -138,7 +138,7 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
         terminal.say(&format!(
             "This replaces the previous emergency session, whose certificate remains valid until {} UTC. If its key may have been \
              copied, revoke that certificate:\n  {}",
-            format_time(session.not_after),
+            format_time(session.not_after.unix_timestamp()),
             session.revoke_command()
         ));
     }

@@ -47,7 +47,7 @@ pub(super) fn status(
             "issuers": session.issuers,
             "who": session.who,
             "credentialId": session.credential_id,
-            "until": format_time(session.not_after),
+            "until": format_time(session.not_after.unix_timestamp()),
         })).collect::<Vec<_>>(),
         "notes": sessions.warnings,
     });
@@ -127,7 +127,7 @@ fn render_text(kit_statuses: &[KitHealth], sessions: &EmergencySessions, now: Of
             "emergency session OPEN  {} as break-glass:{} until {} UTC\n  credential ID {}",
             Escaped(&session.cluster),
             Escaped(&session.who),
-            format_time(session.not_after),
+            format_time(session.not_after.unix_timestamp()),
             session.credential_id
         ));
         lines.extend(

@@ -21,7 +21,7 @@ use crate::{
         kubeconfig::{same_url, server_url},
     },
     commands::{
-        get_credential::in_process::{Invocation, Services},
+        get_credential::invocation::{Invocation, Services},
         setup::{
             fleet::ownership::labels,
             kubeconfig::{Kubeconfig, List},
@@ -144,7 +144,7 @@ pub fn select(
         let build_target = || {
             let mut cluster = kubeconfig.cluster(context["cluster"].as_str().unwrap_or_default())?;
             let server = read_server(&mut cluster, user, connection)?;
-            let invocation = Invocation::new(&exec, &cluster, env, config_file.clone())?;
+            let invocation = Invocation::from_kubeconfig(&exec, &cluster, env, config_file.clone())?;
             Ok::<_, Error>(Target {
                 emergency_credential: emergency_credential(&invocation),
                 invocation,

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     auth::batch::Batch,
     cli::{ConnectionArgs, RequestsArgs},
-    commands::{command_line::CommandLine, get_credential::in_process::Services, sudo::list},
+    commands::{command_line::CommandLine, get_credential::invocation::Services, sudo::list},
     error::Error,
     output::table,
 };

@@ -7,7 +7,7 @@
 use gatepass_api::gateway::BearerTokens;
 
 use crate::{
-    auth::credential::Credential,
+    auth::{context::Purpose, credential::Credential},
     cli::CredentialForm,
     clients::exec_credential::{ExecCredential, ServerKind},
     error::CommandError,
@@ -48,9 +48,11 @@ impl CommandError for BearerTokenError {
 }
 
 impl Recipient {
-    /// Whether the user entry declares a gateway and the recipient is not client-go. Many such client libraries run the plugin only once.
-    pub(super) fn is_library(self) -> bool {
-        self.declares_gateway && !self.is_client_go
+    pub(super) fn purpose(self) -> Purpose {
+        if self.declares_gateway && !self.is_client_go {
+            return Purpose::Library;
+        }
+        Purpose::Command
     }
 
     /// The parts of `credential` to print.
@@ -86,11 +88,13 @@ impl Recipient {
 #[cfg(test)]
 mod tests {
     use gatepass_api::{CertificateResponse, Token, gateway::Authentication};
-    use time::{Duration, OffsetDateTime};
-    use zeroize::Zeroizing;
+    use time::OffsetDateTime;
 
     use super::*;
-    use crate::auth::credential::tests::issuer_response;
+    use crate::auth::credential::{
+        Origin,
+        tests::{issuer_response, test_credential},
+    };
 
     const CLIENT_GO: Recipient = Recipient {
         server: ServerKind::Gateway,
@@ -112,10 +116,9 @@ mod tests {
                 pass: Some("bound".into()),
                 ..issuer_response("alice")
             };
-            let key = Zeroizing::new("key".into());
-            Credential::new(response, 600, key, OffsetDateTime::UNIX_EPOCH, Duration::ZERO, 0)
+            test_credential(response, OffsetDateTime::UNIX_EPOCH)
         };
-        let mut credential = issue("current").with_login("login".into(), Some(issue("first")));
+        let mut credential = issue("current").with_origin(Origin::Job, Some(issue("first")));
         let has_token = gateway
             .as_ref()
             .is_some_and(|gateway| gateway.bearer_tokens.allows(false));

@@ -14,6 +14,7 @@ use crate::{
     },
     config::{settings::IssuerUrl, trusted_issuers::TrustedIssuer},
     error::Error,
+    http::Route,
     os::{clock::Clock, parallel::for_each_cluster},
     session::Session,
     text::escape::Escaped,
@@ -45,7 +46,7 @@ pub(super) async fn revoke_everywhere(
             // After a rejection, continue with the next session. After a timeout, skip this issuer's remaining sessions.
             let result = timeout(
                 request_timeout,
-                revoke_at(session, &usage.trusted, ctx.clock, &agent, None),
+                revoke_at(session, &usage.trusted, None, ctx.clock, &agent, None),
             )
             .await?;
             outcome = outcome.and(result);
@@ -149,17 +150,14 @@ fn session_uses<'s>(
 pub(crate) async fn revoke_at(
     session: &Session,
     trusted: &TrustedIssuer,
+    route: Option<&Route>,
     clock: &dyn Clock,
     agent: &SshAgent<'_>,
     scoped_session_id: Option<String>,
 ) -> Result<(), Error> {
     let url = IssuerUrl::parse(&trusted.url)?;
-    let client = IssuerClient::new(
-        &url,
-        agent.settings.trust(trusted.certificate_authority.as_deref()),
-        agent.settings.route.as_ref(),
-        clock,
-    )?;
+    let trust = agent.settings.trust(trusted.certificate_authority.as_deref());
+    let client = IssuerClient::new(&url, trust, route, clock)?;
     // Send the session's first ID token, because refreshed ID tokens may lack the nonce that binds them to the session key.
     let request = LogoutRequest {
         token: session.login_token.clone(),

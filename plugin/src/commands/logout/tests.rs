@@ -27,7 +27,7 @@ struct Home {
 
 impl Home {
     fn new() -> Self {
-        let now = SystemClock.now().unix_timestamp();
+        let now = SystemClock.now();
         let mut session = test_session("s", now, "login-token");
         let refreshed = IdToken {
             has_nonce: false,
@@ -61,8 +61,8 @@ impl Home {
             cluster_id: format!("id-of-{name}"),
             cluster_name: name.into(),
             identity_provider: PinnedIdp::unpinned(IDP, "k"),
-            clock_offset_seconds: 0,
-            longest_session_seconds: None,
+            measured_offset: time::Duration::ZERO,
+            longest_session: None,
             shown: fingerprint
                 .map(|fingerprint| ("default".to_owned(), fingerprint))
                 .into_iter()
@@ -82,7 +82,7 @@ impl Home {
             session: format!("{0}-{0}", "a".repeat(26)),
             ..issuer_response("alice")
         };
-        let (expiry, key) = (now.unix_timestamp() + seconds, Zeroizing::new("K".into()));
+        let (expiry, key) = (now + time::Duration::seconds(seconds), Zeroizing::new("K".into()));
         let credential = Credential::new(issued, expiry, key, now, time::Duration::ZERO, 0);
         let entry = Entry::Credential {
             issuer,
@@ -201,8 +201,7 @@ fn revokes_session_only_where_it_was_used() {
 fn revokes_replaced_sessions_where_used() {
     let mut home = Home::new();
     let now = SystemClock.now();
-    let replaced_session =
-        |token| test_session("s", now.unix_timestamp(), token).into_replaced(vec!["id-of-used".into()]);
+    let replaced_session = |token| test_session("s", now, token).into_replaced(vec!["id-of-used".into()]);
     home.session.replaced = [replaced_session("first"), replaced_session("second")].concat();
     home.machine
         .store

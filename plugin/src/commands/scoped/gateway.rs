@@ -13,9 +13,9 @@ use tokio::time::timeout;
 
 use crate::{
     auth::{
-        context::AuthContext,
+        context::{AuthContext, TrustedContext},
+        exchange::{self, Scope},
         login::{self, PinnedSession},
-        renewal::{Renewal, Scope, issue},
         streams::HeldLease,
     },
     cli::{ContextArgs, TargetArgs},
@@ -25,21 +25,18 @@ use crate::{
         ssh_agent,
     },
     commands::logout::issuers::revoke_at,
-    config::{
-        settings::{ConfigFile, Environment, Settings},
-        trusted_issuers::TrustedIssuer,
-    },
+    config::settings::{ConfigFile, Environment, Settings},
     error::{CommandError, Error},
     http::Route,
     keys::CredentialKey,
     os::{clock::Clock, paths::Paths, runtime::block_on, terminal::Terminal},
     session::Session,
+    text::{escape::Escaped, hints::SETUP_HINT},
 };
 
 /// A trusted issuer that is also its cluster's gateway.
 pub struct Gateway<'a> {
-    pub context: AuthContext<'a>,
-    pub issuer: TrustedIssuer,
+    pub context: TrustedContext<'a>,
     /// The selected kubeconfig context, with its cluster and user entries.
     pub entries: Value,
     session: PinnedSession,
@@ -48,7 +45,7 @@ pub struct Gateway<'a> {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum ContextError {
+pub enum ContextError {
     #[error(transparent)]
     Kubeconfig(#[from] KubeconfigError),
     #[error("this context does not use Gatepass, or was created by `lend` or `sudo`")]
@@ -57,6 +54,12 @@ enum ContextError {
         "this command requires the Gatepass gateway, but this context connects directly to the API server"
     )]
     Direct,
+    #[error("none of your contexts uses the gateway {}", Escaped(.0))]
+    NoContext(String),
+    #[error("the context {} does not use the gateway {}", Escaped(.0), Escaped(.1))]
+    OtherIssuer(String, String),
+    #[error("these contexts use the gateway with different profiles: {}", Escaped(.0.join(", ")))]
+    Ambiguous(Vec<String>),
 }
 
 impl CommandError for ContextError {
@@ -67,6 +70,10 @@ impl CommandError for ContextError {
                 "select another context with --context; if this shell was started by `lend` or `sudo`, use another terminal"
             }
             Self::Direct => "select another context with --context",
+            // Do not suggest a setup command with this URL, because the requester chose it.
+            Self::NoContext(_) => SETUP_HINT,
+            Self::OtherIssuer(..) => "omit --context",
+            Self::Ambiguous(_) => "select one with --context",
         };
         Some(hint.into())
     }
@@ -89,26 +96,20 @@ impl Gateway<'_> {
             let entries = kubeconfig::context_entries(context_args.context.as_deref()).await;
             let entries = entries.map_err(ContextError::from)?;
             let (target, route) = issuer_and_route(&entries)?;
-            let mut settings = Settings::for_user(&target, env, ConfigFile::read(&paths.config_file())?)?;
-            settings.route = route;
+            let settings = Settings::for_user(&target, env, ConfigFile::read(&paths.config_file())?)?;
+            let store = settings.store(paths)?;
             // Do not prompt on Windows, where a login that waits for a pasted URL would consume the next input line meant for the program.
             let ui = Terminal {
                 interactive: cfg!(unix) && io::stdin().is_terminal(),
                 ..Terminal::INTERACTIVE
             };
             let ctx = AuthContext {
-                settings: &settings,
-                issuer: settings.issuer()?,
-                paths,
-                store: &settings.store(paths)?,
-                clock,
-                ui: &ui,
-                cluster_ca: None,
+                route: route.as_ref(),
+                ..AuthContext::new(settings.issuer()?, &settings, paths, &store, clock, &ui)
             };
-            let trusted = login::ensure_trusted(&ctx).await?;
+
             command(&Gateway {
-                context: ctx,
-                issuer: trusted,
+                context: login::ensure_trusted(&ctx).await?,
                 entries,
                 session: PinnedSession::default(),
                 lease: HeldLease::default(),
@@ -122,22 +123,8 @@ impl Gateway<'_> {
         &self,
         request: impl AsyncFn(&Session) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let Self {
-            context: ctx,
-            issuer: trusted,
-            ..
-        } = self;
-        let attempt = async || self.session.exchange(ctx, trusted, &request).await;
-        let old_fingerprint = login::stored_fingerprint(ctx, trusted);
-        let mut outcome = attempt().await?;
-        if let Renewal::LoginNeeded(reason) = &outcome {
-            login::log_in_once(ctx, trusted, reason, old_fingerprint).await?;
-            outcome = attempt().await?;
-        }
-        match outcome {
-            Renewal::Success(response) => Ok(*response),
-            Renewal::LoginNeeded(reason) => Err(ctx.login_required(reason)),
-        }
+        let attempt = async || self.session.with_session(&self.context, &request).await;
+        login::retry_after_login(&self.context, attempt, async || Ok(())).await
     }
 
     /// Requests a gateway token for this key. If the issuer also returns a bearer token, it replaces the gateway token in `pass`.
@@ -147,7 +134,7 @@ impl Gateway<'_> {
         scope: Scope<'_>,
     ) -> Result<CertificateResponse, Error> {
         let request =
-            async |session: &Session| issue(&self.context, &self.issuer, session, key.csr()?, scope).await;
+            async |session: &Session| exchange::certificate(&self.context, session, key.csr()?, scope).await;
         let mut issued = self.with_session(request).await?;
         self.lease.set(&self.context, &issued);
         if let Some(bearer) = issued.bearer_token {
@@ -161,7 +148,7 @@ impl Gateway<'_> {
         let time = OffsetDateTime::parse(text, &Rfc3339);
         let time = time
             .map_err(|error| IssuerError::InvalidResponse(self.context.issuer.clone(), error.to_string()))?;
-        Ok(time.saturating_sub(self.issuer.clock_offset()))
+        Ok(time.saturating_sub(self.context.pins.clock_offset()))
     }
 
     /// Timeout for the cleanup request that a command sends to the issuer before it exits.
@@ -171,24 +158,15 @@ impl Gateway<'_> {
 
     /// Revokes a scoped credential, so that copies of it stop working. `session_id` is the credential's own, not that of the user's login.
     pub async fn revoke(&self, session_id: &str) {
-        let Self {
-            context: ctx,
-            issuer: trusted,
-            ..
-        } = self;
+        let ctx = &self.context;
         // Use the session that obtained the credential, because the stored session may have been deleted, or replaced by a login to another
         // account.
-        let Some(pinned_session) = self.session.get() else {
+        let Some(session) = self.session.get() else {
             return;
         };
         let agent = ctx.agent();
-        let revocation = revoke_at(
-            pinned_session,
-            trusted,
-            ctx.clock,
-            &agent,
-            Some(session_id.to_owned()),
-        );
+        let session_id = Some(session_id.to_owned());
+        let revocation = revoke_at(session, &ctx.pins, ctx.route, ctx.clock, &agent, session_id);
         let reason = match timeout(self.cleanup_timeout(), revocation).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),

@@ -75,15 +75,7 @@ impl FleetSetup<'_> {
         let issuers_file = TrustedIssuersFile::new(self.paths.state_dir());
         let (trusted, store) = (issuers_file.all()?, self.settings.store(self.paths)?);
         let responses = for_each_cluster(&selected, async |entry| {
-            let ctx = AuthContext {
-                settings: self.settings,
-                issuer: &entry.url,
-                paths: self.paths,
-                store: &store,
-                clock: self.clock,
-                ui: self.ui,
-                cluster_ca: None,
-            };
+            let ctx = AuthContext::new(&entry.url, self.settings, self.paths, &store, self.clock, self.ui);
             let old_pins = trusted.iter().find(|issuer| issuer.url == entry.url.as_str());
             contact_issuer(&ctx, entry, command.idp.clone(), old_pins).await
         })

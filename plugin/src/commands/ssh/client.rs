@@ -35,17 +35,18 @@ use super::{Reply, Request, SshError, VERSION, receive, send};
 use crate::{
     auth::{
         certificate::credential_id,
-        context::AuthContext,
+        context::{AuthContext, TrustedContext},
+        exchange::{Scope, certificate},
         forwarded_sockets::SOCKET_DIR,
         login::{self, PinnedSession},
-        renewal::{Renewal, Scope, exchange, issue},
+        renewal::with_session,
         streams::HeldLease,
     },
     cli::{DelegationArgs, SshArgs, TargetArgs},
     commands::{lend::ancestor, scoped::program::propagate_exit},
     config::{
         settings::{ConfigFile, Environment, IssuerUrl, Settings},
-        trusted_issuers::{TrustError, TrustedIssuer, TrustedIssuersFile},
+        trusted_issuers::{TrustError, TrustedIssuersFile},
     },
     error::Error,
     keys::random,
@@ -347,9 +348,8 @@ impl Forwarder<'_> {
         let Some(allowed) = self.allowed_issuers.iter().find(matches_request) else {
             return Err(SshError::NotAllowed(request.issuer, request.profile).into());
         };
-        let ctx = self.auth_context(allowed)?;
-        let trusted = login::ensure_trusted(&ctx).await?;
-        let cluster = Escaped(&trusted.cluster_name).to_string();
+        let ctx = &login::ensure_trusted(&self.auth_context(allowed)?).await?;
+        let cluster = Escaped(&ctx.pins.cluster_name).to_string();
         let mut send_wait =
             async |instruction: &str| send(stream, &Reply::Wait(Some(instruction.into()))).await;
         if let Some(askpass) = &self.askpass {
@@ -364,64 +364,57 @@ impl Forwarder<'_> {
                 return Err(SshError::Declined.into());
             }
         }
-        let previous_fingerprint = ctx.session(&trusted)?.map(|session| session.fingerprint());
-        let renew = async || self.renew(allowed, &trusted, &request.csr).await;
-        let mut renewal = renew().await?;
-        if let Renewal::LoginNeeded(reason) = &renewal
-            && !request.without_login
-        {
-            send_wait("you need to log in; use the browser on your local machine, if it opens")
-                .await
-                .map_err(SshError::Socket)?;
-            login::log_in_once(&ctx, &trusted, reason, previous_fingerprint).await?;
-            renewal = renew().await?;
-        }
-        match renewal {
-            Renewal::LoginNeeded(reason) => Err(ctx.login_required(reason)),
-            Renewal::Success(issued) => {
-                self.log_certificate(&cluster, &issued.response)?;
-                *self.issued_counts.borrow_mut().entry(cluster).or_default() += 1;
-                Ok(issued)
-            }
-        }
+        let renew = async || self.renew(allowed, ctx, &request.csr).await;
+        let announce = async || {
+            let sent = send_wait("you need to log in; use the browser on your local machine, if it opens");
+            Ok(sent.await.map_err(SshError::Socket)?)
+        };
+        let issued = if request.without_login {
+            renew().await?
+        } else {
+            login::retry_after_login(ctx, renew, announce).await?
+        };
+        self.log_certificate(&cluster, &issued.response)?;
+        *self.issued_counts.borrow_mut().entry(cluster).or_default() += 1;
+        Ok(Box::new(issued))
     }
 
     fn auth_context<'a>(&'a self, allowed: &'a AllowedIssuer) -> Result<AuthContext<'a>, Error> {
-        Ok(AuthContext {
-            settings: &allowed.settings,
-            issuer: allowed.settings.issuer()?,
-            paths: self.paths,
-            store: &self.store,
-            clock: self.clock,
-            ui: &NO_PROMPTS,
-            cluster_ca: None,
-        })
+        let Self {
+            paths, store, clock, ..
+        } = self;
+        let settings = &allowed.settings;
+        Ok(AuthContext::new(
+            settings.issuer()?,
+            settings,
+            paths,
+            store,
+            *clock,
+            &NO_PROMPTS,
+        ))
     }
 
     /// Requests a certificate for the host's key, without a login.
     async fn renew(
         &self,
         allowed: &AllowedIssuer,
-        trusted: &TrustedIssuer,
+        ctx: &TrustedContext<'_>,
         csr: &str,
-    ) -> Result<Renewal<Issued>, Error> {
-        let ctx = self.auth_context(allowed)?;
+    ) -> Result<Issued, Error> {
         let read_scope = self.read_scope.as_ref();
         let delegation_request =
-            read_scope.map(|(args, expiry)| args.to_request(&self.host, *expiry, trusted));
+            read_scope.map(|(args, expiry)| args.to_request(&self.host, *expiry, &ctx.pins));
         let scope = delegation_request
             .as_ref()
             .map_or(Scope::Standard, Scope::Delegated);
-        let request = async |session: &Session| issue(&ctx, trusted, session, csr.to_owned(), scope).await;
-        let renewal = match delegation_request {
-            Some(_) => allowed.pinned_session.exchange(&ctx, trusted, &request).await?,
-            None => exchange(&ctx, trusted, self.clock.now(), &request, |_| {}).await?,
+        let request = async |session: &Session| certificate(ctx, session, csr.to_owned(), scope).await;
+        let issued = match delegation_request {
+            Some(_) => allowed.pinned_session.with_session(ctx, request).await?,
+            None => with_session(ctx, request).await?,
         };
-        if let Renewal::Success(issued) = &renewal {
-            allowed.csr.replace(csr.to_owned());
-            allowed.lease.set(&ctx, issued);
-        }
-        Ok(renewal)
+        allowed.csr.replace(csr.to_owned());
+        allowed.lease.set(ctx, &issued);
+        Ok(issued)
     }
 
     /// Renews while the host has open streams, if the gateway requires that. The host has no session, so it cannot do so itself.
@@ -430,13 +423,8 @@ impl Forwarder<'_> {
         let renew = async || {
             let _in_flight = self.renewals.read().await;
             let csr = allowed.csr.borrow().clone();
-            match self
-                .renew(allowed, &login::ensure_trusted(&ctx).await?, &csr)
-                .await?
-            {
-                Renewal::Success(_) => Ok(()),
-                Renewal::LoginNeeded(reason) => Err(ctx.login_required(reason)),
-            }
+            let trusted = login::ensure_trusted(&ctx).await?;
+            self.renew(allowed, &trusted, &csr).await.map(drop)
         };
         match allowed.lease.keep_open(&ctx, renew).await {}
     }

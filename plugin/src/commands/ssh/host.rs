@@ -16,11 +16,12 @@ use tokio::{io::BufReader, net::UnixStream, time::timeout};
 use super::{Reply, Request, SshError, VERSION, receive, send};
 use crate::{
     auth::{
+        cache,
         context::AuthContext,
-        credential::Credential,
+        credential::{Credential, Origin},
+        exchange,
         forwarded_sockets::{self, SOCKET_DIR, client_id},
         login,
-        renewal::{build_credential, reuse_or_generate_key},
     },
     error::Error,
     os::{platform::process_ancestry, terminal::is_completing},
@@ -59,12 +60,10 @@ pub(super) async fn request_credential_in(
     let entry = ctx.credential_entry();
     let _issue_lock = ctx.locks().acquire(&entry, LockKind::Issue, wait_timeout).await?;
     // Another process may have obtained a credential while this one waited for the lock.
-    if let Some(credential) = ctx.fresh_credential() {
+    if let Some(credential) = cache::load(ctx).fresh() {
         return Ok(Some(credential));
     }
-    // A key is reused only within one login. The client does not send the login's fingerprint, so use the session ID instead.
-    let cached_session_id = ctx.credential().map(|cached| cached.session).unwrap_or_default();
-    let (key, previous) = reuse_or_generate_key(ctx, &cached_session_id)?;
+    let (key, previous) = exchange::choose_key(ctx, Credential::is_forwarded)?;
     let request = Request {
         version: VERSION,
         issuer: ctx.issuer.as_str().into(),
@@ -76,10 +75,9 @@ pub(super) async fn request_credential_in(
     for client in connect(sockets).await? {
         let reason = match send_request(client.connection, &request, ctx, wait_timeout).await {
             Ok(Ok(issued)) => {
-                let session = issued.response.session.clone();
-                let previous = previous.filter(|_| session == cached_session_id);
-                let mut credential = build_credential(ctx, issued, &key, session, previous)?;
-                credential.ssh_client = client_id(&client.socket);
+                let previous = previous.filter(|previous| previous.session == issued.response.session);
+                let origin = Origin::SshClient(&client_id(&client.socket));
+                let credential = exchange::accept(ctx, issued, &key)?.with_origin(origin, previous);
                 ctx.save_credential(&credential);
                 // Record the profile so that `status` and `logout` find it. The login fingerprint stays empty, because the user has not
                 // logged in on this host.
@@ -118,8 +116,7 @@ pub(super) async fn request_credential_in(
 
 /// Whether the user has also logged in on this host.
 fn has_session(ctx: &AuthContext<'_>) -> bool {
-    let trusted = ctx.trusted_issuers().find(ctx.issuer).ok().flatten();
-    trusted.is_some_and(|trusted| matches!(ctx.session(&trusted), Ok(Some(_))))
+    ctx.pinned().is_ok_and(|ctx| matches!(ctx.session(), Ok(Some(_))))
 }
 
 /// The usable forwarded sockets, newest first. Deletes any socket that other users can open, and prints a warning.

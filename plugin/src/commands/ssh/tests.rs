@@ -184,8 +184,9 @@ async fn rejects_ambiguous_client() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
     let dir = tempfile::tempdir().unwrap();
     let bind = |name: &str| listen(&dir.path().join(name));
-    let mut cached = fresh_credential("alice").with_login("s".into(), None);
-    (cached.session, cached.ssh_client) = ("s".into(), "alices".into());
+    let mut cached = fresh_credential("alice");
+    cached.session = "s".into();
+    let cached = cached.with_origin(crate::auth::credential::Origin::SshClient("alices"), None);
     let _first = bind("gatepass-alices-1.sock");
     let _second = bind("gatepass-alices-2.sock");
     assert!(may_use_cached(dir.path(), &cached));

@@ -6,7 +6,7 @@ use gatepass_api::sudo::{Action, State, SudoRequest};
 
 use super::call::{SudoError, call, call_with_confirmation};
 use crate::{
-    auth::renewal::require_scope,
+    auth::exchange::require_scope,
     commands::{lend::ancestor, scoped::gateway::Gateway},
     error::Error,
     os::platform::{drain_input, stdin_lines},
@@ -17,12 +17,12 @@ use crate::{
 pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {
     let (ctx, id) = (&gateway.context, id.trim().to_lowercase());
     ancestor::refuse_descendant()?;
-    require_scope(ctx, &gateway.issuer, "sudo").await?;
+    require_scope(ctx, "sudo").await?;
     let approve = Action::Approve(id.clone());
     let request: SudoRequest = call(gateway, &approve).await?;
     let terms = &request.terms;
     let (user, role, duration) = (Escaped(&terms.user), Escaped(&terms.role), terms.duration());
-    let cluster = Escaped(&gateway.issuer.cluster_name);
+    let cluster = Escaped(&gateway.context.pins.cluster_name);
     ctx.say(&format!(
         "{user} made this request at {}, with the reason:\n  {}",
         Escaped(&request.asked),

@@ -8,13 +8,12 @@ use serde::de::DeserializeOwned;
 
 use crate::{
     auth::{
-        context::AuthContext,
+        context::TrustedContext,
         login::{Confirmation, confirm},
-        renewal::{exchange, record_session_use},
+        renewal::with_session,
     },
     clients::issuer::{IssuerError, IssuerRequest},
     commands::scoped::gateway::Gateway,
-    config::trusted_issuers::TrustedIssuer,
     error::{CommandError, Error},
     keys::sha256_base64url,
     session::Session,
@@ -48,9 +47,7 @@ impl CommandError for SudoError {
 
 /// Makes a call that needs no re-authentication.
 pub async fn call<T: DeserializeOwned>(gateway: &Gateway<'_>, action: &Action) -> Result<T, Error> {
-    gateway
-        .with_session(async |session| record_and_send(gateway, session, action, None).await)
-        .await
+    call_with(gateway, action, None).await
 }
 
 /// Re-authenticates the user, and then makes the call. The login's nonce is computed locally from `request`, which was displayed to the
@@ -61,51 +58,43 @@ pub async fn call_with_confirmation(
     request: &SudoRequest,
     login_reason: &str,
 ) -> Result<SudoRequest, Error> {
-    let terms = request.terms.preimage(&gateway.issuer.cluster_id);
+    let terms = request.terms.preimage(&gateway.context.pins.cluster_id);
     let confirmation = Confirmation {
         reason: login_reason,
         nonce: &sha256_base64url(terms.as_bytes()),
         parameters: &request.login,
     };
-    let send_with_token = async |token| {
-        gateway
-            .with_session(async |session| record_and_send(gateway, session, action, Some(&token)).await)
-            .await
-    };
-    confirm(&gateway.context, &gateway.issuer, confirmation, send_with_token).await
+    let send_with_token = async |token| call_with(gateway, action, Some(&token)).await;
+    confirm(&gateway.context, confirmation, send_with_token).await
 }
 
 /// Withdraws the user's own request by denying it. This never starts a login.
 pub async fn withdraw(gateway: &Gateway<'_>, id: &str) -> Result<(), Error> {
-    let (ctx, action) = (&gateway.context, Action::Deny(id.to_owned()));
-    let send_denial =
-        async |session: &Session| record_and_send::<SudoRequest>(gateway, session, &action, None).await;
-    exchange(ctx, &gateway.issuer, ctx.clock.now(), send_denial, |_| {})
-        .await
-        .map(drop)
+    let action = Action::Deny(id.to_owned());
+    let ctx = &gateway.context;
+    let deny = async |session: &Session| send::<SudoRequest>(ctx, session, &action, None).await;
+    with_session(ctx, deny).await.map(drop)
 }
 
-async fn record_and_send<T: DeserializeOwned>(
+async fn call_with<T: DeserializeOwned>(
     gateway: &Gateway<'_>,
-    session: &Session,
     action: &Action,
     confirmation: Option<&Token>,
 ) -> Result<T, Error> {
-    // Record that the session was used at this issuer, so that a logout also cancels its pending requests and approvals.
-    record_session_use(&gateway.context, &gateway.issuer, session);
-    send(&gateway.context, &gateway.issuer, session, action, confirmation).await
+    let ctx = &gateway.context;
+    let request = async |session: &Session| send(ctx, session, action, confirmation).await;
+    gateway.with_session(request).await.map_err(without_generic_hint)
 }
 
-/// Makes one call. The caller must have recorded that the session is used at this issuer.
+/// Makes one call.
 pub async fn send<T: DeserializeOwned>(
-    ctx: &AuthContext<'_>,
-    trusted: &TrustedIssuer,
+    ctx: &TrustedContext<'_>,
     session: &Session,
     action: &Action,
     confirmation: Option<&Token>,
 ) -> Result<T, Error> {
     let issuer_request = IssuerRequest {
-        issuer: trusted,
+        issuer: &ctx.pins,
         session,
         agent: &ctx.agent(),
         request: &SudoCall {
@@ -115,15 +104,12 @@ pub async fn send<T: DeserializeOwned>(
             confirmation: confirmation.cloned(),
         },
     };
-    let client = ctx.issuer_client(trusted.certificate_authority.as_deref())?;
-    client
-        .sudo(&issuer_request)
-        .await
-        .map_err(|error| match error.code() {
-            // The issuer advertises `sudo`, but during an upgrade this call can reach an older replica that lacks the endpoint.
-            Some(Code::NotFound) => Error::IssuerTooOld(ctx.issuer.clone()),
-            _ => without_generic_hint(error.into()),
-        })
+    let response = ctx.client()?.sudo(&issuer_request).await;
+    response.map_err(|error| match error.code() {
+        // The issuer advertises `sudo`, but during an upgrade this call can reach an older replica that lacks the endpoint.
+        Some(Code::NotFound) => Error::IssuerTooOld(ctx.issuer.clone()),
+        _ => error.into(),
+    })
 }
 
 /// Drops the generic hint from `sudo` refusals. The issuer's message already says what to do, and the usual hint for these codes would

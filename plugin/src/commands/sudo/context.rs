@@ -2,40 +2,11 @@
 
 use crate::{
     cli::{ApproveArgs, ContextArgs},
-    clients::kubeconfig::{Config, KubeconfigError, same_url},
-    error::{CommandError, Error},
+    clients::kubeconfig::{Config, same_url},
+    commands::scoped::gateway::ContextError,
+    error::Error,
     os::runtime::block_on,
-    text::{escape::Escaped, hints::SETUP_HINT},
 };
-
-#[derive(Debug, thiserror::Error)]
-enum ContextError {
-    #[error(transparent)]
-    Kubeconfig(#[from] KubeconfigError),
-    #[error("none of your contexts uses the gateway {}", Escaped(.0))]
-    NoContext(String),
-    #[error("the context {} does not use the gateway {}", Escaped(.0), Escaped(.1))]
-    OtherIssuer(String, String),
-    #[error("these contexts use the gateway with different profiles: {}", Escaped(.0.join(", ")))]
-    Ambiguous(Vec<String>),
-}
-
-impl CommandError for ContextError {
-    fn hint(&self) -> Option<String> {
-        let hint = match self {
-            Self::Kubeconfig(_) => return None,
-            // Do not suggest a setup command with this URL, because the requester chose it.
-            Self::NoContext(_) => SETUP_HINT,
-            Self::OtherIssuer(..) => "omit --context",
-            Self::Ambiguous(_) => "select one with --context",
-        };
-        Some(hint.into())
-    }
-
-    fn is_usage_error(&self) -> bool {
-        !matches!(self, Self::Kubeconfig(_))
-    }
-}
 
 /// The context in which `approve` runs.
 pub fn approval_context(command: &ApproveArgs) -> Result<ContextArgs, Error> {

@@ -2,17 +2,16 @@
 
 use std::io::Write;
 
-use gatepass_api::sudo::{Action, SudoRequest};
+use gatepass_api::sudo::{Action, NO_ROLES, SudoRequest};
 
-use super::call::{call, send};
+use super::call::{call, send, without_generic_hint};
 use crate::{
     auth::{
-        batch::Batch,
-        context::AuthContext,
-        login::ensure_trusted,
-        renewal::{Renewal, exchange, record_session_use, require_scope},
+        batch::Batch, context::AuthContext, exchange::require_scope, login::ensure_trusted,
+        renewal::with_session,
     },
     cli::OutputFormat,
+    clients::issuer::IssuerError,
     commands::scoped::gateway::Gateway,
     error::Error,
     output::{print, table},
@@ -23,7 +22,7 @@ pub const HEADER: [&str; 8] = ["ID", "REQUESTED", "USER", "ROLE", "FOR", "STATE"
 
 /// Prints the user's own requests, and those for roles that the user may approve.
 pub async fn list(output: OutputFormat, gateway: &Gateway<'_>, out: &mut impl Write) -> Result<(), Error> {
-    require_scope(&gateway.context, &gateway.issuer, "sudo").await?;
+    require_scope(&gateway.context, "sudo").await?;
     let requests: Vec<SudoRequest> = call(gateway, &Action::List).await?;
     if requests.is_empty() && output == OutputFormat::Text {
         gateway
@@ -54,38 +53,29 @@ pub fn cells(request: &SudoRequest) -> [String; 8] {
 /// Fetches the requests of one of many clusters, without starting a login. A cluster without `sudo` has none.
 pub async fn fetch(ctx: &AuthContext<'_>, batch: &Batch) -> Result<Vec<SudoRequest>, Error> {
     match try_fetch(ctx, batch).await {
-        // A gateway advertises `sudo` even without roles, and has no error code for that case.
-        Err(Error::Command(error)) if error.to_string().starts_with("this cluster has no roles") => {
+        // A gateway advertises `sudo` even without roles.
+        Err(Error::Issuer(IssuerError::Refused(refusal))) if refusal.problem.detail.starts_with(NO_ROLES) => {
             Ok(Vec::new())
         }
-        result => result,
+        result => result.map_err(without_generic_hint),
     }
 }
 
 async fn try_fetch(ctx: &AuthContext<'_>, batch: &Batch) -> Result<Vec<SudoRequest>, Error> {
-    let (trusted, shared_session) = match batch.session(ctx).await? {
-        Some((trusted, session)) => (trusted.clone(), Some(session)),
+    let (ref ctx, shared_session) = match batch.session(ctx).await? {
+        Some((ctx, session)) => (ctx, Some(session)),
         None => (ensure_trusted(ctx).await?, None),
     };
-    let (info, _) = ctx
-        .issuer_client(trusted.certificate_authority.as_deref())?
-        .cluster()
-        .await?;
+    let (info, _) = ctx.client()?.cluster().await?;
     if !info.purposes.iter().any(|scope| scope == "sudo") {
         return Ok(Vec::new());
     }
+    let request = async |session: &Session| send(ctx, session, &Action::List, None).await;
     if let Some(session) = &shared_session {
-        match send(ctx, &trusted, session, &Action::List, None).await {
+        match request(session).await {
             Err(Error::Issuer(error)) if Batch::needs_standard_renewal(&error) => {}
             result => return result,
         }
     }
-    let request = async |session: &Session| {
-        record_session_use(ctx, &trusted, session);
-        send(ctx, &trusted, session, &Action::List, None).await
-    };
-    match exchange(ctx, &trusted, ctx.clock.now(), request, |_| {}).await? {
-        Renewal::Success(requests) => Ok(*requests),
-        Renewal::LoginNeeded(reason) => Err(ctx.login_required(reason)),
-    }
+    with_session(ctx, request).await
 }

@@ -14,42 +14,23 @@ fn parse_config(text: &str) -> Result<ConfigFile, SettingsError> {
     ConfigFile::read(&path)
 }
 
-fn resolved_issuer(
-    target: &TargetArgs,
-    vars: &[(&str, &str)],
-    extension: Option<Value>,
-    config: &str,
-) -> String {
-    let settings = Settings::for_kubectl(
-        target,
-        &env(vars),
-        extension.as_ref(),
-        parse_config(config).unwrap(),
-    )
-    .unwrap();
-    settings.issuer().unwrap().to_string()
-}
-
 #[test]
 fn applies_settings_in_order_of_precedence() {
-    let with_flag = TargetArgs {
-        issuer: Some("https://flag".into()),
-        ..TargetArgs::default()
+    let resolve = |flag: Option<&str>, vars: &[(&str, &str)], extension: Option<&Value>| {
+        let target = TargetArgs {
+            issuer: flag.map(Into::into),
+            ..TargetArgs::default()
+        };
+        let config = parse_config("issuer: https://file").unwrap();
+        let settings = Settings::for_kubectl(&target, &env(vars), extension, config).unwrap();
+        settings.issuer().unwrap().to_string()
     };
-    let no_flag = TargetArgs::default();
     let vars = [("GATEPASS_ISSUER", "https://env")];
-    let extension = || Some(json!({"issuer": "https://ext/"}));
-    let config = "issuer: https://file";
-    assert_eq!(
-        resolved_issuer(&with_flag, &vars, extension(), config),
-        "https://flag"
-    );
-    assert_eq!(
-        resolved_issuer(&no_flag, &vars, extension(), config),
-        "https://env"
-    );
-    assert_eq!(resolved_issuer(&no_flag, &[], extension(), config), "https://ext");
-    assert_eq!(resolved_issuer(&no_flag, &[], None, config), "https://file");
+    let extension = Some(&json!({"issuer": "https://ext/"}));
+    assert_eq!(resolve(Some("https://flag"), &vars, extension), "https://flag");
+    assert_eq!(resolve(None, &vars, extension), "https://env");
+    assert_eq!(resolve(None, &[], extension), "https://ext");
+    assert_eq!(resolve(None, &[], None), "https://file");
 }
 
 #[test]

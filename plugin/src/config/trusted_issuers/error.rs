@@ -54,6 +54,15 @@ pub enum TrustError {
 }
 
 impl TrustError {
+    pub fn pin_changed(url: &IssuerUrl, what: &'static str, was: &str, now: &str) -> Self {
+        Self::PinChanged {
+            url: url.clone(),
+            what,
+            was: Escaped(was).to_string(),
+            now: Escaped(now).to_string(),
+        }
+    }
+
     /// The suggested next step.
     pub fn hint(&self) -> Option<String> {
         Some(match self {

@@ -49,8 +49,8 @@ pub(crate) fn pinned() -> TrustedIssuer {
             max_token_age_seconds: 600,
             ..PinnedIdp::unpinned("https://idp", "gatepass")
         },
-        clock_offset_seconds: 0,
-        longest_session_seconds: None,
+        measured_offset: Duration::ZERO,
+        longest_session: None,
         shown: BTreeMap::new(),
         logins: Vec::new(),
         hosts: BTreeMap::new(),
@@ -108,7 +108,7 @@ fn allows_new_providers_or_scopes() {
 #[test]
 fn clamps_stored_clock_offset() {
     let mut trusted = pinned();
-    trusted.clock_offset_seconds = i64::MAX;
+    trusted.measured_offset = Duration::MAX;
     assert_eq!(trusted.clock_offset(), MAX_OFFSET);
 }
 
@@ -132,12 +132,11 @@ fn refresh_uses_ca_trusted_at_login() {
     let mut idp = pinned().identity_provider;
     idp.certificate_authority = Some("another issuer's".into());
     for (login_ca, expected) in [
-        (Some("the login's"), Some("the login's")),
-        (Some(""), None),
+        (Some(LoginCa::Pem("the login's".into())), Some("the login's")),
+        (Some(LoginCa::System), None),
         // A session stored by an earlier version has no CA, so the pinned CA is used.
         (None, Some("another issuer's")),
     ] {
-        let login_ca = login_ca.map(str::to_owned);
         let ca = idp.ca_for_session(login_ca.as_ref(), &settings).unwrap();
         assert_eq!(ca.as_deref(), expected);
     }

@@ -11,9 +11,16 @@ use crate::{
     session::test_session,
     tests::{
         fake_home::{FakeHome, UNREACHABLE_URL},
-        fake_issuer::{OWN_URL, fake_server},
+        fake_issuer::{FakeServer, OWN_URL, fake_server},
     },
 };
+
+/// An issuer that describes its cluster once.
+fn fake_issuer(mut response: ClusterInfo) -> FakeServer {
+    response.url = OWN_URL.into();
+    response.server_time = SystemClock.now().format(&Rfc3339).unwrap();
+    fake_server(vec![(200, serde_json::to_value(response).unwrap())])
+}
 
 #[test]
 fn rejects_control_characters_or_plain_http() {
@@ -76,17 +83,12 @@ async fn does_not_trust_issuer_from_environment() {
 
 #[tokio::test]
 async fn stale_login_does_not_revert_new_pins() {
-    let mut response = info();
-    response.url = OWN_URL.into();
-    response.server_time = SystemClock.now().format(&Rfc3339).unwrap();
-    let issuer = fake_server(vec![(200, serde_json::to_value(response).unwrap())]);
+    let issuer = fake_issuer(info());
     let home = FakeHome::new(&issuer.url, true);
-    let mut old_pins = home.trust(|trusted| trusted.identity_provider.issuer = "https://idp".into());
-    old_pins.certificate_authority = Some(issuer.ca.clone());
+    let mut stale = home.trusted(|trusted| trusted.identity_provider.issuer = "https://idp".into());
+    stale.pins.certificate_authority = Some(issuer.ca.clone());
     let new_pins = home.trust(|trusted| trusted.identity_provider.issuer = "https://other".into());
-    refresh_pins(&home.context(), &old_pins, &LoginArgs::default())
-        .await
-        .unwrap();
+    refresh_pins(&stale, &LoginArgs::default()).await.unwrap();
     assert_eq!(home.context().trusted_issuers().all().unwrap(), [new_pins]);
 }
 
@@ -94,11 +96,9 @@ async fn stale_login_does_not_revert_new_pins() {
 async fn workload_rejects_changed_cluster_id() {
     for (cluster_id, is_same) in [("prod-1", true), ("other", false)] {
         let mut response = info();
-        response.url = OWN_URL.into();
         response.cluster_id = cluster_id.into();
-        response.server_time = SystemClock.now().format(&Rfc3339).unwrap();
         response.identity_providers[0].flows = vec![Flow::Workload];
-        let issuer = fake_server(vec![(200, serde_json::to_value(response).unwrap())]);
+        let issuer = fake_issuer(response);
         let mut home = FakeHome::new(&issuer.url, false);
         home.trust(|trusted| trusted.certificate_authority = Some(issuer.ca.clone()));
         home.settings.workload = Some(TokenSource::Command(Vec::new()));
@@ -108,12 +108,9 @@ async fn workload_rejects_changed_cluster_id() {
 
 #[tokio::test]
 async fn keeps_only_granted_scopes_of_other_clusters() {
-    let mut response = info();
-    response.url = OWN_URL.into();
-    response.server_time = SystemClock.now().format(&Rfc3339).unwrap();
-    let issuer = fake_server(vec![(200, serde_json::to_value(response).unwrap())]);
+    let issuer = fake_issuer(info());
     let home = FakeHome::new(&issuer.url, true);
-    let trusted = home.trust(|trusted| {
+    let ctx = home.trusted(|trusted| {
         trusted.certificate_authority = Some(issuer.ca.clone());
         trusted.identity_provider.issuer = "https://idp".into();
     });
@@ -122,12 +119,10 @@ async fn keeps_only_granted_scopes_of_other_clusters() {
         other.identity_provider.issuer = "https://idp".into();
         other.identity_provider.scopes = vec!["email".into(), "never-granted".into()];
     });
-    let mut session = test_session("alice", SystemClock.now().unix_timestamp(), "t");
+    let mut session = test_session("alice", SystemClock.now(), "t");
     session.scopes = vec!["openid".into(), "email".into(), "of-no-cluster".into()];
-    home.save_session(&trusted, &session);
-    let (_, requested, _) = refresh_pins(&home.context(), &trusted, &LoginArgs::default())
-        .await
-        .unwrap();
+    ctx.save_session(&session, "session");
+    let (_, requested, _) = refresh_pins(&ctx, &LoginArgs::default()).await.unwrap();
     assert_eq!(requested.scopes, ["openid", "groups", "email"]);
 }
 
@@ -151,7 +146,7 @@ async fn checks_existing_pins_against_configuration() {
     ));
     let changed_pin = async |home: &FakeHome| match ensure_trusted(&home.context()).await {
         Err(Error::Trust(TrustError::PinChanged { what, .. })) => what,
-        other => panic!("{other:?}"),
+        other => panic!("{:?}", other.err()),
     };
     home.settings.file.issuers = vec![entry("prod-1", "https://other")];
     assert_eq!(changed_pin(&home).await, "the identity provider");

@@ -7,45 +7,50 @@ use crate::{
 
 const FAILURE: Error = Error::LoginTimeout(1);
 
+async fn log_in(ctx: &TrustedContext<'_>) -> Result<Credential, Error> {
+    let need = LoginNeed {
+        ctx: ctx.clone(),
+        reason: "there is no session".into(),
+        old_fingerprint: None,
+    };
+    login::once(need).await?.credential().await
+}
+
+async fn obtain(ctx: &AuthContext<'_>) -> Result<Credential, Error> {
+    match credential(ctx, cache::load(ctx).valid()).await? {
+        Refreshed::Credential(credential) => Ok(credential),
+        Refreshed::LoginNeeded(need) => panic!("a login would start: {}", need.reason),
+    }
+}
+
 #[test]
 fn fallback_keeps_credential_of_concurrent_login() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
-    let (ctx, trusted) = (home.context(), home.trust(|_| {}));
+    let ctx = home.trusted(|_| {});
     // Another process logs in as Bob while the renewal is failing.
     ctx.save_credential(&fresh_credential("bob"));
-    assert_eq!(
-        fall_back_to_cached(&ctx, &trusted, &FAILURE).unwrap().username,
-        "bob"
-    );
-    let cached = ctx.credential().unwrap();
-    assert_eq!(
-        (cached.username.as_str(), cached.freshness(SystemClock.now())),
-        ("bob", Freshness::Fresh)
-    );
+    assert_eq!(fall_back_to_cached(&ctx, &FAILURE).unwrap().username, "bob");
+    assert_eq!(cache::load(&ctx).fresh().unwrap().username, "bob");
 }
 
 #[test]
 fn fallback_does_not_undo_logout() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
-    let (ctx, trusted) = (home.context(), home.trust(|_| {}));
+    let ctx = home.trusted(|_| {});
     ctx.save_credential(&due_credential("alice"));
     assert!(ctx.credential().is_some());
     // Another process logs out while the renewal is failing.
-    let other_process = home.context();
-    other_process
-        .store
-        .delete(&other_process.credential_entry())
-        .unwrap();
-    assert!(fall_back_to_cached(&ctx, &trusted, &FAILURE).is_none());
+    home.store.delete(&ctx.credential_entry()).unwrap();
+    assert!(fall_back_to_cached(&ctx, &FAILURE).is_none());
     assert!(ctx.credential().is_none());
 }
 
 #[test]
 fn fallback_postpones_next_renewal() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
-    let (ctx, trusted) = (home.context(), home.trust(|_| {}));
+    let ctx = home.trusted(|_| {});
     ctx.save_credential(&due_credential("alice"));
-    assert!(fall_back_to_cached(&ctx, &trusted, &FAILURE).is_some());
+    assert!(fall_back_to_cached(&ctx, &FAILURE).is_some());
     let cached = ctx.credential().unwrap();
     let now = SystemClock.now();
     assert_eq!(cached.freshness(now), Freshness::Fresh);
@@ -58,15 +63,14 @@ fn fallback_postpones_next_renewal() {
 #[test]
 fn fallback_writes_nothing_during_logout() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
-    let (ctx, trusted) = (home.context(), home.trust(|_| {}));
+    let ctx = home.trusted(|_| {});
     ctx.save_credential(&due_credential("alice"));
     let locks = ctx.locks();
-    let _logout = locks.try_acquire(&ctx.session_entry(&trusted), LockKind::Refresh);
-    assert!(fall_back_to_cached(&ctx, &trusted, &FAILURE).is_some());
-    assert_eq!(
-        ctx.credential().unwrap().freshness(SystemClock.now()),
-        Freshness::RenewalDue,
-        "the cache is unchanged, because a write could race with the logout"
+    let _logout = locks.try_acquire(&ctx.session_entry(), LockKind::Refresh);
+    assert!(fall_back_to_cached(&ctx, &FAILURE).is_some());
+    assert!(
+        cache::load(&ctx).fresh().is_none(),
+        "a write could undo the logout"
     );
 }
 
@@ -91,8 +95,7 @@ async fn waits_for_renewal_after_cluster_ca_changes() {
 #[tokio::test]
 async fn shares_result_of_concurrent_renewal() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
-    home.trust(|_| {});
-    let ctx = home.context();
+    let ctx = home.trusted(|_| {});
     let obtain_during_renewal = async |finish_renewal: &dyn Fn()| {
         let issue_lock = ctx.locks().try_acquire(&ctx.credential_entry(), LockKind::Issue);
         let concurrent_renewal = async {
@@ -101,10 +104,7 @@ async fn shares_result_of_concurrent_renewal() {
         };
         tokio::join!(obtain(&ctx), concurrent_renewal).0
     };
-    let fail = || {
-        ctx.attempts()
-            .record_failure(&ctx.credential_entry(), &FAILURE, false)
-    };
+    let fail = || ctx.attempts().record_failure(&FAILURE);
     let failed = obtain_during_renewal(&fail).await;
     assert!(matches!(failed, Err(Error::RecentFailure { .. })));
     let renewed = obtain_during_renewal(&|| ctx.save_credential(&fresh_credential("alice"))).await;
@@ -114,25 +114,20 @@ async fn shares_result_of_concurrent_renewal() {
 #[tokio::test]
 async fn shares_failure_of_concurrent_login() {
     let home = FakeHome::new(UNREACHABLE_URL, true);
-    let (ctx, trusted) = (home.context(), home.trust(|_| {}));
-    let login = || login::log_in_once(&ctx, &trusted, "there is no session", None);
-    let outcomes = tokio::join!(login(), login());
-    let errors = [outcomes.0, outcomes.1].map(|outcome| outcome.map(|_| ()).unwrap_err());
-    let [first_is_shared, second_is_shared] =
-        errors.map(|error| matches!(error, Error::RecentFailure { .. }));
-    assert!(
-        first_is_shared != second_is_shared,
-        "one login is attempted, and the other shares its failure"
-    );
+    let ctx = home.trusted(|_| {});
+    let outcomes = tokio::join!(log_in(&ctx), log_in(&ctx));
+    // One login is attempted, and the other shares its failure.
+    let errors = [outcomes.0, outcomes.1].map(|outcome| outcome.err().unwrap());
+    let is_shared = errors.map(|error| matches!(error, Error::RecentFailure { .. }));
+    assert_ne!(is_shared[0], is_shared[1]);
 }
 
 #[tokio::test]
 async fn login_reuses_fresh_credential_without_session() {
     let home = FakeHome::new(UNREACHABLE_URL, true);
-    let (ctx, trusted) = (home.context(), home.trust(|_| {}));
+    let ctx = home.trusted(|_| {});
     ctx.save_credential(&fresh_credential("alice"));
-    let login = login::log_in_once(&ctx, &trusted, "there is no session", None);
-    assert_eq!(login.await.unwrap().username, "alice");
+    assert_eq!(log_in(&ctx).await.unwrap().username, "alice");
 }
 
 #[tokio::test]
@@ -144,19 +139,11 @@ async fn reports_revocation_without_starting_login() {
         (Some(-600), "log in again: "),
     ] {
         let machine = RevokedClient::new(login_after);
-        let Err(error) = obtain(&machine.home.context()).await else {
-            panic!("a revoked credential was served")
-        };
-        assert!(
-            matches!(error, Error::Issuer(_)),
-            "expected the issuer's error and no login attempt: {error}"
-        );
+        let error = obtain(&machine.home.context()).await.err().unwrap();
+        assert!(matches!(error, Error::Issuer(_)), "{error}");
         assert!(error.to_string().contains("laptop stolen"), "{error}");
-        assert!(
-            error.hint().unwrap().contains(expected_hint),
-            "{:?}",
-            error.hint()
-        );
+        let hint = error.hint().unwrap();
+        assert!(hint.contains(expected_hint), "{hint}");
         machine.assert_only_credential_deleted();
     }
 }

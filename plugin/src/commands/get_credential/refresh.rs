@@ -1,55 +1,59 @@
-//! Obtains a credential when the keyring has no usable one, by renewal or else by login.
+//! Obtains a new credential without user interaction, or decides that the user must log in.
 
 use crate::{
     auth::{
-        context::AuthContext,
+        cache,
+        context::{AuthContext, TrustedContext},
         credential::{Credential, Freshness},
-        login::{self, WorkloadError},
-        renewal::{Renewal, concurrent_result, lock_credential, renew},
+        login::{self, LoginNeed, WorkloadError},
+        renewal::{concurrent_result, renew},
     },
     commands::lend::ancestor,
-    config::trusted_issuers::TrustedIssuer,
     error::{Error, with_hint},
     store::lock::LockKind,
 };
 
-/// Obtains a credential with the least expensive method that works.
-pub(super) async fn obtain(ctx: &AuthContext<'_>) -> Result<Credential, Error> {
+#[must_use]
+pub(super) enum Refreshed<'a> {
+    /// A new credential, or the cached one if the renewal failed.
+    Credential(Credential),
+    LoginNeeded(LoginNeed<'a>),
+}
+
+/// `fallback` is the cached credential, if it is still valid.
+pub(super) async fn credential<'a>(
+    ctx: &AuthContext<'a>,
+    fallback: Option<Credential>,
+) -> Result<Refreshed<'a>, Error> {
     // The earlier `refuse_descendant_fast` misses a parent `lend` process if `XDG_STATE_HOME` was not inherited, so run the full check.
     ancestor::refuse_descendant()?;
-    if let Some(source) = &ctx.settings.workload {
-        return login::workload_credential(ctx, source).await;
+    if let Some(credential) = without_session(ctx, fallback.as_ref()).await? {
+        return Ok(Refreshed::Credential(credential));
     }
-    let cached = unexpired_credential(ctx).filter(|cached| cached.matches_cluster(ctx.cluster_ca));
-    #[cfg(unix)]
-    if let Some(credential) = crate::commands::ssh::request_credential(ctx, cached.as_ref()).await? {
-        return Ok(credential);
-    }
-    let trusted = login::ensure_trusted(ctx).await?;
+    let ctx = login::ensure_trusted(ctx).await?;
     let started = ctx.clock.now();
     let issue_lock = ctx.locks().try_acquire(&ctx.credential_entry(), LockKind::Issue);
     if issue_lock.is_none() {
         // Another process is renewing the credential. Use the cached one if it is still valid.
-        if let Some(cached) = cached {
-            return Ok(cached);
+        if let Some(cached) = fallback {
+            return Ok(Refreshed::Credential(cached));
         }
         // Wait for that process before reading the session, because a desktop keyring fails when hundreds of processes query it at once.
-        drop(lock_credential(ctx).await?);
-        if let Some(outcome) = concurrent_result(ctx, started) {
-            return outcome;
+        drop(ctx.lock_credential().await?);
+        if let Some(outcome) = concurrent_result(&ctx, started) {
+            return outcome.map(Refreshed::Credential);
         }
     }
-    let old_fingerprint = login::stored_fingerprint(ctx, &trusted);
-    let error = match renew(ctx, &trusted, issue_lock).await {
-        Ok(Renewal::Success(credential)) => return Ok(*credential),
-        Ok(Renewal::LoginNeeded(reason)) => ctx.login_required(reason),
+    let old_fingerprint = login::stored_fingerprint(&ctx);
+    let error = match renew(&ctx, issue_lock).await {
+        Ok(credential) => return Ok(Refreshed::Credential(credential)),
         Err(error) => error,
     };
     // Do not start a login while the cached credential is still valid.
-    if let Some(cached) = fall_back_to_cached(ctx, &trusted, &error) {
-        return Ok(cached);
+    if let Some(cached) = fall_back_to_cached(&ctx, &error) {
+        return Ok(Refreshed::Credential(cached));
     }
-    let login_reason = match error {
+    let reason = match error {
         // In CI, report the missing workload token, because a hint about the keyring or a browser would be misleading.
         Error::LoginRequired { .. } | Error::Store(_) if ctx.settings.in_ci && !ctx.ui.interactive() => {
             return Err(WorkloadError::NoToken.into());
@@ -59,27 +63,44 @@ pub(super) async fn obtain(ctx: &AuthContext<'_>) -> Result<Credential, Error> {
         Error::Store(error) if ctx.ui.interactive() => error.to_string(),
         error => return Err(error),
     };
-    login::log_in_once(ctx, &trusted, &login_reason, old_fingerprint).await
+    Ok(Refreshed::LoginNeeded(LoginNeed {
+        ctx,
+        reason,
+        old_fingerprint,
+    }))
 }
 
-/// The stored credential, if it is still valid.
-pub(super) fn unexpired_credential(ctx: &AuthContext<'_>) -> Option<Credential> {
-    ctx.credential()
-        .filter(|cached| cached.freshness(ctx.clock.now()) != Freshness::Expired)
+/// Gets the credential of a workload, or the one that `kubectl gatepass ssh` forwards to this host.
+#[cfg_attr(
+    not(unix),
+    expect(unused_variables, reason = "only Unix forwards credentials")
+)]
+pub(super) async fn without_session(
+    ctx: &AuthContext<'_>,
+    fallback: Option<&Credential>,
+) -> Result<Option<Credential>, Error> {
+    match &ctx.settings.workload {
+        Some(source) => login::workload_credential(ctx, source).await.map(Some),
+        #[cfg(unix)]
+        None => crate::commands::ssh::request_credential(ctx, fallback).await,
+        #[cfg(not(unix))]
+        None => Ok(None),
+    }
 }
 
 /// Returns the stored credential if it is still valid. Warns that renewal failed, unless the stored credential is fresh. The credential is
 /// read again, because a logout, another login or a revocation may have deleted or replaced it in the meantime.
-fn fall_back_to_cached(ctx: &AuthContext<'_>, trusted: &TrustedIssuer, error: &Error) -> Option<Credential> {
-    if let Some(fresh) = ctx.fresh_credential() {
+fn fall_back_to_cached(ctx: &TrustedContext<'_>, error: &Error) -> Option<Credential> {
+    if let Some(fresh) = cache::load(ctx).fresh() {
         return Some(fresh);
     }
-    let cached = unexpired_credential(ctx)?;
+    let is_valid = |cached: &Credential| cached.freshness(ctx.clock.now()) != Freshness::Expired;
+    let cached = ctx.credential().filter(is_valid)?;
     // Postpone the next renewal attempt. Otherwise, an outage would delay every command until the credential expires. Write only while
     // holding both locks: a renewal holds the `Issue` lock, and a logout or login holds the `Refresh` lock while it deletes the credential.
     let locks = ctx.locks();
     let issue_lock = locks.try_acquire(&ctx.credential_entry(), LockKind::Issue);
-    let refresh_lock = locks.try_acquire(&ctx.session_entry(trusted), LockKind::Refresh);
+    let refresh_lock = locks.try_acquire(&ctx.session_entry(), LockKind::Refresh);
     if issue_lock.is_some()
         && refresh_lock.is_some()
         && ctx.credential()?.credential_id == cached.credential_id

@@ -1,5 +1,4 @@
-use time::{Duration, OffsetDateTime};
-use zeroize::Zeroizing;
+use time::Duration;
 
 use super::{
     super::session::tests::{
@@ -22,6 +21,7 @@ struct TestHome {
     sessions: EmergencySessionStore,
     store: Store,
     ui: FakeUi,
+    clock: FixedClock,
 }
 
 impl TestHome {
@@ -34,6 +34,7 @@ impl TestHome {
             sessions,
             store,
             ui: FakeUi::default(),
+            clock: FixedClock(NOW),
         }
     }
 
@@ -45,26 +46,26 @@ impl TestHome {
         open_session(&self.sessions, &self.store, &session, &key)
     }
 
-    /// Returns the certificate that is served at `now`, either from an emergency session or from `get_normal_credential`.
-    fn serve(
-        &self,
-        settings: &Settings,
-        server_ca: Option<&str>,
-        now: OffsetDateTime,
-        get_normal_credential: impl FnOnce() -> Result<ExecCredential, Error>,
-    ) -> Result<String, Error> {
-        let request = CredentialRequest {
+    fn request<'a>(&'a self, settings: &'a Settings, server: Option<&'a str>) -> CredentialRequest<'a> {
+        CredentialRequest {
             settings,
-            server: server_ca.map(|_| SERVER),
-            server_ca,
+            server,
+            server_ca: None,
+            server_kind: ServerKind::Unknown,
+            route: None,
             paths: &self.paths,
             store: Ok(&self.store),
-            clock: &FixedClock(now),
+            clock: &self.clock,
             ui: &self.ui,
-        };
-        let credential = request.respond(self.sessions.list(now), get_normal_credential)?;
-        assert!(credential.expires > now);
-        Ok(credential.certificate)
+        }
+    }
+
+    /// The emergency certificate for a cluster with this issuer and CA.
+    fn serve(&self, issuer: Option<&str>, server_ca: Option<&str>) -> Option<String> {
+        certificate(&CredentialRequest {
+            server_ca: server_ca.map(Into::into),
+            ..self.request(&settings_for(issuer), server_ca.map(|_| SERVER))
+        })
     }
 
     fn take_messages(&self) -> String {
@@ -85,17 +86,12 @@ fn settings_for(issuer: Option<&str>) -> Settings {
     Settings::for_user(&target, &Environment::default(), ConfigFile::default()).unwrap()
 }
 
-fn normal_credential() -> Result<ExecCredential, Error> {
-    Ok(ExecCredential {
-        token: None,
-        certificate: "normal".into(),
-        key: Zeroizing::new(String::new()),
-        expires: NOW + Duration::days(400),
-    })
-}
-
-fn must_not_be_called() -> Result<ExecCredential, Error> {
-    panic!("the normal credential was requested")
+fn certificate(request: &CredentialRequest<'_>) -> Option<String> {
+    let Emergency::Open(credential) = credential(request) else {
+        return None;
+    };
+    assert!(credential.expires > request.clock.now());
+    Some(credential.certificate)
 }
 
 #[test]
@@ -104,25 +100,18 @@ fn serves_session_matching_issuer_or_ca() {
     let session = home.open(|_| ());
     let issuer = session.issuer.as_deref();
     let ca = session.server_ca.as_str();
-    for (settings, ca) in [
-        (settings_for(issuer), None),
-        (settings_for(issuer), Some(OTHER_CA)),
-        (settings_for(None), Some(ca)),
-        (settings_for(Some("https://moved.example.com")), Some(ca)),
+    for (issuer, ca) in [
+        (issuer, None),
+        (issuer, Some(OTHER_CA)),
+        (None, Some(ca)),
+        (Some("https://moved.example.com"), Some(ca)),
     ] {
-        let certificate = home.serve(&settings, ca, NOW, must_not_be_called).unwrap();
-        assert_eq!(certificate, session.certificate);
+        assert_eq!(home.serve(issuer, ca).unwrap(), session.certificate);
         assert_eq!(home.take_messages(), session.announcement());
     }
-    for (settings, ca) in [
-        (settings_for(Some("https://other.example.com")), None),
-        (settings_for(Some("https://other.example.com")), Some(OTHER_CA)),
-        (settings_for(None), None),
-    ] {
-        assert_eq!(
-            home.serve(&settings, ca, NOW, normal_credential).unwrap(),
-            "normal"
-        );
+    let other = Some("https://other.example.com");
+    for (issuer, ca) in [(other, None), (other, Some(OTHER_CA)), (None, None)] {
+        assert_eq!(home.serve(issuer, ca), None);
         assert_eq!(home.take_messages(), "");
     }
 }
@@ -131,21 +120,9 @@ fn serves_session_matching_issuer_or_ca() {
 fn matches_server_url_without_kubeconfig_ca() {
     let home = TestHome::new();
     let session = home.open(|session| session.issuer = None);
-    for (server, expected) in [(SERVER, &*session.certificate), ("https://other", "normal")] {
-        let request = CredentialRequest {
-            settings: &settings_for(None),
-            server: Some(server),
-            server_ca: None,
-            paths: &home.paths,
-            store: Ok(&home.store),
-            clock: &FixedClock(NOW),
-            ui: &home.ui,
-        };
-        let credential = request
-            .respond(home.sessions.list(NOW), normal_credential)
-            .unwrap();
-        assert_eq!(credential.certificate, expected);
-    }
+    let certificate_at = |server| certificate(&home.request(&settings_for(None), Some(server)));
+    assert_eq!(certificate_at(SERVER), Some(session.certificate));
+    assert_eq!(certificate_at("https://other"), None);
 }
 
 #[test]
@@ -158,8 +135,7 @@ fn prefers_issuer_match_when_clusters_share_ca() {
     });
     let ca = first.server_ca.as_str();
     for session in [&first, &second] {
-        let settings = settings_for(session.issuer.as_deref());
-        let certificate = home.serve(&settings, Some(ca), NOW, must_not_be_called).unwrap();
+        let certificate = home.serve(session.issuer.as_deref(), Some(ca)).unwrap();
         assert_eq!(certificate, session.certificate);
     }
 }
@@ -169,29 +145,16 @@ fn skips_other_cluster_with_same_ca() {
     let home = TestHome::new();
     let session = home.open(|session| session.server = "https://other".into());
     let ca = Some(session.server_ca.as_str());
-    let settings = settings_for(Some("https://other.example.com"));
-    assert_eq!(
-        home.serve(&settings, ca, NOW, normal_credential).unwrap(),
-        "normal"
-    );
-    assert_eq!(
-        home.serve(&settings_for(None), ca, NOW, must_not_be_called)
-            .unwrap(),
-        session.certificate
-    );
+    assert_eq!(home.serve(Some("https://other.example.com"), ca), None);
+    assert_eq!(home.serve(None, ca).unwrap(), session.certificate);
 }
 
 #[test]
 fn removes_expired_session_with_its_key() {
-    let home = TestHome::new();
+    let mut home = TestHome::new();
     let session = home.open(|_| ());
-    let settings = settings_for(session.issuer.as_deref());
-    let after_expiry = NOW + Duration::hours(1);
-    assert_eq!(
-        home.serve(&settings, None, after_expiry, normal_credential)
-            .unwrap(),
-        "normal"
-    );
+    home.clock.0 += Duration::HOUR;
+    assert_eq!(home.serve(session.issuer.as_deref(), None), None);
     assert!(home.sessions.list(NOW).is_empty());
     assert!(home.sessions.load_key(&session, Ok(&home.store)).is_err());
 }
@@ -209,24 +172,15 @@ fn serves_session_at_gateway_named_in_kit() {
         let session =
             home.open(|session| (session.issuer, session.server) = (issuer.map(Into::into), server.into()));
         let certificate_at = |now| {
-            let request = CredentialRequest {
-                settings: &settings_for(Some(GATEWAY)),
-                server: None,
-                server_ca: None,
-                paths: &home.paths,
-                store: Ok(&home.store),
+            certificate(&CredentialRequest {
+                server_kind: ServerKind::Gateway,
                 clock: &FixedClock(now),
-                ui: &home.ui,
-            };
-            let credential = request.respond_at_gateway(&home.sessions.list(now), normal_credential);
-            credential.unwrap().certificate
+                ..home.request(&settings_for(Some(GATEWAY)), None)
+            })
         };
-        assert_eq!(
-            certificate_at(NOW) == session.certificate,
-            is_served,
-            "{issuer:?} {server}"
-        );
-        assert_eq!(certificate_at(NOW + Duration::hours(1)), "normal");
+        let expected = is_served.then_some(session.certificate);
+        assert_eq!(certificate_at(NOW), expected, "{issuer:?} {server}");
+        assert_eq!(certificate_at(NOW + Duration::HOUR), None);
         assert!(home.sessions.list(NOW).is_empty());
     }
 }
@@ -239,11 +193,7 @@ fn falls_back_when_session_key_is_missing() {
         credential: &session.credential_id,
     };
     home.store.delete(&entry).unwrap();
-    let settings = settings_for(session.issuer.as_deref());
-    assert_eq!(
-        home.serve(&settings, None, NOW, normal_credential).unwrap(),
-        "normal"
-    );
+    assert_eq!(home.serve(session.issuer.as_deref(), None), None);
     let messages = home.take_messages();
     assert!(
         messages.contains("prod is open but cannot be used") && messages.contains("next: "),
@@ -260,11 +210,8 @@ fn damaged_session_file_only_warns() {
         "{",
     )
     .unwrap();
-    let settings = settings_for(session.issuer.as_deref());
-    assert_eq!(
-        home.serve(&settings, None, NOW, must_not_be_called).unwrap(),
-        session.certificate
-    );
+    let certificate = home.serve(session.issuer.as_deref(), None);
+    assert_eq!(certificate, Some(session.certificate));
     assert!(home.take_messages().contains("is corrupted"));
 }
 
@@ -275,19 +222,9 @@ fn suggests_break_glass_on_outage_or_missing_issuer() {
     KitStore::new(&home.paths).save(&kit).unwrap();
     let url = "https://issuer.example.com";
     let add_hint = |issuer: Option<&str>, server: &str, error: Error| {
-        let request = CredentialRequest {
-            settings: &settings_for(issuer),
-            server: Some(server),
-            server_ca: None,
-            paths: &home.paths,
-            store: Ok(&home.store),
-            clock: &FixedClock(NOW),
-            ui: &home.ui,
-        };
-        (
-            request.suggest_break_glass(error).to_string(),
-            home.take_messages(),
-        )
+        let settings = settings_for(issuer);
+        let error = home.request(&settings, Some(server)).suggest_break_glass(error);
+        (error.to_string(), home.take_messages())
     };
     let (error, _) = add_hint(None, "https://server/", SettingsError::NoIssuer.into());
     assert!(error.contains("no emergency session is open for prod"), "{error}");

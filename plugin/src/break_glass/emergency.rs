@@ -8,9 +8,15 @@ use super::{
     session::{EmergencySession, EmergencySessionStore, EmergencySessions},
 };
 use crate::{
-    clients::{exec_credential::ExecCredential, issuer::IssuerError, kubeconfig, oidc::ErrorKind},
+    clients::{
+        exec_credential::{ExecCredential, ServerKind},
+        issuer::IssuerError,
+        kubeconfig,
+        oidc::ErrorKind,
+    },
     config::settings::{IssuerUrl, Settings, SettingsError},
     error::{CommandError as _, Error, with_hint},
+    http::Route,
     os::{clock::Clock, paths::Paths, terminal::Ui},
     store::{Store, StoreError},
     text::escape::Escaped,
@@ -22,11 +28,36 @@ pub struct CredentialRequest<'a> {
     /// The API server's URL, if kubectl provides it.
     pub server: Option<&'a str>,
     /// The API server's CA (PEM), if kubectl provides it.
-    pub server_ca: Option<&'a str>,
+    pub server_ca: Option<String>,
+    pub server_kind: ServerKind,
+    pub route: Option<&'a Route>,
     pub paths: &'a Paths,
     pub store: Result<&'a Store, &'a StoreError>,
     pub clock: &'a dyn Clock,
     pub ui: &'a dyn Ui,
+}
+
+#[must_use]
+pub enum Emergency {
+    /// The credential of the cluster's emergency session. It takes precedence until the session expires or is closed, so that an operator
+    /// does not lose permissions during a repair when the issuer recovers.
+    Open(ExecCredential),
+    /// A session is open, but the gateway does not accept its kit. Holds a warning, because the normal credential has other permissions.
+    NotAccepted(String),
+    None,
+}
+
+pub fn credential(request: &CredentialRequest<'_>) -> Emergency {
+    let mut sessions = EmergencySessionStore::new(request.paths).list(request.clock.now());
+    request.clean_up(&sessions);
+    match request.server_kind {
+        ServerKind::Gateway => return request.at_gateway(&sessions.open),
+        // An API server rejects a fleet's certificate, but may accept the normal credential or another session's.
+        ServerKind::Api => sessions.open.retain(|session| !session.is_for_fleet()),
+        ServerKind::Unknown => {}
+    }
+    let credential = request.first_usable_credential(request.cluster_sessions(&sessions.open));
+    credential.map_or(Emergency::None, Emergency::Open)
 }
 
 impl CredentialRequest<'_> {
@@ -73,47 +104,27 @@ impl CredentialRequest<'_> {
         error
     }
 
-    /// Responds with the cluster's emergency session if one is open, and calls `normal_credential` otherwise. The session takes precedence
-    /// until it expires or is closed, so that an operator does not lose permissions during a repair when the issuer recovers.
-    pub fn respond(
-        &self,
-        sessions: EmergencySessions,
-        normal_credential: impl FnOnce() -> Result<ExecCredential, Error>,
-    ) -> Result<ExecCredential, Error> {
-        self.clean_up(&sessions);
-        self.first_usable_credential(self.cluster_sessions(&sessions.open))
-            .map_or_else(normal_credential, Ok)
-    }
-
-    /// Like `respond`, for a context that uses the gateway. If the gateway does not accept the session's kit, this returns the normal
-    /// credential and prints a warning each time, because the normal credential has different permissions.
-    pub fn respond_at_gateway(
-        &self,
-        sessions: &EmergencySessions,
-        normal_credential: impl FnOnce() -> Result<ExecCredential, Error>,
-    ) -> Result<ExecCredential, Error> {
-        self.clean_up(sessions);
+    fn at_gateway(&self, open: &[EmergencySession]) -> Emergency {
         let issuer = self.settings.issuer.as_ref().map_or("", IssuerUrl::as_str);
-        let (usable, unusable): (Vec<_>, Vec<_>) = sessions
-            .open
+        let (usable, unusable): (Vec<_>, Vec<_>) = open
             .iter()
             .partition(|session| self.works_at_gateway(session, issuer));
         if let Some(credential) = self.first_usable_credential(usable) {
-            return Ok(credential);
+            return Emergency::Open(credential);
         }
-        let credential = normal_credential();
-        let session = unusable.iter().find(|session| session.is_for_issuer(issuer));
-        if let Some(session) = session
-            && !matches!(credential, Err(Error::AlreadyReported))
-        {
-            self.say(&format!(
-                "the emergency session for {} is open but is not being used: the gateway does not accept certificates from its \
-                 break-glass kit\n  next: {}",
-                Escaped(&session.cluster),
-                if session.is_for_fleet() { OPT_IN_REMEDY.into() } else { kubeconfig_entry::remedy(None) }
-            ));
-        }
-        credential
+        let Some(session) = unusable.iter().find(|session| session.is_for_issuer(issuer)) else {
+            return Emergency::None;
+        };
+        Emergency::NotAccepted(format!(
+            "kubectl-gatepass: the emergency session for {} is open but is not being used: the gateway does not accept certificates from \
+             its break-glass kit\n  next: {}",
+            Escaped(&session.cluster),
+            if session.is_for_fleet() {
+                OPT_IN_REMEDY.into()
+            } else {
+                kubeconfig_entry::remedy(None)
+            }
+        ))
     }
 
     /// Whether the gateway would accept the session's certificate. An operator can add a kit to the gateway or remove it during an
@@ -121,7 +132,7 @@ impl CredentialRequest<'_> {
     fn works_at_gateway(&self, session: &EmergencySession, issuer: &str) -> bool {
         // Skip the probe if the kubeconfig specifies a tunnel or a proxy. The probe cannot use either, so it would only time out.
         let gateway_accepts = || {
-            let subject = session.ca_subject().filter(|_| self.settings.route.is_none())?;
+            let subject = session.ca_subject().filter(|_| self.route.is_none())?;
             route::gateway_accepts(issuer, &subject, self.settings, self.paths)
         };
         if session.issuer.is_some() || session.is_for_fleet() {
@@ -160,10 +171,8 @@ impl CredentialRequest<'_> {
             let same_server = self.server.is_some_and(|server| session.is_for_server(server));
             let may_match = issuer.is_none() || session.issuer.is_none() || same_server;
             // The kubeconfig has no CA if the server's certificate is publicly trusted. In that case, match by server URL.
-            may_match
-                && self
-                    .server_ca
-                    .map_or(same_server, |ca| session.is_for_server_ca(ca))
+            let server_ca = self.server_ca.as_ref();
+            may_match && server_ca.map_or(same_server, |ca| session.is_for_server_ca(ca))
         };
         let cluster_sessions = open.iter().filter(matches_issuer).chain(
             open.iter()

@@ -1,0 +1,49 @@
+//! The cached credential, which serves most commands.
+
+use crate::auth::{
+    context::{AuthContext, Purpose},
+    credential::{Credential, Freshness},
+};
+
+#[must_use]
+pub enum Cached {
+    Fresh(Credential),
+    /// The credential should be renewed, but can still be used if that fails.
+    RenewalDue(Credential),
+    /// There is no valid credential for this cluster.
+    Missing,
+}
+
+impl Cached {
+    pub fn fresh(self) -> Option<Credential> {
+        match self {
+            Self::Fresh(credential) => Some(credential),
+            Self::RenewalDue(_) | Self::Missing => None,
+        }
+    }
+
+    pub fn valid(self) -> Option<Credential> {
+        match self {
+            Self::Fresh(credential) | Self::RenewalDue(credential) => Some(credential),
+            Self::Missing => None,
+        }
+    }
+}
+
+/// Reads the cache. Call this again after each wait, because another process may have renewed the credential.
+pub fn load(ctx: &AuthContext<'_>) -> Cached {
+    let Some(stored) = ctx
+        .credential()
+        .filter(|stored| stored.matches_cluster(ctx.cluster_ca))
+    else {
+        return Cached::Missing;
+    };
+    let now = ctx.clock.now();
+    match stored.freshness(now) {
+        Freshness::Fresh if ctx.purpose != Purpose::Library || stored.is_usable_by_library(now) => {
+            Cached::Fresh(stored)
+        }
+        Freshness::Fresh | Freshness::RenewalDue => Cached::RenewalDue(stored),
+        Freshness::Expired => Cached::Missing,
+    }
+}

@@ -1,0 +1,102 @@
+//! Refresh: exchanges the session's refresh token for a fresh ID token at the identity provider.
+
+use gatepass_api::Token;
+use time::OffsetDateTime;
+
+use super::{NO_SESSION, login_needed};
+use crate::{
+    auth::context::TrustedContext,
+    clients::oidc::{self, CheckedTokens, ErrorKind},
+    error::Error,
+    session::{CannotRefresh, Session},
+    text::escape::Escaped,
+};
+
+/// Refreshes the session under its lock.
+pub(super) async fn refresh(
+    ctx: &TrustedContext<'_>,
+    session: &mut Session,
+    started: OffsetDateTime,
+) -> Result<(), Error> {
+    let _lock = ctx.lock_session().await?;
+    // Another process may have refreshed the session meanwhile, for this cluster or another.
+    let Some(stored) = ctx.session()? else {
+        return Err(login_needed(ctx, session, NO_SESSION.into()));
+    };
+    let has_changed =
+        !stored.is_same_login(session) || stored.id_token().expose() != session.id_token().expose();
+    *session = stored;
+    if has_changed {
+        return Ok(());
+    }
+    if let Some(reason) = &session.cannot_refresh {
+        return Err(login_needed(ctx, session, reason.to_string()));
+    }
+    if let Some(error) = ctx.session_attempts().failure_since(started) {
+        return Err(error);
+    }
+    let Some(refresh_token) = session.refresh_token.clone() else {
+        let reason = "the identity provider returned no refresh token";
+        return Err(login_needed(ctx, session, reason.into()));
+    };
+    let idp = &ctx.pins.identity_provider;
+    let ca = idp.ca_for_session(session.idp_ca.as_ref(), ctx.settings)?;
+    let trust = ctx.settings.trust(ca.as_deref());
+    let nonce = session.nonce()?;
+    let endpoint = &session.token_endpoint;
+    let failure = match oidc::refresh(idp, trust, endpoint, &refresh_token, &session.scopes, &nonce).await {
+        Ok(refreshed) => apply_response(ctx, session, refreshed),
+        Err(error) if error.kind == ErrorKind::Refused => {
+            // Never resend a rejected refresh token: some providers treat that as theft.
+            session.cannot_refresh = Some(CannotRefresh::refused(&error.problem));
+            session.refusal().map(str::to_owned)
+        }
+        Err(error) => {
+            let error = error.into();
+            ctx.session_attempts().record_failure(&error);
+            return Err(error);
+        }
+    };
+    // Store a rotated refresh token even if the ID token is invalid, because the session cannot be refreshed again without it.
+    let was_rotated = session.refresh_token.as_ref().map(Token::expose) != Some(refresh_token.expose());
+    let is_saved = ctx.save_session(session, "refreshed session");
+    if !is_saved && was_rotated && ctx.store.delete(&ctx.session_entry()).is_err() {
+        tracing::warn!("failed to delete a used refresh token from the keyring");
+    }
+    failure.map_or(Ok(()), |reason| Err(login_needed(ctx, session, reason)))
+}
+
+/// Applies the refreshed tokens to the session. Returns the reason if the response has no usable ID token.
+fn apply_response(
+    ctx: &TrustedContext<'_>,
+    session: &mut Session,
+    refreshed: CheckedTokens,
+) -> Option<String> {
+    let id_token = match refreshed.id_token {
+        // OpenID Connect Core section 12.2 requires the same subject.
+        Some(Ok(id_token)) if id_token.subject != session.subject => {
+            Err("the identity provider returned an ID token for a different account".into())
+        }
+        Some(checked) => checked.map_err(|error| error.to_string()),
+        None => {
+            let idp = &ctx.pins.identity_provider;
+            // This message appears once per login, because `cannot_refresh` prevents further refreshes of the session.
+            ctx.say(&format!(
+                "{} returns no ID token when refreshing, so you must log in each time the ID token becomes too old (after {} min for \
+                 this cluster)\n  next: ask your platform team to enable ID tokens on refresh at the provider, or to raise the issuer's \
+                 maxTokenAge",
+                Escaped(&idp.issuer),
+                idp.max_token_age_seconds / 60
+            ));
+            session.cannot_refresh = Some(CannotRefresh::NoIdToken);
+            Err(CannotRefresh::NoIdToken.to_string())
+        }
+    };
+    tracing::debug!(
+        rotated = refreshed.refresh_token.is_some(),
+        id_token = id_token.is_ok(),
+        "refreshed the session"
+    );
+    session.apply_refresh(id_token.clone().ok(), refreshed.refresh_token);
+    id_token.err()
+}
