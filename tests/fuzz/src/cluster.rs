@@ -101,7 +101,7 @@ impl Fixture {
             .cluster
             .verify(request, &self.keys, NOW, &mut AuditContext::default())?;
         let unlimited_validity = Validity {
-            not_before: 0,
+            not_before: Timestamp::from_unix(0),
             not_after: Timestamp::MAX,
         };
         self.cluster
