@@ -5,15 +5,22 @@
 //! that a worker must never block or compute for long, so logins and the issuer's other routes run on the main runtime.
 
 use std::cell::Cell;
-use std::future::pending;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use std::{array, io, thread};
 
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::sync::lock;
 
 /// The maximum number of workers. Each has its own connections to the API server, and this many serve more requests than an API server can.
 const MAX_WORKERS: usize = 8;
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// A worker is stuck if it has had no heartbeat for this long. Load alone does not cause that: a runtime fires its timers and polls its
+/// main future after every few dozen tasks, however many are waiting.
+const STUCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 thread_local! {
     static NUMBER: Cell<usize> = const { Cell::new(0) };
@@ -38,27 +45,68 @@ impl<T> PerWorker<T> {
     }
 }
 
-/// The runtimes that serve a listener's connections. Each task holds a clone of its runtime's `Arc`, which therefore counts the tasks.
-pub struct Workers(Vec<Arc<Handle>>);
+/// The time of each worker's last heartbeat.
+#[derive(Clone, Default)]
+pub struct Heartbeats(Vec<Arc<Mutex<Instant>>>);
+
+impl Heartbeats {
+    /// Adds a worker, which must run the returned future. It never completes.
+    pub(crate) fn add(&mut self) -> impl Future<Output = ()> + use<> {
+        let last = Arc::new(Mutex::new(Instant::now()));
+        self.0.push(Arc::clone(&last));
+        async move {
+            loop {
+                *lock(&last) = Instant::now();
+                sleep(HEARTBEAT_INTERVAL).await;
+            }
+        }
+    }
+
+    /// The number of a worker whose connections get no service.
+    pub(crate) fn stuck_worker(&self) -> Option<usize> {
+        let index = self
+            .0
+            .iter()
+            .position(|last| lock(last).elapsed() > STUCK_TIMEOUT)?;
+        Some(index + 1)
+    }
+}
+
+/// The runtimes that serve a listener's connections.
+pub struct Workers {
+    /// Each task holds a clone of its runtime's `Arc`, which therefore counts the tasks.
+    runtimes: Vec<Arc<Handle>>,
+    pub heartbeats: Heartbeats,
+}
 
 impl Workers {
     /// Uses the current runtime, and starts no thread.
     pub fn none() -> Self {
-        Self(vec![Arc::new(Handle::current())])
+        Self {
+            runtimes: vec![Arc::new(Handle::current())],
+            heartbeats: Heartbeats::default(),
+        }
     }
 
     /// Starts a worker for each thread of the current runtime, whose size respects the container's CPU limit. Workers run until the process
     /// exits, because a recording is still stored after its connection has closed.
     pub fn start() -> io::Result<Self> {
         let count = Handle::current().metrics().num_workers().min(MAX_WORKERS);
-        let workers: io::Result<_> = (1..=count).map(start_worker).collect();
-        workers.map(Self)
+        let mut heartbeats = Heartbeats::default();
+        let runtimes = (1..=count).map(|number| start_worker(number, heartbeats.add()));
+        Ok(Self {
+            runtimes: runtimes.collect::<io::Result<_>>()?,
+            heartbeats,
+        })
     }
 
     /// Runs `task` on the worker that has the fewest tasks. A tie goes to the first, so a quiet replica keeps reusing that worker's
     /// connections to the API server.
     pub(crate) fn spawn(&self, tasks: &mut JoinSet<()>, task: impl Future<Output = ()> + Send + 'static) {
-        let worker = self.0.iter().min_by_key(|worker| Arc::strong_count(worker));
+        let worker = self
+            .runtimes
+            .iter()
+            .min_by_key(|worker| Arc::strong_count(worker));
         let worker = worker.expect("there is at least one runtime");
         let load = Arc::clone(worker);
         // Box the task, which would otherwise take up space twice.
@@ -71,14 +119,17 @@ impl Workers {
     }
 }
 
-fn start_worker(number: usize) -> io::Result<Arc<Handle>> {
+fn start_worker(
+    number: usize,
+    heartbeat: impl Future<Output = ()> + Send + 'static,
+) -> io::Result<Arc<Handle>> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let handle = runtime.handle().clone();
     thread::Builder::new()
         .name(format!("worker-{number}"))
         .spawn(move || {
             NUMBER.set(number);
-            runtime.block_on(pending::<()>());
+            runtime.block_on(heartbeat);
         })?;
     Ok(Arc::new(handle))
 }
@@ -116,6 +167,6 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 9)]
     async fn limits_the_number_of_workers() {
-        assert_eq!(Workers::start().unwrap().0.len(), MAX_WORKERS);
+        assert_eq!(Workers::start().unwrap().runtimes.len(), MAX_WORKERS);
     }
 }

@@ -189,6 +189,7 @@ impl Replica {
             revocations: Arc::clone(&app.revocations),
             metrics: Arc::clone(&app.metrics),
             is_new_installation: Arc::new(is_new_installation.into()),
+            heartbeats: self.workers.heartbeats.clone(),
             clock: targets.clock,
         });
         // Health checks and webhooks stop last, because API servers still call the webhooks while in-flight requests drain.

@@ -15,6 +15,7 @@ use crate::config::active::SharedConfig;
 use crate::config::reload::ConfigurationStatus;
 use crate::server::Readiness;
 use crate::telemetry::metrics::{self, Metrics};
+use crate::workers::Heartbeats;
 
 /// The state that the health endpoints report.
 #[derive(Clone)]
@@ -31,6 +32,7 @@ pub struct Health {
     /// True while a new installation has not yet fetched the keys of all its identity providers. No user depends on the installation yet,
     /// so it can safely report that it is not ready.
     pub is_new_installation: Arc<AtomicBool>,
+    pub heartbeats: Heartbeats,
     pub clock: Clock,
 }
 
@@ -75,10 +77,20 @@ impl RevocationStatus {
 /// Builds the router for `/livez`, `/readyz` and `/metrics`, which have their own listener.
 pub fn health_router(health: Health) -> Router {
     Router::new()
-        .route("/livez", get(async || "ok\n"))
+        .route("/livez", get(serve_liveness))
         .route("/readyz", get(serve_readiness))
         .route("/metrics", get(serve_metrics))
         .with_state(health)
+}
+
+/// Fails if a gateway thread hangs. This listener runs on other threads, so a response alone would not show that.
+async fn serve_liveness(State(health): State<Health>) -> Response {
+    let Some(number) = health.heartbeats.stuck_worker() else {
+        return "ok\n".into_response();
+    };
+    let problem = format!("the gateway's thread worker-{number} is stuck; restart this replica");
+    tracing::error!("{problem}");
+    (StatusCode::SERVICE_UNAVAILABLE, problem).into_response()
 }
 
 /// Reports ready once the listeners are bound, the revocations are loaded, and the issuer has tried to fetch each identity provider's keys.

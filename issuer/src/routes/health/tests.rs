@@ -4,6 +4,7 @@ use gatepass_core::timestamp::Timestamp;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 use tower::ServiceExt as _;
 
 use super::super::tests::{NOW, TestIssuer};
@@ -35,6 +36,7 @@ fn start_replica(mode: Mode) -> Replica {
         revocations: Arc::new(RevocationCache::new(mode)),
         metrics: Arc::default(),
         is_new_installation: Arc::default(),
+        heartbeats: Heartbeats::default(),
         clock: Arc::new(move || Timestamp::from_unix(now.load(Ordering::Relaxed))),
     };
     Replica {
@@ -144,6 +146,22 @@ async fn break_glass_kit_skips_waiting_for_providers() {
         ..ActiveConfig::clone(&active)
     }));
     assert_eq!(replica.readyz_at(0).await.0, 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn liveness_fails_while_a_worker_is_stuck() {
+    let mut replica = start_replica(Mode::BestEffort);
+    tokio::spawn(replica.health.heartbeats.add());
+    let stuck = replica.health.heartbeats.add();
+    tokio::time::sleep(Duration::from_secs(59)).await;
+    assert_eq!(replica.get("/livez").await.0, 200);
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let (status, _, body) = replica.get("/livez").await;
+    assert_eq!(status, 503);
+    assert!(String::from_utf8(body).unwrap().contains("worker-2"));
+    tokio::spawn(stuck);
+    tokio::task::yield_now().await;
+    assert_eq!(replica.get("/livez").await.0, 200);
 }
 
 #[tokio::test]
