@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use axum::http::header::{CONNECTION, COOKIE};
+use axum::http::header::{CACHE_CONTROL, CONNECTION, COOKIE};
 use axum::http::{HeaderValue, Request, StatusCode, Version};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
@@ -156,6 +156,15 @@ async fn handshake(
     Some((Box::new(stream), peer))
 }
 
+/// Forbids caching an error. kubectl stores any response to a discovery request, and replays it while its own clock is behind the `Date`.
+fn uncached(mut response: Response) -> Response {
+    if response.status().as_u16() >= 400 {
+        let no_store = HeaderValue::from_static("no-store");
+        response.headers_mut().insert(CACHE_CONTROL, no_store);
+    }
+    response
+}
+
 /// Returns the client's certificate in DER.
 fn client_certificate(stream: &TlsStream<TcpStream>) -> Option<&[u8]> {
     Some(stream.get_ref().1.peer_certificates()?.first()?)
@@ -240,7 +249,9 @@ impl ActiveConnection {
         // HTTP/2 does not limit the number of headers, and each one uses more memory than its size on the wire.
         let cookie_count = request.headers().get_all(COOKIE).iter().take(MAX_COOKIES).count();
         if request.headers().len() > MAX_HEADER_COUNT + cookie_count {
-            return Ok(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE.into_response());
+            return Ok(uncached(
+                StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE.into_response(),
+            ));
         }
         let client = self.client_address(&request);
         let mut connection = self.connection.clone();
@@ -260,7 +271,7 @@ impl ActiveConnection {
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        Ok(response)
+        Ok(uncached(response))
     }
 
     /// Returns the address of the request's client. Uses the current list of trusted proxies, because a proxy's connection can stay open

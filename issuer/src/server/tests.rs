@@ -113,6 +113,20 @@ async fn enables_tcp_keepalive() {
 }
 
 #[tokio::test]
+async fn errors_are_never_cached() {
+    let server = start_server(hello_router(), limits(), None).await;
+    for (path, is_error) in [("/", false), ("/missing", true)] {
+        let mut stream = TcpStream::connect(server.address).await.unwrap();
+        let response = send(&mut stream, &GET_AND_CLOSE.replacen('/', path, 1)).await;
+        assert_eq!(
+            response.contains("cache-control: no-store"),
+            is_error,
+            "{response}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn rejects_oversized_header() {
     let server = start_server(hello_router(), limits(), None).await;
     let mut stream = TcpStream::connect(server.address).await.unwrap();
