@@ -27,6 +27,7 @@ mod recording;
 mod registry;
 mod rejection;
 mod shell_closer;
+mod watch_closer;
 
 pub(crate) use headers::websocket_accept;
 

@@ -21,7 +21,7 @@ use super::impersonation::Impersonation;
 use super::open_request::OpenRequest;
 use super::{
     CredentialSource, Gateway, Rejection, delegation, headers, recording, shell_closer, stream_response,
-    upstream_failure, with_review_timeout,
+    upstream_failure, watch_closer, with_review_timeout,
 };
 use crate::kubernetes::api_server::{AllowMultiplexing, batched};
 use crate::server::Connection;
@@ -115,6 +115,9 @@ impl Pipeline<'_> {
             let response = Response::from_parts(head, batched(body).await);
             Ok(stream_response(response, (open_request, permit)))
         } else {
+            if self.info.is_watch() {
+                response = watch_closer::explain_closing(response, open_request.registration());
+            }
             Ok(stream_response(response, (open_request, permit)))
         }
     }

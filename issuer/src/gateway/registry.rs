@@ -9,6 +9,7 @@ use axum::http::HeaderMap;
 use gatepass_core::flows::credential::{AccessDenied, GatewayCredential, Origin};
 use gatepass_core::timestamp::Timestamp;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 
 use super::headers;
 use super::rejection::Rejection;
@@ -18,6 +19,9 @@ use crate::telemetry::activity::OpenPaths;
 
 /// Maximum number of open requests per user. The same limit applies to a user's connections. An IDE keeps about a hundred requests open.
 const MAX_OPEN_PER_USER: usize = 1000;
+/// How long the client of a closed request may take to read the reason. With two intervals of reauthorization, this must stay below the two
+/// seconds in which a revocation takes effect.
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// All open requests, by user.
 pub(super) struct Registry {
@@ -60,8 +64,9 @@ pub(super) struct Registration {
     renewed_until: AtomicI64,
     /// Notifies the request's handler. `None` once the API server has responded or a denial has been sent.
     denial_sender: Mutex<Option<oneshot::Sender<AccessDenied>>>,
-    close_reason: OnceLock<AccessDenied>,
-    /// Set if the request closes its own connection when notified. See [`Self::until_closed`].
+    /// Why and when the request was closed.
+    closed: OnceLock<(AccessDenied, Instant)>,
+    /// Set if the request ends itself when notified. See [`Self::until_closed`].
     closer: OnceLock<Notify>,
 }
 
@@ -119,7 +124,7 @@ impl Registry {
             opened_at: now,
             renewed_until: AtomicI64::new(0),
             denial_sender: Mutex::new(Some(sender)),
-            close_reason: OnceLock::new(),
+            closed: OnceLock::new(),
             closer: OnceLock::new(),
         });
         groups[index].requests.push(Arc::clone(&registration));
@@ -182,6 +187,7 @@ impl Registry {
                 let outcome = authorize(&group.credential);
                 for request in &group.requests {
                     match &outcome {
+                        _ if request.is_overdue() => request.connection.cancel(),
                         Err(denied) => request.close(denied.clone()),
                         Ok(()) if now.since(request.opened_at) >= self.max_age => {
                             request.close(AccessDenied::OpenTooLong)
@@ -274,16 +280,22 @@ impl Registration {
 
     /// Why the gateway has closed the request, if it has. The reason is set before the request is cancelled.
     pub(super) fn close_reason(&self) -> Option<&AccessDenied> {
-        self.close_reason.get()
+        self.closed.get().map(|(reason, _)| reason)
     }
 
-    /// Waits until the gateway closes the request. From this call on, the caller is responsible for closing the connection promptly.
+    /// Waits until the gateway closes the request. From this call on, the caller has [`CLOSE_TIMEOUT`] to end the request itself.
     pub(super) async fn until_closed(&self) {
         self.closer.get_or_init(Notify::new).notified().await;
     }
 
+    fn is_overdue(&self) -> bool {
+        self.closed
+            .get()
+            .is_some_and(|(_, time)| time.elapsed() >= CLOSE_TIMEOUT)
+    }
+
     fn close(&self, denied: AccessDenied) {
-        self.close_reason.get_or_init(|| denied.clone());
+        self.closed.get_or_init(|| (denied.clone(), Instant::now()));
         if let Some(closer) = self.closer.get() {
             return closer.notify_one();
         }

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use gatepass_core::flows::credential::AccessDenied;
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// An error that the gateway returns instead of a response from the API server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,17 +124,21 @@ impl Rejection {
         self.status.is_server_error()
     }
 
+    /// The error as a Kubernetes `Status` object.
+    pub(super) fn to_status(&self) -> Value {
+        json!({
+            "apiVersion": "v1", "kind": "Status", "metadata": {}, "status": "Failure",
+            "message": self.message, "reason": self.reason, "code": self.status.as_u16(),
+        })
+    }
+
     /// Builds the response. Discovery requests get plain text, because kubectl shows only "unknown" for a `Status` during discovery.
     pub(crate) fn into_response(self, is_discovery: bool) -> Response {
         let warning = self.warning();
         let mut response = if is_discovery {
             (self.status, self.message).into_response()
         } else {
-            let status = json!({
-                "apiVersion": "v1", "kind": "Status", "metadata": {}, "status": "Failure",
-                "message": self.message, "reason": self.reason, "code": self.status.as_u16(),
-            });
-            (self.status, Json(status)).into_response()
+            (self.status, Json(self.to_status())).into_response()
         };
         if self.is_retryable {
             let seconds = HeaderValue::from_static("1");

@@ -4,17 +4,12 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use gatepass_core::shell::frames::{Decoder, MAX_LAST_FRAME_LEN, error_frames};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::sleep;
 
-use super::registry::Registration;
-
-/// How long a closed shell's client may take to read the reason. With the interval of reauthorization, this must stay below the two seconds
-/// in which a revocation takes effect.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+use super::registry::{CLOSE_TIMEOUT, Registration};
 
 /// Runs `relay` between a shell's client and `server`. Once the request is closed, the server gets no more input, and its output ends with
 /// the reason. `relay` is then dropped after [`CLOSE_TIMEOUT`], even if the client does not read.
@@ -105,6 +100,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ClosableServer<S> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use gatepass_core::flows::credential::AccessDenied;
     use gatepass_core::shell::frames::Channel;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy_bidirectional, duplex};

@@ -220,8 +220,12 @@ fn revocation_closes_python_watch() {
 
         world.cluster.revoke(name, &json!({"target": {"user": name}}));
         let revoked_at = Instant::now();
-        python.finish();
+        let output = python.finish();
         assert_no_long_delay("the watch is closed", revoked_at.elapsed());
+        assert!(
+            output.contains("failed:") && output.contains("access was revoked"),
+            "{output}"
+        );
         let output = python.run("list");
         assert!(output.contains("access was revoked"), "{output}");
     }

@@ -88,6 +88,53 @@ fn revocation_or_logout_closes_watches_on_all_replicas() {
 }
 
 #[test]
+fn closed_watch_says_why_and_an_informer_resumes() {
+    let world = World::behind_gateway(&DIRS, "closed-watch");
+    let admin = |command: &str| world.cluster.admin_ok(&command.split(' ').collect::<Vec<_>>());
+    admin("create configmap closed-watch");
+    admin("create role closed-watch --verb=get,list,watch --resource=configmaps");
+    admin("create rolebinding closed-watch --role=closed-watch --user=wanda");
+    world.cluster.allow_list_pods("dev");
+    world.idp.set_user("wanda", &json!({"groups": ["dev"]}));
+    let wanda = world.machine_via_gateway("wanda");
+    wanda.whoami();
+    let watch = wanda.start_kubectl(&["get", "pods", "--watch"]);
+    // `kubectl wait` runs a client-go informer.
+    let informer = wanda.start_kubectl(&[
+        "wait",
+        "configmap/closed-watch",
+        "--for=jsonpath={.data.done}",
+        "--timeout=3m",
+    ]);
+    let count = |event: &str| {
+        world
+            .issuer
+            .audit()
+            .iter()
+            .filter(|record| record["event"] == event && record["method"] != "POST")
+            .count()
+    };
+    until("both watches are open", || {
+        (count("gateway.opened") >= 2).then_some(())
+    });
+
+    let spec = json!({"target": {"user": "wanda"}, "blockIssuance": true, "reason": "laptop stolen"});
+    world.cluster.revoke("closed-watch", &spec);
+    let output = watch.finish(&wanda);
+    assert!(
+        output.stdout.contains("access was revoked: laptop stolen"),
+        "{output:?}"
+    );
+    until("both watches are closed", || {
+        (count("gateway.passed") >= 2).then_some(())
+    });
+
+    admin("delete revocation closed-watch");
+    admin(r#"patch configmap closed-watch --patch={"data":{"done":"yes"}}"#);
+    informer.finish(&wanda).expect_ok();
+}
+
+#[test]
 fn headers_cannot_spoof_identity() {
     let world = World::with_webhooks(&DIRS, "headers", IssuerSetup::enable_gateway);
     world.cluster.allow_list_pods("dev");

@@ -93,13 +93,16 @@ impl<'a> RequestInfo<'a> {
             .is_some_and(|resource| resource.verb != "watch" && resource.subresource.is_empty())
     }
 
+    pub fn is_watch(&self) -> bool {
+        self.resource
+            .as_ref()
+            .is_some_and(|resource| resource.verb == "watch")
+    }
+
     /// Whether this is a watch or a followed log, including one that the API server passes on to a kubelet or another server.
     pub fn is_stream(&self) -> bool {
-        let is_watch = self
-            .resource
-            .as_ref()
-            .is_some_and(|resource| resource.verb == "watch");
-        is_watch || !self.returns_one_document() && (flag(self.query, "watch") || flag(self.query, "follow"))
+        self.is_watch()
+            || !self.returns_one_document() && (flag(self.query, "watch") || flag(self.query, "follow"))
     }
 }
 
