@@ -1,4 +1,4 @@
-//! `make demo`: an unattended walkthrough of login, key binding, `lend` and revocation against real components.
+//! `make demo`: an unattended walkthrough of login, the certificate, key binding, `lend` and revocation against real components.
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -9,7 +9,7 @@ use e2e::demo::{
 };
 use e2e::issuer::Issuer;
 use e2e::operator::Operator;
-use e2e::system::process::until;
+use e2e::system::process::{until, write_atomically};
 use e2e::system::terminal::{Input, Terminal};
 use e2e::system::test_dirs::TestDirs;
 
@@ -28,6 +28,7 @@ fn demo() -> Result<(), Box<dyn Error>> {
     let alice = Machine::new(&dir.join("alice"), "alice", &idp);
     alice.configure(|config| config["log"] = "warn".into());
     log_in(&alice, &issuer)?;
+    show_certificate(&alice, &issuer)?;
     use_stolen_token(
         &alice,
         &Machine::without_idp(&dir.join("attacker"), None, None),
@@ -42,7 +43,7 @@ fn demo() -> Result<(), Box<dyn Error>> {
 fn log_in(alice: &Machine, issuer: &Issuer) -> Result<(), Box<dyn Error>> {
     print_step(
         3,
-        "Alice runs the setup command once. After that, kubectl opens her browser whenever she needs to log in",
+        "Alice runs the setup command once. kubectl then logs her in, and gets a certificate with her groups",
     )?;
     let setup_command = issuer.setup_command();
     print_line(format!("   $ {setup_command}"))?;
@@ -53,8 +54,30 @@ fn log_in(alice: &Machine, issuer: &Issuer) -> Result<(), Box<dyn Error>> {
         .answer_prompts(&prompt_responses)
         .expect_ok();
     print_excerpt(&setup.output, &["Trust this issuer"])?;
-    print_line("   $ kubectl auth whoami")?;
+    print_line("   $ kubectl get pods   # opens her browser")?;
+    let pods = require_success(alice.kubectl(&["get", "pods"]))?;
+    Ok(print_excerpt(&pods.stderr, &["No resources found"])?)
+}
+
+fn show_certificate(alice: &Machine, issuer: &Issuer) -> Result<(), Box<dyn Error>> {
+    let (identity, _) = alice.identity_at_gateway(issuer);
+    write_atomically(&alice.dir.join("home/alice.crt"), &identity.certificate);
+    let inspect = "x509 -in alice.crt -noout -subject -enddate -dateopt iso_8601";
+    print_line(format!(
+        "   $ openssl {inspect}   # the certificate that kubectl received"
+    ))?;
+    let certificate = alice.run(alice.command("openssl").args(inspect.split(' ')));
+    print_indented(&require_success(certificate)?.stdout)?;
+
+    print_line("   $ kubectl gatepass status")?;
+    let status = require_success(alice.gatepass(&["status"]))?;
+    print_excerpt(&status.stdout, &["expires in", "credential ID", "stored in"])?;
+
+    print_line("   $ kubectl auth whoami   # uses the cached certificate: no login")?;
     let whoami = require_success(alice.kubectl(&["auth", "whoami"]))?;
+    if alice.opened_urls().len() != 1 || issuer.issued_count() != 1 {
+        return Err("the second command did not use the cached certificate".into());
+    }
     Ok(print_excerpt(&whoami.stdout, &["Username", "Groups"])?)
 }
 

@@ -2,8 +2,12 @@
 
 use std::process::Command;
 
-/// Runs a program and asserts that its output contains `fragments` in order.
-fn assert_output(program: &str, fragments: &[&str]) {
+use e2e::system::paths::unix_time;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+/// Runs a program, asserts that its output contains `fragments` in order, and returns the output.
+fn assert_output(program: &str, fragments: &[&str]) -> String {
     let output = Command::new(program).output().expect("the program runs");
     let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(
@@ -17,6 +21,7 @@ fn assert_output(program: &str, fragments: &[&str]) {
         let offset = found.unwrap_or_else(|| panic!("{fragment} is missing: {stdout}"));
         rest = &rest[offset + fragment.len()..];
     }
+    stdout.into_owned()
 }
 
 #[test]
@@ -24,6 +29,11 @@ fn demo_logs_in_then_revokes_access() {
     let fragments = [
         "$ kubectl gatepass setup https://",
         "Trust this issuer",
+        "$ kubectl get pods",
+        "$ openssl x509",
+        "$ kubectl gatepass status",
+        "stored in the Secret Service",
+        "X509SHA256=",
         "$ kubectl auth whoami",
         "Username  ",
         "$ kubectl --token $STOLEN_TOKEN get pods",
@@ -38,7 +48,23 @@ fn demo_logs_in_then_revokes_access() {
         "$ kubectl gatepass login",
         "access was revoked: laptop stolen, ticket 4711",
     ];
-    assert_output(env!("CARGO_BIN_EXE_demo"), &fragments);
+    let started = unix_time();
+    let output = assert_output(env!("CARGO_BIN_EXE_demo"), &fragments);
+    let field = |name| {
+        let value = output.lines().find_map(|line| line.trim().strip_prefix(name));
+        value.expect("the demo shows the certificate")
+    };
+
+    // OpenSSL 3.2 stopped putting spaces around the equals signs.
+    let subject = field("subject=").replace(" = ", "=").replace('"', "");
+    assert!(
+        subject.starts_with("CN=alice, O=dev, O=ops, O=gatepass:session:"),
+        "{subject}"
+    );
+
+    let not_after = OffsetDateTime::parse(&field("notAfter=").replace(' ', "T"), &Rfc3339);
+    let ten_minutes_earlier = not_after.expect("an ISO 8601 time").unix_timestamp() - 600;
+    assert!((started..=unix_time()).contains(&ten_minutes_earlier), "{output}");
 }
 
 #[test]
