@@ -1,7 +1,7 @@
 //! `make storm`: a chaos test. Users and attackers send requests while the components around the gateway fail in turn. Requires root.
 //!
 //! It fails if a stolen token works without its key or long after its revocation, if a user is locked out for more than a minute, or if
-//! the issuer's memory grows by more than 10%.
+//! the issuer's memory grows by more than 10% in the second half of an hour or more.
 
 mod attackers;
 mod faults;
@@ -24,6 +24,8 @@ use serde_json::json;
 static DIRS: TestDirs = TestDirs::new("storm");
 /// The longest time that a user may be without access. It equals the lifetime of a gateway token in this test.
 const MAX_LOCKOUT: Duration = Duration::from_secs(60);
+/// The shortest run whose memory is checked. The first half is the baseline, and must outlast the growth after startup.
+const MIN_MEMORY_RUN: Duration = Duration::from_hours(1);
 
 /// The environment that users and attackers share.
 struct Scenario {
@@ -105,7 +107,9 @@ fn storm() -> Result<(), Box<dyn Error>> {
     if user_stats.iter().any(|user| user.longest_gap > MAX_LOCKOUT) {
         return Err("a user was locked out for more than a minute".into());
     }
-    if second_peak > first_peak + first_peak / 10 {
+    if scenario.duration < MIN_MEMORY_RUN {
+        print_line("Memory growth was not checked: that needs a run of at least an hour")?;
+    } else if second_peak > first_peak + first_peak / 10 {
         return Err("the issuer's memory has grown by more than 10%".into());
     }
     Ok(())
