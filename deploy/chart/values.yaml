@@ -38,15 +38,61 @@ idp:
   # parameters: {prompt: consent}
   # The allowed login flows. Defaults to `[browser]`.
   # flows: [browser, device]
+  # The maximum age of an ID token, from 1m to 24h. Defaults to 10m. See docs/revocation.md#how-long-access-lasts.
+  # maxTokenAge: 1m
 
-# Roles that users can request temporarily with `kubectl gatepass sudo`. See docs/sudo.md.
-# sudo:
-# - role: admin                         # the role's name
-#   clusterRole: cluster-admin          # the permissions to grant; or bind the group gatepass:sudo:admin yourself
-#   for: [dev]                          # the groups that may request it
-#   longest: 30m                        # the maximum duration of a grant
-#   login: {maxAge: 5m}                 # how recent the login must be; add `acr` to require a second factor
-#   approval: {by: [oncall], count: 1}  # who must approve; by default, no approval is required
+# The issuer's image. A complete reference also works: `image: registry.example.com/gatepass-issuer:0.1.0`.
+image:
+  # The image's name, with its registry. A published chart defaults to the image that was released with it, pinned by digest. The chart
+  # in the source tree defaults to gatepass-issuer, which is what `make image` builds.
+  repository: ""
+  # The image's tag. Defaults to the chart's appVersion.
+  tag: ""
+  # The image's digest, such as sha256:0123…. It takes precedence over the tag.
+  digest: ""
+  # Always, IfNotPresent or Never. By default, Kubernetes derives the policy from the tag.
+  pullPolicy: ""
+# Secrets for pulling images from a private registry.
+imagePullSecrets: []
+
+# The Service that users or a proxy connect to. See docs/exposing-the-gateway.md.
+service:
+  # LoadBalancer, NodePort or ClusterIP. Defaults to ClusterIP if an Ingress or route is enabled, and otherwise to LoadBalancer.
+  type: ""
+  # The port on each node. By default, Kubernetes chooses one.
+  # nodePort: 30443
+  # Set it to Local if audit records show a node's address instead of the client's.
+  # externalTrafficPolicy: Local
+  # ClientIP keeps each client on one replica, which then closes the user's watches sooner after the user is removed from a group. AWS and
+  # Oracle load balancers do not support it.
+  # sessionAffinity: ClientIP
+  # Annotations for the Service, which configure a cloud's load balancer.
+  annotations: {}
+  # The CIDRs that may connect to the load balancer. Defaults to all addresses.
+  loadBalancerSourceRanges: []
+  # The load balancer implementation, such as service.k8s.aws/nlb. Kubernetes does not let you change it on an existing Service.
+  loadBalancerClass: ""
+
+# Any other issuer configuration, such as the lifetimes of certificates and sessions: {certificate: {ttl: 10m}, session: {maxAge: 12h}}.
+# It overrides what the chart generates, and its lists replace the chart's. See docs/reference/configuration.md.
+config: {}
+
+gateway:
+  # When to issue bearer tokens: "off", whenNeeded or always. Bearer tokens are not bound to a key. They let long-running programs that
+  # are not written in Go renew their credentials. See docs/client-libraries.md.
+  bearerTokens: "off"
+  streams:
+    # Close a user's shells and watches within minutes after the account is disabled at the identity provider. A long outage of the
+    # provider then closes them too. See docs/revocation.md.
+    requireRenewal: false
+    # How long a stream outlives its session's newest credential, from 30s to 1h.
+    renewalGrace: 2m
+
+# Direct mode: kubectl connects to the API server at this URL instead of the gateway. Requires API server flags. See docs/direct-mode.md.
+apiServer: ""
+
+# More identity providers, such as a CI platform, which the chart appends to `authentication.jwt`. See docs/ci.md.
+extraIdentityProviders: []
 
 # Emergency access while the identity provider is down: see docs/break-glass.md. Add a kit with --set-file 'breakGlass[0].kit=FILE'.
 breakGlass: []
@@ -66,31 +112,15 @@ breakGlassService:
   # Annotations for the Service. The load balancer must preserve the client's address.
   annotations: {}
 
-# A webhook that receives notifications of sudo requests and break-glass use. See docs/notifications.md.
-notifications:
-  # The name of a Secret that contains the webhook's URL under the key `url`. The format `json` also needs the key `signingKey`. If the
-  # name is empty, no notifications are sent.
-  secret: ""
-  # The message format: slack, teams or json.
-  format: slack
-  # The port in the webhook's URL. The NetworkPolicy allows egress to this port.
-  port: 443
-  # PEM CA certificates to trust for the webhook. Defaults to the public CAs.
-  ca: ""
+# Roles that users can request temporarily with `kubectl gatepass sudo`. See docs/sudo.md.
+# sudo:
+# - role: admin                         # the role's name
+#   clusterRole: cluster-admin          # the permissions to grant; or bind the group gatepass:sudo:admin yourself
+#   for: [dev]                          # the groups that may request it
+#   longest: 30m                        # the maximum duration of a grant
+#   login: {maxAge: 5m}                 # how recent the login must be; add `acr` to require a second factor
+#   approval: {by: [oncall], count: 1}  # who must approve; by default, no approval is required
 
-# The issuer's image. A complete reference also works: `image: registry.example.com/gatepass-issuer:0.1.0`.
-image:
-  # The image's name, with its registry. A published chart defaults to the image that was released with it, pinned by digest. The chart
-  # in the source tree defaults to gatepass-issuer, which is what `make image` builds.
-  repository: ""
-  # The image's tag. Defaults to the chart's appVersion.
-  tag: ""
-  # The image's digest, such as sha256:0123…. It takes precedence over the tag.
-  digest: ""
-  # Always, IfNotPresent or Never. By default, Kubernetes derives the policy from the tag.
-  pullPolicy: ""
-# Secrets for pulling images from a private registry.
-imagePullSecrets: []
 # The number of issuer pods.
 replicas: 2
 # The issuer container's resources. There is no CPU limit, because it would throttle the issuer even on an idle node. The memory limit
@@ -124,6 +154,18 @@ extraVolumeMounts: []
 # default: 5, or 180 behind an AWS load balancer with the target type `ip`.
 preStopSeconds: 0
 
+# A webhook that receives notifications of sudo requests and break-glass use. See docs/notifications.md.
+notifications:
+  # The name of a Secret that contains the webhook's URL under the key `url`. The format `json` also needs the key `signingKey`. If the
+  # name is empty, no notifications are sent.
+  secret: ""
+  # The message format: slack, teams or json.
+  format: slack
+  # The port in the webhook's URL. The NetworkPolicy allows egress to this port.
+  port: 443
+  # PEM CA certificates to trust for the webhook. Defaults to the public CAs.
+  ca: ""
+
 # The issuer's ServiceAccount.
 serviceAccount:
   # Annotations for the ServiceAccount, such as those for a cloud's workload identity.
@@ -140,24 +182,6 @@ networkPolicy:
   ingress: []
   # Egress rules that replace all default ones. Allow DNS, the API server, the identity provider and any other service that you configure.
   egress: []
-
-# The Service that users or a proxy connect to. See docs/exposing-the-gateway.md.
-service:
-  # LoadBalancer, NodePort or ClusterIP. Defaults to ClusterIP if an Ingress or route is enabled, and otherwise to LoadBalancer.
-  type: ""
-  # The port on each node. By default, Kubernetes chooses one.
-  # nodePort: 30443
-  # Set it to Local if audit records show a node's address instead of the client's.
-  # externalTrafficPolicy: Local
-  # ClientIP keeps each client on one replica, which then closes the user's watches sooner after the user is removed from a group. AWS and
-  # Oracle load balancers do not support it.
-  # sessionAffinity: ClientIP
-  # Annotations for the Service, which configure a cloud's load balancer.
-  annotations: {}
-  # The CIDRs that may connect to the load balancer. Defaults to all addresses.
-  loadBalancerSourceRanges: []
-  # The load balancer implementation, such as service.k8s.aws/nlb. Kubernetes does not let you change it on an existing Service.
-  loadBalancerClass: ""
 
 # An Ingress for the host of `url`. Without `passthrough`, it needs `terminatingProxy` and `gateway.bearerTokens: always`.
 ingress:
@@ -278,20 +302,6 @@ recording: {}
 # Certificates for mutual TLS between pods. See docs/pod-certificates.md.
 podCertificates: false
 
-gateway:
-  # When to issue bearer tokens: "off", whenNeeded or always. Bearer tokens are not bound to a key. They let long-running programs that
-  # are not written in Go renew their credentials. See docs/client-libraries.md.
-  bearerTokens: "off"
-  streams:
-    # Close a user's shells and watches within minutes after the account is disabled at the identity provider. A long outage of the
-    # provider then closes them too. See docs/revocation.md.
-    requireRenewal: false
-    # How long a stream outlives its session's newest credential, from 30s to 1h.
-    renewalGrace: 2m
-
-# Direct mode: kubectl connects to the API server at this URL instead of the gateway. Requires API server flags. See docs/direct-mode.md.
-apiServer: ""
-
 # Whether the issuer gets the narrower impersonation permissions of Kubernetes 1.36. By default Helm detects it from the cluster. Set it for
 # `helm template`, and set it to false if the API server emulates an older version or has the ConstrainedImpersonation feature gate off.
 # constrainedImpersonation: true
@@ -303,7 +313,3 @@ monitoringLabels: {}
 
 # Values that a parent chart shares. This chart reads global.commonLabels and global.priorityClassName.
 # global: {}
-
-# Any other issuer configuration, such as {certificate: {ttl: 5m}}. It overrides the configuration that the chart generates. See
-# docs/reference/configuration.md.
-config: {}

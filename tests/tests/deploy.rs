@@ -1,6 +1,7 @@
 //! The Helm chart, direct mode, release packages and the demo programs.
 
 mod chart;
+mod config_values;
 mod demo;
 mod direct_mode;
 mod eks;

@@ -109,6 +109,14 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{- end }}
 {{- end }}
 {{- include "gatepass.checkHour" (list "config.certificate.ttl" (get (.Values.config.certificate | default dict) "ttl")) }}
+{{- if regexMatch "^([0-9]+|[0-5]?[0-9]s|0+[mhd]|(2[5-9]|[3-9][0-9]|[0-9]{3,})h|([2-9]|[0-9]{2,})d)$" (.Values.idp.maxTokenAge | default "") }}
+{{- fail (printf "idp.maxTokenAge is %q: it must be from 1m to 24h, such as 10m" .Values.idp.maxTokenAge) }}
+{{- end }}
+{{- range $position, $provider := (.Values.config.authentication).jwt }}
+{{- if not (and ($provider).issuer ($provider).claimMappings) }}
+{{- fail (printf "config.authentication.jwt replaces the provider in idp, so its entry %d needs issuer and claimMappings. To change that provider, set a value such as idp.maxTokenAge instead. To add a provider, use extraIdentityProviders" $position) }}
+{{- end }}
+{{- end }}
 {{- if and .Values.sudo .Values.apiServer }}
 {{- fail "sudo needs the gateway, which closes open shells when a role expires, but apiServer selects direct mode: remove either sudo or apiServer" }}
 {{- end }}
@@ -177,6 +185,9 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{- define "gatepass.config" -}}
 {{- include "gatepass.check" . -}}
 {{- $config := mergeOverwrite (include "gatepass.defaults" . | fromYaml) .Values.config }}
+{{- with .Values.extraIdentityProviders }}
+{{- $_ := concat ($config.authentication.jwt | default list) . | set $config.authentication "jwt" }}
+{{- end }}
 {{- include "gatepass.checkRoutes" (list . $config) }}
 {{- include "gatepass.issuerYaml" $config }}
 {{- end }}
@@ -272,6 +283,9 @@ authentication:
       {{- end }}
     clients:
     - {{ pick $idp "clientId" "publicClientSecret" "scopes" "redirectPort" "parameters" "flows" | toJson }}
+    {{- with $idp.maxTokenAge }}
+    maxTokenAge: {{ . | quote }}
+    {{- end }}
 {{- with .Values.sudo }}
 sudo:
 {{- range . }}

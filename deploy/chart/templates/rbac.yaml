@@ -75,7 +75,7 @@ by the absence of MutatingAdmissionPolicy v1, which is new in 1.36. `helm templa
 {{- $constrained := and (semverCompare ">=1.36-0" .Capabilities.KubeVersion.Version) (not $isOlder) }}
 {{- if hasKey .Values "constrainedImpersonation" }}{{ $constrained = .Values.constrainedImpersonation }}{{ end }}
 {{ ternary $rules.gateway $rules.gatewayBefore136 $constrained | toYaml }}
-{{- range dig "authentication" "jwt" list .Values.config }}
+{{- range (include "gatepass.config" . | fromYaml).authentication.jwt }}
 {{- range dig "claimMappings" "extra" list . }}
 - apiGroups: [authentication.k8s.io]
   resources: [{{ printf "userextras/%s" .key | quote }}]

@@ -20,8 +20,13 @@ pub(crate) fn assert_current(name: &str, source: &str, page: &str) {
     let file = format!("docs/reference/{name}.md");
     let page =
         format!("<!-- Generated from {source}. To update it, run: cargo test -p reference -->\n\n{page}");
-    if fs::read_to_string(repo_path(&file)).unwrap_or_default() != page {
-        fs::write(repo_path(&file), page).unwrap();
+    assert_file_current(&file, &page);
+}
+
+/// Like `assert_current`, for any file of the repository.
+pub(crate) fn assert_file_current(file: &str, contents: &str) {
+    if fs::read_to_string(repo_path(file)).unwrap_or_default() != contents {
+        fs::write(repo_path(file), contents).unwrap();
         panic!("{file} was out of date and has been regenerated: review it and commit it");
     }
 }

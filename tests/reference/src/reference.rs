@@ -4,6 +4,7 @@
 #![cfg(test)]
 
 mod audit_events;
+mod chart_schema;
 mod chart_values;
 mod cli;
 mod configuration;

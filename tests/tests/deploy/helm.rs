@@ -21,6 +21,7 @@ use e2e::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
 
 use super::direct_mode::section_blocks;
+use super::manual::block_with;
 use crate::revocation::store::fixture::Webhook;
 
 static DIRS: TestDirs = TestDirs::new("helm");
@@ -77,11 +78,12 @@ fn quick_start_gives_users_access() {
     let [install_command, bind_command, check_command] =
         &documented_commands("docs/quick-start.md", "Install with Helm");
     let notes = release.shell(&format!("{install_command} {}", release.values()));
-    let last_line = notes.trim_end().lines().last().map(str::trim);
-    assert_eq!(
-        last_line,
-        Some(&*check_command.replace("--namespace", "-n")),
-        "the chart's notes end with the documented command"
+    let (next_steps, _) = notes
+        .split_once("helm uninstall")
+        .expect("the notes explain removal");
+    assert!(
+        next_steps.contains(&check_command.replace("--namespace", "-n")),
+        "{notes}"
     );
     release.shell(bind_command);
     let output = release.shell(check_command);
@@ -275,7 +277,11 @@ fn renders_optional_objects_only_on_request() {
 #[ignore = "extended: needs a node and Helm"]
 fn direct_mode_notes_configure_revocation_webhook() {
     let url = &Node::shared().url;
-    let (release, notes) = install("direct", 30_445, &format!("--wait --set apiServer={url}"));
+    let release = prepare("direct", 30_445);
+    let command = block_with("docs/direct-mode.md", "helm install")
+        .replace("--namespace gatepass", "--namespace direct")
+        .replace("idp-ca.crt", &release.idp.ca_file.display().to_string());
+    let notes = release.shell(&format!("{command} {} --set apiServer={url}", release.values()));
     let dir = DIRS.dir("apiserver");
     let (_, commands) = notes
         .split_once("control plane node:\n")

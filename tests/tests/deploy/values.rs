@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use e2e::system::paths::{code_blocks, helm_versions, root};
 use e2e::system::process::combined_output;
@@ -32,18 +32,13 @@ impl Rendered {
         values: &Value,
         flags: &[&str],
     ) -> Result<Self, String> {
-        let required = json!({
-            "url": "https://gatepass.example.com", "idp": {"issuer": "https://idp.example.com", "clientId": "gatepass"},
-        });
-        let dir = tempfile::tempdir().expect("a temporary directory");
-        let mut helm = Command::new(helm);
-        helm.args(["template", name, "--namespace=chart", "--kube-version=1.36.0"])
-            .arg(chart);
-        for (name, values) in [("required", &required), ("more", values)] {
-            fs::write(dir.path().join(name), values.to_string()).expect("the test directory is writable");
-            helm.arg("--values").arg(dir.path().join(name));
-        }
-        let output = helm.args(flags).output().expect("helm runs");
+        let output = run_helm(
+            helm,
+            &["template", name, "--kube-version=1.36.0"],
+            chart,
+            values,
+            flags,
+        );
         if !output.status.success() {
             return Err(combined_output(&output));
         }
@@ -80,6 +75,27 @@ impl Rendered {
             .find_map(|object| object["data"]["issuer.yaml"].as_str());
         serde_saphyr::from_str(text.expect("a ConfigMap contains issuer.yaml")).expect("YAML")
     }
+}
+
+/// Runs a Helm command without a cluster, in the namespace `chart`. `values` are added to the required ones.
+pub(super) fn run_helm(
+    helm: &Path,
+    command: &[&str],
+    chart: &Path,
+    values: &Value,
+    flags: &[&str],
+) -> Output {
+    let required = json!({
+        "url": "https://gatepass.example.com", "idp": {"issuer": "https://idp.example.com", "clientId": "gatepass"},
+    });
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let mut helm = Command::new(helm);
+    helm.args(command).arg(chart).arg("--namespace=chart");
+    for (name, values) in [("required", &required), ("more", values)] {
+        fs::write(dir.path().join(name), values.to_string()).expect("the test directory is writable");
+        helm.arg("--values").arg(dir.path().join(name));
+    }
+    helm.args(flags).output().expect("helm runs")
 }
 
 /// Asserts that the chart rejects these values with an error that contains `expected`.
