@@ -58,6 +58,10 @@ pub fn helm_versions() -> [PathBuf; 2] {
     [extended_dependency("helm3/bin/helm"), node_program("helm")]
 }
 
+pub fn kubeadm() -> PathBuf {
+    extended_dependency("kubeadm/bin/kubeadm")
+}
+
 /// One of age's programs.
 pub fn age(program: &str) -> PathBuf {
     extended_dependency("age").join(program)

@@ -1,22 +1,30 @@
-//! Follows the direct mode documentation verbatim on separate hosts, from installation through `kubectl get pods` to removal. Needs root.
-//! `helm.rs` covers the quick start.
+//! Follows the direct mode documentation verbatim on separate hosts, from a cluster that kubeadm has set up through a break-glass ceremony
+//! to removal. Needs root. `helm.rs` covers the quick start, and the issuer as a Deployment.
 
-use std::collections::BTreeMap;
+mod control_plane;
+
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::Command;
 
+use e2e::break_glass::quorum::YES;
 use e2e::client::machine::Machine;
 use e2e::idp::{Idp, Provider};
-use e2e::kubernetes::cluster::write_kubeconfig;
 use e2e::net::addresses::{API_SERVER_HOST, IDP_HOST};
 use e2e::net::lan::{Host, start_hosts};
-use e2e::net::pki::{TestCa, key_pair};
-use e2e::system::paths::{binary, control_plane, root};
+use e2e::system::paths::{binary, root};
 use e2e::system::process::{ManagedProcess, StopSignal, install_script, until};
-use e2e::system::terminal::{Input, Terminal, TerminalOutput};
+use e2e::system::terminal::{Terminal, TerminalOutput};
 use e2e::system::test_dirs::TestDirs;
+use serde_json::Value;
+
+use control_plane::ControlPlane;
+
+const PAGE: &str = "docs/direct-mode.md";
+/// The arguments with which Alice and Bob sign on Alice's laptop.
+const SHARES: &str = "--as alice --share *.alice.share --identity alice --share *.bob.share --identity bob";
 
 static DIRS: TestDirs = TestDirs::new("direct_mode");
 
@@ -51,8 +59,6 @@ impl<'a> UserHost<'a> {
             .expect("the harness wrote a configuration file");
         let user_host = Self { host, machine };
         user_host.install_command("xdg-open", "exec browser \"$@\"");
-        symlink(binary("gatepass-issuer"), host.dir.join("bin/gatepass-issuer"))
-            .expect("the test directory is writable");
         user_host
     }
 
@@ -70,14 +76,45 @@ impl<'a> UserHost<'a> {
         self.host.command(&shell)
     }
 
-    /// Runs the code block that starts the issuer, and waits until the issuer accepts connections.
-    fn start_issuer(&self, block: &str) -> ManagedProcess {
+    /// Gives the host a clone of the repository in which `make release` has run, and stubs for the commands that need a real machine.
+    fn prepare_for_issuer(&self) {
+        let home = self.host.dir.join("home");
+        fs::create_dir_all(home.join("target/dist")).expect("the test directory is writable");
+        for (target, link) in [
+            (root().join("deploy"), "deploy"),
+            (binary("gatepass-issuer"), "target/dist/gatepass-issuer"),
+            ("/usr/local/bin/gatepass-issuer".into(), "../bin/gatepass-issuer"),
+        ] {
+            symlink(target, home.join(link)).expect("the test directory is writable");
+        }
+        self.run_block("mount -t tmpfs tmpfs /usr/local/bin", None)
+            .expect_ok();
+        self.install_command("useradd", r#"exec /usr/sbin/useradd --no-log-init "$@""#);
+        // `verify` only warns about a misspelled setting.
+        self.install_command(
+            "systemctl",
+            r#"! systemd-analyze verify "/etc/systemd/system/$3.service" 2>&1 | grep ."#,
+        );
+    }
+
+    /// Runs the installed unit's command as its user and without capabilities, and waits until the issuer accepts connections.
+    fn start_service(&self) -> ManagedProcess {
+        let unit = fs::read_to_string(self.host.path("/etc/systemd/system/gatepass-issuer.service"))
+            .expect("the unit is installed");
+        let setting = |prefix| {
+            unit.lines()
+                .find_map(|line| line.strip_prefix(prefix))
+                .expect(prefix)
+        };
+        let user = setting("User=");
+        let command = format!(
+            "cd / && test $(id -u {user}) != 0 && exec setpriv --reuid={user} --regid={user} --clear-groups --no-new-privs --bounding-set=-all {}",
+            setting("ExecStart=")
+        );
         let log = self.host.dir.join("issuer.log");
-        // Without `exec`, only the shell would be stopped at the end of the test.
-        let block = block.replace("\ngatepass-issuer", "\nexec gatepass-issuer");
-        let issuer_process = ManagedProcess::spawn(
+        let process = ManagedProcess::spawn(
             "the issuer",
-            &self.shell(&block, None),
+            &self.shell(&command, None),
             &log,
             None,
             StopSignal::Term,
@@ -86,144 +123,30 @@ impl<'a> UserHost<'a> {
         until("the issuer listens (see issuer.log)", || {
             connect.status().expect("nsenter runs").success().then_some(())
         });
-        issuer_process
+        process
     }
 
-    /// Runs a code block in a terminal and confirms the prompt to trust the issuer.
+    /// Each user and finding that the issuer on this host has reported.
+    fn findings(&self) -> BTreeSet<String> {
+        let log = fs::read_to_string(self.host.dir.join("issuer.log")).expect("the issuer has started");
+        let records = log
+            .lines()
+            .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        records
+            .filter_map(|record| {
+                Some(format!(
+                    "{} {}",
+                    record["user"].as_str()?,
+                    record["finding"].as_str()?
+                ))
+            })
+            .collect()
+    }
+
+    /// Runs a code block in a terminal and confirms its prompts.
     fn run_block(&self, block: &str, kubeconfig: Option<&str>) -> TerminalOutput {
         let terminal = Terminal::start(&self.shell(block, kubeconfig));
-        terminal.answer_prompts(&[("Trust this issuer", Input::Line("yes"))])
-    }
-}
-
-/// A control plane with its original flags, to which the documented changes are applied.
-struct ControlPlane<'a> {
-    host: &'a Host,
-    flags: BTreeMap<String, String>,
-    api_server: Option<ManagedProcess>,
-    other_processes: Vec<ManagedProcess>,
-}
-
-impl<'a> ControlPlane<'a> {
-    /// Uses one CA for servers and clients, as kubeadm does. Also returns the administrator's kubeconfig.
-    fn new(host: &'a Host) -> (Self, String) {
-        let pki = host.dir.join("etc/kubernetes/pki");
-        fs::create_dir_all(&pki).expect("the test directory is writable");
-        let ca = TestCa::new("kubernetes");
-        ca.server().write(&pki, "apiserver");
-        fs::write(pki.join("ca.crt"), ca.pem()).expect("the test directory is writable");
-        let (private, public) = key_pair();
-        fs::write(pki.join("sa.key"), private).expect("the test directory is writable");
-        fs::write(pki.join("sa.pub"), public).expect("the test directory is writable");
-        let admin_kubeconfig = host.dir.join("etc/kubernetes/admin.conf");
-        let identity = ca.client("kubernetes-admin", "system:masters");
-        write_kubeconfig(
-            &admin_kubeconfig,
-            &format!("https://{API_SERVER_HOST}:6443"),
-            &ca.pem(),
-            &identity,
-        );
-        let flags = [
-            ("etcd-servers", "http://127.0.0.1:2379"),
-            ("advertise-address", "192.0.2.3"),
-            ("cert-dir", "/etc/kubernetes/pki"),
-            ("tls-cert-file", "/etc/kubernetes/pki/apiserver.crt"),
-            ("tls-private-key-file", "/etc/kubernetes/pki/apiserver.key"),
-            ("client-ca-file", "/etc/kubernetes/pki/ca.crt"),
-            ("authorization-mode", "Node,RBAC"),
-            (
-                "service-account-issuer",
-                "https://kubernetes.default.svc.cluster.local",
-            ),
-            ("service-account-key-file", "/etc/kubernetes/pki/sa.pub"),
-            ("service-account-signing-key-file", "/etc/kubernetes/pki/sa.key"),
-            ("service-cluster-ip-range", "10.96.0.0/12"),
-        ];
-        let start = |name: &str, args: &[&str]| {
-            let mut command = Command::new(control_plane(name));
-            let log = host.dir.join(format!("{name}.log"));
-            ManagedProcess::spawn(
-                name,
-                &host.command(command.args(args)),
-                &log,
-                None,
-                StopSignal::Kill,
-            )
-        };
-        let etcd = start(
-            "etcd",
-            &["--unsafe-no-fsync", "--log-level=warn", "--data-dir=etcd"],
-        );
-        let controller_args = [
-            "--kubeconfig=/etc/kubernetes/admin.conf",
-            "--leader-elect=false",
-            "--controllers=clusterrole-aggregation-controller,namespace-controller",
-        ];
-        let mut plane = Self {
-            host,
-            flags: flags
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .into(),
-            api_server: None,
-            other_processes: vec![etcd],
-        };
-        plane.restart(&plane.flags.clone());
-        // The aggregated role `view` has no rules without the controllers. Start them last, because they wait only 10 s for the API server.
-        plane
-            .other_processes
-            .push(start("kube-controller-manager", &controller_args));
-        plane.run_block(&format!(
-            "{} --kubeconfig=/etc/kubernetes/admin.conf wait clusterrole/view --for='jsonpath={{.rules[0].verbs[0]}}' --timeout=120s >/dev/null",
-            control_plane("kubectl").display()
-        ));
-        (
-            plane,
-            fs::read_to_string(admin_kubeconfig).expect("the file was just written"),
-        )
-    }
-
-    fn restart(&mut self, flags: &BTreeMap<String, String>) {
-        self.api_server = None;
-        let mut command = Command::new(control_plane("kube-apiserver"));
-        command.args(flags.iter().map(|(name, value)| format!("--{name}={value}")));
-        let log = self.host.dir.join("kube-apiserver.log");
-        let command = self.host.command(&command);
-        let mut process = ManagedProcess::spawn("kube-apiserver", &command, &log, None, StopSignal::Kill);
-        let mut readyz = Command::new(control_plane("kubectl"));
-        readyz.args(["--kubeconfig=/etc/kubernetes/admin.conf", "get", "--raw=/readyz"]);
-        until("the API server is ready (see kube-apiserver.log)", || {
-            assert!(
-                process.exit_status().is_none(),
-                "the API server exited: see {}",
-                log.display()
-            );
-            let output = self.host.command(&readyz).output().expect("kubectl runs");
-            output.status.success().then_some(())
-        });
-        self.api_server = Some(process);
-    }
-
-    /// Restarts the API server with the flags in a documentation block. A `# … in place of --x` comment removes the flag `--x`.
-    fn apply_documented_flags(&mut self, block: &str) {
-        let mut flags = self.flags.clone();
-        for line in block.lines().filter_map(|line| line.trim().strip_prefix("- --")) {
-            let (flag, comment) = line.split_once('#').unwrap_or((line, ""));
-            if let Some((_, replaced_flag)) = comment.split_once("in place of --") {
-                flags.remove(replaced_flag).expect("the flag was set");
-            }
-            let (name, value) = flag.trim().split_once('=').expect("a flag with a value");
-            flags.insert(name.to_owned(), value.to_owned());
-        }
-        assert_ne!(flags, self.flags, "no flag in {block}");
-        self.restart(&flags);
-    }
-
-    fn run_block(&self, block: &str) {
-        let status = self
-            .host
-            .command(Command::new("sh").args(["-euc", block]))
-            .status();
-        assert!(status.expect("nsenter runs").success(), "{block}");
+        terminal.answer_prompts(&[YES])
     }
 }
 
@@ -239,33 +162,19 @@ struct Walkthrough<'a> {
 }
 
 impl Walkthrough<'_> {
-    /// Runs each code block of a section on the host that its opening comment names. Returns the output of the last block.
+    /// Runs each code block of a section on the host that its opening comment names. Returns their output.
     fn run_section(&mut self, document: &str, heading: &str) -> String {
         let blocks = section_blocks(document, heading);
-        blocks
-            .iter()
-            .map(|block| self.run_step(block))
-            .last()
-            .expect("a block")
+        blocks.iter().map(|block| self.run_step(block)).collect()
     }
 
     fn run_step(&mut self, block: &str) -> String {
-        let (language, text) = block
-            .split_once('\n')
-            .expect("a newline follows the opening fence");
-        if language == "yaml" {
-            self.control_plane.apply_documented_flags(text);
-            return String::new();
-        }
+        let text = block.strip_prefix("sh\n").expect("a shell block");
         let (user_host, kubeconfig) = match text.lines().next().expect("a line") {
-            "# on the issuer's machine" => (&self.issuer, None),
-            "# on the issuer's machine, as a long-running service" => {
-                self.issuer_process = Some(self.issuer.start_issuer(text));
-                return String::new();
-            }
-            "# on each control plane node" => {
-                self.control_plane.run_block(text);
-                return String::new();
+            "# with Helm" => return String::new(),
+            "# on the issuer's machine" | "# on the issuer's machine, as root" => (&self.issuer, None),
+            "# on one control plane node" | "# on each control plane node" => {
+                return self.control_plane.run_block(text);
             }
             // The command in revocation.md names no host, and is run by an administrator.
             first_line
@@ -273,7 +182,7 @@ impl Walkthrough<'_> {
             {
                 (&self.issuer, Some("admin.kubeconfig"))
             }
-            "# on each laptop" => (&self.alice, None),
+            "# on each laptop" | "# on your laptop" => (&self.alice, None),
             "# on a laptop that got the file" => {
                 let [source, destination] = [&self.issuer, &self.bob]
                     .map(|user_host| user_host.host.dir.join("home/prod.kubeconfig"));
@@ -288,7 +197,18 @@ impl Walkthrough<'_> {
             .split_ascii_whitespace()
             .find(|word| word.starts_with("sha256:"));
         let text = text.replace("sha256:…", hash.unwrap_or("sha256:…"));
+        if text.contains("break-glass drill") {
+            // The API server reloads its CAs in the background, and then publishes them: the cluster's, Gatepass's and the kit's.
+            let get_cas = "kubectl -n kube-system get configmap extension-apiserver-authentication -o 'jsonpath={.data.client-ca-file}'";
+            until("the API server trusts the kit", || {
+                (self.control_plane.run_block(get_cas).matches("BEGIN").count() == 3).then_some(())
+            });
+        }
+        let text = text.replace("break-glass drill", &format!("break-glass drill {SHARES}"));
         let result = user_host.run_block(&text, kubeconfig);
+        if text.contains("systemctl enable --now") && result.status.success() {
+            self.issuer_process = Some(self.issuer.start_service());
+        }
         self.transcript.push_str(&format!("\n{text}\n{}", result.output));
         fs::write(&self.transcript_file, &self.transcript).expect("the test directory is writable");
         result.expect_ok().output
@@ -296,7 +216,7 @@ impl Walkthrough<'_> {
 }
 
 #[test]
-#[ignore = "extended: needs root, for network namespaces"]
+#[ignore = "extended: needs root, kubeadm and systemd-analyze"]
 fn documented_steps_work_from_install_to_removal() {
     let dir = DIRS.dir("prod");
     let names = [
@@ -308,19 +228,34 @@ fn documented_steps_work_from_install_to_removal() {
     ];
     let [provider, issuer, api_server, alice, bob] = &start_hosts(&dir, names);
     let idp = Idp::start_on(provider);
-    for host in [issuer, api_server, alice, bob] {
+    // The issuer's machine does not trust the provider's CA, so it needs `--idp-ca`.
+    for host in [alice, bob] {
         host.trust(&idp.ca);
     }
-    let (control_plane, admin_kubeconfig) = ControlPlane::new(api_server);
+    let control_plane = ControlPlane::start(api_server);
     let issuer = UserHost::new(issuer, None);
-    fs::write(issuer.host.dir.join("home/admin.kubeconfig"), admin_kubeconfig)
-        .expect("the test directory is writable");
-    // The hosts have no SSH, so `scp` is a stub.
-    let control_plane_root = api_server.path("").display().to_string();
-    issuer.install_command("scp", &format!("cp -Rp \"$2\" \"{control_plane_root}${{3#*:}}\""));
+    issuer.prepare_for_issuer();
+    let home = issuer.host.dir.join("home");
+    fs::write(home.join("idp-ca.crt"), &idp.ca).expect("the test directory is writable");
+    fs::copy(
+        api_server.path("/etc/kubernetes/admin.conf"),
+        home.join("admin.kubeconfig"),
+    )
+    .expect("kubeadm wrote admin.conf");
+    let alice = UserHost::new(alice, Some(("alice", &idp)));
+    alice
+        .run_block(
+            "for name in alice bob carol; do ssh-keygen -q -t ed25519 -N '' -f $name; done",
+            None,
+        )
+        .expect_ok();
+    // The hosts have no SSH server.
+    let node_root = api_server.path("").display().to_string();
+    issuer.install_command("scp", &format!(r#"cp -R "$2" "{node_root}${{3#*:}}""#));
+    alice.install_command("ssh", &format!(r#"exec /usr/sbin/chroot {node_root} sh -c "$2""#));
     let mut walkthrough = Walkthrough {
         issuer,
-        alice: UserHost::new(alice, Some(("alice", &idp))),
+        alice,
         bob: UserHost::new(bob, Some(("bob", &idp))),
         control_plane,
         issuer_process: None,
@@ -329,8 +264,14 @@ fn documented_steps_work_from_install_to_removal() {
     };
 
     let no_pods = "No resources found in default namespace.";
-    let output = walkthrough.run_section("docs/direct-mode.md", "Install");
+    let output = walkthrough.run_section(PAGE, "Install");
     assert!(output.contains(no_pods), "{output}");
+    assert_eq!(
+        walkthrough
+            .control_plane
+            .run_block("kubeadm upgrade diff 2>/dev/null | grep '^[-+]' || true"),
+        ""
+    );
     let output = walkthrough.run_section("docs/quick-start.md", "Onboard users");
     assert!(output.contains(no_pods), "{output}");
     let whoami = "kubectl auth whoami -o 'jsonpath={.status.userInfo.username} {.status.userInfo.groups[0]}'";
@@ -349,8 +290,34 @@ fn documented_steps_work_from_install_to_removal() {
     let get_pods = "kubectl --kubeconfig prod.kubeconfig get pods";
     walkthrough.bob.run_block(get_pods, None).expect_ok();
 
-    let original_flags = walkthrough.control_plane.flags.clone();
-    walkthrough.control_plane.restart(&original_flags);
+    // The API server sends audit events in order, so the last kubeconfig's findings come last.
+    walkthrough.control_plane.run_block(
+        "for name in controller-manager scheduler kubelet admin super-admin; do kubectl --kubeconfig /etc/kubernetes/$name.conf auth whoami; done",
+    );
+    let expected = ["kubernetes-admin", "kubernetes-super-admin"]
+        .map(|user| ["foreign-certificate", "unexpected-group"].map(|finding| format!("{user} {finding}")));
+    let expected: BTreeSet<_> = expected.concat().into_iter().collect();
+    until("the issuer reports kubeadm's administrators", || {
+        walkthrough.issuer.findings().is_superset(&expected).then_some(())
+    });
+    assert_eq!(
+        walkthrough.issuer.findings(),
+        expected,
+        "the page lists these findings"
+    );
+
+    drop(idp);
+    walkthrough.issuer_process = None;
+    let emergency = format!(
+        "kubectl gatepass break-glass open --reason outage {SHARES}
+        kubectl create namespace repaired
+        kubectl gatepass break-glass close"
+    );
+    let output = walkthrough.alice.run_block(&emergency, None).expect_ok().output;
+    assert!(output.contains("as break-glass:alice"), "{output}");
+
+    walkthrough.issuer_process = Some(walkthrough.issuer.start_service());
+    walkthrough.control_plane.remove_gatepass();
     walkthrough.run_section("docs/uninstalling.md", "Remove Gatepass");
     let contexts = walkthrough
         .alice
