@@ -29,6 +29,11 @@ fn values() -> Value {
     let text = code_blocks(PAGE, "yaml")[0]
         .replace("{{.nameNormalized}}", "prod-eu")
         .replace(r#"{{index .metadata.annotations "nlb-cidr"}}"#, "10.0.0.0/26")
+        .replace(
+            r#"{{index .metadata.annotations "nlb-subnets"}}"#,
+            "subnet-a,subnet-b",
+        )
+        .replace("KIT-FILE-CONTENTS", "BEGIN GATEPASS KIT")
         .replace("TENANT-ID", TENANT);
     let mut set: Value = serde_saphyr::from_str(&text).expect("YAML");
     set["spec"]["template"]["spec"]["source"]["helm"]["valuesObject"].take()
@@ -69,10 +74,13 @@ fn values_render_an_internal_passthrough_load_balancer() {
     let rendered = Rendered::new(&values());
     let service = rendered.get("Service");
     assert_eq!(service["spec"]["loadBalancerClass"], "service.k8s.aws/nlb");
-    assert_eq!(
-        service["metadata"]["annotations"]["service.beta.kubernetes.io/aws-load-balancer-scheme"],
-        "internal"
-    );
+    let annotations = &service["metadata"]["annotations"];
+    for (name, value) in [("scheme", "internal"), ("subnets", "subnet-a,subnet-b")] {
+        assert_eq!(
+            annotations[format!("service.beta.kubernetes.io/aws-load-balancer-{name}")],
+            value
+        );
+    }
     assert_eq!(
         rendered.pod()["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"],
         180
@@ -83,7 +91,12 @@ fn values_render_an_internal_passthrough_load_balancer() {
         config["listen"]["proxyProtocol"]["trustedProxies"],
         json!(["10.0.0.0/26"])
     );
-    assert_eq!(config["gateway"], json!({}), "tokens stay bound to their keys");
+    assert!(
+        config["gateway"]["bearerTokens"].is_null(),
+        "tokens stay bound to their keys"
+    );
+    assert_eq!(config["gateway"]["streams"]["requireRenewal"], true);
+    assert_eq!(config["breakGlass"][0]["fleet"], true);
 }
 
 #[test]
