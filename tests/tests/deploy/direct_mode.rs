@@ -306,6 +306,10 @@ fn documented_steps_work_from_install_to_removal() {
         "the page lists these findings"
     );
 
+    walkthrough
+        .alice
+        .run_block("kubectl gatepass logout", None)
+        .expect_ok();
     drop(idp);
     walkthrough.issuer_process = None;
     let emergency = format!(
@@ -316,7 +320,6 @@ fn documented_steps_work_from_install_to_removal() {
     let output = walkthrough.alice.run_block(&emergency, None).expect_ok().output;
     assert!(output.contains("as break-glass:alice"), "{output}");
 
-    walkthrough.issuer_process = Some(walkthrough.issuer.start_service());
     walkthrough.control_plane.remove_gatepass();
     walkthrough.run_section("docs/uninstalling.md", "Remove Gatepass");
     let contexts = walkthrough
