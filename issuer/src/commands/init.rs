@@ -63,6 +63,8 @@ struct Discovered {
     /// The API server to write into users' kubeconfigs.
     api_server: Option<ApiServer>,
     idp_ca: Option<String>,
+    /// The groups that `init` bound to `cluster-admin`.
+    admin_groups: Vec<&'static str>,
 }
 
 /// Writes all files and returns the next steps for the operator.
@@ -85,7 +87,9 @@ pub fn init(options: &InitArgs, now: Timestamp, random: &dyn SecureRandom) -> Re
             .retain(|output| !output.name.starts_with(API_SERVER_DIR) && !output.name.starts_with("webhook"));
     }
     let mut api_server = None;
+    let mut admin_groups = Vec::new();
     if let Some(cluster) = cluster {
+        admin_groups = cluster.admin_groups;
         outputs.push(OutputFile::secret(ISSUER_KUBECONFIG, cluster.kubeconfig));
         if !options.gateway {
             let ca = cluster.api_server.certificate_authority.clone();
@@ -104,6 +108,7 @@ pub fn init(options: &InitArgs, now: Timestamp, random: &dyn SecureRandom) -> Re
         addresses,
         api_server,
         idp_ca,
+        admin_groups,
     };
     // Write issuer.yaml last, so that its presence shows that all other files were written.
     outputs.push(OutputFile::public(

@@ -121,7 +121,12 @@ fn init_creates_least_privilege_account_and_copies_no_client_ca() {
         output.contains(".kubeconfig: the client certificate is X.509 version 1"),
         "{output}"
     );
-    assert!(init("gateway", &cluster.admin_kubeconfig()).status.success());
+    let result = init("gateway", &cluster.admin_kubeconfig());
+    let output = String::from_utf8_lossy(&result.stdout);
+    for group in ["gatepass:sudo:cluster-admin", "gatepass:break-glass"] {
+        let expected = format!("Bound the group {group} to the ClusterRole cluster-admin");
+        assert!(output.contains(&expected), "{result:?}");
+    }
     for name in ["first", "again"] {
         let result = init(name, &cluster.admin_kubeconfig());
         assert!(
@@ -134,10 +139,15 @@ fn init_creates_least_privilege_account_and_copies_no_client_ca() {
             "gatepass-issuer serve --config ",
             "cat gatepass-ca.crt >>client-ca.crt\n",
             "--client-ca-file=/etc/kubernetes/gatepass/client-ca.crt\n",
+            "has an audit policy or an audit webhook, omit the flag",
             "kubectl gatepass setup https://localhost:8443 --ca-hash sha256:",
         ] {
             assert!(output.contains(expected), "{expected} is missing: {output}");
         }
+        assert!(
+            !output.contains("gatepass:break-glass"),
+            "it is already bound: {output}"
+        );
         let kubeconfig = dir.join(name).join("issuer.kubeconfig");
         let is_allowed = |args: &[&str]| cluster.kubectl(&kubeconfig, args).status.success();
         assert!(is_allowed(&["get", "revocations"]), "{name}");

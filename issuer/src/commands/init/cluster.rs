@@ -32,6 +32,8 @@ const BREAK_GLASS_BINDING: &str = include_str!("../../../../deploy/break-glass/b
 const NAMESPACE: &str = "gatepass";
 /// The name of the service account, and the field manager for the objects that `init` applies.
 const ISSUER_NAME: &str = "gatepass-issuer";
+/// The group of the example sudo role in issuer.yaml. No user gets this group while that role is commented out.
+const SUDO_GROUP: &str = "gatepass:sudo:cluster-admin";
 /// The token lifetime that `init` requests. It matches the lifetime of the CA that signs user certificates.
 const TOKEN_LIFETIME: Duration = Duration::from_hours(3650 * 24);
 const MIN_TOKEN_LIFETIME: Duration = Duration::from_hours(365 * 24);
@@ -91,6 +93,8 @@ pub(super) struct PreparedCluster {
     pub(super) api_server: ApiServer,
     /// Whether the API server is older than 1.34 and so rejects some keys of `authorization.yaml`.
     pub(super) is_before_1_34: bool,
+    /// The groups that this run bound to `cluster-admin`.
+    pub(super) admin_groups: Vec<&'static str>,
 }
 
 /// Prepares the current cluster of `admin_kubeconfig`. A repeated call updates the objects and issues another token; earlier tokens stay
@@ -127,8 +131,13 @@ pub(super) async fn prepare(
     for object in manifests(gateway_rule_set) {
         apply(&client, object).await?;
     }
-    if is_gateway {
-        bind_break_glass(&client).await?;
+    let mut admin_groups = Vec::from_iter(is_gateway.then_some(SUDO_GROUP));
+    // Bind the break-glass group, so that the operator can enable emergency access by editing only issuer.yaml. An existing binding may
+    // grant fewer permissions on purpose.
+    if is_gateway && !is_break_glass_bound(&client).await? {
+        let binding = serde_saphyr::from_str(BREAK_GLASS_BINDING).expect("the file is YAML");
+        apply(&client, binding).await?;
+        admin_groups.push(BREAK_GLASS_GROUP);
     }
     wait_for_crd(&client).await?;
     let token = request_token(client, now).await?;
@@ -142,6 +151,7 @@ pub(super) async fn prepare(
         kubeconfig: Zeroizing::new(format!("{kubeconfig:#}\n")),
         api_server,
         is_before_1_34: minor < 34,
+        admin_groups,
     })
 }
 
@@ -201,35 +211,23 @@ fn manifests(gateway_rule_set: Option<&str>) -> Vec<Value> {
         role("gatepass-revoker", rules_of("revoker")),
     ];
     if gateway_rule_set.is_some() {
-        // Grant cluster-admin to the group of the example sudo role in issuer.yaml. No user gets this group while that role is commented
-        // out.
-        let group = "gatepass:sudo:cluster-admin";
         let binding = json!({
-            "apiVersion": format!("{rbac}/v1"), "kind": "ClusterRoleBinding", "metadata": {"name": group},
+            "apiVersion": format!("{rbac}/v1"), "kind": "ClusterRoleBinding", "metadata": {"name": SUDO_GROUP},
             "roleRef": {"apiGroup": rbac, "kind": "ClusterRole", "name": "cluster-admin"},
-            "subjects": [{"apiGroup": rbac, "kind": "Group", "name": group}],
+            "subjects": [{"apiGroup": rbac, "kind": "Group", "name": SUDO_GROUP}],
         });
         objects.extend([parse_yaml(SUDO_REQUEST_CRD), binding]);
     }
     objects
 }
 
-/// Creates the ClusterRoleBinding for the break-glass group, so that the operator can enable emergency access by editing only issuer.yaml.
-/// Does nothing if the group is already bound, because that binding may grant fewer permissions on purpose.
-async fn bind_break_glass(client: &Client) -> Result<(), ClusterError> {
+async fn is_break_glass_bound(client: &Client) -> Result<bool, kube::Error> {
     let bindings: Api<ClusterRoleBinding> = Api::all(client.clone());
     let bindings = bindings.list(&ListParams::default()).await?;
     let mut subjects = bindings
         .iter()
         .flat_map(|binding| binding.subjects.iter().flatten());
-    if subjects.any(|subject| subject.kind == "Group" && subject.name == BREAK_GLASS_GROUP) {
-        return Ok(());
-    }
-    apply(
-        client,
-        serde_saphyr::from_str(BREAK_GLASS_BINDING).expect("the file is YAML"),
-    )
-    .await
+    Ok(subjects.any(|subject| subject.kind == "Group" && subject.name == BREAK_GLASS_GROUP))
 }
 
 async fn apply(client: &Client, object: Value) -> Result<(), ClusterError> {

@@ -119,7 +119,7 @@ fn findings_keys(options: &InitArgs) -> String {
   # expected:
   #   usernames: [{usernames}]
   #   groups: [{groups}]
-  # Users whose certificates are not issued by Gatepass, such as your administrators. The issuer does not report these users.
+  # Users whose certificates are not issued by Gatepass. The issuer reports each one, even kubeadm's admin.conf, unless it is listed here.
   # allowed:
   # - {{username: kubernetes-admin, groups: ["kubeadm:cluster-admins"]}}
 "#,
@@ -242,14 +242,19 @@ pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line
             missing.join(", ")
         )
     };
+    let bindings: String = discovered
+        .admin_groups
+        .iter()
+        .map(|group| format!("Bound the group {group} to the ClusterRole cluster-admin.\n"))
+        .collect();
     // Without a kubeconfig, `init` does not know the cluster's version and writes both variants of the authorization configuration.
     let version_note = match options.kubeconfig {
         Some(_) => "",
         None => "   (before Kubernetes 1.34: authorization-1.32.yaml)",
     };
     let api_server_step = format!(
-        "2. Copy {dir}/apiserver to {apiserver_dir} on each control plane machine. With kubeadm, mount it into the\n   \
-            API server's pod, too. On each machine, combine the current --client-ca-file with Gatepass's CA:\n     \
+        "2. Copy {dir}/apiserver to {apiserver_dir} on each control plane machine. With kubeadm, follow\n   \
+            docs/direct-mode.md. On each machine, combine the current --client-ca-file with Gatepass's CA:\n     \
               cd {apiserver_dir_arg}\n     \
               cp /etc/kubernetes/pki/ca.crt client-ca.crt && cat gatepass-ca.crt >>client-ca.crt\n   \
             Then set these kube-apiserver flags, and remove --authorization-mode:\n     \
@@ -257,6 +262,7 @@ pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line
               --authorization-config={apiserver_dir}/authorization.yaml{version_note}\n     \
               --audit-policy-file={apiserver_dir}/audit-policy.yaml\n     \
               --audit-webhook-config-file={apiserver_dir}/audit.kubeconfig\n   \
+            If the API server has an audit policy or an audit webhook, omit the flag that would replace it.\n   \
             Then check"
     );
     let second_step = if options.gateway {
@@ -266,9 +272,9 @@ pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line
     };
     format!(
         "Wrote a configuration, keys and certificates to {dir}. Anyone with {secret_files} can act as any user in the cluster.\n\
-         \n\
+         {bindings}\n\
          {fill_in_step}\
-         1. Start the issuer:\n     \
+         1. Start the issuer, in production with deploy/direct/gatepass-issuer.service:\n     \
               gatepass-issuer serve --config {config_arg}\n\
          {second_step} that all services are reachable:\n     \
               gatepass-issuer check --online --config {config_arg}\n\
