@@ -7,7 +7,9 @@ const PREFIX_ENDS: [char; 3] = [':', '/', '#'];
 
 /// A name without its letter case and prefix.
 pub(super) struct Spelling {
-    /// The name before its `@domain`: once without any prefix that [`PREFIX_ENDS`] ends, and once for each configured prefix that it has.
+    /// The name before its `@domain`: once whole, and once without each configured prefix that it has.
+    names: Vec<String>,
+    /// Those names or, if it has no configured prefix, also the name without one such as `okta:`. None starts with a separator.
     stems: Vec<String>,
     domain: Option<String>,
 }
@@ -25,12 +27,16 @@ impl Spelling {
         let unprefixed = prefixes
             .into_iter()
             .filter_map(|prefix| local.strip_prefix(prefix.as_str()));
-        let stems = unprefixed.chain([local]).map(|name| {
-            let stem = name.rsplit(PREFIX_ENDS).next().filter(|stem| !stem.is_empty());
-            stem.unwrap_or(name).to_owned()
-        });
+        let names: Vec<_> = unprefixed.chain([local]).collect();
+        // A name has one prefix. A further segment tells names apart, and so does the start of a path such as `payments/admins`.
+        let split = local
+            .split_once([':', '#'])
+            .filter(|(prefix, _)| names.len() == 1 && !prefix.contains('/'));
+        let stems = names.iter().copied().chain(split.map(|(_, stem)| stem));
+        let stems = stems.map(|stem| stem.trim_start_matches(PREFIX_ENDS));
         Self {
-            stems: stems.collect(),
+            stems: stems.filter(|stem| !stem.is_empty()).map(str::to_owned).collect(),
+            names: names.into_iter().map(str::to_owned).collect(),
             domain,
         }
     }
@@ -38,7 +44,19 @@ impl Spelling {
     /// Whether the names differ at most in letter case, a prefix, or a domain that one of them omits. Two domains are two users.
     pub(super) fn matches(&self, other: &Self) -> bool {
         let has_same_domain = self.domain.is_none() || other.domain.is_none() || self.domain == other.domain;
-        has_same_domain && self.stems.iter().any(|stem| other.stems.contains(stem))
+        let has_same_stem = self.stems.iter().any(|stem| other.stems.contains(stem));
+        has_same_domain && (has_same_stem || self.adds_prefix_to(other) || other.adds_prefix_to(self))
+    }
+
+    /// A long prefix may be left out, but not replaced: pipelines and nested groups often differ only in the middle.
+    fn adds_prefix_to(&self, other: &Self) -> bool {
+        let whole = self.names.last().expect("the whole name is always included");
+        let mut prefixes = other
+            .names
+            .iter()
+            .filter(|name| !name.is_empty())
+            .filter_map(|name| whole.strip_suffix(name.as_str()));
+        prefixes.any(|prefix| prefix.ends_with(PREFIX_ENDS))
     }
 }
 
@@ -78,6 +96,13 @@ mod tests {
             ("bob", "https://idp.example.com/realms/a#bob"),
             ("bob", "CORP-bob"),
             ("oidc:bob", "corp-bob"),
+            ("corp-bob", "https://idp.example.com#bob"),
+            ("admins", "/payments/admins"),
+            ("oidc:admins", "oidc:/admins"),
+            (
+                "repo:acme/shop:ref:refs/heads/main",
+                "github:repo:acme/shop:ref:refs/heads/main",
+            ),
             ("bob", "bob@example.com"),
             ("bob", "oidc:Bob@Example.com"),
             ("bob@example.com", "corp-bob@EXAMPLE.com"),
@@ -99,6 +124,21 @@ mod tests {
             ("bob@a.com", "eve@a.com"),
             ("bob_a.com#EXT#@b.com", "eve_a.com#EXT#@b.com"),
             ("bob/", "eve/"),
+            ("bob:", "eve:"),
+            (
+                "repo:acme/shop:ref:refs/heads/main",
+                "repo:acme/blog:ref:refs/heads/main",
+            ),
+            (
+                "repo:acme/shop:environment:prod",
+                "repo:acme/blog:environment:prod",
+            ),
+            ("corp-acme/shop", "corp-partner/shop"),
+            ("corp-shop:deploy", "corp-blog:deploy"),
+            ("/payments/admins", "/search/admins"),
+            ("/payments/admins", "/admins"),
+            ("payments/admins", "search/admins"),
+            ("https://a.example.com#bob", "https://b.example.com#bob"),
             ("@bob", "@eve"),
         ] {
             assert!(!matches(name, other), "{name} {other}");
