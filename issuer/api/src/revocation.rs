@@ -1,5 +1,6 @@
 //! The Kubernetes object `Revocation` (`deploy/chart/crds/revocations.yaml`).
 
+pub mod spread;
 pub mod status;
 pub mod verdict;
 
@@ -85,6 +86,13 @@ pub struct RevocationSpec {
     /// after the maximum possible session lifetime.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
+}
+
+impl RevocationSpec {
+    /// Whether this is a block on a username, which extends to the user's accounts.
+    pub fn blocks_username(&self) -> bool {
+        self.block_issuance && matches!(self.target, Target::User(_))
+    }
 }
 
 /// The maximum length of a revocation's reason, in bytes.

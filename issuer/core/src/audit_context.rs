@@ -6,6 +6,7 @@ use gatepass_api::sudo::Terms;
 use serde::Serialize;
 
 use crate::encoding::escape::sanitize;
+use crate::timestamp::Timestamp;
 use crate::token::id_token::Claims;
 use crate::token::logout_token::LogoutToken;
 use crate::token::proof::Proof;
@@ -28,6 +29,9 @@ pub struct AuditContext {
     /// The user's name in the verified ID token, escaped. It identifies the user if a login is refused before a username is mapped.
     #[serde(skip)]
     pub display_name: String,
+    /// When the identity provider stated the claims of the verified ID token.
+    #[serde(skip)]
+    pub claims_time: Timestamp,
     #[serde(flatten)]
     fields: BTreeMap<&'static str, String>,
 }
@@ -60,6 +64,7 @@ impl AuditContext {
             256,
         )
         .into_owned();
+        self.claims_time = claims.claims_time();
         self.add("client", claims.client_id());
         self.add("subject", claims.subject());
         if let Some(id) = claims.all().get("jti").and_then(|id| id.as_str()) {

@@ -158,6 +158,7 @@ impl RequestContext {
                 session: user.session(),
                 login_time: user.login_time(),
                 issued_at: (app.clock)(),
+                claims_time: audit_context.claims_time,
             };
             app.store.record_refused_user(&sighting, cluster);
         }

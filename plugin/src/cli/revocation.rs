@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
+use gatepass_api::revocation::spread::ReportedAccount;
 use time::Duration;
 
 use crate::text::{duration, selector::Selector};
@@ -30,6 +31,9 @@ pub struct RevokeArgs {
     /// Also block new logins until the revocation expires or is undone
     #[arg(long, conflicts_with_all = ["session", "credential_id", "certificate"])]
     pub block: bool,
+    /// With --user and --block, also block this account from another cluster; the commands that retry failed clusters include it
+    #[arg(long = "account", value_name = "SUBJECT_ID,PROVIDER,UID", requires = "block", conflicts_with_all = ["subject", "uid", "group", "session", "credential_id", "certificate"])]
+    pub accounts: Vec<ReportedAccount>,
     /// How long the revocation lasts, such as 12h, 7d or 1d12h [default: 30d; for a session, until it expires; for a certificate, until
     /// undone]
     #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]

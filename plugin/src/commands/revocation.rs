@@ -16,8 +16,9 @@ use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE32_NOPAD;
 use gatepass_api::revocation::{
     Revocation, RevocationSpec, Subject, Target,
-    status::{STREAMS_CLOSED, Status},
-    verdict::{AccountReport, CONFIRMATION_TIMEOUT, SETTLE_TIME, Verdict},
+    spread::to_object,
+    status::Status,
+    verdict::{AccountReport, CONFIRMATION_TIMEOUT, Report, SETTLE_TIME, Verdict},
 };
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -30,7 +31,7 @@ use crate::{
     os::{clock::Clock, terminal::Ui},
     text::escape::Escaped,
 };
-use report::{NOT_SEEN, Report};
+use report::NOT_SEEN;
 
 const RESOURCE: &str = "revocations.gatepass.dev";
 /// Default duration of a user or group revocation.
@@ -119,8 +120,8 @@ pub fn revoke(
         .collect();
     let statuses = settled_statuses(&command.connection, &names);
     let names = names.join(" ");
-    let Report { verdict, accounts } = Report::new(&revocations, &statuses, command.exact);
-    let not_seen = match verdict {
+    let report = Report::new(&revocations, &statuses, &command.accounts, command.exact);
+    let not_seen = match report.verdict {
         Verdict::Revoked => None,
         Verdict::NotSeen(note) => Some(RevocationError::NotSeen {
             note,
@@ -144,14 +145,11 @@ pub fn revoke(
         format!("The revocation is in effect. To undo it: kubectl gatepass unrevoke {names}"),
         report::new_logins_note(&targets, command.block).into(),
     ];
-    match accounts {
+    match report.account_report {
         AccountReport::Notes(notes) => lines.extend(notes.iter().map(|note| Escaped(note).to_string())),
         AccountReport::Warning(warning) => ui.say(&format!("WARNING: {warning}")),
     }
-    let open_streams = statuses
-        .iter()
-        .find_map(|status| status.condition(STREAMS_CLOSED));
-    lines.extend(open_streams.map(|condition| Escaped(&condition.message).to_string()));
+    lines.extend(report.open_streams.map(|message| Escaped(message).to_string()));
     if command.output.is_none() {
         writeln!(out, "{}", lines.join("\n")).map_err(Error::Output)?;
     }
@@ -159,8 +157,12 @@ pub fn revoke(
 }
 
 fn create(command: &RevokeArgs, revocations: &[Revocation]) -> Result<(), RevocationError> {
+    let items = revocations
+        .iter()
+        .map(|revocation| to_object(revocation, &command.accounts));
+    let items: Value = items.collect();
     // Pass a file instead of standard input, because kubectl needs the terminal if the operator must log in first.
-    let file = write_temp_file(&json!({"apiVersion": "v1", "kind": "List", "items": revocations}))?;
+    let file = write_temp_file(&json!({"apiVersion": "v1", "kind": "List", "items": items}))?;
     let mut create = kubectl(&command.connection, &["create", "--validate=strict", "-f"]);
     create.arg(file.path());
     let mut output = command.output.as_deref();
@@ -399,6 +401,10 @@ mod tests {
             &["--credential-id=c", "--block"],
             &["--certificate=f", "--block"],
             &["--user=a", "--for=0s"],
+            &["--user=a", "--account=s,p,u"],
+            &["--user=a", "--block", "--account=s"],
+            &["--uid=a", "--block", "--account=s,p,u"],
+            &["--session=s", "--account=s,p,u"],
             &["--user=a", "--all-contexts", "--context=c"],
             &["--user=a", "--selector="],
         ] {

@@ -1,11 +1,18 @@
 //! A revocation by username finds the user's other spellings, and a block follows their account.
 
-use e2e::client::machine::{Machine, kubeconfig};
+use e2e::client::machine::{CommandOutput, Machine, kubeconfig};
+use e2e::fleet::{fleet_entry, write_fleet};
+use e2e::idp::Idp;
+use e2e::issuer::IssuerSetup;
+use e2e::kubernetes::cluster::Cluster;
 use e2e::operator::Operator;
+use e2e::system::paths::released;
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
 use serde_json::json;
+
+use crate::fleet::allow_revoking;
 
 static DIRS: TestDirs = TestDirs::new("revoked-names");
 
@@ -112,4 +119,118 @@ fn older_crd_blocks_the_name_and_warns() {
         revoked.stderr.contains("CRD is too old").then_some(())
     });
     ines.gatepass(&["login"]).expect_refused(&["revoked"]);
+}
+
+#[test]
+#[ignore = "extended: needs two control planes"]
+fn fleet_block_follows_the_account_where_it_was_never_seen() {
+    let dir = DIRS.dir("fleet");
+    let idp = Idp::start(&dir.join("idp"));
+    idp.set_user("bob", &json!({"groups": ["security"]}));
+    let [north, mut south] = ["north", "south"].map(|name| {
+        let cluster = Cluster::start(&dir.join(name).join("cluster"));
+        let setup = IssuerSetup::init(&dir.join(name).join("issuer"), name, &idp).for_cluster(&cluster);
+        setup.enable_gateway();
+        allow_revoking(&cluster, "security");
+        (setup.serve(), cluster)
+    });
+    let entries = [&north, &south].map(|(issuer, _)| fleet_entry(issuer, &[]));
+    let [gina, bob] = ["gina", "bob"].map(|user| {
+        let machine = Machine::new(&dir.join(user), user, &idp);
+        write_fleet(&machine, &entries);
+        machine
+            .gatepass(&["setup", "--fleet=fleet.yaml", "--yes"])
+            .expect_ok();
+        machine
+            .kubectl(&["--context=north", "auth", "whoami"])
+            .expect_ok();
+        machine
+    });
+    let block = ["revoke", "--user=gina", "--block", "--all-contexts", "-o=json"];
+    let login_in_south = ["login", &south.0.url.clone()];
+    let name = |receipt: &CommandOutput| {
+        receipt.json()["clusters"][0]["revocations"][0]
+            .as_str()
+            .expect("a name")
+            .to_owned()
+    };
+
+    let first = bob.gatepass(&block).expect_ok();
+    assert!(
+        first.stderr.contains("Account from north: UID"),
+        "{}",
+        first.stderr
+    );
+    idp.set_user("gina", &json!({"username": "gina-renamed"}));
+    gina.gatepass(&login_in_south).expect_refused(&["revoked"]);
+
+    // A retry covers only the cluster that was down, and still blocks the account.
+    south.0.shut_down();
+    let second = bob.gatepass(&block);
+    south.0.start_again();
+    bob.gatepass(&["unrevoke", &name(&first), "--all-contexts"])
+        .expect_ok();
+    assert_eq!(
+        south.1.admin_ok(&["get", "revocations.gatepass.dev", "-o=name"]),
+        ""
+    );
+    let retry = second.json()["retry"].as_str().expect("a command").to_owned();
+    assert!(retry.contains("--contexts=south"), "{retry}");
+    bob.run(bob.command("sh").args(["-c", &retry])).expect_ok();
+    gina.gatepass(&login_in_south).expect_refused(&["revoked"]);
+
+    bob.gatepass(&["unrevoke", "--user=gina", "--all-contexts"])
+        .expect_ok();
+    until("the account can log in", || {
+        gina.gatepass(&login_in_south).ok.then_some(())
+    });
+
+    // Now the cluster knows the account by another name, so it asks the operator to decide.
+    let account = retry
+        .split(' ')
+        .find(|word| word.starts_with("--account="))
+        .expect("an account")
+        .replace('"', "");
+    let in_south = ["revoke", "--user=gina", "--block", "--context=south", &account];
+    bob.gatepass(&in_south)
+        .expect_refused(&["--user=gina-renamed --block --exact"]);
+    gina.gatepass(&login_in_south).expect_ok();
+}
+
+#[test]
+#[ignore = "extended: needs git history"]
+fn blocks_work_across_releases() {
+    const RELEASE: &str = "f24d16de";
+    let mut world = World::behind_gateway_with(&DIRS, "releases", &[]);
+    let old_replica = world
+        .issuer
+        .replica_from_binary(released(RELEASE, "gatepass-issuer"), "old", |_| {});
+    world.issuer.shut_down();
+    let [gina, hana] = ["gina", "hana"].map(|name| machine_as(&world, name, name));
+    gina.whoami();
+    let mut old_plugin = gina.command(&released(RELEASE, "kubectl-gatepass").to_string_lossy());
+    old_plugin.args(["revoke", "--user=gina", "--block", "--kubeconfig"]);
+    gina.run(old_plugin.arg(world.cluster.admin_kubeconfig()))
+        .expect_ok();
+
+    // The old replica ignores an account from another cluster, but blocks the name.
+    let revoke = [
+        "revoke",
+        "--user=hana",
+        "--block",
+        "--account=subject,https://idp.example.com,uid",
+    ];
+    let revoked = Operator::new(&world).run(&revoke).expect_ok();
+    assert!(
+        revoked.stderr.contains("Upgrade the issuer"),
+        "{}",
+        revoked.stderr
+    );
+    hana.gatepass(&["login", &world.issuer.url])
+        .expect_refused(&["revoked"]);
+
+    world.issuer.start_again();
+    drop(old_replica);
+    rename(&world, "gina", "gina-renamed");
+    gina.gatepass(&["login"]).expect_refused(&["revoked"]);
 }

@@ -61,7 +61,7 @@ pub struct Account {
     pub subject_id: String,
     /// The UID. It equals the subject ID unless the issuer maps a claim to it.
     pub uid: String,
-    /// When the credential or login that showed this account was issued, RFC 3339.
+    /// When the account was last known to have the name, RFC 3339.
     pub seen: String,
 }
 
@@ -97,6 +97,18 @@ impl Status {
     pub fn are_accounts_pruned(&self) -> bool {
         let condition = self.condition(ACCOUNTS_REVOKED);
         self.accounts.is_empty() && condition.is_some_and(|condition| condition.status == "True")
+    }
+}
+
+impl Account {
+    /// Whether both accounts belong to one user. Entra ID gives a user another subject for each client, so the UID also identifies a user.
+    pub fn is_same_user(&self, other: &Self) -> bool {
+        self.subject_id == other.subject_id || self.provider == other.provider && self.uid == other.uid
+    }
+
+    /// Whether `id` is the account's subject ID or its UID.
+    pub fn has_id(&self, id: &str) -> bool {
+        self.subject_id == id || self.uid == id
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use super::status::{ACCEPTED, ACCOUNTS_REVOKED, Status};
-use super::{CHECKED, RevocationSpec, Target, is_credential_id};
+use super::spread::ReportedAccount;
+use super::status::{ACCEPTED, ACCOUNTS_REVOKED, Account, STREAMS_CLOSED, Status};
+use super::{CHECKED, Revocation, RevocationSpec, Target, is_credential_id};
 
 /// How long to wait for an issuer to write a revocation's [`ACCEPTED`] condition.
 pub const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(20);
@@ -13,6 +14,50 @@ pub const SETTLE_TIME: Duration = Duration::from_secs(1);
 const BREAK_GLASS_PREFIX: &str = "break-glass:";
 const PRUNED_WARNING: &str = "only the name is blocked, so the user can log in again if their account is renamed. The cluster's Revocation \
                               CRD is too old to store accounts: apply the chart's CRDs, then repeat the revocation";
+const IGNORED_WARNING: &str = "the accounts from other clusters are not blocked, so the user can log in again if their account is renamed. \
+                               Upgrade the issuer, then repeat the revocation";
+
+/// The result of one `revoke` command in one cluster.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Report {
+    /// The combined verdict on the command's revocations.
+    pub verdict: Verdict,
+    /// The accounts that the revocation extends to.
+    pub accounts: Vec<Account>,
+    /// What to tell the operator about the accounts.
+    pub account_report: AccountReport,
+    /// Why open watches and shells outlast the revocation, if they do.
+    pub open_streams: Option<String>,
+}
+
+impl Report {
+    /// Judges at least one revocation by the settled statuses. The last one was created with the accounts in `reported`.
+    pub fn new(
+        revocations: &[Revocation],
+        statuses: &[Status],
+        reported: &[ReportedAccount],
+        is_exact: bool,
+    ) -> Self {
+        let no_status = Status::default();
+        let status = |index: usize| statuses.get(index).unwrap_or(&no_status);
+        let verdicts = revocations
+            .iter()
+            .enumerate()
+            .map(|(index, revocation)| Verdict::new(&revocation.spec.target, status(index), is_exact));
+        let last = status(revocations.len() - 1);
+        let open_streams = statuses
+            .iter()
+            .find_map(|status| status.condition(STREAMS_CLOSED));
+        Self {
+            verdict: verdicts.reduce(Verdict::and).expect("a command has a target"),
+            accounts: last.accounts.clone(),
+            // Only `--certificate` has several targets, and it cannot block.
+            account_report: AccountReport::new(&revocations[0].spec, last).with_reported(reported, last),
+            open_streams: open_streams.map(|condition| condition.message.clone()),
+        }
+    }
+}
 
 /// The result of a revocation in one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,6 +131,16 @@ impl Verdict {
         }
     }
 
+    /// Whether the revocation had the intended effect. `revoke` exits with 0 only if it had in every cluster.
+    pub fn is_success(&self) -> bool {
+        matches!(self, Self::Revoked | Self::NotSeen(_))
+    }
+
+    /// Whether the revocation is enforced, even if it has probably missed.
+    pub fn is_enforced(&self) -> bool {
+        self.is_success() || matches!(self, Self::ProbablyMissed(_))
+    }
+
     fn severity(&self) -> u8 {
         match self {
             Self::NotSeen(_) => 0,
@@ -109,7 +164,7 @@ pub enum AccountReport {
 impl AccountReport {
     /// Describes the accounts in the status of an enforced revocation.
     pub fn new(spec: &RevocationSpec, status: &Status) -> Self {
-        if !spec.block_issuance || !matches!(spec.target, Target::User(_)) {
+        if !spec.blocks_username() {
             Self::Notes(Vec::new())
         } else if status.are_accounts_pruned() {
             Self::Warning(PRUNED_WARNING)
@@ -126,6 +181,24 @@ impl AccountReport {
                     .collect(),
             )
         }
+    }
+
+    /// Adds the accounts from other clusters that this one has not blocked.
+    fn with_reported(self, reported: &[ReportedAccount], status: &Status) -> Self {
+        let Self::Notes(mut notes) = self else { return self };
+        for skipped in reported
+            .iter()
+            .filter(|account| !account.is_among(&status.accounts))
+        {
+            if !skipped.is_among(&status.renamed_accounts) {
+                return Self::Warning(IGNORED_WARNING);
+            }
+            notes.push(format!(
+                "Not blocked, because it has another name here: {}.",
+                skipped.account()
+            ));
+        }
+        Self::Notes(notes)
     }
 }
 
@@ -194,6 +267,20 @@ mod tests {
                 "{verdict:?}"
             );
         }
+    }
+
+    #[test]
+    fn reports_accounts_from_other_clusters_that_are_not_blocked() {
+        let reported: [ReportedAccount; 1] = ["s,https://i,u".parse().unwrap()];
+        let report = |field: &str| {
+            let status = serde_json::from_value(json!({field: [reported[0].account()]})).unwrap();
+            AccountReport::Notes(Vec::new()).with_reported(&reported, &status)
+        };
+        assert_eq!(report("accounts"), AccountReport::Notes(Vec::new()));
+        assert!(
+            matches!(report("renamedAccounts"), AccountReport::Notes(notes) if notes[0].starts_with("Not blocked"))
+        );
+        assert_eq!(report("unknown"), AccountReport::Warning(IGNORED_WARNING));
     }
 
     #[test]

@@ -103,6 +103,7 @@ impl Cluster {
         )?;
         check_groups_size(identity.groups())?;
         let user = UserSession {
+            provider: Some(issuer.to_owned()),
             user: identity.username().to_owned(),
             uid: identity.uid().to_owned(),
             groups: identity.groups().to_vec(),

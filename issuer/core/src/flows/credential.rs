@@ -94,6 +94,8 @@ pub struct Login {
     pub login_time: Timestamp,
     /// When the credential was issued. Absent in tokens from earlier versions.
     pub issued: Option<Timestamp>,
+    /// When the provider issued the ID token, which a client may reuse for minutes. Absent in tokens from f24d16de and earlier.
+    pub claims_time: Option<Timestamp>,
     /// When the credential expires.
     pub not_after: Timestamp,
     /// The session marker, as the API server receives it.
@@ -120,6 +122,7 @@ struct Claims {
     #[serde(default)]
     is_workload: bool,
     issued: Option<Timestamp>,
+    claims_time: Option<Timestamp>,
     key: String,
 }
 
@@ -217,6 +220,7 @@ impl Claims {
             bound: approved.is_bound(),
             is_workload: approved.is_workload(),
             issued: Some(approved.issued_at),
+            claims_time: Some(approved.claims_time),
             key: key_id(approved.csr().key().subject_public_key.raw_bytes()),
         }
     }
@@ -239,6 +243,7 @@ impl Claims {
             session: marker.session.to_owned(),
             login_time: Timestamp::from_unix(marker.login_time),
             issued: self.issued,
+            claims_time: self.claims_time,
             not_after: Timestamp::from_unix(marker.not_after),
             marker: self.marker,
             bound: self.bound,

@@ -86,6 +86,7 @@ pub struct ApprovedCertificate {
     csr: VerifiedCsr,
     pub(crate) scope: Option<Scope>,
     pub(crate) issued_at: Timestamp,
+    pub(crate) claims_time: Timestamp,
     pub(crate) is_for_gateway: bool,
     is_gateway_token: bool,
     has_bearer_token: bool,
@@ -196,6 +197,7 @@ impl Cluster {
         Ok(ApprovedCertificate {
             provider: caller.id_token.issuer().to_owned(),
             issued_at: now,
+            claims_time: caller.id_token.claims_time(),
             is_for_gateway: self.has_gateway || scope.is_some(),
             // `mac_tokens_until` is `ALWAYS` if the CA key is in a file. Unscoped tokens then use the MAC format, because the oldest
             // supported replicas cannot read a certificate as a token.

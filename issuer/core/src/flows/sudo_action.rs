@@ -104,6 +104,7 @@ impl Cluster {
             .zip(credential.login())
             .ok_or(Error::NotAnApprover)?;
         let user = UserSession {
+            provider: Some(login.provider.clone()),
             user: credential.identity.username.clone(),
             uid: credential.identity.uid.clone(),
             groups: credential.identity.groups.clone(),

@@ -154,6 +154,7 @@ pub fn decide(
                 return Decision::Deny(DenyReason::Expired(overdue));
             }
             Some(LoginSession {
+                provider: None,
                 session: marker.session,
                 subject_id: marker.subject_id(),
                 time: Timestamp::from_unix(marker.login_time),

@@ -10,6 +10,9 @@ use crate::token::ids;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct UserSession {
+    /// The OIDC issuer URL, if known. It is not stored here, because older replicas reject unknown fields.
+    #[serde(skip)]
+    pub(crate) provider: Option<String>,
     pub(crate) user: String,
     pub(crate) uid: String,
     pub(crate) groups: Vec<String>,
@@ -74,6 +77,7 @@ impl UserSession {
         let groups: Vec<&str> = self.groups.iter().map(String::as_str).collect();
         [self.session.as_str(), session].into_iter().find_map(|session| {
             let login = LoginSession {
+                provider: self.provider.as_deref(),
                 session,
                 subject_id: self.subject_id(),
                 time: self.login_time,

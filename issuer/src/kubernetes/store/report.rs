@@ -113,6 +113,7 @@ impl Store {
             session: &login.session,
             login_time: login.login_time,
             issued_at: login.issued.unwrap_or(login.login_time),
+            claims_time: login.claims_time.or(login.issued).unwrap_or(login.login_time),
         };
         if is_new {
             self.record_user(&sighting, cluster);

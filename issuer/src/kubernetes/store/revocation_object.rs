@@ -1,5 +1,6 @@
 //! A `Revocation` object as the API server returns it.
 
+use gatepass_api::revocation::spread::{ANNOTATION, ReportedAccount};
 use gatepass_api::revocation::status::Status;
 use gatepass_api::revocation::{RevocationSpec, Target};
 use gatepass_core::encoding::escape::sanitize;
@@ -20,6 +21,8 @@ pub(super) struct RevocationObject {
     pub(super) generation: Option<i64>,
     pub(super) created_at: Option<Timestamp>,
     spec: Result<RevocationSpec, String>,
+    /// The accounts that other clusters have seen with the blocked username.
+    pub(super) reported_accounts: Vec<ReportedAccount>,
     pub(super) status: Status,
 }
 
@@ -27,6 +30,9 @@ impl RevocationObject {
     pub(super) fn new(mut object: DynamicObject) -> Self {
         let metadata = object.metadata;
         let mut take = |key| object.data.get_mut(key).map(Value::take).unwrap_or_default();
+        let spec = serde_json::from_value(take("spec")).map_err(|error| format!("spec: {error}"));
+        let reported = metadata.annotations.unwrap_or_default().remove(ANNOTATION);
+        let reported = reported.filter(|_| spec.as_ref().is_ok_and(RevocationSpec::blocks_username));
         Self {
             name: metadata.name.unwrap_or_default(),
             uid: metadata.uid.unwrap_or_default(),
@@ -35,7 +41,8 @@ impl RevocationObject {
             created_at: metadata
                 .creation_timestamp
                 .map(|time| Timestamp::from_unix(time.0.as_second())),
-            spec: serde_json::from_value(take("spec")).map_err(|error| format!("spec: {error}")),
+            spec,
+            reported_accounts: reported.map_or(Vec::new(), |value| ReportedAccount::from_annotation(&value)),
             status: serde_json::from_value(take("status")).unwrap_or_default(),
         }
     }

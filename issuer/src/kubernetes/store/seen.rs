@@ -32,6 +32,8 @@ pub(crate) struct Sighting<'a> {
     pub(crate) login_time: Timestamp,
     /// When the claims were mapped to this username. A credential keeps its username after the account is renamed.
     pub(crate) issued_at: Timestamp,
+    /// When the provider issued the ID token. This orders an account's names, because a client may reuse a token from before a rename.
+    pub(crate) claims_time: Timestamp,
 }
 
 /// What this replica has seen.
@@ -72,7 +74,7 @@ impl Seen {
         }
     }
 
-    /// Remembers a user, and the configured `prefixes` of names. Returns whether their account is new, or has a new username or UID.
+    /// Remembers a user, and the configured `prefixes` of names. Returns whether this adds to what is known about their account.
     pub(super) fn add<'a>(
         &mut self,
         sighting: &Sighting<'_>,
@@ -99,11 +101,14 @@ impl Seen {
 
     fn add_account(&mut self, subject_id: &str, sighting: &Sighting<'_>) -> bool {
         let old = self.accounts.get(subject_id);
-        if old.is_some_and(|old| old.issued_at > sighting.issued_at) {
+        let seen = sighting.claims_time.to_rfc3339();
+        if old.is_some_and(|old| old.account.seen > seen) {
             return false;
         }
-        let is_new =
-            old.is_none_or(|old| old.username != sighting.username || old.account.uid != sighting.uid);
+        // Newer claims matter even with the same name, because another replica may have seen the account with another name in between.
+        let is_new = old.is_none_or(|old| {
+            (&*old.username, &*old.account.uid, &old.account.seen) != (sighting.username, sighting.uid, &seen)
+        });
         let account = NamedAccount {
             username: sighting.username.into(),
             issued_at: sighting.issued_at,
@@ -111,7 +116,7 @@ impl Seen {
                 provider: sighting.provider.into(),
                 subject_id: subject_id.into(),
                 uid: sighting.uid.into(),
-                seen: sighting.issued_at.to_rfc3339(),
+                seen,
             },
         };
         self.accounts.insert(subject_id.into(), account);

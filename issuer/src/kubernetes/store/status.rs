@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use gatepass_api::revocation::spread::ReportedAccount;
 use gatepass_api::revocation::status::{
     ACCEPTED, ACCOUNTS_REVOKED, Account, Condition, MAX_ACCOUNTS, OTHER_SPELLINGS, STREAMS_CLOSED, Status,
 };
@@ -67,8 +68,8 @@ impl Replica<'_> {
         let mut delay = Duration::ZERO;
         match revocation {
             Ok(revocation) => {
-                self.add_spellings(&mut draft, &revocation);
                 self.add_accounts(&mut draft, &revocation);
+                self.add_spellings(&mut draft, &revocation);
                 delay = self.accept(&mut draft, &revocation.spec().target);
             }
             Err(problem) => {
@@ -116,12 +117,25 @@ impl Replica<'_> {
         if old.condition(ACCEPTED).is_some() {
             return Duration::ZERO;
         }
+        // Let a replica that knows a reported account by another name say so first, or its user would be locked out for a moment.
+        if !draft.object.reported_accounts.is_empty() && draft.status.renamed_accounts.is_empty() {
+            return delay.max(STAGGER);
+        }
         delay
     }
 
     fn add_spellings(&self, draft: &mut Draft<'_>, revocation: &ValidRevocation<'_>) {
         let mut spellings = draft.status.other_spellings();
         let mut added = self.seen.other_spellings(&revocation.spec().target);
+        // An account from another cluster that is not blocked here keeps access under its other name.
+        let reported = draft.object.reported_accounts.iter();
+        for skipped in reported.filter(|reported| !reported.is_among(&draft.status.accounts)) {
+            for seen in self.renamed(draft.object, skipped.account()) {
+                let other = Target::User(seen.username.clone());
+                added.retain(|(added, _)| *added != other);
+                added.push((other, seen.issued_at));
+            }
+        }
         added.retain(|(other, last_login)| {
             let is_revoked = self
                 .revocations
@@ -146,7 +160,7 @@ impl Replica<'_> {
         if !revocation.follows_accounts() || is_full || old.are_accounts_pruned() {
             return;
         }
-        let (accounts, renamed) = self.merge_accounts(draft.object, &revocation.spec().target);
+        let (accounts, renamed) = self.merge_accounts(draft.object, revocation);
         if accounts.len() > MAX_ACCOUNTS {
             let message = format!(
                 "More than {MAX_ACCOUNTS} accounts were seen with this name, so the revocation does not extend to all of them. If users \
@@ -168,27 +182,40 @@ impl Replica<'_> {
         draft.status.renamed_accounts = renamed;
     }
 
-    /// Combines the accounts in the status with this replica's. Returns those to revoke, and those that now have another name.
-    fn merge_accounts(&self, object: &RevocationObject, target: &Target) -> (Vec<Account>, Vec<Account>) {
-        let has_target = |seen: &NamedAccount| match target {
-            Target::User(username) => seen.username == *username,
-            _ => seen.account.uid == target.value() && seen.account.subject_id != target.value(),
-        };
-        let own = self.seen.accounts().filter(|seen| has_target(seen));
-        let mut accounts = latest(own.map(|seen| &seen.account).chain(&object.status.accounts));
-        // Only a rename before the revocation makes the account a bystander. A later one is what the block must follow.
-        let own_renamed = self.seen.accounts().filter(|seen| {
-            matches!(target, Target::User(_))
-                && !has_target(seen)
-                && Some(seen.issued_at) <= object.created_at
-                && accounts
-                    .iter()
-                    .any(|account| is_same_user(account, &seen.account))
-        });
-        let own_renamed = own_renamed.map(|seen| &seen.account);
-        let mut renamed = latest(own_renamed.chain(&object.status.renamed_accounts));
+    /// Combines the accounts in the status with those of this replica, of earlier revocations and of other clusters. Returns those to
+    /// revoke, and those that now have another name.
+    fn merge_accounts(
+        &self,
+        object: &RevocationObject,
+        revocation: &ValidRevocation<'_>,
+    ) -> (Vec<Account>, Vec<Account>) {
+        let own = self
+            .seen
+            .accounts()
+            .filter(|seen| match &revocation.spec().target {
+                Target::User(username) => seen.username == *username,
+                target => seen.account.uid == target.value() && seen.account.subject_id != target.value(),
+            });
+        let mut earlier = self
+            .revocations
+            .inspect(|view| view.earlier_accounts(&object.name, revocation, self.now));
+        // These accounts were revoked when this revocation was created, so no rename until then makes them bystanders.
+        for account in &mut earlier {
+            account.seen = object.created_at.unwrap_or(self.now).to_rfc3339();
+        }
+        let reported = object.reported_accounts.iter().map(ReportedAccount::account);
+        let others = object.status.accounts.iter().chain(&earlier).chain(reported);
+        let mut accounts = latest(own.map(|seen| &seen.account).chain(others));
+        let mut renamed = object.status.renamed_accounts.clone();
+        for account in &accounts {
+            renamed.extend(self.renamed(object, account).map(|seen| Account {
+                seen: seen.account.seen.clone(),
+                ..account.clone()
+            }));
+        }
+        let mut renamed = latest(renamed.iter());
         let last_seen = |list: &[Account], user: &Account| {
-            let sightings = list.iter().filter(|account| is_same_user(account, user));
+            let sightings = list.iter().filter(|account| account.is_same_user(user));
             sightings.map(|account| account.seen.clone()).max()
         };
         let all = accounts.clone();
@@ -196,15 +223,29 @@ impl Replica<'_> {
         renamed.truncate(MAX_ACCOUNTS);
         (accounts, renamed)
     }
+
+    /// The sightings of `account` with another name than the blocked one. Only a rename before the revocation makes the account a
+    /// bystander. A later one is what the block must follow.
+    fn renamed(&self, object: &RevocationObject, account: &Account) -> impl Iterator<Item = &NamedAccount> {
+        let is_reported = object
+            .reported_accounts
+            .iter()
+            .any(|reported| reported.account() == account);
+        // Another cluster can report any mixture of IDs, and the webhook cannot compare providers.
+        let would_be_denied = move |other: &Account| {
+            (other.has_id(&account.uid) || other.has_id(&account.subject_id))
+                && (self.is_direct || other.provider == account.provider)
+        };
+        self.seen.accounts().filter(move |seen| {
+            matches!(object.target(), Some(Target::User(name)) if *name != seen.username)
+                && Some(seen.issued_at) <= object.created_at
+                && (seen.account.is_same_user(account) || is_reported && would_be_denied(&seen.account))
+        })
+    }
 }
 
 fn ids(account: &Account) -> (&str, &str) {
     (&account.uid, &account.subject_id)
-}
-
-/// Entra ID gives a user another subject for each client, so the UID also identifies a user.
-fn is_same_user(a: &Account, b: &Account) -> bool {
-    a.subject_id == b.subject_id || a.provider == b.provider && a.uid == b.uid
 }
 
 /// The latest sighting of each account, sorted by [`ids`].

@@ -1,11 +1,14 @@
 //! `revoke` and `unrevoke` in many contexts.
 
-use std::{io::Write, time::Duration};
+mod accounts;
+
+use std::{collections::BTreeMap, io::Write, time::Duration};
 
 use gatepass_api::revocation::{
     Revocation, Target, UNKNOWN_NAME,
+    spread::{ReportedAccount, companion_name, to_object},
     status::{ACCEPTED, Account, Status},
-    verdict::{AccountReport, CONFIRMATION_TIMEOUT, SETTLE_TIME, Verdict},
+    verdict::{AccountReport, CONFIRMATION_TIMEOUT, Report, SETTLE_TIME, Verdict},
 };
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize as _, Serialize};
@@ -24,7 +27,7 @@ use crate::{
         command_line::CommandLine,
         revocation::{
             build_revocation,
-            report::{self, NOT_SEEN, Report, with_target_flags},
+            report::{self, NOT_SEEN, with_accounts, with_target_flags},
             targets,
         },
     },
@@ -51,6 +54,8 @@ struct AffectedRevocations {
     /// Why the accounts could not be blocked.
     #[serde(skip_serializing_if = "Option::is_none")]
     accounts_warning: Option<&'static str>,
+    #[serde(skip)]
+    report: Option<Report>,
 }
 
 /// Creates the same revocations, with the same names, in every cluster.
@@ -65,12 +70,14 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
         if let Some(why) = report::refusal(&targets) {
             return Ok(Reply::failure(Outcome::Refused, why, None));
         }
-        create(api, &revocations, command.dry_run).await?;
+        create(api, &revocations, &[], command.dry_run).await?;
         if command.dry_run {
             return Ok(Reply::new(Outcome::Validated, affected(&revocations)));
         }
-        Ok(confirm(api, &revocations, command.exact, CONFIRMATION_TIMEOUT).await)
+        let report = confirm(api, &revocations, &[], command.exact, CONFIRMATION_TIMEOUT).await;
+        Ok(reply(&revocations, report))
     })?;
+    let accounts = accounts::spread(command, &revocations[0], fleet, &mut results.rows)?;
     let is_unknown = is_unknown_everywhere(&results.rows);
     for Row { cluster, reply, .. } in &mut results.rows {
         if is_unknown && command.require_known && reply.outcome == Outcome::Revoked {
@@ -88,12 +95,12 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
     let command_line = report::command_line(command, &command.target)
         .flag("exact", command.exact)
         .flag("dry-run", command.dry_run);
-    // A retry covers only some clusters, so it must not require the target to be known there if another cluster knows it.
-    let retry = command_line
-        .clone()
+    // A retry covers only some clusters, so it must carry the accounts that the others have found, and must not require the target to be
+    // known there if another cluster knows it.
+    let retry = with_accounts(command_line.clone(), &accounts)
         .flag("require-known", command.require_known && is_unknown);
     let mut receipt = Receipt::new(retry, &command.connection, output, results);
-    receipt.command = command_line
+    receipt.command = with_accounts(command_line, &command.accounts)
         .flag("require-known", command.require_known)
         .to_string();
     let result = receipt.print(fleet.ui, out, |rows, out| print_outcomes(rows, out));
@@ -102,6 +109,16 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
         fleet.ui.say(&format!("WARNING: {NOT_SEEN}"));
     }
     warn_about_accounts(&receipt.clusters, fleet);
+    let is_partial = result.is_err()
+        && receipt
+            .clusters
+            .iter()
+            .any(|row| row.reply.outcome == Outcome::Revoked);
+    if revocations[0].spec.blocks_username() && is_partial && accounts.is_empty() {
+        fleet
+            .ui
+            .say("If the retry finds an account, repeat the original command to block it in all clusters.");
+    }
     if result.is_ok() && !command.dry_run && output == OutputFormat::Text {
         let login_note = report::new_logins_note(&targets, command.block);
         fleet.ui.say(&format!(
@@ -121,18 +138,22 @@ fn is_unknown_everywhere(rows: &[Row<AffectedRevocations>]) -> bool {
     enforced.peek().is_some() && enforced.all(|details| details.warning == Some(UNKNOWN_NAME))
 }
 
-/// Prints one warning for all clusters that could not block the accounts.
+/// Prints each warning once for all clusters that could not block the accounts.
 fn warn_about_accounts(rows: &[Row<AffectedRevocations>], fleet: &Fleet<'_>) {
-    let (clusters, warnings): (Vec<_>, Vec<_>) = rows
-        .iter()
-        .filter_map(|row| {
-            Some((
-                row.cluster.as_str(),
-                row.reply.details.as_ref()?.accounts_warning?,
-            ))
-        })
-        .unzip();
-    if let Some(warning) = warnings.first() {
+    let mut clusters_by_warning = BTreeMap::<_, Vec<_>>::new();
+    for Row { cluster, reply, .. } in rows {
+        if let Some(warning) = reply
+            .details
+            .as_ref()
+            .and_then(|details| details.accounts_warning)
+        {
+            clusters_by_warning
+                .entry(warning)
+                .or_default()
+                .push(cluster.as_str());
+        }
+    }
+    for (warning, clusters) in clusters_by_warning {
         let clusters = Escaped(clusters.join(", "));
         fleet.ui.say(&format!("WARNING, for {clusters}: {warning}"));
     }
@@ -146,11 +167,19 @@ fn affected(revocations: &[Revocation]) -> AffectedRevocations {
     }
 }
 
-async fn create(api: &Api, revocations: &[Revocation], is_dry_run: bool) -> Result<(), ApiError> {
+async fn create(
+    api: &Api,
+    revocations: &[Revocation],
+    accounts: &[ReportedAccount],
+    is_dry_run: bool,
+) -> Result<(), ApiError> {
     let dry_run = if is_dry_run { "&dryRun=All" } else { "" };
     let path = revocations_path(&format!("?fieldValidation=Strict{dry_run}"));
     for revocation in revocations {
-        match api.send(Method::POST, &path, Some(&json!(revocation))).await {
+        match api
+            .send(Method::POST, &path, Some(&to_object(revocation, accounts)))
+            .await
+        {
             // The name is random, so a conflict means that this command already created the object, either in an earlier attempt or through
             // another context for the same cluster.
             Err(error) if error.has_status(StatusCode::CONFLICT) => {}
@@ -160,51 +189,62 @@ async fn create(api: &Api, revocations: &[Revocation], is_dry_run: bool) -> Resu
     Ok(())
 }
 
-/// Waits for the issuer's response to the new revocations, and reports the verdict.
+/// Waits for the issuer's response to the new revocations, the last of which was created with `accounts`.
 async fn confirm(
     api: &Api,
     revocations: &[Revocation],
+    accounts: &[ReportedAccount],
     is_exact: bool,
     timeout: Duration,
-) -> Reply<AffectedRevocations> {
-    let mut details = affected(revocations);
-    let Report { verdict, accounts } = match settled_statuses(api, revocations, timeout).await {
-        Ok(statuses) => {
-            details.accounts = statuses
-                .iter()
-                .flat_map(|status| status.accounts.clone())
-                .collect();
-            Report::new(revocations, &statuses, is_exact)
-        }
-        Err(why) => Report {
-            verdict: Verdict::Unconfirmed(why),
-            accounts: AccountReport::Notes(Vec::new()),
-        },
-    };
-    let mut notes = None;
-    match accounts {
-        AccountReport::Notes(lines) => notes = Some(lines.join(" ")).filter(|notes| !notes.is_empty()),
-        AccountReport::Warning(warning) => details.accounts_warning = Some(warning),
+) -> Report {
+    let statuses = settled_statuses(api, revocations, timeout).await;
+    let mut report = Report::new(
+        revocations,
+        statuses.as_deref().unwrap_or_default(),
+        accounts,
+        is_exact,
+    );
+    if let Err(why) = statuses {
+        report.verdict = Verdict::Unconfirmed(why);
     }
-    let (outcome, message) = match verdict {
+    report
+}
+
+/// A cluster's row in the receipt.
+fn reply(revocations: &[Revocation], report: Report) -> Reply<AffectedRevocations> {
+    let mut details = AffectedRevocations {
+        accounts: report.accounts.clone(),
+        report: Some(report.clone()),
+        ..affected(revocations)
+    };
+    let mut notes = Vec::new();
+    match report.account_report {
+        AccountReport::Notes(lines) => notes = lines,
+        AccountReport::Warning(warning) if report.verdict.is_enforced() => {
+            details.accounts_warning = Some(warning)
+        }
+        AccountReport::Warning(_) => {}
+    }
+    notes.extend(report.open_streams);
+    let (outcome, notes) = match report.verdict {
         Verdict::Revoked => (Outcome::Revoked, notes),
         Verdict::NotSeen(note) => {
             details.warning = Some(UNKNOWN_NAME);
-            (Outcome::Revoked, Some(note))
+            (Outcome::Revoked, [vec![note], notes].concat())
         }
         Verdict::ProbablyMissed(others) => {
             let message = report::missed_message(&others);
             details.other_spellings = others;
-            (Outcome::ProbablyMissed, Some(message))
+            (Outcome::ProbablyMissed, vec![message])
         }
-        Verdict::Unconfirmed(why) => {
-            let message = format!("the user may still have access: {why}");
-            (Outcome::Unconfirmed, Some(message))
-        }
-        Verdict::Refused(why) => (Outcome::Refused, Some(why)),
+        Verdict::Unconfirmed(why) => (
+            Outcome::Unconfirmed,
+            vec![format!("the user may still have access: {why}")],
+        ),
+        Verdict::Refused(why) => (Outcome::Refused, vec![why]),
     };
     let mut reply = Reply::new(outcome, details);
-    reply.message = message;
+    reply.message = (!notes.is_empty()).then(|| notes.join(" "));
     reply
 }
 
@@ -252,7 +292,8 @@ pub fn unrevoke(command: &UnrevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write)
         .map(|target| json!(target))
         .collect();
     let matches = |name: &String, item: &Value| {
-        command.names.contains(name) || targets.contains(&item["spec"]["target"])
+        let is_named = |given: &String| given == name || companion_name(given) == *name;
+        command.names.iter().any(is_named) || targets.contains(&item["spec"]["target"])
     };
     let results = fleet.run(&command.selection, &command.connection, async |api: &Api| {
         delete(api, matches).await
@@ -328,7 +369,8 @@ mod tests {
 
     async fn outcome(responses: Vec<(u16, Value)>, timeout: Duration) -> Outcome {
         let (api, _fake) = fake_api(responses);
-        confirm(&api, &revocations(), false, timeout).await.outcome
+        let report = confirm(&api, &revocations(), &[], false, timeout).await;
+        reply(&revocations(), report).outcome
     }
 
     const NO_TIMEOUT: Duration = Duration::from_secs(180);
@@ -362,6 +404,17 @@ mod tests {
         }
     }
 
+    #[test]
+    fn receipt_says_that_direct_mode_leaves_streams_open() {
+        for reason in ["Checked", "UnknownName"] {
+            let conditions = json!([{"type": "Accepted", "reason": reason}, {"type": "StreamsClosed", "message": "not closed"}]);
+            let status = serde_json::from_value(json!({"conditions": conditions})).unwrap();
+            let reply = reply(&revocations(), Report::new(&revocations(), &[status], &[], false));
+            assert_eq!(reply.outcome, Outcome::Revoked);
+            assert!(reply.message.unwrap().ends_with("not closed"));
+        }
+    }
+
     #[tokio::test]
     async fn creation_tolerates_only_a_conflict() {
         for (code, expected) in [
@@ -370,7 +423,7 @@ mod tests {
             (422, Some(Outcome::Failed)),
         ] {
             let (api, _fake) = fake_api(vec![(code, json!({}))]);
-            let error = create(&api, &revocations(), false).await.err();
+            let error = create(&api, &revocations(), &[], false).await.err();
             assert_eq!(error.map(|error| Reply::<()>::from(error).outcome), expected);
         }
     }

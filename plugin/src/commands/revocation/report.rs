@@ -1,10 +1,6 @@
 //! Tells the operator what `revoke` achieved in a cluster, and what to do next. One context and many share this wording.
 
-use gatepass_api::revocation::{
-    Revocation, Target,
-    status::Status,
-    verdict::{AccountReport, Verdict},
-};
+use gatepass_api::revocation::{Target, spread::ReportedAccount, verdict::Verdict};
 
 use crate::{
     cli::{RevocationTargetArgs, RevokeArgs},
@@ -13,29 +9,6 @@ use crate::{
 
 /// The warning or, with `--require-known`, the error if no selected cluster has seen the target.
 pub const NOT_SEEN: &str = "no issuer has seen the target, so check its spelling";
-
-/// The result of one `revoke` command in one cluster.
-pub struct Report {
-    pub verdict: Verdict,
-    pub accounts: AccountReport,
-}
-
-impl Report {
-    /// Judges the revocations of one command by their settled statuses.
-    pub fn new(revocations: &[Revocation], statuses: &[Status], is_exact: bool) -> Self {
-        let no_status = Status::default();
-        let status = |index: usize| statuses.get(index).unwrap_or(&no_status);
-        let verdicts = revocations
-            .iter()
-            .enumerate()
-            .map(|(index, revocation)| Verdict::new(&revocation.spec.target, status(index), is_exact));
-        Self {
-            verdict: verdicts.reduce(Verdict::and).expect("a command has a target"),
-            // Only `--certificate` has several targets, and it cannot block.
-            accounts: AccountReport::new(&revocations[0].spec, status(0)),
-        }
-    }
-}
 
 /// Why these targets must not be revoked, if that is so.
 pub fn refusal(targets: &[Target]) -> Option<String> {
@@ -77,6 +50,11 @@ pub fn command_line(command: &RevokeArgs, target: &RevocationTargetArgs) -> Comm
         .flag("block", command.block)
         .option("for", seconds.map(|seconds| format!("{seconds}s")))
         .option("reason", command.reason.as_ref())
+}
+
+pub fn with_accounts(line: CommandLine, accounts: &[ReportedAccount]) -> CommandLine {
+    let arguments = accounts.iter().map(ReportedAccount::to_argument);
+    arguments.fold(line, |line, account| line.option("account", Some(account)))
 }
 
 pub fn with_target_flags(line: CommandLine, target: &RevocationTargetArgs) -> CommandLine {

@@ -184,6 +184,7 @@ impl GatewayCredential {
             uid: &self.identity.uid,
             groups: &groups,
             login: Some(LoginSession {
+                provider: Some(&login.provider),
                 session,
                 subject_id: &login.subject_id,
                 time: login.login_time,
@@ -199,7 +200,7 @@ impl GatewayCredential {
         Err(revoked(denial, may_log_in && login.scope.is_none()))
     }
 
-    /// Whether `newer` was issued after this credential to the same user or CI job, and has lost a group or changed its username. Both
+    /// Whether `newer` has later claims than this credential for the same user or CI job, and has lost a group or changed its username. Both
     /// must have the same subject ID. CI jobs can share a subject and username but have different groups, so two workload credentials belong
     /// to the same job only if they have the same key.
     pub fn has_lost_permissions(&self, newer: &Self) -> bool {
@@ -216,9 +217,11 @@ impl GatewayCredential {
         } else {
             old.session == new.session || is_same_name
         };
-        // Lifetimes vary, so the credential that expires later is not necessarily the newer one.
-        let is_newer = match (old.issued, new.issued) {
-            (Some(old), Some(new)) => old < new,
+        // An idle machine may renew with an older ID token than another machine has used. Lifetimes vary, so the credential that expires
+        // later is not necessarily the newer one either.
+        let is_newer = match (old.claims_time.zip(new.claims_time), old.issued.zip(new.issued)) {
+            (Some((old, new)), _) if old != new => old < new,
+            (_, Some((old, new))) => old < new,
             _ => old.not_after < new.not_after,
         };
         is_same_user_or_job

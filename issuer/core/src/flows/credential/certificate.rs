@@ -40,6 +40,7 @@ struct IssuanceContext {
     is_workload: bool,
     extra: BTreeMap<String, Vec<String>>,
     issued: Option<Timestamp>,
+    claims_time: Option<Timestamp>,
     /// The JSON name must remain `lent`. Older replicas read only that name, and would otherwise treat the credential as unscoped.
     #[serde(rename = "lent")]
     scope: Option<Scope>,
@@ -128,6 +129,7 @@ impl Cluster {
             bound: context.bound,
             is_workload: context.is_workload,
             issued: context.issued,
+            claims_time: context.claims_time,
             key: key_id(&certificate.public_key().subject_public_key.data),
         };
         claims.into_credential(proof, context.scope, signing_keys)
@@ -143,6 +145,7 @@ impl ApprovedCertificate {
             is_workload: self.is_workload(),
             extra: self.identity().extra().clone(),
             issued: Some(self.issued_at),
+            claims_time: Some(self.claims_time),
             scope: self.scope.clone(),
         };
         self.is_for_gateway

@@ -334,6 +334,27 @@ fn orders_credentials_by_issue_time() {
 }
 
 #[test]
+fn id_token_orders_credentials_before_issue_time() {
+    let credential = |groups: &[&str], claims_time: Option<i64>, issued| {
+        changed(|user, login| {
+            user.groups = groups.iter().map(|&group| group.into()).collect();
+            login.claims_time = claims_time.map(|seconds| NOW.add_seconds(seconds));
+            login.issued = Some(NOW.add_seconds(issued));
+        })
+    };
+    let opened = credential(&["oncall"], Some(10), 20);
+    for (claims_time, issued, has_lost) in [
+        (Some(0), 30, false),
+        (Some(15), 15, true),
+        (Some(10), 30, true),
+        (None, 30, true),
+    ] {
+        let other = credential(&[], claims_time, issued);
+        assert_eq!(opened.has_lost_permissions(&other), has_lost, "{claims_time:?}");
+    }
+}
+
+#[test]
 fn lost_group_affects_only_the_same_user_or_job() {
     for (is_workload, key, has_lost) in [
         (false, "old", true),

@@ -47,6 +47,7 @@ fn each_target_kind_denies_only_its_match() {
     let subject_id = ids::subject_id("https://i", "s");
     let session = format!("{subject_id}-{ID}");
     let login = LoginSession {
+        provider: None,
         session: &session,
         subject_id: &subject_id,
         time: NOW,
@@ -81,6 +82,7 @@ fn allows_later_login_unless_blocked() {
     let session = session_id();
     let logged_in_at = |time| {
         principal(Some(LoginSession {
+            provider: None,
             session: &session,
             subject_id: ID,
             time,
@@ -129,6 +131,7 @@ fn allows_later_login_unless_blocked() {
 fn strictest_revocation_sets_login_after() {
     let session = session_id();
     let alice = principal(Some(LoginSession {
+        provider: None,
         session: &session,
         subject_id: ID,
         time: NOW.add_seconds(-100),
@@ -318,6 +321,7 @@ fn block_with_account(spec: &RevocationSpec, subject_id: &str, uid: &str) -> Rev
     let accounts = [Account {
         subject_id: subject_id.into(),
         uid: uid.into(),
+        provider: "https://i".into(),
         ..Account::default()
     }];
     let revocation = ValidRevocation::new(spec, Some(NOW)).unwrap();
@@ -334,6 +338,7 @@ fn block(user: &str) -> RevocationSpec {
 }
 
 const LOGIN: LoginSession<'static> = LoginSession {
+    provider: None,
     session: "",
     subject_id: ID,
     time: NOW,
@@ -349,6 +354,23 @@ fn block_follows_subject_id_and_uid_until_removed() {
         assert_eq!(view.len(), 1);
         view.remove("r", &spec.target);
         assert!(view.is_empty() && view.denies(&principal(Some(LOGIN)), NOW).is_none());
+    }
+}
+
+#[test]
+fn account_uid_is_spared_only_at_another_known_provider() {
+    let view = block_with_account(&block("old-name"), "other", "u1");
+    for (provider, is_denied) in [
+        (Some("https://i"), true),
+        (None, true),
+        (Some("https://other"), false),
+    ] {
+        let login = LoginSession { provider, ..LOGIN };
+        assert_eq!(
+            view.denies(&principal(Some(login)), NOW).is_some(),
+            is_denied,
+            "{provider:?}"
+        );
     }
 }
 

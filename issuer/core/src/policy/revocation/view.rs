@@ -2,6 +2,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound::{Included, Unbounded};
 use std::time::Duration;
 
+use gatepass_api::revocation::status::Account;
 use gatepass_api::revocation::{LOGIN_LEEWAY, Target};
 
 use super::ValidRevocation;
@@ -17,8 +18,9 @@ const MIN_EXPIRY_TOLERANCE: Duration = Duration::from_mins(10);
 pub struct RevocationView {
     /// Indexed by the target's kind, then by its value. Several revocations may have the same target.
     rules: BTreeMap<Kind, BTreeMap<Box<str>, Vec<Rule>>>,
-    /// The subject IDs and UIDs that a revocation extends to, by its name. Each has a rule of the kind [`Kind::Uid`].
-    account_ids: HashMap<Box<str>, BTreeSet<Box<str>>>,
+    /// By a revocation's name, its `loggedInBefore` and the accounts that it extends to. Each of their IDs has a rule of the kind
+    /// [`Kind::Uid`].
+    accounts: HashMap<Box<str>, (Timestamp, Vec<Account>)>,
     count: usize,
 }
 
@@ -52,6 +54,8 @@ struct Rule {
     denied_logins: Logins,
     expires_at: Timestamp,
     reason: Option<Box<str>>,
+    /// The identity provider, if this is the rule for an account. Two providers may give their users the same UID.
+    provider: Option<Box<str>>,
 }
 
 /// Which logins a revocation denies.
@@ -81,7 +85,16 @@ impl Rule {
                 .as_deref()
                 .filter(|reason| !reason.is_empty())
                 .map(Into::into),
+            provider: None,
         }
+    }
+
+    /// If the principal's provider is not known, it may be the rule's.
+    fn applies_at(&self, provider: Option<&str>) -> bool {
+        self.provider
+            .as_deref()
+            .zip(provider)
+            .is_none_or(|(own, other)| own == other)
     }
 
     /// `login_time` is `None` if the credential's login time is not known.
@@ -124,6 +137,8 @@ impl<'a> Principal<'a> {
 
 #[derive(Clone, Copy, Debug)]
 pub struct LoginSession<'a> {
+    /// The OIDC issuer URL, if known. An API server does not pass it to the authorization webhook.
+    pub provider: Option<&'a str>,
     pub session: &'a str,
     pub subject_id: &'a str,
     pub time: Timestamp,
@@ -162,18 +177,21 @@ impl RevocationView {
         let (kind, key) = index_key(target);
         self.add_rule(kind, key, Rule::new(name, revocation));
         self.count += 1;
-        let accounts = revocation.accounts.iter();
-        let ids: BTreeSet<Box<str>> = accounts
-            .flat_map(|account| [&account.subject_id, &account.uid])
+        for account in revocation.accounts {
             // An empty UID would match every user who has none.
-            .filter(|id| Target::Uid((*id).clone()).check().is_ok())
-            .map(|id| id.as_str().into())
-            .collect();
-        for id in &ids {
-            self.add_rule(Kind::Uid, id.clone(), Rule::new(name, revocation));
+            for id in ids_of(account).filter(|id| Target::Uid((*id).into()).check().is_ok()) {
+                let rule = Rule {
+                    provider: Some(account.provider.as_str().into()),
+                    ..Rule::new(name, revocation)
+                };
+                self.add_rule(Kind::Uid, id.into(), rule);
+            }
         }
-        if !ids.is_empty() {
-            self.account_ids.insert(name.into(), ids);
+        if !revocation.accounts.is_empty() {
+            self.accounts.insert(
+                name.into(),
+                (revocation.logged_in_before, revocation.accounts.into()),
+            );
         }
     }
 
@@ -183,8 +201,9 @@ impl RevocationView {
         if self.remove_rules(kind, &key, name) {
             self.count -= 1;
         }
-        for id in self.account_ids.remove(name).unwrap_or_default() {
-            self.remove_rules(Kind::Uid, &id, name);
+        let (_, accounts) = self.accounts.remove(name).unwrap_or_default();
+        for id in accounts.iter().flat_map(ids_of) {
+            self.remove_rules(Kind::Uid, id, name);
         }
     }
 
@@ -227,6 +246,22 @@ impl RevocationView {
         self.unexpired_rules(Kind::User, user, now)
             .filter(|rule| matches!(rule.denied_logins, Logins::All))
             .map(|rule| &*rule.name)
+    }
+
+    /// The accounts of the unexpired revocations that the named one repeats: those that have its target and are not newer.
+    pub fn earlier_accounts(
+        &self,
+        name: &str,
+        revocation: &ValidRevocation<'_>,
+        now: Timestamp,
+    ) -> Vec<Account> {
+        let (kind, key) = index_key(&revocation.spec.target);
+        self.unexpired_rules(kind, &key, now)
+            .filter(|rule| *rule.name != *name && rule.provider.is_none())
+            .filter_map(|rule| self.accounts.get(&rule.name))
+            .filter(|(time, _)| *time <= revocation.logged_in_before)
+            .flat_map(|(_, accounts)| accounts.clone())
+            .collect()
     }
 
     /// Whether `target`, whose latest login was at `login_time`, is revoked as strictly as `other` revokes its own target: for about as
@@ -296,10 +331,13 @@ impl RevocationView {
         now: Timestamp,
     ) -> impl Iterator<Item = (Kind, &'a Rule)> {
         let principal = *principal;
+        let provider = principal.login.and_then(|login| login.provider);
         self.rules.keys().flat_map(move |&kind| {
             let keys = principal.keys(kind);
             let rules = keys.flat_map(move |key| self.unexpired_rules(kind, key, now));
-            rules.map(move |rule| (kind, rule))
+            rules
+                .filter(move |rule| rule.applies_at(provider))
+                .map(move |rule| (kind, rule))
         })
     }
 
@@ -310,6 +348,10 @@ impl RevocationView {
             .flatten()
             .filter(move |rule| now < rule.expires_at)
     }
+}
+
+fn ids_of(account: &Account) -> impl Iterator<Item = &str> {
+    [account.subject_id.as_str(), account.uid.as_str()].into_iter()
 }
 
 fn denial(kind: Kind, rule: &Rule) -> Denial {

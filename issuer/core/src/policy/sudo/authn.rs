@@ -18,7 +18,7 @@ const GROUP_PREFIX: &str = "gatepass:authn:";
 #[derive(Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct AuthnContext {
     /// The identity provider's issuer URL.
-    provider: String,
+    pub(super) provider: String,
     /// The values of `acr`, `acrs` and `amr`.
     pub(super) acr: Vec<String>,
     /// The age of the login in seconds when the issuer received the ID token; `None` without a valid `auth_time`.

@@ -81,7 +81,10 @@ impl RoleRequest {
 
     /// Reads the object named `id`; `None` unless an issuer of this cluster wrote it with this name and content.
     pub fn from_object(id: &str, object: &Value, cluster_id: &str, keys: &MarkerKeys) -> Option<Self> {
-        let request = Self(Spec::deserialize(&object["spec"]).ok()?);
+        let mut request = Self(Spec::deserialize(&object["spec"]).ok()?);
+        for user in request.0.approvals.iter_mut().chain([&mut request.0.asker]) {
+            user.provider = AuthnContext::stored_in(user).map(|authn| authn.provider);
+        }
         let is_authentic = keys
             .verify_mac(
                 MacDomain::SudoRequest,

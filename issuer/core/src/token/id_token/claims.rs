@@ -119,6 +119,12 @@ impl Claims {
         self.issued_at
     }
 
+    /// When the identity provider stated these claims.
+    pub fn claims_time(&self) -> Timestamp {
+        self.issued_at
+            .add_seconds(gatepass_api::seconds_dated_back(self.issuer()))
+    }
+
     /// The nonce from a workload's audience (`<client id>/<nonce>`), or else the `nonce` claim.
     pub fn nonce(&self) -> Option<&str> {
         self.nonce.as_deref()

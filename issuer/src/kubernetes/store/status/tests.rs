@@ -1,3 +1,4 @@
+use gatepass_api::revocation::spread::ANNOTATION;
 use gatepass_api::revocation::verdict::Verdict;
 use gatepass_core::policy::revocation::Mode;
 use gatepass_core::token::ids::subject_id;
@@ -30,6 +31,7 @@ fn sighting<'a>(username: &'a str, session: &'a str, issued_at: Timestamp) -> Si
         session,
         login_time: issued_at,
         issued_at,
+        claims_time: issued_at,
     }
 }
 
@@ -51,6 +53,18 @@ impl Fixture {
 
     fn block(user: &str) -> Self {
         Self::new(json!({"target": {"user": user}, "blockIssuance": true}))
+    }
+
+    /// A block on `bob` with an account that another cluster has reported.
+    fn with_reported(account: &str) -> Self {
+        let mut fixture = Self::block("bob");
+        fixture.object["metadata"]["annotations"] = json!({ANNOTATION: json!([account]).to_string()});
+        fixture
+    }
+
+    /// Puts the revocation into effect under another name.
+    fn add_to(&self, revocations: &RevocationCache) {
+        revocations.update(|view| view.insert("other", &self.parsed().validate().unwrap()));
     }
 
     /// The replica sees a login whose subject ID and UID are both `account`.
@@ -182,11 +196,7 @@ fn combines_spellings_of_all_replicas() {
 fn revoked_spelling_is_not_reported() {
     let mut fixture = Fixture::block("bob");
     fixture.see(0, "Bob", "a", NOW);
-    let earlier = Fixture::block("Bob").parsed();
-    let insert = |view: &mut gatepass_core::policy::revocation::RevocationView| {
-        view.insert("earlier", &earlier.validate().unwrap());
-    };
-    fixture.revocations.update(insert);
+    Fixture::block("Bob").add_to(&fixture.revocations);
     assert!(matches!(fixture.verdict(), Verdict::NotSeen(_)));
 }
 
@@ -318,6 +328,70 @@ fn rename_after_the_block_does_not_lift_it() {
     fixture.see(0, "bob", "a", NOW.add_seconds(-10));
     fixture.see(1, "robert", "a", NOW.add_seconds(1));
     assert_eq!(fixture.blocked_accounts(), ["a"]);
+}
+
+#[test]
+fn repeated_revocation_takes_over_accounts() {
+    let block = json!({"target": {"user": "bob"}, "blockIssuance": true});
+    let uid = json!({"target": {"uid": "oid"}});
+    let expired = json!({"target": {"user": "bob"}, "blockIssuance": true, "expiresAt": NOW.to_rfc3339()});
+    let login = |name, time| Sighting {
+        uid: "oid",
+        ..sighting(name, "a", time)
+    };
+    for (first, second, expected) in [
+        (&block, &block, &["a"][..]),
+        (&uid, &uid, &["a"]),
+        (&block, &uid, &[]),
+        (&expired, &block, &[]),
+    ] {
+        let mut earlier = Fixture::new(block.clone());
+        earlier.add(0, &login("bob", NOW.add_seconds(-20)));
+        earlier.settle();
+        earlier.object["spec"] = first.clone();
+        let mut fixture = Fixture::new(second.clone());
+        earlier.add_to(&fixture.revocations);
+        if second == &block {
+            fixture.add(1, &login("robert", NOW.add_seconds(-10)));
+        }
+        assert_eq!(fixture.blocked_accounts(), expected, "{first} {second}");
+    }
+}
+
+#[test]
+fn reported_account_is_blocked_after_other_replicas_could_object() {
+    let mut fixture = Fixture::with_reported("a,https://idp.test,a");
+    fixture.see(0, "bob", "b", NOW);
+    assert_eq!(fixture.update(0).unwrap().delay, STAGGER);
+    assert_eq!(fixture.blocked_accounts(), ["a", "b"]);
+}
+
+#[test]
+fn reported_account_cannot_lock_out_a_known_user() {
+    for (reported, is_direct, is_spared) in [
+        ("admin,https://other.test,x", false, true),
+        ("x,https://idp.test,7", false, true),
+        ("x,https://idp.test,admin", false, true),
+        ("7,https://idp.test,x", false, true),
+        ("x,https://other.test,7", true, true),
+        ("x,https://other.test,7", false, false),
+    ] {
+        let mut fixture = Fixture::with_reported(reported);
+        fixture.is_direct = is_direct;
+        fixture.add(
+            1,
+            &Sighting {
+                uid: "7",
+                ..sighting("root", "admin", NOW.add_seconds(-10))
+            },
+        );
+        assert_eq!(fixture.blocked_accounts().is_empty(), is_spared, "{reported}");
+        assert_eq!(
+            fixture.verdict() == Verdict::ProbablyMissed(users(&["root"])),
+            is_spared,
+            "{reported}"
+        );
+    }
 }
 
 #[test]

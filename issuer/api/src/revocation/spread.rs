@@ -1,0 +1,205 @@
+//! Spreads a block on a username to the clusters that have not seen the user's account.
+//!
+//! An issuer blocks only the accounts that it has seen. `revoke` therefore collects the accounts from all selected clusters, and gives each
+//! cluster that lacks one a second revocation, which lists them in an annotation. Every version of the CRD stores annotations, and operators
+//! can create revocations but not update them.
+
+use std::str::FromStr;
+
+use serde_json::{Value, json};
+
+use super::status::Account;
+use super::verdict::{Report, Verdict};
+use super::{Revocation, RevocationSpec};
+
+/// The annotation that lists further accounts for a block on a username, as JSON.
+pub const ANNOTATION: &str = "gatepass.dev/accounts";
+/// The maximum number of accounts to spread. It limits how many users a compromised cluster can lock out of the others.
+pub const MAX_SPREAD: usize = 10;
+
+/// An account that another cluster has seen with the blocked username. As text, it is `SUBJECT_ID,PROVIDER,UID`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReportedAccount(Account);
+
+impl ReportedAccount {
+    fn new(account: &Account) -> Self {
+        Self(Account {
+            // The reporting cluster's time is not trusted, so whatever the receiving cluster has seen takes precedence.
+            seen: "1970-01-01T00:00:00Z".into(),
+            ..account.clone()
+        })
+    }
+
+    /// Reads the value of [`ANNOTATION`]. A malformed value has no accounts.
+    pub fn from_annotation(value: &str) -> Vec<Self> {
+        let texts: Vec<String> = serde_json::from_str(value).unwrap_or_default();
+        let accounts = texts.iter().filter_map(|text| text.parse().ok());
+        accounts.take(MAX_SPREAD).collect()
+    }
+
+    /// The account, with the earliest possible time of sighting.
+    pub fn account(&self) -> &Account {
+        &self.0
+    }
+
+    /// The form that [`FromStr`] reads.
+    pub fn to_argument(&self) -> String {
+        format!("{},{},{}", self.0.subject_id, self.0.provider, self.0.uid)
+    }
+
+    /// Whether one of `accounts` belongs to the same user.
+    pub fn is_among(&self, accounts: &[Account]) -> bool {
+        accounts.iter().any(|account| account.is_same_user(&self.0))
+    }
+}
+
+impl FromStr for ReportedAccount {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let [subject_id, provider, uid] = text.splitn(3, ',').collect::<Vec<_>>()[..] else {
+            return Err("expected SUBJECT_ID,PROVIDER,UID");
+        };
+        Ok(Self::new(&Account {
+            provider: provider.into(),
+            subject_id: subject_id.into(),
+            uid: uid.into(),
+            seen: String::new(),
+        }))
+    }
+}
+
+/// The accounts that the clusters have reported for one block.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Spread {
+    /// Each user's account once, after the name of the first cluster that reported it.
+    pub reports: Vec<(String, ReportedAccount)>,
+}
+
+impl Spread {
+    /// Collects the accounts from the command line and from each cluster's report. Only a block on a username has any.
+    pub fn new<'a>(
+        spec: &RevocationSpec,
+        given: &'a [ReportedAccount],
+        clusters: impl Iterator<Item = (&'a str, &'a Report)>,
+    ) -> Self {
+        let given = given.iter().map(|given| ("--account", &given.0));
+        let found =
+            clusters.flat_map(|(name, report)| report.accounts.iter().map(move |account| (name, account)));
+        let mut reports = Vec::<(String, ReportedAccount)>::new();
+        for (source, account) in given.chain(found).filter(|_| spec.blocks_username()) {
+            if !reports.iter().any(|(_, other)| other.0.is_same_user(account)) {
+                reports.push((source.into(), ReportedAccount::new(account)));
+            }
+        }
+        Self { reports }
+    }
+
+    /// The accounts for the other clusters and for a retry. There are none if too many were reported.
+    pub fn accounts(&self) -> Vec<ReportedAccount> {
+        let reports = self.reports.iter().filter(|_| self.reports.len() <= MAX_SPREAD);
+        reports.map(|(_, account)| account.clone()).collect()
+    }
+
+    /// Whether a cluster with this report needs a [`companion`]. The error is its verdict if there are too many accounts to spread.
+    pub fn is_needed(&self, report: &Report) -> Result<bool, Verdict> {
+        let lacks_account = self
+            .reports
+            .iter()
+            .any(|(_, account)| !account.is_among(&report.accounts));
+        let is_needed = lacks_account && report.verdict.is_enforced();
+        if is_needed && self.reports.len() > MAX_SPREAD {
+            return Err(Verdict::Unconfirmed(format!(
+                "the clusters reported more than {MAX_SPREAD} accounts for this name, so those of other clusters are not blocked here. \
+                 Revoke the right one with --uid or --subject"
+            )));
+        }
+        Ok(is_needed)
+    }
+}
+
+/// The second revocation, which carries the accounts for `block`.
+pub fn companion(block: &Revocation) -> Revocation {
+    Revocation::new(companion_name(&block.metadata.name), block.spec.clone())
+}
+
+/// The name of the [`companion`] of the revocation with this name.
+pub fn companion_name(name: &str) -> String {
+    format!("{name}-accounts")
+}
+
+/// The object to create for a revocation that also blocks `accounts`.
+pub fn to_object(revocation: &Revocation, accounts: &[ReportedAccount]) -> Value {
+    let mut object = json!(revocation);
+    if !accounts.is_empty() {
+        let texts: Value = accounts.iter().map(ReportedAccount::to_argument).collect();
+        object["metadata"]["annotations"] = json!({ANNOTATION: texts.to_string()});
+    }
+    object
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn account(text: &str) -> Account {
+        text.parse::<ReportedAccount>().unwrap().0
+    }
+
+    fn block() -> Revocation {
+        let spec = json!({"target": {"user": "bob"}, "blockIssuance": true});
+        Revocation::new("r".into(), serde_json::from_value(spec).unwrap())
+    }
+
+    fn report(reason: &str, accounts: &[Account]) -> Report {
+        let status = json!({"conditions": [{"type": "Accepted", "reason": reason}], "accounts": accounts});
+        Report::new(&[block()], &[serde_json::from_value(status).unwrap()], &[], false)
+    }
+
+    fn spread(accounts: &[Account]) -> Spread {
+        Spread::new(
+            &block().spec,
+            &[],
+            [("north", &report("Checked", accounts))].into_iter(),
+        )
+    }
+
+    #[test]
+    fn annotation_carries_a_limited_number_of_accounts() {
+        let accounts: Vec<ReportedAccount> = vec!["s,https://i,cn=bob,dc=a".parse().unwrap(); MAX_SPREAD + 1];
+        assert_eq!(accounts[0].account().uid, "cn=bob,dc=a");
+        let object = to_object(&block(), &accounts);
+        let value = object["metadata"]["annotations"][ANNOTATION].as_str().unwrap();
+        assert_eq!(ReportedAccount::from_annotation(value), accounts[..MAX_SPREAD]);
+        assert_eq!(to_object(&block(), &[]), json!(block()));
+    }
+
+    #[test]
+    fn goes_to_enforcing_clusters_that_lack_the_user() {
+        let spread = spread(&[account("kubectl,p,1"), account("dashboard,p,1")]);
+        assert_eq!(spread.reports.len(), 1);
+        for (reason, known, is_needed) in [
+            ("Checked", "another-client,p,1", false),
+            ("Checked", "kubectl,p,another-claim", false),
+            ("Checked", "other,another-provider,1", true),
+            ("NotAsked", "other,p,2", false),
+        ] {
+            let report = report(reason, &[account(known)]);
+            assert_eq!(spread.is_needed(&report), Ok(is_needed), "{known}");
+        }
+    }
+
+    #[test]
+    fn too_many_accounts_are_not_spread() {
+        for (count, spread_count) in [(MAX_SPREAD, MAX_SPREAD), (MAX_SPREAD + 1, 0)] {
+            let accounts = (0..count).map(|number| account(&format!("{number},p,{number}")));
+            let spread = spread(&accounts.collect::<Vec<_>>());
+            assert_eq!(spread.accounts().len(), spread_count);
+            assert_eq!(
+                spread.is_needed(&report("UnknownName", &[])).is_ok(),
+                spread_count > 0
+            );
+        }
+    }
+}
