@@ -91,15 +91,30 @@ impl Gateway {
         max_connections: usize,
         max_stream_age: Option<Duration>,
     ) -> Result<Self, kube::Error> {
-        app.store.mark_enforced();
-        Ok(Self {
+        let api_server = ApiServer::new(config)?;
+        Ok(Self::with_api_server(
             app,
-            api_server: ApiServer::new(config)?,
+            api_server,
+            max_connections,
+            max_stream_age,
+        ))
+    }
+
+    pub(crate) fn with_api_server(
+        app: App,
+        api_server: ApiServer,
+        max_connections: usize,
+        max_stream_age: Option<Duration>,
+    ) -> Self {
+        app.store.mark_enforced();
+        Self {
+            app,
+            api_server,
             registry: Registry::new(max_stream_age),
             connection_slots: Arc::new(Semaphore::new(max_connections)),
             dedicated_slots: Arc::new(Semaphore::new(MAX_DEDICATED_CONNECTIONS)),
             recording_budget: recording::Budget::default(),
-        })
+        }
     }
 
     /// Whether a request should be proxied to the API server. The issuer itself serves `/v1/…` and `/ui`, which Kubernetes does not use. It

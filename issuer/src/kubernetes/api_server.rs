@@ -110,6 +110,14 @@ impl ApiServer {
         )))
     }
 
+    /// An API server that is a function.
+    #[cfg(test)]
+    pub(crate) fn fake(respond: fn() -> Response<Body>) -> Self {
+        Self(BoxCloneSyncService::new(service_fn(move |_| {
+            std::future::ready(Ok(respond()))
+        })))
+    }
+
     pub(crate) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
         self.0.clone().oneshot(request).await
     }

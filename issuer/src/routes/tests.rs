@@ -10,6 +10,7 @@ mod exchange;
 mod gateway;
 mod http;
 mod logout;
+mod simulation;
 mod sudo;
 mod web;
 

@@ -1,27 +1,33 @@
 //! A fake API server for tests. It checks resource versions and preconditions, and serves watches.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
-use std::pin::Pin;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
+use axum::body::{Body, Bytes};
+use futures_util::stream;
 use gatepass_api::revocation::{PLURAL, Revocation};
 use gatepass_core::policy::revocation::RevocationCache;
 use http_body_util::BodyExt as _;
-use hyper::body::{Body, Bytes, Frame};
 use hyper::{Request, Response};
 use kube::Client;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 
 use super::{Store, WATCH_TIMEOUT};
 use crate::clock::Clock;
 
+/// A network link to the server. Clones share the link.
 #[derive(Clone, Default)]
-pub(crate) struct FakeApiServer(Arc<Mutex<FakeState>>);
+pub(crate) struct FakeApiServer {
+    state: Arc<Mutex<FakeState>>,
+    is_cut_off: Arc<AtomicBool>,
+}
 
 #[derive(Default)]
 pub(crate) struct FakeState {
@@ -30,7 +36,8 @@ pub(crate) struct FakeState {
     pub(crate) version: u64,
     pub(crate) requests: Vec<String>,
     /// Watch events, each with its resource version.
-    events: Vec<(u64, Value)>,
+    events: Vec<(u64, Bytes)>,
+    new_event: watch::Sender<()>,
     /// The number of upcoming PUT and DELETE requests for which another client updates the object first.
     pub(crate) conflicts: usize,
     /// Fails every request except watches, like an API server that cannot reach etcd.
@@ -48,40 +55,37 @@ pub(crate) struct FakeState {
     pub(crate) clock_skew: i64,
 }
 
-/// A body that ends either cleanly or with an error.
-pub(crate) struct Frames(VecDeque<Result<Bytes, &'static str>>);
-
-impl Body for Frames {
-    type Data = Bytes;
-    type Error = &'static str;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, &'static str>>> {
-        Poll::Ready(self.0.pop_front().map(|chunk| chunk.map(Frame::data)))
-    }
-}
-
 impl FakeState {
     pub(crate) fn insert(&mut self, name: &str, mut object: Value) -> Value {
-        self.version += 1;
-        object["metadata"]["resourceVersion"] = self.version.to_string().into();
         object["metadata"]["uid"] = name.into();
-        object["metadata"]["creationTimestamp"] = "2026-09-21T14:13:20Z".into();
+        object["metadata"]["creationTimestamp"] = match (self.objects.get(name), &self.clock) {
+            (Some(old), _) => old["metadata"]["creationTimestamp"].clone(),
+            (None, Some(clock)) => clock().add_seconds(-self.clock_skew).to_rfc3339().into(),
+            (None, None) => "2026-09-21T14:13:20Z".into(),
+        };
+        self.publish("MODIFIED", &mut object);
         self.objects.insert(name.to_owned(), object.clone());
-        self.events
-            .push((self.version, json!({"type": "MODIFIED", "object": object})));
         object
     }
 
     pub(crate) fn delete(&mut self, name: &str) -> Value {
         let mut object = self.objects.remove(name).unwrap();
+        self.publish("DELETED", &mut object);
+        object
+    }
+
+    /// Gives the object the next resource version, and sends it to the watches.
+    fn publish(&mut self, kind: &str, object: &mut Value) {
         self.version += 1;
         object["metadata"]["resourceVersion"] = self.version.to_string().into();
-        self.events
-            .push((self.version, json!({"type": "DELETED", "object": object})));
-        object
+        let event = json!({"type": kind, "object": object});
+        self.events.push((self.version, format!("{event}\n").into()));
+        self.new_event.send_replace(());
+    }
+
+    fn event_after(&self, version: u64) -> Option<(u64, Bytes)> {
+        let index = self.events.partition_point(|(other, _)| *other <= version);
+        self.events.get(index).cloned()
     }
 
     /// The value of the `Date` header, in the format that Go's HTTP server uses.
@@ -91,25 +95,7 @@ impl FakeState {
         Some(time.format(&Rfc2822).unwrap().replace("+0000", "GMT"))
     }
 
-    /// Returns the events after the resource version in `query`.
-    fn watch_body(&self, query: &str) -> Frames {
-        let mut parameters = url::form_urlencoded::parse(query.as_bytes());
-        let (_, version) = parameters.find(|(name, _)| name == "resourceVersion").unwrap();
-        let version: u64 = version.parse().unwrap();
-        let newer_events = self
-            .events
-            .iter()
-            .filter(|(event_version, _)| *event_version > version);
-        let mut frames: VecDeque<_> = newer_events
-            .map(|(_, event)| Ok(format!("{event}\n").into()))
-            .collect();
-        if self.interrupts_watches {
-            frames.push_back(Err("connection reset"));
-        }
-        Frames(frames)
-    }
-
-    fn respond(&mut self, method: &str, path: &str, body: &[u8]) -> (u16, Value) {
+    fn respond(&mut self, method: &str, path: &str, query: &str, body: &[u8]) -> (u16, Value) {
         if self.broken {
             return failure_status(500, "revocations are broken");
         }
@@ -121,7 +107,14 @@ impl FakeState {
         match (method, existing) {
             ("GET", _) if name == PLURAL || name == "sudorequests" => {
                 let is_listed = |object: &&Value| (object["kind"] == "SudoRequest") == (name != PLURAL);
-                let items: Vec<_> = self.objects.values().filter(is_listed).collect();
+                let selector = parameter(query, "fieldSelector");
+                let is_selected = |name| {
+                    selector
+                        .as_ref()
+                        .is_none_or(|selector| *selector == format!("metadata.name={name}"))
+                };
+                let selected = self.objects.iter().filter(|(name, _)| is_selected(*name));
+                let items: Vec<_> = selected.map(|(_, object)| object).filter(is_listed).collect();
                 (
                     200,
                     json!({"metadata": {"resourceVersion": self.version.to_string()}, "items": items}),
@@ -177,6 +170,11 @@ impl FakeState {
     }
 }
 
+fn parameter(query: &str, name: &str) -> Option<String> {
+    let mut parameters = url::form_urlencoded::parse(query.as_bytes());
+    Some(parameters.find(|(other, _)| other == name)?.1.into_owned())
+}
+
 /// Applies a merge patch to the status, whose fields are all lists.
 pub(crate) fn merge_status(object: &mut Value, patch: &Value) {
     for (field, value) in patch["status"].as_object().unwrap() {
@@ -207,24 +205,27 @@ impl FakeApiServer {
                 let (head, body) = request.into_parts();
                 let query = head.uri.query().unwrap_or_default();
                 let is_watch = query.contains("watch=true");
+                if server.is_cut_off.load(Ordering::Relaxed) {
+                    return Err(io::Error::from(io::ErrorKind::ConnectionRefused));
+                }
                 if server.state().initializing && (is_watch || query.contains("Selector=")) {
                     let (code, status) = failure_status(429, "storage is (re)initializing");
-                    let body = Frames([Ok(status.to_string().into())].into());
+                    let body = Body::from(status.to_string());
                     return Ok(Response::builder().status(code).body(body).unwrap());
                 }
                 if is_watch {
-                    tokio::time::sleep(Duration::from_secs(WATCH_TIMEOUT.into())).await;
-                    let body = server.state().watch_body(query);
-                    return Ok::<_, Infallible>(Response::new(body));
+                    let version = parameter(query, "resourceVersion").unwrap().parse().unwrap();
+                    return Ok(Response::new(server.watch(version)));
                 }
                 let body = body.collect().await.unwrap().to_bytes();
                 let is_slow = head.method == "GET" && server.state().slow;
                 if is_slow {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
-                let (status, response) = server
-                    .state()
-                    .respond(head.method.as_str(), head.uri.path(), &body);
+                let (status, response) =
+                    server
+                        .state()
+                        .respond(head.method.as_str(), head.uri.path(), query, &body);
                 if is_slow {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
@@ -232,7 +233,7 @@ impl FakeApiServer {
                     let gate = Arc::clone(&server.state().create_gate);
                     drop(gate.lock().await);
                 }
-                let body = Frames([Ok(response.to_string().into())].into());
+                let body = Body::from(response.to_string());
                 let mut response = Response::builder().status(status);
                 if let Some(date) = server.state().date() {
                     response = response.header("date", date);
@@ -243,8 +244,43 @@ impl FakeApiServer {
         Client::new(service, "default")
     }
 
+    /// Streams the events after `version` as they happen, until the watch times out.
+    fn watch(self, version: u64) -> Body {
+        let deadline = Instant::now() + Duration::from_secs(WATCH_TIMEOUT.into());
+        let next_event = move |(server, version): (Self, u64)| async move {
+            let mut new_event = server.state().new_event.subscribe();
+            while !server.is_cut_off.load(Ordering::Relaxed) {
+                let event = server.state().event_after(version);
+                if let Some((version, event)) = event {
+                    return Ok(Some((event, (server, version))));
+                }
+                if !matches!(timeout_at(deadline, new_event.changed()).await, Ok(Ok(()))) {
+                    break;
+                }
+            }
+            if server.is_cut_off.load(Ordering::Relaxed) || server.state().interrupts_watches {
+                return Err(io::Error::from(io::ErrorKind::ConnectionReset));
+            }
+            Ok(None)
+        };
+        Body::from_stream(stream::try_unfold((self, version), next_event))
+    }
+
+    /// Another link to the same server.
+    pub(crate) fn new_link(&self) -> Self {
+        Self {
+            state: Arc::clone(&self.state),
+            is_cut_off: Arc::default(),
+        }
+    }
+
+    /// Makes all requests and watches on this link fail, or work again.
+    pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
+        self.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+    }
+
     pub(crate) fn state(&self) -> MutexGuard<'_, FakeState> {
-        self.0.lock().unwrap()
+        self.state.lock().unwrap()
     }
 
     /// All revocations, sorted by name.

@@ -1,0 +1,175 @@
+//! The events of a history. `Debug` prints an event as Rust, and `Display` in words.
+
+use std::fmt;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum User {
+    Ann,
+    Bob,
+    /// Her account is at the second provider, and has the same UID as Ann's.
+    Kim,
+}
+
+impl User {
+    pub(super) const ALL: [Self; 3] = [Self::Ann, Self::Bob, Self::Kim];
+
+    /// The `sub` claim, which both providers also map to the UID.
+    pub(super) fn uid(self) -> &'static str {
+        if self == Self::Bob { "2" } else { "1" }
+    }
+
+    /// The usernames that the account can have. It starts with the first.
+    pub(super) fn names(self) -> &'static [&'static str] {
+        match self {
+            Self::Ann => &["idp:ann", "idp:zoe", "idp:max", "idp:bob"],
+            Self::Bob => &["idp:bob", "idp:max", "idp:ann"],
+            Self::Kim => &["other:kim", "other:kai"],
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Device {
+    Laptop,
+    Desktop,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Cluster {
+    /// Has `gateway.streams.requireRenewal`.
+    North,
+    South,
+}
+
+impl Cluster {
+    pub(super) const ALL: [Self; 2] = [Self::North, Self::South];
+
+    pub(super) fn replicas(self) -> [Replica; 2] {
+        [Replica(self, 0), Replica(self, 1)]
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Machine(pub(super) User, pub(super) Device);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Replica(pub(super) Cluster, pub(super) usize);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Selection {
+    Only(Cluster),
+    Everywhere,
+}
+
+impl Selection {
+    pub(super) fn clusters(self) -> Vec<Cluster> {
+        match self {
+            Self::Only(cluster) => vec![cluster],
+            Self::Everywhere => Cluster::ALL.into(),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Target {
+    Name(&'static str),
+    Subject(User),
+    Uid(User),
+    Group(&'static str),
+    /// The session of the machine's latest certificate.
+    Session(Machine),
+    /// The machine's latest certificate.
+    Certificate(Machine),
+}
+
+/// Something that happens. It has no effect if it is impossible, as a renewal is without a session. Durations are in seconds.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Event {
+    LogIn(Machine, Replica),
+    Renew(Machine, Replica),
+    RenewWithOldToken(Machine, Replica),
+    OpenStream(Machine, Replica),
+    /// The machine keeps its session and credentials, as an attacker with a copy would.
+    LogOut(Machine, Replica),
+    Rename(User, &'static str),
+    Join(User, &'static str),
+    Leave(User, &'static str),
+    Disable(User),
+    Revoke(Target, Selection, i64),
+    Block(Target, Selection, i64),
+    Retry,
+    Unrevoke(Target, Selection),
+    Restart(Replica),
+    CutOff(Replica),
+    Reconnect(Replica),
+    Wait(i64),
+}
+
+impl fmt::Display for Event {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::LogIn(machine, replica) => write!(f, "{machine} logs in at {replica}"),
+            Self::Renew(machine, replica) => {
+                write!(f, "{machine} refreshes its ID token, and renews at {replica}")
+            }
+            Self::RenewWithOldToken(machine, replica) => {
+                write!(f, "{machine} renews at {replica} with the ID token that it has")
+            }
+            Self::OpenStream(machine, replica) => write!(f, "{machine} opens a stream at {replica}"),
+            Self::LogOut(machine, replica) => write!(f, "{machine} logs out at {replica}"),
+            Self::Rename(user, name) => write!(f, "{user:?}'s account is renamed to {name}"),
+            Self::Join(user, group) => write!(f, "{user:?} joins the group {group}"),
+            Self::Leave(user, group) => write!(f, "{user:?} leaves the group {group}"),
+            Self::Disable(user) => write!(f, "{user:?}'s account is disabled"),
+            Self::Revoke(target, selection, seconds) => {
+                write!(f, "the operator revokes {target} {selection} for {seconds} s")
+            }
+            Self::Block(target, selection, seconds) => {
+                write!(f, "the operator blocks {target} {selection} for {seconds} s")
+            }
+            Self::Retry => write!(
+                f,
+                "the operator runs the retry command that `revoke` last printed"
+            ),
+            Self::Unrevoke(target, selection) => write!(f, "the operator unrevokes {target} {selection}"),
+            Self::Restart(replica) => write!(f, "{replica} restarts"),
+            Self::CutOff(replica) => write!(f, "{replica} can no longer read revocations"),
+            Self::Reconnect(replica) => write!(f, "{replica} can read revocations again"),
+            Self::Wait(seconds) => write!(f, "{seconds} s pass"),
+        }
+    }
+}
+
+impl fmt::Display for Machine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}'s {}", self.0, format!("{:?}", self.1).to_lowercase())
+    }
+}
+
+impl fmt::Display for Replica {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}'s replica {}", self.0, self.1)
+    }
+}
+
+impl fmt::Display for Selection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Only(cluster) => write!(f, "in {cluster:?}"),
+            Self::Everywhere => write!(f, "in all clusters"),
+        }
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Name(name) => write!(f, "the username {name}"),
+            Self::Subject(user) => write!(f, "{user:?}'s subject"),
+            Self::Uid(user) => write!(f, "the UID {}", user.uid()),
+            Self::Group(group) => write!(f, "the group {group}"),
+            Self::Session(machine) => write!(f, "the session of {machine}"),
+            Self::Certificate(machine) => write!(f, "the certificate of {machine}"),
+        }
+    }
+}

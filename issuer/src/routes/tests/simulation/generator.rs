@@ -1,0 +1,193 @@
+//! Generates histories. Most events concern a user, a name or a replica that an earlier one did, because faults lie where events meet.
+
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::strategy::Union;
+use proptest_state_machine::ReferenceStateMachine;
+
+use super::event::{Cluster, Device, Event, Machine, Replica, Selection, Target, User};
+
+/// The durations of revocations, in seconds.
+pub(super) const SHORT: i64 = 180;
+pub(super) const LONG: i64 = 30 * 24 * 3600;
+/// Each wait passes another limit of the manual.
+const WAITS: [i64; 10] = [5, 12, 40, 70, 200, 200, 200, 400, 660, 12 * 3600];
+const GROUPS: [&str; 2] = ["dev", "oncall"];
+
+/// The events so far, and the themes that this history has. Leaving out whole themes makes long chains of the others more likely.
+#[derive(Clone, Debug)]
+pub(super) struct Generator {
+    themes: Themes,
+    events: Vec<Event>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Themes {
+    names: bool,
+    streams: bool,
+    other_targets: bool,
+    restarts: bool,
+    outages: bool,
+}
+
+impl ReferenceStateMachine for Generator {
+    type State = Self;
+    type Transition = Event;
+
+    fn init_state() -> BoxedStrategy<Self> {
+        let generator = |[names, streams, other_targets, restarts, outages]: [bool; 5]| Self {
+            themes: Themes {
+                names: names || !streams,
+                streams,
+                other_targets,
+                restarts,
+                outages,
+            },
+            events: Vec::new(),
+        };
+        any::<[bool; 5]>().prop_map(generator).no_shrink().boxed()
+    }
+
+    fn transitions(state: &Self) -> BoxedStrategy<Event> {
+        let choices = state.choices().into_iter().filter(|(weight, _)| *weight > 0);
+        Union::new_weighted(choices.collect()).no_shrink().boxed()
+    }
+
+    fn apply(mut state: Self, event: &Event) -> Self {
+        state.events.push(*event);
+        state
+    }
+}
+
+impl Generator {
+    /// The possible next events, each with its weight.
+    fn choices(&self) -> Vec<(u32, BoxedStrategy<Event>)> {
+        let log_in =
+            |user| (machine(user), replica()).prop_map(|(machine, replica)| Event::LogIn(machine, replica));
+        let logins = self.earlier(|event| match event {
+            Event::LogIn(machine, replica) => Some((machine, replica)),
+            _ => None,
+        });
+        let Some(logins) = logins else {
+            return vec![(1, log_in(user()).boxed())];
+        };
+        let client = prop_oneof![3 => logins.clone(), 1 => (logins.clone().prop_map(|(machine, _)| machine), replica())].boxed();
+        let by_client = |event: fn(Machine, Replica) -> Event| {
+            client
+                .clone()
+                .prop_map(move |(machine, replica)| event(machine, replica))
+                .boxed()
+        };
+        let at_replica = |event: fn(Replica) -> Event| {
+            client
+                .clone()
+                .prop_map(move |(_, replica)| event(replica))
+                .boxed()
+        };
+        let in_group = |event: fn(User, &'static str) -> Event| {
+            (user(), select(&GROUPS[..]))
+                .prop_map(move |(user, group)| event(user, group))
+                .boxed()
+        };
+        let rename =
+            user().prop_flat_map(|user| select(user.names()).prop_map(move |name| Event::Rename(user, name)));
+        let name =
+            user().prop_flat_map(|user| prop_oneof![3 => Just(user.names()[0]), 1 => select(user.names())]);
+        let name = name.prop_map(Target::Name).boxed();
+        let blockable = prop_oneof![
+            user().prop_map(Target::Subject),
+            user().prop_map(Target::Uid),
+            select(&GROUPS[..]).prop_map(Target::Group)
+        ]
+        .boxed();
+        let any_target = prop_oneof![
+            name.clone(),
+            blockable.clone(),
+            logins.clone().prop_map(|(machine, _)| Target::Session(machine)),
+            logins.prop_map(|(machine, _)| Target::Certificate(machine)),
+        ];
+        let Themes {
+            names,
+            streams,
+            other_targets,
+            restarts,
+            outages,
+        } = self.themes;
+        let [names, streams, other_targets, restarts, outages] =
+            [names, streams, other_targets, restarts, outages].map(u32::from);
+        let mut choices = vec![
+            (6, log_in(user()).boxed()),
+            (1 + 2 * streams, by_client(Event::Renew)),
+            (1 + 4 * streams, by_client(Event::RenewWithOldToken)),
+            (1 + 8 * streams, by_client(Event::OpenStream)),
+            (other_targets, by_client(Event::LogOut)),
+            (1 + 4 * names, rename.boxed()),
+            (3 * streams, in_group(Event::Join)),
+            (2 * streams, in_group(Event::Leave)),
+            (streams * other_targets, user().prop_map(Event::Disable).boxed()),
+            (3 * names, command(name, Event::Block)),
+            (other_targets, command(blockable, Event::Block)),
+            (3 * other_targets, command(any_target.boxed(), Event::Revoke)),
+            (2 * outages * names, Just(Event::Retry).boxed()),
+            (4 * restarts, at_replica(Event::Restart)),
+            (4 * outages, at_replica(Event::CutOff)),
+            (3, select(&WAITS[..]).prop_map(Event::Wait).boxed()),
+        ];
+        if let Some(Event::Rename(user, _) | Event::Join(user, _) | Event::Leave(user, _)) =
+            self.events.last()
+        {
+            choices.push((25, log_in(Just(*user).boxed()).boxed()));
+        }
+        let repeats = self.earlier(|event| match event {
+            Event::Block(target, selection, SHORT) => Some(Event::Block(target, selection, LONG)),
+            _ => None,
+        });
+        let has_just_restarted = matches!(self.events.last(), Some(Event::Restart(_)));
+        choices.extend(repeats.map(|repeats| (if has_just_restarted { 20 } else { 1 }, repeats)));
+        let reversals = self.earlier(|event| match event {
+            Event::Revoke(target, selection, _) | Event::Block(target, selection, _) => {
+                Some(Event::Unrevoke(target, selection))
+            }
+            Event::CutOff(replica) => Some(Event::Reconnect(replica)),
+            _ => None,
+        });
+        choices.extend(reversals.map(|reversals| (2 + 3 * outages, reversals)));
+        choices
+    }
+
+    /// Chooses among the values that `pick` finds in the events so far, if there are any.
+    fn earlier<T: Clone + std::fmt::Debug + 'static>(
+        &self,
+        pick: impl Fn(Event) -> Option<T>,
+    ) -> Option<BoxedStrategy<T>> {
+        let values: Vec<_> = self.events.iter().copied().filter_map(pick).collect();
+        (!values.is_empty()).then(|| select(values).boxed())
+    }
+}
+
+fn command(
+    target: BoxedStrategy<Target>,
+    event: fn(Target, Selection, i64) -> Event,
+) -> BoxedStrategy<Event> {
+    let selection = prop_oneof![Just(Selection::Everywhere), cluster().prop_map(Selection::Only)];
+    let arguments = (target, selection, select(&[SHORT, LONG][..]));
+    arguments
+        .prop_map(move |(target, selection, seconds)| event(target, selection, seconds))
+        .boxed()
+}
+
+fn user() -> BoxedStrategy<User> {
+    select(&[User::Ann, User::Ann, User::Ann, User::Ann, User::Bob, User::Kim][..]).boxed()
+}
+
+fn machine(user: BoxedStrategy<User>) -> impl Strategy<Value = Machine> {
+    (user, select(&[Device::Laptop, Device::Desktop][..])).prop_map(|(user, device)| Machine(user, device))
+}
+
+fn cluster() -> impl Strategy<Value = Cluster> {
+    select(&[Cluster::North, Cluster::North, Cluster::South][..])
+}
+
+fn replica() -> impl Strategy<Value = Replica> {
+    (cluster(), select(&[0, 0, 1][..])).prop_map(|(cluster, index)| Replica(cluster, index))
+}

@@ -1,0 +1,374 @@
+//! Applies each event to both the world and the model, and compares them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+
+use fakes::ClientSession;
+use gatepass_api::revocation::spread::ReportedAccount;
+use gatepass_api::revocation::{self as api, Subject};
+
+use super::event::{Cluster, Event, Machine, Replica, Selection, Target, User};
+use super::model::{Accounts, Claims, Command, Credential, Model, Revoked, Session, Stream, Truth};
+use super::world::{OpenStream, Token, World, provider};
+
+/// How often the model gave each verdict, by the kind of check.
+pub(super) type Tally = BTreeMap<(&'static str, Truth), u64>;
+
+/// A user's account at the identity provider.
+struct Account {
+    name: &'static str,
+    groups: BTreeSet<&'static str>,
+    is_disabled: bool,
+}
+
+/// A `revoke` command, for the model and for the world.
+struct Revoke {
+    command: Command,
+    target: api::Target,
+    accounts: Vec<ReportedAccount>,
+}
+
+pub(super) struct History {
+    world: World,
+    model: Model,
+    accounts: [Account; User::ALL.len()],
+    sessions: BTreeMap<Machine, (Session, ClientSession)>,
+    credentials: Vec<(Credential, Token)>,
+    streams: Vec<(Stream, OpenStream)>,
+    retry: Option<Revoke>,
+    judge: Judge,
+}
+
+#[derive(Default)]
+struct Judge {
+    tally: Tally,
+}
+
+impl Judge {
+    fn check(
+        &mut self,
+        kind: &'static str,
+        subject: impl Display,
+        expected: Truth,
+        is_refused: bool,
+    ) -> Result<(), String> {
+        *self.tally.entry((kind, expected)).or_default() += 1;
+        match (expected, is_refused) {
+            (Truth::Yes, false) => Err(format!("the {kind} {subject} works, but must be refused")),
+            (Truth::No, true) => Err(format!("the {kind} {subject} is refused, but must work")),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl History {
+    pub(super) async fn new() -> Self {
+        let mut world = World::new();
+        world.wait(1).await;
+        Self {
+            world,
+            model: Model::default(),
+            accounts: User::ALL.map(|user| Account {
+                name: user.names()[0],
+                groups: BTreeSet::new(),
+                is_disabled: false,
+            }),
+            sessions: BTreeMap::new(),
+            credentials: Vec::new(),
+            streams: Vec::new(),
+            retry: None,
+            judge: Judge::default(),
+        }
+    }
+
+    pub(super) fn into_tally(self) -> Tally {
+        self.judge.tally
+    }
+
+    /// Applies an event, lets a second pass, and checks every credential and stream.
+    pub(super) async fn step(&mut self, event: Event) -> Result<(), String> {
+        self.model.now = self.world.now();
+        self.apply(event).await?;
+        self.world.wait(1).await;
+        self.model.now = self.world.now();
+        for (credential, token) in &self.credentials {
+            for replica in credential.cluster.replicas() {
+                let subject = format_args!("of {} at {replica}", credential.session.machine);
+                let expected = self.model.refuses_request(credential, replica);
+                self.judge.check(
+                    "credential",
+                    subject,
+                    expected,
+                    self.world.would_refuse(token, replica),
+                )?;
+            }
+        }
+        for (stream, open) in &self.streams {
+            let subject = format_args!("of {} at {}", stream.credential.session.machine, stream.replica);
+            self.judge
+                .check("stream", subject, self.model.closes(stream), open.is_closed())?;
+        }
+        self.streams.retain(|(_, open)| !open.is_closed());
+        Ok(())
+    }
+
+    async fn apply(&mut self, event: Event) -> Result<(), String> {
+        match event {
+            Event::LogIn(machine, replica) => {
+                if let Some(claims) = self.new_claims(machine.0) {
+                    let now = self.model.now;
+                    let session = Session {
+                        machine,
+                        login_time: now,
+                        claims,
+                    };
+                    self.sessions
+                        .insert(machine, (session, ClientSession::new(now.unsigned_abs())));
+                    self.request_certificate(machine, replica).await?;
+                }
+            }
+            Event::Renew(machine, replica) => {
+                if let Some((claims, (session, _))) =
+                    self.new_claims(machine.0).zip(self.sessions.get_mut(&machine))
+                {
+                    session.claims = claims;
+                    self.request_certificate(machine, replica).await?;
+                }
+            }
+            Event::RenewWithOldToken(machine, replica) => self.request_certificate(machine, replica).await?,
+            Event::OpenStream(machine, replica) => self.open_stream(machine, replica).await?,
+            Event::LogOut(machine, replica) => self.log_out(machine, replica).await?,
+            Event::Rename(user, name) => {
+                if self.accounts.iter().all(|account| account.name != name) {
+                    self.accounts[user as usize].name = name;
+                }
+            }
+            // The second provider has no groups.
+            Event::Join(User::Kim, _) => {}
+            Event::Join(user, group) => drop(self.accounts[user as usize].groups.insert(group)),
+            Event::Leave(user, group) => drop(self.accounts[user as usize].groups.remove(group)),
+            Event::Disable(user) => self.accounts[user as usize].is_disabled = true,
+            Event::Revoke(target, selection, seconds) | Event::Block(target, selection, seconds) => {
+                if let Some((revoked, target)) = self.resolve(target, selection) {
+                    let command = Command {
+                        target: revoked,
+                        is_block: matches!(event, Event::Block(..)),
+                        seconds,
+                        clusters: selection.clusters(),
+                        accounts: Accounts::default(),
+                    };
+                    self.revoke(Revoke {
+                        command,
+                        target,
+                        accounts: Vec::new(),
+                    })
+                    .await?;
+                }
+            }
+            Event::Retry => {
+                if let Some(retry) = self.retry.take() {
+                    self.revoke(retry).await?;
+                }
+            }
+            Event::Unrevoke(target, selection) => {
+                if let Some((revoked, target)) = self.resolve(target, selection) {
+                    for cluster in self.reachable(&selection.clusters()) {
+                        self.model.unrevoke(revoked, cluster);
+                        self.world.unrevoke(&target, cluster);
+                    }
+                }
+            }
+            Event::Restart(replica) => {
+                self.streams.retain(|(stream, _)| stream.replica != replica);
+                self.model.restart(replica);
+                self.world.restart(replica);
+            }
+            Event::CutOff(replica) | Event::Reconnect(replica) => {
+                let is_cut_off = matches!(event, Event::CutOff(_));
+                self.model.set_cut_off(replica, is_cut_off);
+                self.world.set_cut_off(replica, is_cut_off);
+            }
+            Event::Wait(seconds) => self.world.wait(seconds).await,
+        }
+        Ok(())
+    }
+
+    /// The claims of a new ID token, unless the provider refuses.
+    fn new_claims(&self, user: User) -> Option<Claims> {
+        let account = &self.accounts[user as usize];
+        (!account.is_disabled).then(|| Claims {
+            user,
+            name: account.name,
+            groups: account.groups.clone(),
+            issued_at: self.model.now,
+        })
+    }
+
+    /// Gets a certificate, and renews the machine's streams with it where that is required.
+    async fn request_certificate(&mut self, machine: Machine, replica: Replica) -> Result<(), String> {
+        let Some((session, key)) = self.sessions.get(&machine) else {
+            return Ok(());
+        };
+        let token = self
+            .world
+            .request_certificate(key, &session.claims, replica)
+            .await;
+        let expected = self.model.refuses_issuance(session, replica);
+        self.judge.check(
+            "certificate request",
+            format_args!("of {machine}"),
+            expected,
+            token.is_none(),
+        )?;
+        self.model.request_certificate(session, replica, token.is_some());
+        let Some(token) = token else { return Ok(()) };
+        let credential = Credential {
+            id: self.credentials.len(),
+            cluster: replica.0,
+            session: session.clone(),
+            issued_at: self.model.now,
+        };
+        if replica.0 == Cluster::North {
+            for replica in Cluster::North.replicas() {
+                let is_accepted = self.world.renew_streams(&token, replica).await;
+                if self.model.is_connected(replica) {
+                    let expected = self.model.refuses_request(&credential, replica);
+                    self.judge.check(
+                        "renewal",
+                        format_args!("of {machine} at {replica}"),
+                        expected,
+                        !is_accepted,
+                    )?;
+                }
+                if is_accepted {
+                    self.compare_streams(&credential, replica, true);
+                }
+            }
+        }
+        self.credentials.push((credential, token));
+        Ok(())
+    }
+
+    async fn open_stream(&mut self, machine: Machine, replica: Replica) -> Result<(), String> {
+        let Some((credential, token)) = self.latest_credential(machine, &[replica.0]) else {
+            return Ok(());
+        };
+        let open = self.world.open_stream(token, replica).await;
+        let credential = credential.clone();
+        let expected = self.model.refuses_request(&credential, replica);
+        self.judge.check(
+            "new stream",
+            format_args!("of {machine}"),
+            expected,
+            open.is_none(),
+        )?;
+        self.model.present(&credential, replica);
+        if let Some(open) = open {
+            self.compare_streams(&credential, replica, false);
+            self.streams.push((Stream::new(credential, replica), open));
+        }
+        Ok(())
+    }
+
+    fn compare_streams(&mut self, credential: &Credential, replica: Replica, is_renewal: bool) {
+        for (stream, _) in self
+            .streams
+            .iter_mut()
+            .filter(|(stream, _)| stream.replica == replica)
+        {
+            stream.compare_with(credential, is_renewal);
+        }
+    }
+
+    async fn log_out(&mut self, machine: Machine, replica: Replica) -> Result<(), String> {
+        let Some((session, key)) = self.sessions.get(&machine) else {
+            return Ok(());
+        };
+        let has_succeeded = self.world.log_out(key, &session.claims, replica).await;
+        if has_succeeded {
+            self.model.log_out(session, replica.0);
+        }
+        self.judge.check(
+            "logout",
+            format_args!("of {machine}"),
+            self.model.refuses_logout(replica),
+            !has_succeeded,
+        )
+    }
+
+    async fn revoke(&mut self, revoke: Revoke) -> Result<(), String> {
+        let Revoke {
+            mut command,
+            target,
+            accounts,
+        } = revoke;
+        let reachable = self.reachable(&command.clusters);
+        let (failed, accounts) = self
+            .world
+            .revoke(
+                target.clone(),
+                command.is_block,
+                command.seconds,
+                &reachable,
+                &accounts,
+            )
+            .await;
+        let has_succeeded = failed.is_empty() && reachable == command.clusters;
+        let expected;
+        (expected, command.accounts) = self.model.revoke(&command, has_succeeded);
+        command
+            .clusters
+            .retain(|cluster| failed.contains(cluster) || !reachable.contains(cluster));
+        if !has_succeeded {
+            self.retry = Some(Revoke {
+                command,
+                target,
+                accounts,
+            });
+        }
+        self.judge.check("command", "`revoke`", expected, !has_succeeded)
+    }
+
+    fn reachable(&self, clusters: &[Cluster]) -> Vec<Cluster> {
+        let clusters = clusters.iter().copied();
+        clusters
+            .filter(|cluster| self.model.is_reachable(*cluster))
+            .collect()
+    }
+
+    fn latest_credential(&self, machine: Machine, clusters: &[Cluster]) -> Option<&(Credential, Token)> {
+        let mut credentials = self.credentials.iter();
+        credentials.rfind(|(credential, _)| {
+            credential.session.machine == machine && clusters.contains(&credential.cluster)
+        })
+    }
+
+    /// The target for the model and for the world; `None` if the machine has no certificate.
+    fn resolve(&self, target: Target, selection: Selection) -> Option<(Revoked, api::Target)> {
+        Some(match target {
+            Target::Name(name) => (Revoked::Name(name), api::Target::User(name.into())),
+            Target::Uid(user) => (Revoked::Uid(user.uid()), api::Target::Uid(user.uid().into())),
+            Target::Group(group) => (Revoked::Group(group), api::Target::Group(group.into())),
+            Target::Subject(user) => {
+                let subject = Subject {
+                    issuer: provider(user).issuer().into(),
+                    subject: user.uid().into(),
+                };
+                (Revoked::Subject(user), api::Target::Subject(subject))
+            }
+            Target::Session(machine) => {
+                let (credential, token) = self.latest_credential(machine, &selection.clusters())?;
+                let id = token.verified.session_id().into();
+                (
+                    Revoked::Session(credential.cluster, credential.session.login_time),
+                    api::Target::Session(id),
+                )
+            }
+            Target::Certificate(machine) => {
+                let (credential, token) = self.latest_credential(machine, &selection.clusters())?;
+                let id = token.verified.credential_id.clone();
+                (Revoked::Credential(credential.id), api::Target::CredentialId(id))
+            }
+        })
+    }
+}

@@ -1,0 +1,455 @@
+//! Who must be refused and who must keep working, according to the manual. It uses no product code. Each rule names its section in
+//! `docs/revocation.md`, `docs/reference/revocations.md` or `docs/reference/limits.md`. Times are Unix seconds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{BitAnd, BitOr, Not};
+
+use super::event::{Cluster, Machine, Replica, User};
+
+const CERTIFICATE_TTL: i64 = 600;
+const MAX_TOKEN_AGE: i64 = 600;
+const MAX_SESSION_AGE: i64 = 12 * 3600;
+const RENEWAL_GRACE: i64 = 30;
+const CLOCK_LEEWAY: i64 = 30;
+
+/// Three-valued logic. `Maybe` means that the manual allows both outcomes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Truth {
+    #[default]
+    No,
+    Maybe,
+    Yes,
+}
+
+use Truth::{Maybe, No, Yes};
+
+/// The claims of an ID token.
+#[derive(Clone, Debug)]
+pub(super) struct Claims {
+    pub(super) user: User,
+    pub(super) name: &'static str,
+    pub(super) groups: BTreeSet<&'static str>,
+    pub(super) issued_at: i64,
+}
+
+/// A login, with its latest ID token.
+#[derive(Clone, Debug)]
+pub(super) struct Session {
+    pub(super) machine: Machine,
+    /// Also identifies the session, because at most one event happens in a second.
+    pub(super) login_time: i64,
+    pub(super) claims: Claims,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Credential {
+    pub(super) id: usize,
+    pub(super) cluster: Cluster,
+    /// The session as it was at issuance.
+    pub(super) session: Session,
+    pub(super) issued_at: i64,
+}
+
+#[derive(Debug)]
+pub(super) struct Stream {
+    pub(super) credential: Credential,
+    pub(super) replica: Replica,
+    renewed_until: i64,
+    has_lost_permissions: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Revoked {
+    Name(&'static str),
+    Subject(User),
+    Uid(&'static str),
+    Group(&'static str),
+    Session(Cluster, i64),
+    Credential(usize),
+}
+
+/// For each user, whether a block extends to their account.
+pub(super) type Accounts = [Truth; User::ALL.len()];
+
+#[derive(Clone, Debug)]
+pub(super) struct Command {
+    pub(super) target: Revoked,
+    pub(super) is_block: bool,
+    pub(super) seconds: i64,
+    pub(super) clusters: Vec<Cluster>,
+    /// The accounts that a retry carries.
+    pub(super) accounts: Accounts,
+}
+
+#[derive(Debug)]
+struct Revocation {
+    cluster: Cluster,
+    target: Revoked,
+    is_block: bool,
+    created_at: i64,
+    expires_at: i64,
+    accounts: Accounts,
+}
+
+/// A replica has received these claims, in an ID token or a credential.
+#[derive(Debug)]
+struct Sighting {
+    replica: Replica,
+    claims: Claims,
+    /// `false` if the replica need not have recorded it, or has restarted since.
+    is_remembered: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Outage {
+    Since(i64),
+    EndedAt(i64),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Model {
+    pub(super) now: i64,
+    revocations: Vec<Revocation>,
+    sightings: Vec<Sighting>,
+    outages: BTreeMap<Replica, Outage>,
+}
+
+/// Verdicts.
+impl Model {
+    /// Whether a replica refuses to issue a certificate. *How long access lasts.*
+    pub(super) fn refuses_issuance(&self, session: &Session, replica: Replica) -> Truth {
+        let is_revoked = self.is_revoked(session, replica.0, None);
+        // *The failure policy*: the replica enforces the revocations that it already knows.
+        let is_revoked = if self.is_connected(replica) {
+            is_revoked
+        } else {
+            Maybe
+        };
+        is_revoked | self.is_too_old(session)
+    }
+
+    /// Whether a replica refuses a new request. *Enforcement.*
+    pub(super) fn refuses_request(&self, credential: &Credential, replica: Replica) -> Truth {
+        let is_denied = match self.outages.get(&replica) {
+            Some(Outage::Since(start)) => self.is_past(start + 10) | Maybe,
+            _ if !self.is_connected(replica) => Maybe,
+            _ => self.is_revoked(&credential.session, replica.0, Some(credential.id)),
+        };
+        is_denied | (self.now >= credential.expires_at()).into()
+    }
+
+    /// Whether the gateway has closed a stream. *How long access lasts*, and *Enforcement*.
+    pub(super) fn closes(&self, stream: &Stream) -> Truth {
+        let Stream {
+            credential, replica, ..
+        } = stream;
+        let is_revoked = self.is_revoked(&credential.session, replica.0, Some(credential.id));
+        let is_denied = match self.outages.get(replica) {
+            // The replica last read the revocations a few seconds before the outage.
+            Some(Outage::Since(start)) => is_revoked & Maybe | self.is_past_some_time(start + 20, start + 31),
+            _ if !self.is_connected(*replica) => Maybe,
+            _ => is_revoked,
+        };
+        let is_unrenewed =
+            Truth::from(replica.0 == Cluster::North) & self.is_past(stream.renewed_until + RENEWAL_GRACE);
+        let has_expired = self.is_past(credential.session.login_time + MAX_SESSION_AGE);
+        is_denied | is_unrenewed | has_expired | stream.has_lost_permissions.into()
+    }
+
+    /// Whether a logout fails, because the replica cannot store it.
+    pub(super) fn refuses_logout(&self, replica: Replica) -> Truth {
+        self.is_cut_off(replica).into()
+    }
+
+    /// *Choose what to revoke.*
+    fn is_revoked(&self, session: &Session, cluster: Cluster, credential: Option<usize>) -> Truth {
+        let claims = &session.claims;
+        any(self.revocations_in(cluster).map(|revocation| {
+            let is_target = match revocation.target {
+                Revoked::Name(name) => claims.name == name,
+                Revoked::Subject(user) => claims.user == user,
+                Revoked::Uid(uid) => claims.user.uid() == uid,
+                Revoked::Group(group) => claims.groups.contains(group),
+                Revoked::Session(home, id) => (cluster, session.login_time) == (home, id),
+                Revoked::Credential(id) => credential == Some(id),
+            };
+            let covers_login = revocation.is_block || session.login_time <= revocation.created_at + 60;
+            (revocation.accounts[claims.user as usize] | is_target.into())
+                & covers_login.into()
+                & self.is_past(revocation.created_at)
+        }))
+    }
+
+    /// Whether the ID token or the session is too old for a certificate, which lasts at least a minute. *Credential lifetime.*
+    fn is_too_old(&self, session: &Session) -> Truth {
+        let token_end = session.claims.issued_at + MAX_TOKEN_AGE;
+        let session_end = session.login_time + MAX_SESSION_AGE;
+        self.is_past_some_time(token_end, token_end + CLOCK_LEEWAY)
+            | self.is_past_some_time(session_end - 60, session_end)
+    }
+
+    /// Whether something that is due at `time` has taken effect, which it does within two seconds.
+    fn is_past(&self, time: i64) -> Truth {
+        self.is_past_some_time(time, time)
+    }
+
+    fn is_past_some_time(&self, earliest: i64, latest: i64) -> Truth {
+        Truth::from(self.now >= earliest) & Maybe | (self.now >= latest + 2).into()
+    }
+
+    fn revocations_in(&self, cluster: Cluster) -> impl Iterator<Item = &Revocation> {
+        let revocations = self.revocations.iter();
+        revocations
+            .filter(move |revocation| revocation.cluster == cluster && self.now < revocation.expires_at)
+    }
+
+    fn is_cut_off(&self, replica: Replica) -> bool {
+        matches!(self.outages.get(&replica), Some(Outage::Since(_)))
+    }
+
+    pub(super) fn is_connected(&self, replica: Replica) -> bool {
+        match self.outages.get(&replica) {
+            Some(Outage::Since(_)) => false,
+            Some(Outage::EndedAt(end)) => self.now >= end + 2,
+            None => true,
+        }
+    }
+
+    /// Whether the operator's requests get through a cluster's gateway.
+    pub(super) fn is_reachable(&self, cluster: Cluster) -> bool {
+        !cluster
+            .replicas()
+            .into_iter()
+            .all(|replica| self.is_cut_off(replica))
+    }
+
+    fn is_healthy(&self, cluster: Cluster) -> bool {
+        cluster
+            .replicas()
+            .into_iter()
+            .all(|replica| self.is_connected(replica))
+    }
+}
+
+/// *Blocked accounts.*
+impl Model {
+    /// Whether the latest claims that a cluster knows for the account satisfy `has_name`.
+    fn knows(&self, cluster: Cluster, user: User, has_name: impl Fn(&str) -> bool) -> Truth {
+        let latest = |is_match: bool, is_certain: bool| {
+            let sightings = self.sightings.iter().filter(|sighting| {
+                (sighting.replica.0, sighting.claims.user) == (cluster, user)
+                    && has_name(sighting.claims.name) == is_match
+                    && (!is_certain || sighting.is_remembered && self.is_connected(sighting.replica))
+            });
+            sightings.map(|sighting| sighting.claims.issued_at).max()
+        };
+        if latest(true, true) > latest(false, false) {
+            Yes
+        } else if latest(true, false).is_none()
+            || latest(false, true) > latest(true, false) && self.is_healthy(cluster)
+        {
+            No
+        } else {
+            Maybe
+        }
+    }
+
+    fn blocks_of(&self, cluster: Cluster, name: &'static str) -> impl Iterator<Item = &Revocation> {
+        let revocations = self.revocations_in(cluster);
+        revocations.filter(move |revocation| revocation.is_block && revocation.target == Revoked::Name(name))
+    }
+
+    /// The accounts that a new block finds in one cluster: those that have the name, and those of earlier blocks on it.
+    fn find_accounts(&self, cluster: Cluster, name: &'static str) -> Accounts {
+        User::ALL.map(|user| {
+            let earlier = self.blocks_of(cluster, name);
+            let earlier = earlier.map(|block| {
+                block.accounts[user as usize]
+                    & !self.is_past_some_time(block.expires_at - 5, block.expires_at)
+            });
+            self.knows(cluster, user, |other| other == name) | any(earlier)
+        })
+    }
+
+    /// A replica has received claims. An account that shows a blocked name is blocked too.
+    fn see(&mut self, replica: Replica, claims: &Claims, is_remembered: bool) {
+        self.sightings.push(Sighting {
+            replica,
+            claims: claims.clone(),
+            is_remembered,
+        });
+        let has_name = self.knows(replica.0, claims.user, |name| name == claims.name);
+        // A replica that has restarted may see outdated claims first.
+        let is_blocked = has_name | Maybe;
+        for block in &mut self.revocations {
+            if block.is_block && (block.cluster, block.target) == (replica.0, Revoked::Name(claims.name)) {
+                let account = &mut block.accounts[claims.user as usize];
+                *account = *account | is_blocked;
+            }
+        }
+    }
+}
+
+/// Events. Where the manual allows both outcomes, the model is told the real one.
+impl Model {
+    pub(super) fn request_certificate(&mut self, session: &Session, replica: Replica, is_issued: bool) {
+        let is_name_blocked = self.blocks_of(replica.0, session.claims.name).next().is_some();
+        let is_noted = is_name_blocked && self.is_connected(replica) && self.is_too_old(session) == No;
+        self.see(replica, &session.claims, is_issued || is_noted);
+    }
+
+    pub(super) fn present(&mut self, credential: &Credential, replica: Replica) {
+        if self.now < credential.expires_at() {
+            self.see(replica, &credential.session.claims, true);
+        }
+    }
+
+    pub(super) fn log_out(&mut self, session: &Session, cluster: Cluster) {
+        self.revocations.push(Revocation {
+            cluster,
+            target: Revoked::Session(cluster, session.login_time),
+            is_block: false,
+            created_at: self.now,
+            expires_at: i64::MAX,
+            accounts: Accounts::default(),
+        });
+    }
+
+    /// Applies a command that has exited with 0 if `has_succeeded`. Returns whether it had to fail, and the accounts for its retry.
+    /// *What the exit code means*, and *Blocks in several clusters*.
+    pub(super) fn revoke(&mut self, command: &Command, has_succeeded: bool) -> (Truth, Accounts) {
+        let mut clusters = command.clusters.clone();
+        clusters.retain(|cluster| self.is_reachable(*cluster));
+        let mut fails = Truth::from(clusters != command.clusters);
+        let mut accounts = vec![Accounts::default(); clusters.len()];
+        let mut reported = command.accounts;
+        if let (Revoked::Name(name), true) = (command.target, command.is_block) {
+            accounts = clusters
+                .iter()
+                .map(|cluster| self.find_accounts(*cluster, name))
+                .collect();
+            for user in User::ALL {
+                let index = user as usize;
+                reported[index] = reported[index] | any(accounts.iter().map(|found| found[index]));
+                for (&cluster, found) in clusters.iter().zip(&mut accounts) {
+                    let is_skipped = self.knows(cluster, user, |other| other != name);
+                    // Skipping an account fails the command, unless its other name is blocked as strictly.
+                    let mut other_names = user.names().iter().filter(|other| **other != name);
+                    let may_be_covered =
+                        other_names.any(|other| self.blocks_of(cluster, other).next().is_some());
+                    fails = fails
+                        | reported[index]
+                            & is_skipped
+                            & !found[index]
+                            & if may_be_covered { Maybe } else { Yes };
+                    let is_confirmed = has_succeeded && !may_be_covered && self.is_healthy(cluster);
+                    found[index] = found[index] | reported[index] & (!is_skipped | is_confirmed.into());
+                }
+            }
+        }
+        for (cluster, accounts) in clusters.into_iter().zip(accounts) {
+            self.revocations.push(Revocation {
+                cluster,
+                target: command.target,
+                is_block: command.is_block,
+                created_at: self.now,
+                expires_at: self.now + command.seconds,
+                accounts,
+            });
+        }
+        (fails, reported)
+    }
+
+    pub(super) fn unrevoke(&mut self, target: Revoked, cluster: Cluster) {
+        self.revocations
+            .retain(|revocation| (revocation.cluster, revocation.target) != (cluster, target));
+    }
+
+    /// A replica that restarts forgets everything. *Verdicts.*
+    pub(super) fn restart(&mut self, replica: Replica) {
+        for sighting in &mut self.sightings {
+            sighting.is_remembered &= sighting.replica != replica;
+        }
+    }
+
+    pub(super) fn set_cut_off(&mut self, replica: Replica, is_cut_off: bool) {
+        if is_cut_off != self.is_cut_off(replica) {
+            let outage = if is_cut_off {
+                Outage::Since
+            } else {
+                Outage::EndedAt
+            };
+            self.outages.insert(replica, outage(self.now));
+        }
+    }
+}
+
+impl Credential {
+    pub(super) fn expires_at(&self) -> i64 {
+        (self.issued_at + CERTIFICATE_TTL).min(self.session.login_time + MAX_SESSION_AGE)
+    }
+}
+
+impl Stream {
+    pub(super) fn new(credential: Credential, replica: Replica) -> Self {
+        Self {
+            renewed_until: credential.expires_at(),
+            has_lost_permissions: false,
+            credential,
+            replica,
+        }
+    }
+
+    /// The stream's replica has accepted a credential, in a request or as a renewal. *Credential lifetime*, and *Close shells when an
+    /// account is disabled*.
+    pub(super) fn compare_with(&mut self, other: &Credential, is_renewal: bool) {
+        let old = &self.credential.session.claims;
+        let new = &other.session.claims;
+        let is_same_session = self.credential.session.login_time == other.session.login_time;
+        if old.name == new.name && old.groups.is_subset(&new.groups) {
+            if is_renewal && is_same_session {
+                self.renewed_until = self.renewed_until.max(other.expires_at());
+            }
+        } else if old.user == new.user && old.issued_at < new.issued_at {
+            self.has_lost_permissions |= is_same_session || old.name == new.name;
+        }
+    }
+}
+
+fn any(truths: impl Iterator<Item = Truth>) -> Truth {
+    truths.max().unwrap_or(No)
+}
+
+impl From<bool> for Truth {
+    fn from(is_true: bool) -> Self {
+        if is_true { Yes } else { No }
+    }
+}
+
+impl BitAnd for Truth {
+    type Output = Self;
+
+    fn bitand(self, other: Self) -> Self {
+        self.min(other)
+    }
+}
+
+impl BitOr for Truth {
+    type Output = Self;
+
+    fn bitor(self, other: Self) -> Self {
+        self.max(other)
+    }
+}
+
+impl Not for Truth {
+    type Output = Self;
+
+    fn not(self) -> Self {
+        match self {
+            No => Yes,
+            Maybe => Maybe,
+            Yes => No,
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Histories that once contradicted the manual.
+
+use super::event::Cluster::*;
+use super::event::Device::*;
+use super::event::Event::{self, *};
+use super::event::Selection::*;
+use super::event::Target::*;
+use super::event::User::*;
+use super::event::{Machine, Replica};
+use super::generator::{LONG, SHORT};
+
+const LAPTOP: Machine = Machine(Ann, Laptop);
+const DESKTOP: Machine = Machine(Ann, Desktop);
+const NORTH: Replica = Replica(North, 0);
+const SOUTH: Replica = Replica(South, 0);
+
+#[track_caller]
+fn replay(events: &[Event]) {
+    assert!(super::run(events, None).is_ok(), "{}", super::describe(events));
+}
+
+#[test]
+fn fleet_block_follows_the_account_everywhere() {
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        Block(Name("idp:ann"), Everywhere, LONG),
+        Rename(Ann, "idp:zoe"),
+        LogIn(LAPTOP, SOUTH),
+    ]);
+}
+
+#[test]
+fn retry_carries_the_account() {
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        CutOff(SOUTH),
+        CutOff(Replica(South, 1)),
+        Block(Name("idp:ann"), Everywhere, LONG),
+        Reconnect(SOUTH),
+        Reconnect(Replica(South, 1)),
+        Wait(5),
+        Retry,
+        Rename(Ann, "idp:zoe"),
+        LogIn(LAPTOP, SOUTH),
+    ]);
+}
+
+#[test]
+fn fleet_block_spares_an_account_with_another_name() {
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        Rename(Ann, "idp:zoe"),
+        LogIn(DESKTOP, SOUTH),
+        OpenStream(DESKTOP, Replica(South, 1)),
+        Restart(SOUTH),
+        Block(Name("idp:ann"), Everywhere, LONG),
+    ]);
+}
+
+#[test]
+fn longer_block_keeps_the_account() {
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        Block(Name("idp:ann"), Only(North), SHORT),
+        Rename(Ann, "idp:zoe"),
+        Restart(NORTH),
+        Block(Name("idp:ann"), Only(North), LONG),
+        Wait(SHORT),
+        LogIn(LAPTOP, NORTH),
+    ]);
+}
+
+#[test]
+fn block_spares_the_same_uid_at_another_provider() {
+    let kim = Machine(Kim, Laptop);
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        LogIn(kim, NORTH),
+        Block(Name("idp:ann"), Everywhere, LONG),
+        LogIn(kim, SOUTH),
+    ]);
+}
+
+#[test]
+fn idle_machine_does_not_close_a_newer_stream() {
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        Join(Ann, "oncall"),
+        LogIn(DESKTOP, NORTH),
+        OpenStream(DESKTOP, NORTH),
+        RenewWithOldToken(LAPTOP, NORTH),
+    ]);
+}
+
+#[test]
+fn old_id_token_does_not_hide_a_rename() {
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        Rename(Ann, "idp:zoe"),
+        LogIn(DESKTOP, NORTH),
+        RenewWithOldToken(LAPTOP, NORTH),
+        Block(Name("idp:zoe"), Only(North), LONG),
+    ]);
+}
+
+#[test]
+fn block_follows_an_account_that_takes_the_name_again() {
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        Rename(Ann, "idp:zoe"),
+        LogIn(DESKTOP, Replica(North, 1)),
+        Block(Name("idp:ann"), Only(North), LONG),
+        Rename(Ann, "idp:ann"),
+        LogIn(LAPTOP, NORTH),
+    ]);
+}

@@ -1,0 +1,374 @@
+//! Two clusters with two replicas each. The routers, the store, the gateway and the rules of `revoke` are real. The API servers, the
+//! identity providers, the network and the clock are fake.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use axum::Router;
+use axum::body::{Body, Bytes};
+use axum::http::{Request, Response};
+use fakes::{ClientSession, Idp};
+use futures_util::future::join_all;
+use futures_util::{FutureExt as _, stream};
+use gatepass_api::revocation::spread::{ReportedAccount, Spread, companion, to_object};
+use gatepass_api::revocation::verdict::Report;
+use gatepass_api::revocation::{Revocation, RevocationSpec, Target};
+use gatepass_core::flows::credential::GatewayCredential;
+use gatepass_core::policy::revocation::{Mode, RevocationCache};
+use gatepass_core::timestamp::Timestamp;
+use http_body_util::BodyExt as _;
+use serde_json::{Value, json};
+use tokio::task::{JoinSet, yield_now};
+use tokio::time::{Instant, sleep};
+use tower::ServiceExt as _;
+
+use super::event::{Cluster, Replica, User};
+use super::model::Claims;
+use crate::app::App;
+use crate::clock::Clock;
+use crate::config::active::ActiveConfig;
+use crate::gateway::Gateway;
+use crate::kubernetes::api_server::ApiServer;
+use crate::kubernetes::store::fake::FakeApiServer;
+use crate::routes::router;
+use crate::routes::tests::gateway::csr_key_id;
+use crate::routes::tests::{CLIENT, CSR, IDP, NOW, OTHER_IDP, TestIssuer, URL, with_second_provider};
+use crate::server::{CancelHandle, ClientCertificate, Connection, RemoteAddr};
+use crate::telemetry::audit::{AuditLog, Sink};
+
+/// How long replicas need to confirm their revocations after the clock has jumped, in seconds.
+const RESYNC_TIME: i64 = 5;
+
+/// All histories share the configurations and the audit log's thread, which are slow to create.
+static CONFIGS: LazyLock<[Arc<ActiveConfig>; 2]> = LazyLock::new(|| {
+    ["{streams: {requireRenewal: true, renewalGrace: 30s}}", "{}"].map(|gateway| {
+        let issuer = TestIssuer::configured(|yaml| {
+            let yaml = with_second_provider(&yaml)
+                .replace("claimMappings:", "claimMappings:\n      uid: {claim: sub}");
+            format!("{yaml}gateway: {gateway}\n")
+        });
+        issuer.app.config.load_full()
+    })
+});
+static AUDIT_LOG: LazyLock<AuditLog> = LazyLock::new(|| AuditLog::start(Discard).unwrap().0);
+static KEY_ID: LazyLock<String> = LazyLock::new(csr_key_id);
+
+struct Discard;
+
+impl Sink for Discard {
+    fn write_lines(&mut self, _: &[u8]) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+pub(super) struct World {
+    clock: Clock,
+    /// The seconds that the clock has jumped.
+    skipped: Arc<AtomicI64>,
+    api_servers: [FakeApiServer; 2],
+    replicas: BTreeMap<Replica, Process>,
+    revocation_count: usize,
+}
+
+/// A running replica. Dropping it stops its tasks.
+struct Process {
+    link: FakeApiServer,
+    app: App,
+    gateway: Arc<Gateway>,
+    router: Router,
+    _store_task: JoinSet<()>,
+    reauthorization_task: JoinSet<()>,
+}
+
+/// A gateway token that a replica has issued.
+pub(super) struct Token {
+    text: String,
+    pub(super) verified: GatewayCredential,
+}
+
+/// The client's end of a stream.
+pub(super) struct OpenStream {
+    connection: Connection,
+    _response: Response<Body>,
+}
+
+impl OpenStream {
+    pub(super) fn is_closed(&self) -> bool {
+        self.connection.cancel_handle().is_cancelled()
+    }
+}
+
+pub(super) fn provider(user: User) -> &'static Idp {
+    if user == User::Kim { &OTHER_IDP } else { &IDP }
+}
+
+impl Process {
+    fn start(cluster: Cluster, link: FakeApiServer, clock: &Clock) -> Self {
+        let config = Arc::new(ArcSwap::new(Arc::clone(&CONFIGS[cluster as usize])));
+        let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
+        let store = Arc::new(link.store(&revocations, Arc::clone(clock)));
+        let (app, _outbox) = App::new(config, revocations, store, AUDIT_LOG.clone(), Arc::clone(clock));
+        let endless_response =
+            || Response::new(Body::from_stream(stream::pending::<Result<Bytes, Infallible>>()));
+        let gateway = Gateway::with_api_server(app.clone(), ApiServer::fake(endless_response), 1000, None);
+        let gateway = Arc::new(gateway);
+        let mut process = Self {
+            router: router(app.clone(), Some(Arc::clone(&gateway))),
+            _store_task: JoinSet::from_iter([Arc::clone(&app.store).watch_forever()]),
+            reauthorization_task: JoinSet::new(),
+            link,
+            app,
+            gateway,
+        };
+        process.start_reauthorization();
+        process
+    }
+
+    fn start_reauthorization(&mut self) {
+        self.reauthorization_task
+            .spawn(Arc::clone(&self.gateway).reauthorize_streams());
+    }
+}
+
+/// The clusters.
+impl World {
+    /// Requires a runtime whose clock is paused.
+    pub(super) fn new() -> Self {
+        let start = Instant::now();
+        let skipped = Arc::new(AtomicI64::new(0));
+        let clock: Clock = Arc::new({
+            let skipped = Arc::clone(&skipped);
+            move || NOW.add_seconds(skipped.load(Ordering::Relaxed)) + start.elapsed()
+        });
+        let api_servers = <[FakeApiServer; 2]>::default();
+        let replicas = Cluster::ALL
+            .into_iter()
+            .flat_map(Cluster::replicas)
+            .map(|replica| {
+                let link = api_servers[replica.0 as usize].new_link();
+                (replica, Process::start(replica.0, link, &clock))
+            });
+        Self {
+            replicas: replicas.collect(),
+            clock,
+            skipped,
+            api_servers,
+            revocation_count: 0,
+        }
+    }
+
+    pub(super) fn now(&self) -> i64 {
+        (self.clock)().to_unix()
+    }
+
+    /// Lets time pass. Most of a long wait is a jump of the clock, during which the replicas would only have confirmed their revocations.
+    pub(super) async fn wait(&mut self, seconds: i64) {
+        let run_for = |seconds: i64| sleep(Duration::from_secs(seconds.unsigned_abs()));
+        if seconds <= RESYNC_TIME {
+            return run_for(seconds).await;
+        }
+        for process in self.replicas.values_mut() {
+            process.reauthorization_task.shutdown().await;
+        }
+        self.skipped.fetch_add(seconds - RESYNC_TIME, Ordering::Relaxed);
+        run_for(RESYNC_TIME).await;
+        self.replicas
+            .values_mut()
+            .for_each(Process::start_reauthorization);
+    }
+
+    pub(super) fn restart(&mut self, replica: Replica) {
+        let link = self.replicas[&replica].link.clone();
+        self.replicas
+            .insert(replica, Process::start(replica.0, link, &self.clock));
+    }
+
+    pub(super) fn set_cut_off(&self, replica: Replica, is_cut_off: bool) {
+        self.replicas[&replica].link.set_cut_off(is_cut_off);
+    }
+}
+
+/// The users' requests.
+impl World {
+    pub(super) async fn request_certificate(
+        &self,
+        key: &ClientSession,
+        claims: &Claims,
+        replica: Replica,
+    ) -> Option<Token> {
+        let body = json!({"idToken": id_token(key, claims), "csr": *CSR});
+        let issued = self.post(replica, "/v1/certificates", &body, Some(key)).await?;
+        let text = issued["pass"].as_str().unwrap().to_owned();
+        let verified = CONFIGS[replica.0 as usize]
+            .cluster
+            .authenticate_token(&text)
+            .unwrap();
+        Some(Token { text, verified })
+    }
+
+    /// Returns whether the replica accepted the renewal.
+    pub(super) async fn renew_streams(&self, token: &Token, replica: Replica) -> bool {
+        let body = json!({"token": token.text});
+        self.post(replica, "/v1/renewals/here", &body, None)
+            .await
+            .is_some()
+    }
+
+    /// Returns whether the logout succeeded.
+    pub(super) async fn log_out(&self, key: &ClientSession, claims: &Claims, replica: Replica) -> bool {
+        let body = json!({"token": id_token(key, claims)});
+        self.post(replica, "/v1/logout", &body, Some(key)).await.is_some()
+    }
+
+    pub(super) async fn open_stream(&self, token: &Token, replica: Replica) -> Option<OpenStream> {
+        let certificate = ClientCertificate {
+            der: Box::default(),
+            key_id: KEY_ID.clone(),
+        };
+        let connection = Connection::new(Some(certificate), None, CancelHandle::default());
+        let request = Request::get("/api/v1/namespaces/shop/pods/web/log?follow=true")
+            .header("authorization", format!("Bearer {}", token.text))
+            .extension(connection.clone())
+            .extension(RemoteAddr(SocketAddr::from(([203, 0, 113, 9], 1234))));
+        let response = self.send(replica, request.body(Body::empty()).unwrap()).await?;
+        Some(OpenStream {
+            connection,
+            _response: response,
+        })
+    }
+
+    /// Whether the gateway would refuse a request. A real one would change the history, because the replica learns the user from it.
+    pub(super) fn would_refuse(&self, token: &Token, replica: Replica) -> bool {
+        let app = &self.replicas[&replica].app;
+        let cluster = &CONFIGS[replica.0 as usize].cluster;
+        cluster
+            .authorize_new_request(&token.verified, &app.revocations, (self.clock)())
+            .is_err()
+    }
+
+    async fn post(
+        &self,
+        replica: Replica,
+        path: &str,
+        body: &Value,
+        key: Option<&ClientSession>,
+    ) -> Option<Value> {
+        let body = body.to_string();
+        let mut request = Request::post(path).header("content-type", "application/json");
+        if let Some(key) = key {
+            let cluster_id = &CONFIGS[replica.0 as usize].cluster.id;
+            let proof = key.proof(&format!("{URL}{path}"), cluster_id, body.as_bytes(), self.now());
+            request = request.header("dpop", proof);
+        }
+        let response = self.send(replica, request.body(body.into()).unwrap()).await?;
+        let body = response.into_body().collect().await.unwrap().to_bytes();
+        Some(serde_json::from_slice(&body).unwrap_or_default())
+    }
+
+    /// Returns the response if it is a success.
+    async fn send(&self, replica: Replica, request: Request<Body>) -> Option<Response<Body>> {
+        let mut response = pin!(self.replicas[&replica].router.clone().oneshot(request));
+        // Keep the runtime busy. An idle one would advance the clock to the request's timeout while the audit log's thread is writing.
+        loop {
+            if let Some(Ok(response)) = response.as_mut().now_or_never() {
+                return Some(response).filter(|response| response.status().is_success());
+            }
+            yield_now().await;
+            std::thread::yield_now();
+        }
+    }
+}
+
+fn id_token(key: &ClientSession, claims: &Claims) -> String {
+    let provider = provider(claims.user);
+    let (_prefix, name) = claims.name.split_once(':').unwrap();
+    let claims = json!({
+        "iss": provider.issuer(), "aud": CLIENT, "sub": claims.user.uid(), "iat": claims.issued_at, "exp": claims.issued_at + 3600,
+        "nonce": key.nonce(), "preferred_username": name, "groups": claims.groups,
+    });
+    provider.sign("ES256", &claims)
+}
+
+/// The operator's commands. These are the steps of `plugin/src/commands/fleet/revocation.rs`, with the same rules from `gatepass-api`.
+impl World {
+    /// Returns the clusters in which the command failed, and the accounts for its retry.
+    pub(super) async fn revoke(
+        &mut self,
+        target: Target,
+        is_block: bool,
+        seconds: i64,
+        clusters: &[Cluster],
+        accounts: &[ReportedAccount],
+    ) -> (Vec<Cluster>, Vec<ReportedAccount>) {
+        self.revocation_count += 1;
+        let spec = RevocationSpec {
+            target,
+            logged_in_before: None,
+            block_issuance: is_block,
+            reason: None,
+            expires_at: Some(Timestamp::from_unix(self.now() + seconds).to_rfc3339()),
+        };
+        let revocation = Revocation::new(format!("revocation-{}", self.revocation_count), spec);
+        let revocations = [revocation.clone(), companion(&revocation)];
+        let reports = clusters
+            .iter()
+            .map(|cluster| self.create(*cluster, &revocations[..1], &[]));
+        let reports = join_all(reports).await;
+        let spread = Spread::new(
+            &revocation.spec,
+            accounts,
+            reports.iter().map(|report| ("", report)),
+        );
+        let accounts = spread.accounts();
+        let verdicts =
+            clusters
+                .iter()
+                .zip(reports)
+                .map(async |(cluster, report)| match spread.is_needed(&report) {
+                    Ok(true) => self.create(*cluster, &revocations, &accounts).await.verdict,
+                    Ok(false) => report.verdict,
+                    Err(verdict) => verdict,
+                });
+        let verdicts = join_all(verdicts).await;
+        let failed = clusters
+            .iter()
+            .zip(verdicts)
+            .filter(|(_, verdict)| !verdict.is_success());
+        (failed.map(|(cluster, _)| *cluster).collect(), accounts)
+    }
+
+    /// Creates the last of `revocations`, and reports on all of them.
+    async fn create(
+        &self,
+        cluster: Cluster,
+        revocations: &[Revocation],
+        accounts: &[ReportedAccount],
+    ) -> Report {
+        let api_server = &self.api_servers[cluster as usize];
+        let new = revocations.last().unwrap();
+        api_server
+            .state()
+            .insert(&new.metadata.name, to_object(new, accounts));
+        let unused_cache = Arc::new(RevocationCache::new(Mode::BestEffort));
+        let store = api_server.store(&unused_cache, Arc::clone(&self.clock));
+        let statuses = revocations
+            .iter()
+            .map(async |revocation| store.settled_status(&revocation.metadata.name).await.unwrap());
+        Report::new(revocations, &join_all(statuses).await, accounts, false)
+    }
+
+    pub(super) fn unrevoke(&self, target: &Target, cluster: Cluster) {
+        let api_server = &self.api_servers[cluster as usize];
+        for revocation in api_server.revocations() {
+            if revocation.spec.target == *target {
+                api_server.state().delete(&revocation.metadata.name);
+            }
+        }
+    }
+}
