@@ -18,7 +18,7 @@ impl Proxy {
             values.find(|value| !value.is_empty()).unwrap_or_default()
         };
         Self {
-            // Go ignores `ALL_PROXY`. It is honored here for compatibility with curl and with older Gatepass releases.
+            // Go ignores `ALL_PROXY`. It is honored here for compatibility with curl.
             url: first_nonempty(&["HTTPS_PROXY", "https_proxy", "ALL_PROXY", "all_proxy"]),
             no_proxy: first_nonempty(&["NO_PROXY", "no_proxy"]),
         }

@@ -26,7 +26,7 @@ pub fn render_kubeconfig(cluster: &Cluster) -> Option<String> {
     let download_source = cluster.download_url.as_deref().unwrap_or("your platform team");
     let exec = &mut document["users"][0]["user"]["exec"];
     if server.url == cluster.url {
-        // Select gateway mode with an environment variable, because an older plugin would reject an unknown flag.
+        // Select gateway mode with an environment variable, because a plugin before f0096f45 would reject an unknown flag.
         exec["env"] = json!([{"name": GATEWAY_VARIABLE, "value": "true"}]);
     }
     // kubectl shows this if it does not find the plugin.

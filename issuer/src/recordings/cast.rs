@@ -59,7 +59,7 @@ pub(crate) struct Metadata {
     /// Whether the process has a terminal.
     pub(crate) tty: bool,
     pub(crate) input_recorded: bool,
-    /// Whether [`Kind::Stderr`] precedes all data from standard error. Earlier versions did not write that event.
+    /// Whether [`Kind::Stderr`] precedes all data from standard error. Recordings from before 87ec89ba lack that event.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) stderr_marked: bool,
 }
@@ -242,7 +242,7 @@ mod tests {
         }
     }
 
-    /// Players and earlier versions skip unknown events, and expect `b` directly before its event.
+    /// Players, and readers before 87ec89ba, skip unknown events, and expect `b` directly before its event.
     #[test]
     fn standard_error_stays_an_output_event() {
         let mut lines = Vec::new();

@@ -88,8 +88,8 @@ pub(super) fn session_lifetime(issued: &Issued, session: &Session) -> Option<Dur
     Some(from_rfc3339(&issued.response.session_end)?.truncate_to_second() - session.login_time())
 }
 
-/// Fails with a clear error unless the issuer supports this scope. Without this check, an older issuer would report only that it cannot
-/// parse the request.
+/// Fails with a clear error unless the issuer supports this scope. Otherwise, the issuer would report only that it cannot parse the
+/// request.
 pub async fn require_scope(ctx: &TrustedContext<'_>, scope: &str) -> Result<(), Error> {
     let (info, offset) = ctx.client()?.cluster().await?;
     ctx.save_clock_offset(offset);

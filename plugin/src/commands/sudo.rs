@@ -126,7 +126,7 @@ async fn wait_for_token(
             1 => "1 approval".into(),
             count => format!("{count} approvals"),
         };
-        // The flag has its own line, because scripts read the ID from the end of the command, and older plugins reject the flag.
+        // The flag has its own line, because scripts read the ID from the end of the command, and plugins before cfa0cf69 reject the flag.
         gateway.context.say(&format!(
             "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send the approvers this command:\n  \
              kubectl gatepass approve {id}\nwith this flag, unless their current context is this cluster:\n  --issuer {}{}",

@@ -14,7 +14,7 @@ pub struct Scope {
     pub session: String,
 }
 
-/// The kind of a scoped credential. An older replica that cannot parse a variant rejects the credential.
+/// The kind of a scoped credential. A replica that cannot parse a variant rejects the credential.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(untagged)]
 pub enum ScopeKind {

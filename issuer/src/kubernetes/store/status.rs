@@ -156,7 +156,7 @@ impl Replica<'_> {
         let old = &draft.object.status;
         let condition = old.condition(ACCOUNTS_REVOKED);
         let is_full = condition.is_some_and(|condition| condition.status != "True");
-        // With an older CRD, the replicas would write their accounts in turn forever.
+        // With a CRD that drops accounts, the replicas would write their accounts in turn forever.
         if !revocation.follows_accounts() || is_full || old.are_accounts_pruned() {
             return;
         }
@@ -284,7 +284,7 @@ impl Draft<'_> {
     }
 
     fn into_patch(mut self) -> Value {
-        // Older plugins show only the first condition.
+        // Plugins before 7cac4e23 show only the first condition.
         let conditions = &mut self.status.conditions;
         conditions.sort_by_key(|condition| condition.kind != ACCEPTED);
         // A null removes the field.

@@ -217,7 +217,7 @@ impl Kubeconfig {
         name
     }
 
-    /// The contexts of this cluster that use the legacy user entry, which earlier versions shared among all clusters.
+    /// The contexts of this cluster that use the legacy user entry.
     pub(super) fn contexts_with_legacy_user(&self, cluster: &str) -> impl Iterator<Item = &str> {
         let contexts = self.entries(List::Contexts).into_iter();
         contexts.filter_map(move |(name, context)| {
@@ -289,8 +289,8 @@ fn generated_user(context: &Value) -> Option<&str> {
     context["user"].as_str().filter(|name| name.starts_with(USER))
 }
 
-/// Whether this is the unmodified legacy user entry that earlier versions shared among all clusters. An entry with additions, such as `as`,
-/// is excluded, because replacing it would lose them.
+/// Whether this is the unmodified legacy user entry that plugins before f0096f45 shared among all clusters. An entry with additions, such
+/// as `as`, is excluded, because replacing it would lose them.
 pub(super) fn is_legacy_user(user: &Value) -> bool {
     user.as_object().is_some_and(|members| members.len() == 1)
         && exec_args(user) == Some(vec!["get-credential"])

@@ -106,7 +106,7 @@ pub async fn send<T: DeserializeOwned>(
     };
     let response = ctx.client()?.sudo(&issuer_request).await;
     response.map_err(|error| match error.code() {
-        // The issuer advertises `sudo`, but during an upgrade this call can reach an older replica that lacks the endpoint.
+        // The issuer advertises `sudo`, but during an upgrade this call can reach a replica that lacks the endpoint.
         Some(Code::NotFound) => Error::IssuerTooOld(ctx.issuer.clone()),
         _ => error.into(),
     })

@@ -41,7 +41,8 @@ struct IssuanceContext {
     extra: BTreeMap<String, Vec<String>>,
     issued: Option<Timestamp>,
     claims_time: Option<Timestamp>,
-    /// The JSON name must remain `lent`. Older replicas read only that name, and would otherwise treat the credential as unscoped.
+    /// The JSON name must remain `lent`. During an upgrade, a replica that knows only that name would otherwise treat the credential as
+    /// unscoped.
     #[serde(rename = "lent")]
     scope: Option<Scope>,
 }

@@ -10,8 +10,9 @@ use crate::timestamp::Timestamp;
 use crate::token::id_token::Claims;
 use crate::token::id_token::claims::numeric_date;
 
-/// An [`AuthnContext`] is stored as one of the user's groups, with this prefix. A new field would not work, because older replicas reject
-/// unknown fields, whereas they preserve groups. The request's MAC covers the groups, and no claim can map to a `gatepass:` group.
+/// An [`AuthnContext`] is stored as one of the user's groups, with this prefix. A new field would not work, because replicas before
+/// 723c59ff reject unknown fields, whereas they preserve groups. The request's MAC covers the groups, and no claim can map to a `gatepass:`
+/// group.
 const GROUP_PREFIX: &str = "gatepass:authn:";
 
 /// The strength and age of a login, according to its ID token.
@@ -55,7 +56,7 @@ impl AuthnContext {
         user
     }
 
-    /// The context in a stored user record; `None` if an earlier release stored the record.
+    /// The context in a stored user record; `None` if it was stored before 723c59ff.
     pub(super) fn stored_in(user: &UserSession) -> Option<Self> {
         let mut groups = user.groups.iter();
         serde_json::from_str(groups.find_map(|group| group.strip_prefix(GROUP_PREFIX))?).ok()

@@ -25,8 +25,8 @@ const ID_LEN: usize = 8;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoleRequest(Spec);
 
-/// The stored form of a request. The MAC covers the JSON of these fields in this order, and replicas of earlier releases ignore a request
-/// that has any other field.
+/// The stored form of a request. The MAC covers the JSON of these fields in this order, and a replica ignores a request with a field that
+/// it does not know, so a new field would break upgrades.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Spec {

@@ -21,8 +21,8 @@ type Fleets = BTreeMap<String, BTreeMap<String, Record>>;
 struct Record {
     #[serde(flatten)]
     pins: Pins,
-    /// Whether the user accepted the pins for exactly the source under which they are stored. Earlier versions stored the records of all
-    /// URLs that differ only in the query under the first of those URLs.
+    /// Whether the user accepted the pins for exactly the source under which they are stored. Plugins before 057d895e stored the records of
+    /// all URLs that differ only in the query under the first of those URLs.
     #[serde(default)]
     exact_source: bool,
 }
@@ -56,8 +56,8 @@ impl<'a> History<'a> {
             .get(self.source.as_str())
             .and_then(|clusters| clusters.get(name));
         let own = own.filter(|record| record.exact_source || matches!(self.source, Source::Path(_)));
-        // A record of an earlier version may be another fleet's, so it must not justify moving this fleet's context. Without a context, the
-        // cluster needs consent in any case, and the record can only turn an `add` into a `change`.
+        // A record without `exact_source` may be another fleet's, so it must not justify moving this fleet's context. Without a context,
+        // the cluster needs consent in any case, and the record can only turn an `add` into a `change`.
         let mut records = self.fleets.values().filter_map(|clusters| clusters.get(name));
         let is_plausible = |record: &&Record| {
             !record.exact_source && context_issuer.is_none_or(|url| record.pins.url.as_deref() == Some(url))
