@@ -7,6 +7,7 @@ use gatepass_issuer::cli::Cli;
 use gatepass_issuer::{clock, commands};
 
 fn main() -> ExitCode {
+    gatepass_nss::use_builtin_services();
     let cli = Cli::parse();
     match commands::run(cli, &clock::now) {
         Ok(()) => ExitCode::SUCCESS,

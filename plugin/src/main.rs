@@ -3,5 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    gatepass_nss::use_builtin_services();
     kubectl_gatepass::main()
 }
