@@ -109,7 +109,11 @@ fn assert_key_absent(label: &str, pid: u32, key: &[u8], shares: &[&Share]) {
 #[test]
 fn ca_key_never_appears_in_files_or_memory() {
     let dir = DIRS.dir("scan");
-    let quorum = Quorum::new(&dir);
+    // A ceremony forbids other processes to read its memory. Without root, the test can do so only because an offline participant runs
+    // in a user namespace that the test owns.
+    let holders =
+        ["alice", "bob", "carol"].map(|name| Participant::new(&dir, name, KeyKind::X25519).offline());
+    let quorum = Quorum::with_participants(&dir, holders.into());
     let shares = ["alice", "bob", "carol"].map(|name| decrypt_share(quorum.participant(name)));
     let key = reconstruct_ca_key(&shares);
     let [alice_share, bob_share, carol_share] = &shares;

@@ -191,24 +191,6 @@ fn falls_back_to_memory_without_secret_service() {
         );
         let status = alice.gatepass(&["status"]).stdout;
         assert!(status.contains(&format!("stored in {store_name}")), "{status}");
-        if !use_kernel_keyring {
-            // Simulate another administrator who has become root on the same machine but has a different login UID.
-            let run_as_other_admin = |command: &str| {
-                let script = format!("echo 4711 >/proc/self/loginuid; {command}");
-                alice.run(alice.command("sh").args(["-c", &script]))
-            };
-            run_as_other_admin("kubectl auth whoami").expect_refused(&["kubectl gatepass login"]);
-            alice.set_browser_user("bob");
-            run_as_other_admin(&format!("kubectl-gatepass login {}", world.issuer.url)).expect_ok();
-            alice.forget_credential();
-            whoami(&alice);
-            assert_eq!(
-                alice.opened_urls().len(),
-                2,
-                "Alice's session coexists with Bob's"
-            );
-            run_as_other_admin("kubectl-gatepass logout").expect_ok();
-        }
         for phrase in ["logged out at", "there was no session at"] {
             assert_once(&alice.gatepass(&["logout"]).expect_ok().stderr, phrase);
         }
@@ -217,6 +199,31 @@ fn falls_back_to_memory_without_secret_service() {
             (0, 0)
         );
     }
+}
+
+#[test]
+#[ignore = "extended: needs root"]
+fn administrators_who_share_root_have_separate_sessions() {
+    let world = World::new(&DIRS, "administrators");
+    let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
+    set_config(&alice, "kernelKeyring", json!(false));
+    whoami(&alice);
+    // Another administrator who has become root on the same machine has a different login UID.
+    let run_as_other_admin = |command: &str| {
+        let script = format!("echo 4711 >/proc/self/loginuid; {command}");
+        alice.run(alice.command("sh").args(["-ec", &script]))
+    };
+    run_as_other_admin("kubectl auth whoami").expect_refused(&["kubectl gatepass login"]);
+    alice.set_browser_user("bob");
+    run_as_other_admin(&format!("kubectl-gatepass login {}", world.issuer.url)).expect_ok();
+    alice.forget_credential();
+    whoami(&alice);
+    assert_eq!(
+        alice.opened_urls().len(),
+        2,
+        "Alice's session coexists with Bob's"
+    );
+    run_as_other_admin("kubectl-gatepass logout").expect_ok();
 }
 
 #[test]
