@@ -7,7 +7,19 @@ loopback redirect to its listener. Standard library only; talks to URL's host, l
 Exit 0 when the last page is a success; prints one JSON line: {"steps":[…],"final":…,"status":…,"ms":…}.
 Environment defaults: IDP_USER, IDP_PASSWORD, IDP_CA.
 """
-import argparse, html.parser, http.cookiejar, json, os, re, ssl, sys, time, urllib.error, urllib.parse, urllib.request
+import argparse
+import html.parser
+import http.client
+import http.cookiejar
+import json
+import os
+import re
+import ssl
+import sys
+import time
+import urllib.error
+import urllib.parse
+import urllib.request
 
 parser = argparse.ArgumentParser()
 parser.add_argument("--user", default=os.environ.get("IDP_USER", "alice"))
@@ -24,11 +36,11 @@ password = args.password or f"{args.user}-pw"
 class FormParser(html.parser.HTMLParser):
     """Forms with their fields and submit buttons; honours form= on buttons outside of the form."""
 
-    def __init__(self):
+    def __init__(self) -> None:
         super().__init__()
         self.forms, self.current_form, self.detached_buttons = [], None, []
 
-    def handle_starttag(self, tag, attrs):
+    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         attributes = dict(attrs)
         if tag == "form":
             self.current_form = {"id": attributes.get("id"), "action": attributes.get("action", ""), "method": attributes.get("method", "get").lower(), "fields": [], "buttons": []}
@@ -44,11 +56,11 @@ class FormParser(html.parser.HTMLParser):
                 return
             self.current_form["fields"].append([attributes["name"], attributes.get("value", ""), attributes.get("type", "text")])
 
-    def handle_endtag(self, tag):
+    def handle_endtag(self, tag: str) -> None:
         if tag == "form":
             self.current_form = None
 
-    def resolve_forms(self):
+    def resolve_forms(self) -> list[dict]:
         for button in self.detached_buttons:
             for form in self.forms:
                 if form["id"] == button["form"]:
@@ -57,7 +69,7 @@ class FormParser(html.parser.HTMLParser):
 
 
 class NoRedirect(urllib.request.HTTPRedirectHandler):
-    def redirect_request(self, *_args):
+    def redirect_request(self, *_args: object) -> None:
         return None
 
 
@@ -69,12 +81,12 @@ idp_origin = urllib.parse.urlsplit(args.url)[:2]
 steps, start_time = [], time.monotonic()
 
 
-def is_deny_button(button):
+def is_deny_button(button: dict) -> bool:
     label = " ".join(str(button.get(key) or "") for key in ("id", "name", "value")).lower()
     return any(word in label for word in ("abort", "deny", "reject", "cancel", "logout"))
 
 
-def fetch(url, data=None, referer=None):
+def fetch(url: str, data: bytes | None = None, referer: str | None = None) -> tuple[int, http.client.HTTPMessage, str]:
     if urllib.parse.urlsplit(url)[:2] != idp_origin and not ALLOWED_HOSTS.match(urllib.parse.urlsplit(url).hostname or ""):
         sys.exit(f"refusing to open {url}: its host is not the IdP, loopback or under example.com")
     request = urllib.request.Request(url, data=data, headers={"accept": "text/html", **({"referer": referer} if referer else {})})
@@ -85,7 +97,7 @@ def fetch(url, data=None, referer=None):
     return response.status, response.headers, response.read().decode("utf-8", "replace")
 
 
-def finish(code, **result):
+def finish(code: int, **result: object) -> None:
     print(json.dumps({"steps": steps, "ms": round((time.monotonic() - start_time) * 1000), **result}))
     sys.exit(code)
 
@@ -108,7 +120,8 @@ for _ in range(args.max):
         url = urllib.parse.urljoin(url, headers["location"])
         continue
     page_url = url  # the Referer of the next requests, which some IdPs check
-    form_parser = FormParser(); form_parser.feed(text)
+    form_parser = FormParser()
+    form_parser.feed(text)
     forms = [form for form in form_parser.resolve_forms() if form["fields"] or form["buttons"]]
     if args.deny:
         forms = sorted(forms, key=lambda form: not ("abort" in form["action"] or any(is_deny_button(button) for button in form["buttons"])))

@@ -7,7 +7,12 @@ rotating JWTs that are all revoked when one is reused.
 
 Prints one JSON line when ready: {"issuer":…,"pid":…}.
 """
-import json, os, secrets, socket, ssl, sys
+import json
+import os
+import secrets
+import socket
+import ssl
+import sys
 
 from nanoidp.app import create_app
 from werkzeug.serving import WSGIRequestHandler, make_server
@@ -20,7 +25,7 @@ port = listener.getsockname()[1]
 issuer = f"https://localhost:{port}"
 
 
-def write_config(name, value):
+def write_config(name: str, value: dict) -> None:
     with open(os.path.join(config_dir, name), "w") as file:
         json.dump(value, file)  # JSON is YAML
 
@@ -51,7 +56,7 @@ write_config("users.yaml", {"config_version": 1, "users": {
 class QuietHandler(WSGIRequestHandler):
     """Disables the access log, because query strings contain `state` and `nonce`."""
 
-    def log_request(self, *_):
+    def log_request(self, *_: object) -> None:
         pass
 
 
