@@ -1,9 +1,11 @@
 # A tag such as v0.1.0 publishes the binaries, the issuer's image and the chart. Each binary is built on its target operating system.
+# Nothing is published unless the Linux packages pass `make test-release`.
 name: release
 on:
   push: {tags: ['v*']}
 permissions: {contents: read}
 defaults: {run: {shell: bash}}
+env: {REPOSITORY: '${{ github.server_url }}/${{ github.repository }}'}
 
 jobs:
   build:
@@ -43,17 +45,50 @@ jobs:
     - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
       with: {name: '${{ matrix.platform }}', path: target/dist}
 
-  release:
+  pack:
     needs: build
     runs-on: ubuntu-24.04
-    permissions: {contents: write, packages: write, id-token: write, attestations: write}
-    env: {REPOSITORY: '${{ github.server_url }}/${{ github.repository }}'}
     steps:
     - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       with: {persist-credentials: false}
     - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
       with: {path: built}
     - run: deploy/release/pack built release
+    - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+      with: {name: release, path: release}
+
+  test:
+    needs: pack
+    strategy:
+      matrix: {system: [ubuntu-24.04, ubuntu-24.04-arm]}
+    timeout-minutes: 40
+    runs-on: ${{ matrix.system }}
+    container: # the tests need Debian, and mount file systems
+      image: rust:1.95-bookworm
+      options: --privileged
+    steps:
+    - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      with: {persist-credentials: false}
+    - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+      with: {go-version: '1.26', cache: false}
+    - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+      with: {node-version: 22}
+    - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+      with: {name: release, path: release}
+    - run: go install sigs.k8s.io/controller-runtime/tools/setup-envtest@release-0.22
+    - run: make test-release RELEASE=release
+
+  release:
+    needs: test
+    runs-on: ubuntu-24.04
+    permissions: {contents: write, packages: write, id-token: write, attestations: write}
+    steps:
+    - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      with: {persist-credentials: false}
+    - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+      with: {pattern: linux-*, path: built}
+    - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+      with: {name: release, path: release}
     - uses: actions/attest@1e69f48acb82d1966a394da916b4c1698aa569d6 # v4.2.2
       with: {subject-path: release/*}
     - name: Publish the image and the chart

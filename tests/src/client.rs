@@ -5,3 +5,4 @@ pub mod chromium;
 pub mod client_go;
 pub mod library;
 pub mod machine;
+pub mod userland;

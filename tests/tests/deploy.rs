@@ -13,4 +13,5 @@ mod recording;
 mod release;
 mod rotation;
 mod routes;
+mod userlands;
 mod values;

@@ -82,6 +82,23 @@ pub fn released(commit: &str, program: &str) -> PathBuf {
     extended_dependency(&format!("releases/{commit}/{program}"))
 }
 
+/// The root directory of a Linux system.
+pub fn userland(name: &str) -> PathBuf {
+    extended_dependency(&format!("userlands/{name}"))
+}
+
+/// The output of `deploy/release/pack`: the directory in `GATEPASS_RELEASE` if set, otherwise the one that `make static-packages` builds.
+pub fn release_packages() -> PathBuf {
+    let dir = env_var("GATEPASS_RELEASE").unwrap_or_else(|| "target/static/release".into());
+    let dir = root().join(dir);
+    assert!(
+        dir.exists(),
+        "{} is missing: run make static-packages",
+        dir.display()
+    );
+    dir
+}
+
 /// Headlamp's frontend: the directory in `HEADLAMP` if set, otherwise the one that `tests/headlamp` builds.
 pub fn headlamp() -> PathBuf {
     env_var("HEADLAMP").map_or_else(|| extended_dependency("headlamp/dist"), PathBuf::from)
