@@ -10,3 +10,5 @@ metadata:
     helm.sh/resource-policy: keep
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     kustomize.toolkit.fluxcd.io/prune: disabled
+    # Without this, Flux takes over the entries that kubectl wrote, and deletes them.
+    kustomize.toolkit.fluxcd.io/ssa: merge
