@@ -137,8 +137,8 @@ pub enum CredentialError {
     Missing,
     /// The token was not issued for this cluster.
     #[error(
-        "the token was not issued by Gatepass for this cluster. To use a service account token or any other token, connect to the API \
-         server's own address instead of the gateway"
+        "the token was not issued by Gatepass for this cluster, or the issuer's keys were replaced since; run `kubectl gatepass login`. To \
+         use a service account token or any other token, connect to the API server's own address instead of the gateway"
     )]
     Forged,
     /// The certificate is not from this cluster, or an older issuer left out its [`ISSUANCE_CONTEXT_OID`].
