@@ -65,6 +65,14 @@ groups:
     annotations:
       summary: A key rotation is waiting for a replica, so the old keys are still trusted
       description: The issuer's log and `gatepass-issuer check --online` name the pod. See docs/keys.md.
+  - alert: GatepassDroppedKeysWrittenBack
+    expr: time() - gatepass_dropped_keys_seen_seconds < 3600
+    labels: {severity: critical}
+    annotations:
+      summary: Keys that an emergency rotation dropped were written back to the issuer's Secret
+      description: >-
+        The replicas reject them, but the same write may have restored a stolen serving CA. The issuer's log and `gatepass-issuer check`
+        name the writer. See docs/reference/keys.md#dropped-keys.
   - alert: GatepassNotIssuing
     expr: >-
       absent(gatepass_build_info)

@@ -113,6 +113,7 @@ pub fn run(
                 .chain(webhook.and_then(|webhook| webhook.read_secrets().err()))
                 .map(|problem| CheckResult::Failed(problem.to_string()))
                 .chain(rotate::check_schedule(&config.keys))
+                .chain(rotate::check_write_back(&config.keys, clock()))
                 .collect();
             let summary = format!(
                 "{} {}: cluster {}, {} identity provider(s)\n{}\nEach user runs this once:\n  {}\n",

@@ -12,11 +12,14 @@ use aws_lc_rs::rand::SystemRandom;
 use gatepass_core::policy::key_rotation::{Action, KeySet, Keys, Step};
 use gatepass_core::timestamp::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use kube::api::{Api, ListParams, PostParams, ResourceExt as _};
+use kube::api::{Api, ListParams, ResourceExt as _};
 use kube::config::InClusterError;
 use kube::{Client, Config};
 use tokio::time::{Instant, sleep};
 
+use crate::ca::keys::secret::dropped::Record;
+use crate::ca::keys::secret::entries::Entries;
+use crate::ca::keys::secret::{self, SecretError};
 use crate::ca::keys::{GenerateError, generate_key_set};
 use crate::clock::Clock;
 use crate::config::active::SharedConfig;
@@ -52,6 +55,13 @@ pub enum RotationError {
     Api(#[from] kube::Error),
     #[error(transparent)]
     Generate(#[from] GenerateError),
+    #[error(transparent)]
+    Record(#[from] SecretError),
+    #[error(
+        "every replica rejects the old keys, but an old copy of the Secret could bring them back: {0}. Upgrade the chart if its Role is \
+         older, and keep this pod running: it retries until the keys are recorded"
+    )]
+    Unrecorded(SecretError),
     #[error("the Secret that holds the keys has no valid entry {0}: restore it from a backup")]
     MissingEntry(&'static str),
     #[error(
@@ -85,6 +95,7 @@ pub enum RotationError {
 pub(crate) struct Installation {
     secrets: Api<Secret>,
     pods: Api<Pod>,
+    pub(crate) record: Record,
     secret_name: String,
     selector: String,
     own_pod: String,
@@ -105,7 +116,8 @@ impl Installation {
         let client = Client::try_from(config)?;
         Ok(Self {
             secrets: Api::default_namespaced(client.clone()),
-            pods: Api::default_namespaced(client),
+            pods: Api::default_namespaced(client.clone()),
+            record: Record::new(client, &secret_name, secret::DIRECTORY.into()),
             secret_name,
             selector,
             own_pod,
@@ -120,14 +132,20 @@ impl Installation {
             let new = generate_key_set(now, &SystemRandom::new())?;
             let step = &snapshot.keys.rotation.step;
             let keys = match step {
-                _ if is_emergency => Keys::replace_all(new.clone()),
+                _ if is_emergency => {
+                    // Record first: if this process ends in between, the replicas find dropped keys and replace them.
+                    self.record.add_keys(&Entries::of(&snapshot.secret), now)?;
+                    // A record that cannot be written must not keep stolen keys in use. The command tries again, and then reports it.
+                    self.record.publish().await.ok();
+                    Keys::replace_all(new.clone())
+                }
                 Step::Trust { .. } | Step::Sign { .. } => return Ok(snapshot.keys.newest().clone()),
                 _ => {
                     let started = snapshot.keys.clone().start(new.clone());
                     started.ok_or(RotationError::InProgress(step.name()))?
                 }
             };
-            if self.write(&snapshot.with_keys(&keys)).await? {
+            if secret::replace(&self.secrets, &snapshot.with_keys(&keys)).await? {
                 return Ok(new);
             }
         }
@@ -202,7 +220,8 @@ impl Installation {
             }
             Action::AwaitReplicas if !snapshot.is_loaded_by(&self.own_pod) => {
                 snapshot.report(&self.own_pod);
-                return self.write(&snapshot.secret).await.map(drop);
+                secret::replace(&self.secrets, &snapshot.secret).await?;
+                return Ok(());
             }
             Action::AwaitReplicas => {
                 self.check_loaded(&snapshot).await?;
@@ -210,7 +229,7 @@ impl Installation {
             }
             Action::Advance => snapshot.keys.clone().advance(now),
         };
-        if self.write(&snapshot.with_keys(&keys)).await? {
+        if secret::replace(&self.secrets, &snapshot.with_keys(&keys)).await? {
             tracing::info!(step = keys.rotation.step.name(), "key rotation advanced");
         }
         Ok(())
@@ -245,19 +264,6 @@ impl Installation {
 
     async fn read(&self) -> Result<Snapshot, RotationError> {
         Snapshot::new(self.secrets.get(&self.secret_name).await?).map_err(RotationError::MissingEntry)
-    }
-
-    /// Returns false if another client has updated the Secret since it was read.
-    async fn write(&self, secret: &Secret) -> Result<bool, RotationError> {
-        let parameters = PostParams {
-            field_manager: Some(snapshot::FIELD_MANAGER.into()),
-            ..PostParams::default()
-        };
-        match self.secrets.replace(&self.secret_name, &parameters, secret).await {
-            Ok(_) => Ok(true),
-            Err(kube::Error::Api(status)) if status.is_conflict() => Ok(false),
-            Err(error) => Err(error.into()),
-        }
     }
 }
 

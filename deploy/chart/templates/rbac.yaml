@@ -23,6 +23,11 @@ rules:
   resources: [secrets]
   resourceNames: [{{ .Release.Name }}-keys]
   verbs: [get, update]
+# The record of the keys that an emergency rotation dropped. The issuer creates it, so that no sync or rollback resets it.
+- apiGroups: [""]
+  resources: [configmaps]
+  resourceNames: [{{ .Release.Name }}-keys-dropped]
+  verbs: [get, create, patch]
 {{- if not (or .Values.apiServer (omit (.Values.signer | default dict) "switchedAt")) }}
 # A key rotation waits for every pod, including those that no Service lists because they are terminating or not ready.
 - apiGroups: [""]

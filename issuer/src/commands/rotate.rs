@@ -31,6 +31,10 @@ pub(super) async fn rotate(args: &RotateArgs, now: Timestamp) -> Result<(), Comm
     let step = installation
         .wait_for(&new, Duration::from_secs(args.timeout))
         .await?;
+    if args.emergency {
+        let published = installation.record.publish().await;
+        published.map_err(RotationError::Unrecorded)?;
+    }
     let result = match step.overlap_end(configuration.session.max_age.0) {
         Some(end) => format!(
             "Every replica signs with the new keys. The replicas remove the old keys at {}.\n",
@@ -65,6 +69,18 @@ pub(super) fn describe(keys: &LoadedKeys, now: Timestamp) -> String {
 pub(super) fn check_schedule(keys: &LoadedKeys) -> Option<CheckResult> {
     let (_, reason) = keys.timing.due_at.zip(keys.fingerprint.as_ref().err())?;
     Some(CheckResult::Failed(format!("keyRotation: {reason}")))
+}
+
+/// Warns for a day after dropped keys were written back.
+pub(super) fn check_write_back(keys: &LoadedKeys, now: Timestamp) -> Option<CheckResult> {
+    let (time, writer) = keys.dropped.last_write_back()?;
+    (now.since(time) < Duration::from_hours(24)).then(|| {
+        CheckResult::Warning(format!(
+            "keys: around {}, the Secret held keys that `rotate --emergency` dropped, written by {writer:?}. The replicas replaced them. \
+             Remove them from that writer's source: see docs/reference/keys.md#dropped-keys",
+            time.to_rfc3339()
+        ))
+    })
 }
 
 /// Names the replicas that a rotation waits for, and a tool that prevents a scheduled one.

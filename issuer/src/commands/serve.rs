@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use aws_lc_rs::rand::SystemRandom;
 use gatepass_core::policy::revocation::RevocationCache;
 use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -59,7 +58,9 @@ pub(super) async fn serve(
     raise_open_file_limit();
     let (key_secret, has_new_keys) = match secret_name {
         Some(name) => {
-            let (keys, are_new) = KeySecret::start(name, clock(), &SystemRandom::new()).await?;
+            let file = file.clone();
+            let required = Box::new(move || Configuration::required_entries(&file));
+            let (keys, are_new) = KeySecret::start(name, required, Arc::clone(&clock)).await?;
             (Some(keys), are_new)
         }
         None => (None, false),

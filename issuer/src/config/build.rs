@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use data_encoding::BASE64;
 use gatepass_api::ApiServer;
 use gatepass_api::gateway::BearerTokens;
 use gatepass_break_glass::kit::Kit;
@@ -19,7 +18,6 @@ use url::Url;
 use x509_cert::Certificate;
 use x509_cert::der::pem::LineEnding;
 use x509_cert::der::{Encode as _, EncodePem as _};
-use zeroize::Zeroizing;
 
 use super::authenticators::build_authenticators;
 use super::file::{self, Configuration, Expected};
@@ -31,7 +29,7 @@ use super::sections::sudo::build_roles;
 use super::sections::web::Web;
 use super::values::File;
 use super::{ConfigError, InvalidSetting, at_key};
-use crate::ca::keys::secret::entry;
+use crate::ca::keys::secret::entries;
 use crate::ca::pki::{self, PemPair};
 use crate::ca::pods::PodCa;
 use crate::ca::signer::Signer;
@@ -100,7 +98,7 @@ impl RuntimeConfig {
     fn build(config: &Configuration, now: Timestamp) -> Result<Self, InvalidSetting> {
         let directory = config.directory();
         let signer = config.signer.build(directory, now)?;
-        let keys = config.loaded_keys(signer.ca(), now);
+        let keys = config.loaded_keys(signer.ca(), now)?;
         let other_cas = keys
             .rotation
             .step
@@ -391,18 +389,11 @@ fn read_cas(pem: &str) -> Result<Vec<CaIdentity>, InvalidSetting> {
     let chain = pki::extract_certificates(pem.as_bytes())
         .and_then(|pem| Certificate::load_pem_chain(pem.as_bytes()).ok());
     let cas = chain.and_then(|chain| chain.iter().map(identify).collect());
-    cas.ok_or_else(|| InvalidSetting::new(entry::ROTATION, "expected a PEM-encoded X.509 certificate"))
+    cas.ok_or_else(|| InvalidSetting::new(entries::ROTATION, "expected a PEM-encoded X.509 certificate"))
 }
 
 fn load_hmac_keys<'a>(texts: impl Iterator<Item = &'a str>) -> Result<MarkerKeys, InvalidSetting> {
-    let decode_key = |text: &str| {
-        let bytes = BASE64
-            .decode(text.trim_end().as_bytes())
-            .map(Zeroizing::new)
-            .ok()?;
-        MarkerKey::new(&bytes)
-    };
-    let keys: Option<Vec<MarkerKey>> = texts.map(decode_key).collect();
+    let keys: Option<Vec<MarkerKey>> = texts.map(entries::parse_marker_key).collect();
     keys.and_then(MarkerKeys::new).ok_or_else(|| {
         InvalidSetting::new(
             "marker.keys",

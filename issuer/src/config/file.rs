@@ -19,6 +19,7 @@ use super::sections::signer::{FileSigner, SignerConfig};
 use super::sections::sudo::SudoRole;
 use super::sections::web::WebSection;
 use super::values::{self, BoundedDuration, File};
+use crate::ca::keys::secret::dropped::DroppedKeys;
 use crate::server::TlsVersion;
 pub(super) use authentication::*;
 pub(super) use read::redact_pem;
@@ -40,6 +41,9 @@ pub struct Configuration {
     /// The state of a key rotation. Its text is empty if there is none.
     #[serde(skip)]
     pub rotation: File,
+    /// The keys that must not be trusted.
+    #[serde(skip)]
+    pub dropped_keys: DroppedKeys,
     /// The version of the configuration format.
     pub api_version: ApiVersion,
     /// The type of this file.

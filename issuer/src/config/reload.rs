@@ -126,7 +126,11 @@ impl Reloader {
         loop {
             let is_sighup = tokio::select! {
                 Some(()) = hangup.recv() => true,
-                () = changed.notified() => false,
+                // These files are complete, so the read that confirms them need not wait.
+                () = changed.notified() => {
+                    self.read_once(false).await;
+                    false
+                }
                 () = tokio::time::sleep(delay) => false,
             };
             delay = self.read_once(is_sighup).await;

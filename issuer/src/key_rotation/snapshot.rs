@@ -5,19 +5,18 @@
 
 use std::collections::BTreeMap;
 
-use gatepass_core::policy::key_rotation::{KeySet, Keys, Rotation, VerifyingKeys, fingerprint};
-use k8s_openapi::ByteString;
+use gatepass_core::policy::key_rotation::{KeySet, Keys, VerifyingKeys, fingerprint};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::ResourceExt as _;
 
-use crate::ca::keys::secret::entry;
+use crate::ca::keys::secret::entries::{self, Entries};
+use crate::ca::keys::secret::{FIELD_MANAGER, key_managers};
 use crate::config::sections::key_rotation::Unsupported;
 
 /// The annotation that maps each pod's name to the fingerprint of its keys, in JSON.
 const REPORTS_ANNOTATION: &str = "gatepass.dev/loaded-keys";
-pub(super) const FIELD_MANAGER: &str = "gatepass-issuer";
-/// The field managers that do not write the keys again. The API server records the issuer's first write as `unknown`, and fields without
-/// a manager as `before-first-apply`.
+/// The field managers that do not write the keys again. The API server records writes of earlier releases as `unknown`, and fields
+/// without a manager as `before-first-apply`.
 const ONE_TIME_MANAGERS: [&str; 7] = [
     FIELD_MANAGER,
     "unknown",
@@ -38,22 +37,21 @@ pub(super) struct Snapshot {
 impl Snapshot {
     /// Fails with the name of a missing entry.
     pub(super) fn new(secret: Secret) -> Result<Self, &'static str> {
-        let text = |name| std::str::from_utf8(&secret.data.as_ref()?.get(name)?.0).ok();
-        let required = |name| text(name).map(str::to_owned).ok_or(name);
-        let signing = KeySet {
-            ca_key: required(entry::CA_KEY)?,
-            verifying: VerifyingKeys {
-                ca_certificate: required(entry::CA_CERTIFICATE)?,
-                marker_key: required(entry::MARKER_KEY)?,
-            },
+        let stored = Entries::of(&secret);
+        if let Some(missing) = entries::SIGNING.into_iter().find(|name| !stored.has(name)) {
+            return Err(missing);
+        }
+        let [ca_certificate, ca_key, marker_key] = entries::SIGNING.map(|name| stored.text(name));
+        let fingerprint = fingerprint(&[&ca_key, &marker_key, &stored.text(entries::ROTATION)]);
+        let verifying = VerifyingKeys {
+            ca_certificate,
+            marker_key,
         };
-        let rotation =
-            text(entry::ROTATION).and_then(|text| Rotation::parse(text, &signing.verifying.marker_key));
         Ok(Self {
-            fingerprint: fingerprint(&entry::FINGERPRINTED.map(|name| text(name).unwrap_or_default())),
+            fingerprint,
             keys: Keys {
-                signing,
-                rotation: rotation.unwrap_or_default(),
+                signing: KeySet { ca_key, verifying },
+                rotation: stored.rotation(),
             },
             secret,
         })
@@ -64,15 +62,13 @@ impl Snapshot {
         let mut secret = self.secret.clone();
         secret.annotations_mut().remove(REPORTS_ANNOTATION);
         let KeySet { ca_key, verifying } = &keys.signing;
-        let entries = [
-            (entry::CA_CERTIFICATE, &verifying.ca_certificate),
-            (entry::DIRECT_MODE_CA, &verifying.ca_certificate),
-            (entry::CA_KEY, ca_key),
-            (entry::MARKER_KEY, &verifying.marker_key),
-            (entry::ROTATION, &keys.stored_rotation()),
-        ];
-        let entries = entries.map(|(name, text)| (name.to_owned(), ByteString(text.clone().into())));
-        secret.data.get_or_insert_default().extend(entries);
+        let mut stored = Entries::of(&secret);
+        stored.set(entries::CA_CERTIFICATE, &*verifying.ca_certificate);
+        stored.set(entries::DIRECT_MODE_CA, &*verifying.ca_certificate);
+        stored.set(entries::CA_KEY, ca_key.as_str());
+        stored.set(entries::MARKER_KEY, &*verifying.marker_key);
+        stored.set(entries::ROTATION, keys.stored_rotation());
+        secret.data = Some(stored.0);
         secret
     }
 
@@ -99,23 +95,10 @@ impl Snapshot {
 
     /// Fails if another tool, such as External Secrets, Terraform or `kubectl apply`, has written one of the keys.
     pub(super) fn check_manager(&self) -> Result<(), Unsupported> {
-        for managed in self.secret.managed_fields() {
-            let manager = managed.manager.as_deref().unwrap_or_default();
-            let owns = |name| {
-                let fields = managed.fields_v1.as_ref();
-                fields.is_some_and(|fields| {
-                    !fields.0["f:data"][format!("f:{name}")].is_null()
-                        || !fields.0["f:stringData"][format!("f:{name}")].is_null()
-                })
-            };
-            if !ONE_TIME_MANAGERS.contains(&manager)
-                && [entry::CA_CERTIFICATE, entry::CA_KEY, entry::MARKER_KEY]
-                    .into_iter()
-                    .any(owns)
-            {
-                return Err(Unsupported::OtherManager(manager.to_owned()));
-            }
+        let mut others = key_managers(&self.secret).filter(|manager| !ONE_TIME_MANAGERS.contains(manager));
+        match others.next() {
+            Some(manager) => Err(Unsupported::OtherManager(manager.to_owned())),
+            None => Ok(()),
         }
-        Ok(())
     }
 }

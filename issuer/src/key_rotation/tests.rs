@@ -4,7 +4,9 @@ use gatepass_core::cluster::TrustedKeys;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::config::Configuration;
+use crate::ca::keys::secret::dropped::DroppedKeys;
+use crate::ca::keys::secret::entries::fingerprints;
+use crate::config::{Configuration, RuntimeConfig};
 use crate::kubernetes::store::fake::FakeApiServer;
 use crate::routes::tests::{NOW, TestIssuer};
 
@@ -13,6 +15,8 @@ const DAY: i64 = 24 * 3600;
 struct Fixture {
     api_server: FakeApiServer,
     issuer: TestIssuer,
+    /// The directory of the pod in which commands run.
+    directory: tempfile::TempDir,
 }
 
 impl Fixture {
@@ -22,6 +26,7 @@ impl Fixture {
         let fixture = Self {
             api_server: FakeApiServer::default(),
             issuer,
+            directory: tempfile::tempdir().unwrap(),
         };
         fixture
             .api_server
@@ -53,6 +58,7 @@ impl Fixture {
         Installation {
             secrets: Api::default_namespaced(self.api_server.client()),
             pods: Api::default_namespaced(self.api_server.client()),
+            record: Record::new(self.api_server.client(), "keys", self.directory.path().into()),
             secret_name: "keys".into(),
             selector: "app=gatepass".into(),
             own_pod: name.into(),
@@ -62,6 +68,10 @@ impl Fixture {
     fn keys(&self) -> Keys {
         let secret = serde_json::from_value(self.api_server.state().objects["keys"].clone());
         Snapshot::new(secret.unwrap()).unwrap().keys
+    }
+
+    fn dropped_keys(&self) -> DroppedKeys {
+        DroppedKeys::read(self.directory.path()).unwrap()
     }
 
     fn step(&self) -> &'static str {
@@ -265,6 +275,82 @@ async fn emergency_keeps_no_key_and_waits_for_every_replica() {
     );
     let result = fixture.pod("a").wait_for(&third, Duration::MAX).await;
     assert!(matches!(result, Err(RotationError::Superseded)));
+}
+
+#[tokio::test]
+async fn emergency_records_every_key_before_replacing_it() {
+    let fixture = Fixture::new("");
+    let first = fixture.keys();
+    let second = generate_key_set(NOW, &SystemRandom::new()).unwrap();
+    let started = first.clone().start(second.clone()).unwrap();
+    fixture.store(&(0..4).fold(started, |keys, _| keys.advance(NOW)));
+    let third = fixture.pod("a").start(false, NOW).await.unwrap();
+    let only_in_pod = generate_key_set(NOW, &SystemRandom::new())
+        .unwrap()
+        .verifying
+        .marker_key;
+    std::fs::write(fixture.directory.path().join("marker.key"), &only_in_pod).unwrap();
+    fixture.api_server.take_requests();
+
+    let new = fixture.pod("a").start(true, NOW).await.unwrap();
+    assert_eq!(
+        fixture.api_server.take_requests(),
+        [
+            "GET keys",
+            "GET keys-dropped",
+            "PATCH keys-dropped",
+            "PATCH keys-dropped",
+            "PUT keys"
+        ]
+    );
+    let is_dropped = |file: &String| fixture.dropped_keys().contains_any(fingerprints(file));
+    assert!(is_dropped(&first.signing.verifying.marker_key) && is_dropped(&only_in_pod));
+    for (keys, expected) in [(second, true), (third, true), (new, false)] {
+        let files = [
+            keys.ca_key,
+            keys.verifying.ca_certificate,
+            keys.verifying.marker_key,
+        ];
+        assert_eq!(files.each_ref().map(is_dropped), [expected; 3]);
+    }
+}
+
+#[tokio::test]
+async fn emergency_replaces_keys_that_it_cannot_record_yet() {
+    let fixture = Fixture::new("");
+    fixture.api_server.state().failures.insert("keys-dropped", 403);
+    let new = fixture.pod("a").start(true, NOW).await.unwrap();
+    assert!(fixture.keys().signing == new);
+    fixture.pod("a").record.publish().await.unwrap_err();
+
+    fixture.api_server.state().failures.clear();
+    fixture.pod("a").record.publish().await.unwrap();
+    let record = fixture.api_server.state().objects["keys-dropped"].clone();
+    assert_eq!(record["data"].as_object().unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn configuration_that_names_a_dropped_key_is_rejected() {
+    let fixture = Fixture::new("");
+    let stolen = fixture.keys().signing.verifying;
+    fixture.pod("a").start(true, NOW).await.unwrap();
+    fixture.load();
+    let current = fixture.keys().signing.verifying;
+    let load = |name: &str, text: &str| {
+        std::fs::write(fixture.issuer.config_path().with_file_name(name), text).unwrap();
+        let mut configuration = Configuration::read(&fixture.issuer.config_path()).unwrap();
+        configuration.dropped_keys = fixture.dropped_keys();
+        RuntimeConfig::new(&configuration, NOW).map(drop)
+    };
+    let both_cas = current.ca_certificate.clone() + &stolen.ca_certificate;
+    for (name, bad, good) in [
+        ("marker.key", stolen.marker_key, current.marker_key),
+        ("ca.crt", both_cas, current.ca_certificate),
+    ] {
+        let error = load(name, &bad).unwrap_err().to_string();
+        assert!(error.contains("`rotate --emergency` dropped"), "{error}");
+        load(name, &good).unwrap();
+    }
 }
 
 #[tokio::test]

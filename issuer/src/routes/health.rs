@@ -128,6 +128,9 @@ async fn serve_metrics(State(health): State<Health>) -> Response {
     let now = (health.clock)();
     let keys = &health.config.load().keys;
     health.metrics.set_keys(keys.age(now), &keys.rotation.step);
+    if let Some((time, _)) = keys.dropped.last_write_back() {
+        health.metrics.set_write_back(time);
+    }
     let text = health.metrics.render(&health.revocations, now);
     ([(header::CONTENT_TYPE, metrics::MEDIA_TYPE)], text).into_response()
 }

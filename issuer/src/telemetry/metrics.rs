@@ -74,6 +74,7 @@ pub struct Metrics {
     unreadable_events: Counter,
     lost_records: Counter,
     key_age: Gauge,
+    write_back: Gauge,
     rotation_step: Family<[(&'static str, &'static str); 1], Gauge>,
 }
 
@@ -95,6 +96,7 @@ impl Default for Metrics {
             unreadable_events: Counter::default(),
             lost_records: Counter::default(),
             key_age: Gauge::default(),
+            write_back: Gauge::default(),
             rotation_step: Family::default(),
         };
         metrics.set_keys(Duration::ZERO, &Step::Idle);
@@ -200,6 +202,11 @@ impl Metrics {
         }
     }
 
+    /// Sets the time at which dropped keys were last found in the Secret.
+    pub fn set_write_back(&self, time: Timestamp) {
+        self.write_back.set(time.to_unix());
+    }
+
     /// Renders all metrics as text.
     pub fn render(&self, revocations: &RevocationCache, now: Timestamp) -> String {
         let mut registry = Registry::with_prefix("gatepass");
@@ -245,6 +252,9 @@ impl Metrics {
         registry.register("key_age_seconds", help, self.key_age.clone());
         let help = "1 for the step of the key rotation that this replica has loaded, and 0 for the others";
         registry.register("key_rotation_step", help, self.rotation_step.clone());
+        let help =
+            "Unix time at which the Secret last held keys that an emergency rotation had dropped, or 0";
+        registry.register("dropped_keys_seen_seconds", help, self.write_back.clone());
         let count = ConstGauge::new(revocations.count() as i64);
         registry.register("revocations", "Revocations in this replica's cache", count);
         let problems = ConstGauge::new(revocations.invalid_count() as i64);

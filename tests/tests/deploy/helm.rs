@@ -371,6 +371,7 @@ fn service_account_has_least_privilege() {
     granted.retain(|line| !baseline.contains(line));
     granted.sort();
     let expected = [
+        "configmaps [] [gatepass-keys-dropped] [get create patch]",
         "pods [] [] [list]",
         "revocations.gatepass.dev [] [] [get list watch create update delete]",
         "revocations.gatepass.dev/status [] [] [patch]",

@@ -236,12 +236,118 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
         !is_ok && output.contains("\"secret-operator\" writes the keys"),
         "{output}"
     );
-    in_survivor(&block_with("docs/reference/keys.md", "managedFields"));
+    let (is_ok, output) = in_survivor(&block_with("docs/reference/keys.md", "managedFields"));
+    assert!(is_ok, "{output}");
+    // Without its own record, Helm 4 refuses to change the Secret's labels in the next upgrade.
+    let managers = release.kubectl("get secret gatepass-keys -o jsonpath={..manager} --show-managed-fields");
+    assert!(managers.contains("helm"), "{managers}");
     let (is_ok, output) = in_survivor(&rotate);
     assert!(
         !is_ok && output.contains("is still at the step `overlap`"),
         "{output}"
     );
+}
+
+#[test]
+#[ignore = "extended: needs a node, Helm and jq"]
+fn dropped_keys_never_return() {
+    let release = prepare("dropped", 30_482);
+    let dir = DIRS.dir("dropped");
+    let old_issuer = released("f24d16de", "gatepass-issuer");
+    release
+        .node
+        .load_issuer_as("gatepass-issuer:f24d16de", &old_issuer, &release.idp.ca_file);
+    let values = "--wait --set preStopSeconds=1";
+    release.shell(&format!(
+        "git archive f24d16de deploy/chart | tar -xC '{0}'
+         helm install gatepass '{0}/deploy/chart' --namespace dropped {1} {values},image=gatepass-issuer:f24d16de",
+        dir.display(),
+        release.values()
+    ));
+    let run = |commands: &str| {
+        let commands = commands.replace("--namespace gatepass", "--namespace dropped");
+        release.shell(&format!("cd '{}'\n{commands}", dir.display()))
+    };
+    let [back_up, restore] =
+        ["get secret", "--patch-file keys.json"].map(|text| block_with("docs/reference/keys.md", text));
+    let rotate = block_with("docs/keys.md", "gatepass-issuer rotate");
+    release.idp.set_user("dora", &json!({"groups": []}));
+    let clients = Clients {
+        machine: set_up_user(&release, "dora", &release.kubectl(CHECK)),
+        url: format!("https://{}:{}", node_address(), release.port),
+        serving_ca: entry(&release.keys(), "serving-ca.crt"),
+    };
+    let dora = &clients.machine;
+    dora.whoami();
+    let stolen = clients.certificate_client();
+    run(&rotate);
+    run(&back_up);
+    let old_keys = release.keys();
+
+    release.helm("upgrade", values);
+    release.wait_for_pods(2);
+    assert_eq!(release.keys(), old_keys);
+    assert!(clients.succeeds_with(&stolen));
+    run(&format!("{rotate} --emergency"));
+    let keys = release.keys();
+    let reject_stolen_until = |description: &str, condition: &dyn Fn() -> bool| {
+        until(description, || {
+            let is_done = condition();
+            assert!(!clients.succeeds_with(&stolen), "the stolen certificate works");
+            is_done.then_some(())
+        });
+    };
+    let gets_in = || {
+        dora.forget_credential();
+        dora.kubectl_without_terminal(&["get", "--raw=/api"]).ok
+    };
+    let are_both_ready = || release.kubectl("get pods --no-headers").matches(" 1/1 ").count() == 2;
+
+    // Restart one replica after the other.
+    for pod in release.kubectl("get pods -o name").lines() {
+        run(&restore);
+        release.kubectl(&format!("delete {pod}"));
+        reject_stolen_until("the replica is replaced", &are_both_ready);
+        assert_eq!(release.keys(), keys);
+        reject_stolen_until("the user gets in", &gets_in);
+    }
+    reject_stolen_until("`check` names the writer", &|| {
+        release.kubectl(CHECK).contains(r#"written by "kubectl-patch""#)
+    });
+
+    // Restart both together.
+    release.kubectl("scale deployment gatepass --replicas=0");
+    release.wait_for_pods(0);
+    run(&restore);
+    release.kubectl("scale deployment gatepass --replicas=2");
+    reject_stolen_until("both replicas are ready", &are_both_ready);
+    reject_stolen_until("the user gets in", &gets_in);
+    let keys = release.keys();
+    assert_ne!(keys["marker.key"], old_keys["marker.key"]);
+    assert_eq!(keys["serving-ca.key"], old_keys["serving-ca.key"]);
+    let log = release.kubectl("logs --selector app.kubernetes.io/name=gatepass --tail=-1");
+    assert!(
+        log.contains("holds keys that `rotate --emergency` dropped"),
+        "{log}"
+    );
+    let pod = release.get("pods")["items"][0]["metadata"]["name"].take();
+    let metrics = format!("get --raw /api/v1/namespaces/dropped/pods/{pod}:8081/proxy/metrics");
+    reject_stolen_until("the alert's metric is set", &|| {
+        release
+            .kubectl(&metrics)
+            .contains("\ngatepass_dropped_keys_seen_seconds 1")
+    });
+
+    // A sync deletes the entries that `kubectl apply` wrote.
+    release.kubectl(r#"patch secret gatepass-keys --type=merge --patch '{"data": {"ca.key": null, "serving-ca.crt": null}}'"#);
+    reject_stolen_until("the entries are restored", &|| release.keys() == keys);
+
+    release.shell("helm rollback gatepass 1 --namespace dropped --wait");
+    release.wait_for_pods(2);
+    reject_stolen_until("the earlier release serves", &gets_in);
+    assert_eq!(release.keys(), keys);
+    release.kubectl("get configmap gatepass-keys-dropped");
+    assert_eq!(dora.opened_urls().len(), 1, "the session survives");
 }
 
 #[test]

@@ -162,6 +162,13 @@ impl Rotation {
         self.retired.iter().map(|retired| retired.marker_key.as_str())
     }
 
+    /// The CA certificates and marker keys, each as the content of its file.
+    pub fn key_files(&self) -> impl Iterator<Item = &str> {
+        let other_keys = self.step.other_keys().into_iter();
+        let files = other_keys.flat_map(|keys| [&*keys.ca_certificate, &*keys.marker_key]);
+        files.chain(self.retired_keys())
+    }
+
     pub fn next_action(&self, timing: Timing, now: Timestamp) -> Option<Action> {
         let has_passed = |time: Option<Timestamp>| time.is_some_and(|time| now >= time);
         match &self.step {

@@ -70,6 +70,11 @@ impl MarkerKey {
         (bytes.len() >= MIN_KEY_BYTES).then_some(Self { key, id })
     }
 
+    /// Identifies the key without revealing it. Keys that compute the same MACs have the same fingerprint.
+    pub fn fingerprint(&self) -> String {
+        base32(&self.id.0)
+    }
+
     /// Computes the tag of these fields.
     fn tag<'a>(&self, fields: impl Iterator<Item = &'a str>) -> String {
         let mut context = Context::with_key(&self.key);

@@ -1,49 +1,42 @@
 //! The Kubernetes Secret that holds the keys. Each replica copies it to a local directory, and the configuration refers to the files
 //! there.
 //!
-//! The Secret is installed empty, and the first replica fills it. If it is emptied later, the running replicas restore the keys.
+//! The Secret is installed empty, and the first replica fills it. A replica never copies a Secret that cannot work or that holds
+//! [`dropped`] keys: it repairs the Secret from its own copy. If no replica has keys to repair it with, one generates them.
 
-use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+pub(crate) mod dropped;
+pub(crate) mod entries;
+
+use std::collections::BTreeSet;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aws_lc_rs::rand::SecureRandom;
-use gatepass_core::timestamp::Timestamp;
-use k8s_openapi::ByteString;
+use aws_lc_rs::rand::SystemRandom;
 use k8s_openapi::api::core::v1::Secret;
-use kube::api::{Api, PostParams};
+use kube::api::{Api, PostParams, ResourceExt as _};
 use kube::config::InClusterError;
 use kube::{Client, Config};
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::GenerateError;
+use crate::clock::Clock;
 use crate::kubernetes::store::error_message;
+use dropped::{DroppedKeys, Record};
+use entries::{CA_CERTIFICATE, DIRECT_MODE_CA, Entries, ROTATION, SIGNING, fingerprints};
 
 /// The directory in the pod that the Secret is copied to.
 pub(crate) const DIRECTORY: &str = "/run/gatepass";
+pub(crate) const FIELD_MANAGER: &str = "gatepass-issuer";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a new replica waits for running replicas to restore an empty Secret before it generates new keys.
+/// How long a replica without usable keys waits for another one to restore the Secret.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an unusable entry is left in the Secret, so that a script can replace a certificate and its key one after the other.
+const EDIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Placeholder for the issuer's address in the webhook kubeconfigs. An operator replaces it.
 const ADDRESS_PLACEHOLDER: &str = "ADDRESS";
-
-/// The entries that a key rotation changes.
-pub(crate) mod entry {
-    pub(crate) const CA_CERTIFICATE: &str = "ca.crt";
-    pub(crate) const CA_KEY: &str = "ca.key";
-    pub(crate) const MARKER_KEY: &str = "marker.key";
-    /// The newest CA, for API servers in direct mode.
-    pub(crate) const DIRECT_MODE_CA: &str = "gatepass-ca.crt";
-    /// The current step, and the keys that do not sign.
-    pub(crate) const ROTATION: &str = "rotation.json";
-    /// The entries that identify a replica's keys.
-    pub(crate) const FINGERPRINTED: [&str; 3] = [CA_KEY, MARKER_KEY, ROTATION];
-}
 
 /// Errors from loading or creating the keys.
 #[derive(Debug, thiserror::Error)]
@@ -52,7 +45,7 @@ pub enum SecretError {
     #[error("--keys requires the issuer to run in a pod: {0}")]
     NoPod(#[from] InClusterError),
     /// A request to the API server failed.
-    #[error("failed to read or update the Secret named by --keys: {}", error_message(.0))]
+    #[error("failed to read or update the Secret named by --keys, or its record of dropped keys: {}", error_message(.0))]
     Api(#[from] kube::Error),
     /// Key generation failed.
     #[error(transparent)]
@@ -62,59 +55,48 @@ pub enum SecretError {
     Io(#[from] io::Error),
 }
 
-/// File contents by file name.
-type Files = BTreeMap<String, ByteString>;
+/// Returns the names of the entries that the configuration refers to, or `None` if the configuration is invalid.
+pub(crate) type RequiredEntries = Box<dyn Fn() -> Option<BTreeSet<String>> + Send + Sync>;
 
 /// The Secret and its local copy.
 pub(crate) struct KeySecret {
     secrets: Api<Secret>,
     name: String,
     directory: PathBuf,
+    record: Record,
+    required: RequiredEntries,
+    clock: Clock,
     /// Notified when the local copy has changed.
     pub(crate) changed: Arc<Notify>,
 }
 
 impl KeySecret {
-    /// Copies the Secret `name` to [`DIRECTORY`], generating keys first if no replica has any. Also returns whether it generated keys.
+    /// Copies the Secret `name` to [`DIRECTORY`], generating keys first if no replica has any. Also returns whether the installation is new.
     pub(crate) async fn start(
         name: String,
-        now: Timestamp,
-        random: &dyn SecureRandom,
+        required: RequiredEntries,
+        clock: Clock,
     ) -> Result<(Self, bool), SecretError> {
+        let client = Client::try_from(Config::incluster()?)?;
         let keys = Self {
-            secrets: Api::default_namespaced(Client::try_from(Config::incluster()?)?),
+            secrets: Api::default_namespaced(client.clone()),
+            record: Record::new(client, &name, DIRECTORY.into()),
             name,
             directory: DIRECTORY.into(),
+            required,
+            clock,
             changed: Arc::default(),
         };
-        let are_new = keys.load_or_generate(now, random).await?;
-        Ok((keys, are_new))
-    }
-
-    async fn load_or_generate(&self, now: Timestamp, random: &dyn SecureRandom) -> Result<bool, SecretError> {
-        let (started_at, mut are_new) = (Instant::now(), false);
-        while let Some(empty_secret) = self.sync().await? {
-            if started_at.elapsed() < RESTORE_TIMEOUT {
-                tokio::time::sleep(POLL_INTERVAL).await;
-                continue;
-            }
-            let files = super::generate(ADDRESS_PLACEHOLDER, now, random)?
-                .into_iter()
-                .map(|file| {
-                    let name = file.name.trim_start_matches("apiserver/");
-                    (name.to_owned(), ByteString(file.content.as_bytes().to_vec()))
-                });
-            self.update_secret(empty_secret, files.collect()).await?;
-            are_new = true;
-        }
-        Ok(are_new)
+        let is_new = keys.sync().await?;
+        Ok((keys, is_new))
     }
 
     /// Appends each string to its file in the Secret, and then refreshes the local copy. Appends nothing if the Secret has changed since it
     /// was last copied, so the caller must check the local files and retry.
     pub(crate) async fn append_to_files(&self, additions: &[(PathBuf, String)]) -> Result<(), SecretError> {
-        let (secret, mut files) = (self.secrets.get(&self.name).await?, self.read_local()?);
-        if secret.data.as_ref() == Some(&files) {
+        let mut secret = self.secrets.get(&self.name).await?;
+        let mut entries = Entries::read(&self.directory)?;
+        if secret.data.as_ref() == Some(&entries.0) {
             for (path, text) in additions {
                 let name = path.strip_prefix(&self.directory).map_err(|_| {
                     io::Error::other(format!(
@@ -122,16 +104,14 @@ impl KeySecret {
                         path.display()
                     ))
                 })?;
-                files
-                    .entry(name.display().to_string())
-                    .or_default()
-                    .0
-                    .extend(text.bytes());
-                if name.ends_with("ca.crt") {
-                    files.insert(entry::DIRECT_MODE_CA.into(), ByteString(text.clone().into()));
+                let content = entries.0.entry(name.display().to_string()).or_default();
+                content.0.extend(text.bytes());
+                if name.ends_with(CA_CERTIFICATE) {
+                    entries.set(DIRECT_MODE_CA, text.clone());
                 }
             }
-            self.update_secret(secret, files).await?;
+            secret.data = Some(entries.0);
+            replace(&self.secrets, &secret).await?;
         }
         self.sync().await.map(drop)
     }
@@ -140,68 +120,155 @@ impl KeySecret {
     pub(crate) async fn sync_forever(self) {
         let mut is_error_logged = false;
         loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let result = self.sync().await;
+            sleep(POLL_INTERVAL).await;
+            let result = self.sync().await.and(self.record.publish().await);
             if let Err(error) = &result
                 && !is_error_logged
             {
-                tracing::warn!(%error, "failed to sync the Secret that holds the keys; changes to it take effect once a retry succeeds");
+                tracing::warn!(%error, "failed to sync the keys; retrying");
             }
             is_error_logged = result.is_err();
         }
     }
 
-    /// Copies the Secret to the directory, or restores an empty Secret from the directory. Returns the Secret if both are empty.
-    async fn sync(&self) -> Result<Option<Secret>, SecretError> {
-        let secret = self.secrets.get(&self.name).await?;
-        let (remote, local) = (secret.data.clone().unwrap_or_default(), self.read_local()?);
-        match (remote.is_empty(), local.is_empty()) {
-            (true, true) => return Ok(Some(secret)),
-            (true, false) => {
-                tracing::warn!(
-                    "the Secret that holds the keys is empty; restoring it from this replica's copy"
-                );
-                self.update_secret(secret, local).await?;
+    /// Polls until the Secret and the local copy are equal. Returns whether the installation is new.
+    async fn sync(&self) -> Result<bool, SecretError> {
+        let mut waiting_since = Instant::now();
+        let mut version = None;
+        loop {
+            let secret = self.secrets.get(&self.name).await?;
+            // Keys are recorded before they are replaced, so a record that is read after the Secret lists all that were written back.
+            let dropped = self.record.load().await?;
+            let stored = Entries::of(&secret);
+            let local = Entries::read(&self.directory)?;
+            let required = || (self.required)().unwrap_or_else(|| local.0.keys().cloned().collect());
+            let Some(plan) = Plan::new(&stored, &local, &dropped, required) else {
+                return Ok(false);
+            };
+            // Changes show that another replica is restoring the Secret. A running replica must give up dropped keys regardless.
+            if local.0.is_empty() && version != secret.resource_version() {
+                version = secret.resource_version();
+                waiting_since = Instant::now();
             }
-            _ if remote != local => {
-                self.write_local(&remote)?;
-                self.changed.notify_one();
+            if waiting_since.elapsed() >= plan.delay && self.execute(plan, secret, &local).await? {
+                return Ok(stored.0.is_empty() && local.0.is_empty());
             }
-            _ => {}
-        }
-        Ok(None)
-    }
-
-    /// Writes `files` to the Secret, unless another replica has updated it first.
-    async fn update_secret(&self, mut secret: Secret, files: Files) -> Result<(), SecretError> {
-        secret.data = Some(files);
-        let parameters = PostParams::default();
-        match self.secrets.replace(&self.name, &parameters, &secret).await {
-            Err(kube::Error::Api(status)) if status.is_conflict() => Ok(()),
-            result => Ok(result.map(drop)?),
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn read_local(&self) -> io::Result<Files> {
-        let read_entry = |entry: io::Result<fs::DirEntry>| {
-            let entry = entry?;
-            let name = entry.file_name().to_string_lossy().into_owned();
-            Ok((name, ByteString(fs::read(entry.path())?)))
+    /// Returns false if another client has updated the Secret first.
+    async fn execute(&self, plan: Plan, mut secret: Secret, local: &Entries) -> Result<bool, SecretError> {
+        let mut entries = plan.entries;
+        if plan.needs_keys {
+            // Keep the other entries, above all the serving CA, which users have pinned.
+            let replaced = [&SIGNING[..], &[DIRECT_MODE_CA, ROTATION]].concat();
+            entries.0.retain(|name, _| !replaced.contains(&name.as_str()));
+            for file in super::generate(ADDRESS_PLACEHOLDER, (self.clock)(), &SystemRandom::new())? {
+                let name = file.name.trim_start_matches("apiserver/");
+                if !entries.has(name) {
+                    entries.set(name, file.content.as_bytes());
+                }
+            }
+        }
+        // Write the local copy first, so that a Secret that cannot be updated keeps no dropped key in use.
+        if entries != *local {
+            entries.write(&self.directory)?;
+            self.changed.notify_one();
+        }
+        if entries == Entries::of(&secret) {
+            return Ok(true);
+        }
+        if plan.is_write_back {
+            let writer = key_managers(&secret).find(|name| *name != FIELD_MANAGER);
+            let writer = writer.unwrap_or("unknown");
+            tracing::error!(
+                writer,
+                "the Secret holds keys that `rotate --emergency` dropped; replacing them. See docs/reference/keys.md#dropped-keys"
+            );
+            self.record.add_write_back(writer, (self.clock)())?;
+        } else if !local.0.is_empty() {
+            tracing::warn!("the Secret that holds the keys has missing or unusable entries; restoring them");
+        }
+        secret.data = Some(entries.0);
+        Ok(replace(&self.secrets, &secret).await?)
+    }
+}
+
+/// What the Secret and the local copy should hold.
+struct Plan {
+    entries: Entries,
+    /// Whether `entries` lacks a client CA and a marker key that may be used.
+    needs_keys: bool,
+    is_write_back: bool,
+    /// How long other replicas, or the client that is editing the Secret, get to act first.
+    delay: Duration,
+}
+
+impl Plan {
+    /// Returns `None` if there is nothing to do.
+    fn new(
+        stored: &Entries,
+        local: &Entries,
+        dropped: &DroppedKeys,
+        required: impl Fn() -> BTreeSet<String>,
+    ) -> Option<Self> {
+        let is_write_back = dropped.contains_any(stored.fingerprints());
+        let is_starting = local.0.is_empty();
+        if stored == local && !is_starting && !is_write_back {
+            return None;
+        }
+        let required = required();
+        let mut entries = if is_write_back {
+            // This is an old copy of the Secret, so its other entries were stolen too.
+            local.repaired(stored, &required)
+        } else {
+            stored.repaired(local, &required)
         };
-        fs::read_dir(&self.directory)?.map(read_entry).collect()
+        let needs_keys = entries.0.is_empty() || dropped.contains_any(entries.fingerprints());
+        let is_complete = required.iter().all(|name| stored.has(name));
+        let delay = if needs_keys || is_starting && !is_complete {
+            RESTORE_TIMEOUT
+        } else if is_starting && !required.iter().all(|name| stored.is_usable(name)) {
+            EDIT_TIMEOUT + RESTORE_TIMEOUT
+        } else if is_complete && entries != *stored && !is_write_back {
+            EDIT_TIMEOUT
+        } else {
+            Duration::ZERO
+        };
+        if dropped.contains_any(fingerprints(&entries.text(DIRECT_MODE_CA))) {
+            entries.set(DIRECT_MODE_CA, entries.text(CA_CERTIFICATE));
+        }
+        Some(Self {
+            entries,
+            needs_keys,
+            is_write_back,
+            delay,
+        })
     }
+}
 
-    fn write_local(&self, files: &Files) -> io::Result<()> {
-        for name in self.read_local()?.keys() {
-            fs::remove_file(self.directory.join(name))?;
-        }
-        for (name, content) in files {
-            let mut options = OpenOptions::new();
-            let options = options.write(true).create_new(true).mode(0o600);
-            options.open(self.directory.join(name))?.write_all(&content.0)?;
-        }
-        Ok(())
+/// Writes the Secret. Returns false if another client has updated it since it was read.
+pub(crate) async fn replace(secrets: &Api<Secret>, secret: &Secret) -> kube::Result<bool> {
+    let parameters = PostParams {
+        field_manager: Some(FIELD_MANAGER.into()),
+        ..PostParams::default()
+    };
+    match secrets.replace(&secret.name_any(), &parameters, secret).await {
+        Err(kube::Error::Api(status)) if status.is_conflict() => Ok(false),
+        result => result.map(|_| true),
     }
+}
+
+/// The clients that have written the signing keys, according to the Secret's `managedFields`.
+pub(crate) fn key_managers(secret: &Secret) -> impl Iterator<Item = &str> {
+    secret.managed_fields().iter().filter_map(|managed| {
+        let fields = &managed.fields_v1.as_ref()?.0;
+        let maps = [&fields["f:data"], &fields["f:stringData"]];
+        let owns = |name: &&str| maps.iter().any(|map| !map[format!("f:{name}")].is_null());
+        let manager = managed.manager.as_deref().unwrap_or_default();
+        SIGNING.iter().any(owns).then_some(manager)
+    })
 }
 
 #[cfg(test)]

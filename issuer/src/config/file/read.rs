@@ -1,5 +1,6 @@
 //! Reads the configuration file and the files that it names.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde_saphyr::UserMessageFormatter;
@@ -39,7 +40,10 @@ impl Configuration {
             let cluster_ca = || PathBuf::from(IN_CLUSTER_CA_FILE).into();
             server.certificate_authority.get_or_insert_with(cluster_ca);
         }
-        configuration.read_files()?;
+        let directory = configuration.directory().to_owned();
+        for (key, file, kind) in configuration.files() {
+            file.read(&directory, kind).map_err(at_key(key))?;
+        }
         configuration.read_rotation(Path::new(secret::DIRECTORY))?;
         Ok(configuration)
     }
@@ -72,51 +76,60 @@ impl Configuration {
         self.file.parent().unwrap_or(Path::new(""))
     }
 
-    /// Reads all files that the configuration names. An error names the configuration key of the file that failed.
-    fn read_files(&mut self) -> Result<(), InvalidSetting> {
-        use FileKind::{Certificates, Secret};
-        let directory = self.directory().to_owned();
-        let read = |key: &str, file: &mut File, kind| file.read(&directory, kind).map_err(at_key(key));
-        read("listen.tls.key", &mut self.listen.tls.key, Secret)?;
-        for (key, file, kind) in self.signer.files() {
-            read(key, file, kind)?;
-        }
+    /// The entries of the keys' Secret that the configuration in `file` refers to. Returns `None` on any error.
+    pub(crate) fn required_entries(file: &Path) -> Option<BTreeSet<String>> {
+        let mut configuration = Self::read_without_files(file)?;
+        let files = configuration.files().into_iter();
+        let names = files.filter_map(|(_, file, _)| file.path.strip_prefix(secret::DIRECTORY).ok());
+        Some(names.map(|name| name.display().to_string()).collect())
+    }
+
+    /// All files that the configuration names, each with its configuration key.
+    fn files(&mut self) -> Vec<(&'static str, &mut File, FileKind)> {
+        use FileKind::{Certificates, Secret, Text};
+        let tls = &mut self.listen.tls;
+        let mut files = vec![("listen.tls.key", &mut tls.key, Secret)];
+        files.extend(self.signer.files());
+        let mut add = |key, file: Option<_>, kind| files.extend(file.map(|file| (key, file, kind)));
         if let Some(pods) = &mut self.pod_certificates {
-            read("podCertificates.certificate", &mut pods.certificate, Certificates)?;
-            read("podCertificates.key", &mut pods.key, Secret)?;
+            add(
+                "podCertificates.certificate",
+                Some(&mut pods.certificate),
+                Certificates,
+            );
+            add("podCertificates.key", Some(&mut pods.key), Secret);
         }
-        if let Some(file) = &mut self.listen.tls.certificate {
-            read("listen.tls.certificate", file, Certificates)?;
-        }
-        if let Some(file) = &mut self.listen.tls.authority {
-            read("listen.tls.authority", file, Certificates)?;
-        }
+        add("listen.tls.certificate", tls.certificate.as_mut(), Certificates);
+        add("listen.tls.authority", tls.authority.as_mut(), Certificates);
         let proxy = self.listen.terminating_proxy.as_mut();
-        if let Some(file) = proxy.and_then(|proxy| proxy.public_authority.as_mut()) {
-            read("listen.terminatingProxy.publicAuthority", file, Certificates)?;
-        }
+        let proxy_ca = proxy.and_then(|proxy| proxy.public_authority.as_mut());
+        add("listen.terminatingProxy.publicAuthority", proxy_ca, Certificates);
         let api_server = self.cluster.api_server.as_mut();
-        if let Some(file) = api_server.and_then(|server| server.certificate_authority.as_mut()) {
-            read("cluster.apiServer.certificateAuthority", file, Certificates)?;
-        }
+        let cluster_ca = api_server.and_then(|server| server.certificate_authority.as_mut());
+        add("cluster.apiServer.certificateAuthority", cluster_ca, Certificates);
         for entry in &mut self.break_glass {
-            read("breakGlass", &mut entry.kit, FileKind::Text)?;
+            add("breakGlass", Some(&mut entry.kit), Text);
         }
         for file in &mut self.marker.keys {
-            read("marker.keys", file, Secret)?;
+            add("marker.keys", Some(file), Secret);
         }
-        if let Some(file) = &mut self.revocation.kubeconfig {
-            read("revocation.kubeconfig", file, Secret)?;
-        }
-        if let Some(file) = self.web.as_mut().and_then(|web| web.client_secret_file.as_mut()) {
-            read("web.clientSecretFile", file, Secret)?;
-        }
+        add(
+            "revocation.kubeconfig",
+            self.revocation.kubeconfig.as_mut(),
+            Secret,
+        );
+        let client_secret = self.web.as_mut().and_then(|web| web.client_secret_file.as_mut());
+        add("web.clientSecretFile", client_secret, Secret);
         if let Some(Webhooks { clients, tls, .. }) = &mut self.webhooks {
-            read("webhooks.clients.ca", &mut clients.ca, Certificates)?;
-            read("webhooks.tls.certificate", &mut tls.certificate, Certificates)?;
-            read("webhooks.tls.key", &mut tls.key, Secret)?;
+            add("webhooks.clients.ca", Some(&mut clients.ca), Certificates);
+            add(
+                "webhooks.tls.certificate",
+                Some(&mut tls.certificate),
+                Certificates,
+            );
+            add("webhooks.tls.key", Some(&mut tls.key), Secret);
         }
-        Ok(())
+        files
     }
 }
 

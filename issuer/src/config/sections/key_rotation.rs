@@ -7,7 +7,8 @@ use gatepass_core::policy::key_rotation::{Rotation, Timing, fingerprint};
 use gatepass_core::timestamp::Timestamp;
 use serde::Deserialize;
 
-use crate::ca::keys::secret::entry;
+use crate::ca::keys::secret::dropped::DroppedKeys;
+use crate::ca::keys::secret::entries;
 use crate::ca::pki::BACKDATING;
 use crate::ca::signer::CaCertificate;
 use crate::config::values::{BoundedDuration, File, FileKind};
@@ -43,7 +44,8 @@ pub enum Unsupported {
     OtherFiles,
     #[error(
         "{0:?} writes the keys in the Secret, and would undo a rotation. At their source, make every replica trust new keys, sign with \
-         them, and remove the old ones after session.maxAge: see docs/keys.md#rotate-keys-by-hand"
+         them, and remove the old ones after session.maxAge: see docs/keys.md#rotate-keys-by-hand. If it no longer writes them, see \
+         docs/reference/keys.md#a-secret-that-another-tool-writes"
     )]
     OtherManager(String),
 }
@@ -55,7 +57,8 @@ pub struct LoadedKeys {
     /// When the client CA was created.
     pub(crate) created_at: Timestamp,
     pub(crate) timing: Timing,
-    /// The fingerprint of the Secret's [`entry::FINGERPRINTED`], or why the keys cannot be rotated.
+    pub(crate) dropped: DroppedKeys,
+    /// The fingerprint of the signing keys and the rotation, or why the keys cannot be rotated.
     pub(crate) fingerprint: Result<String, Unsupported>,
 }
 
@@ -67,15 +70,16 @@ impl LoadedKeys {
 }
 
 impl Configuration {
-    /// Reads the state of the rotation from `directory`, which holds the copy of the Secret. The configuration does not name that file,
-    /// because earlier releases must be able to read the same configuration.
+    /// Reads the state of the rotation and the dropped keys from `directory`, which holds the copy of the Secret. The configuration does
+    /// not name those files, because earlier releases must be able to read the same configuration.
     pub(crate) fn read_rotation(&mut self, directory: &Path) -> Result<(), InvalidSetting> {
-        self.rotation = File::from(directory.join(entry::ROTATION));
+        self.dropped_keys = DroppedKeys::read(directory).map_err(at_key("dropped keys"))?;
+        self.rotation = File::from(directory.join(entries::ROTATION));
         if !self.rotation.path.exists() {
             return Ok(());
         }
         let result = self.rotation.read(directory, FileKind::Secret);
-        result.map_err(at_key(entry::ROTATION))
+        result.map_err(at_key(entries::ROTATION))
     }
 
     /// The fingerprint of the keys, if the issuer can rotate them.
@@ -87,9 +91,9 @@ impl Configuration {
         let is_entry = |file: &File, name| file.path == self.rotation.path.with_file_name(name);
         match &self.marker.keys[..] {
             [marker_key]
-                if is_entry(certificate, entry::CA_CERTIFICATE)
-                    && is_entry(key, entry::CA_KEY)
-                    && is_entry(marker_key, entry::MARKER_KEY) =>
+                if is_entry(certificate, entries::CA_CERTIFICATE)
+                    && is_entry(key, entries::CA_KEY)
+                    && is_entry(marker_key, entries::MARKER_KEY) =>
             {
                 Ok(fingerprint(&[&key.text, &marker_key.text, &self.rotation.text]))
             }
@@ -97,17 +101,32 @@ impl Configuration {
         }
     }
 
-    pub(in crate::config) fn loaded_keys(&self, ca: &CaCertificate, now: Timestamp) -> LoadedKeys {
+    pub(in crate::config) fn loaded_keys(
+        &self,
+        ca: &CaCertificate,
+        now: Timestamp,
+    ) -> Result<LoadedKeys, InvalidSetting> {
         let fingerprint = self.rotatable_keys();
         let mut marker_keys = self.marker.keys.iter();
         let rotation = marker_keys.find_map(|key| Rotation::parse(&self.rotation.text, &key.text));
         let mut rotation = rotation.unwrap_or_default();
+        // The Secret's own entries never reach this point, but the configuration may name other files.
+        let (_, cas, _) = self.signer.certificates();
+        let files = cas.iter().chain(self.marker.keys.iter().map(|key| &*key.text));
+        let files = files.map(String::as_str).chain(rotation.key_files());
+        let fingerprints = files.flat_map(entries::fingerprints);
+        if self.dropped_keys.contains_any(fingerprints) {
+            return Err(InvalidSetting::without_key(
+                "`signer` or `marker.keys` names a key that `rotate --emergency` dropped: use a new key",
+            ));
+        }
         // No replica would complete the rotation, so its other keys would stay trusted forever.
         if fingerprint.is_err() {
             rotation.retire_other_keys(now);
         }
         let created_at = ca.validity().not_before + BACKDATING;
-        LoadedKeys {
+        Ok(LoadedKeys {
+            dropped: self.dropped_keys.clone(),
             rotation,
             created_at,
             timing: Timing {
@@ -115,6 +134,6 @@ impl Configuration {
                 due_at: self.key_rotation.map(|section| created_at + section.interval.0),
             },
             fingerprint,
-        }
+        })
     }
 }

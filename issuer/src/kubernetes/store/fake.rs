@@ -42,6 +42,8 @@ pub(crate) struct FakeState {
     pub(crate) conflicts: usize,
     /// Fails every request except watches, like an API server that cannot reach etcd.
     pub(crate) broken: bool,
+    /// Fails every request for these objects, each with its status code.
+    pub(crate) failures: BTreeMap<&'static str, u16>,
     /// Rejects watches and selectors, like an API server whose cache is not ready after startup or after a CRD is installed.
     pub(crate) initializing: bool,
     /// Makes reads take two seconds: one before the objects are read, and one before the response arrives.
@@ -103,6 +105,9 @@ impl FakeState {
         let name = path.rsplit('/').next().unwrap().to_owned();
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
         self.requests.push(format!("{method} {name}"));
+        if let Some(&code) = self.failures.get(&*name) {
+            return failure_status(code, "the request failed");
+        }
         let existing = self.objects.get(&name).cloned();
         match (method, existing) {
             ("GET", _) if name == PLURAL || name == "sudorequests" => {
@@ -136,6 +141,13 @@ impl FakeState {
                 (201, self.insert(&name, body))
             }
             ("GET", Some(existing)) => (200, existing),
+            ("PATCH", existing) if path.contains("/configmaps/") => {
+                let mut object = existing.unwrap_or_else(|| body.clone());
+                for (key, value) in body["data"].as_object().into_iter().flatten() {
+                    object["data"][key] = value.clone();
+                }
+                (200, self.insert(&name, object))
+            }
             ("PATCH", Some(mut existing)) => {
                 if body["metadata"]["resourceVersion"] != existing["metadata"]["resourceVersion"] {
                     return failure_status(409, "Conflict");

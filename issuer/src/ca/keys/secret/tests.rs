@@ -1,71 +1,452 @@
-use aws_lc_rs::rand::SystemRandom;
-use serde_json::{Value, json};
+//! Replicas with real directories, and a fake API server that stores the Secret and the record of dropped keys.
 
+use data_encoding::BASE64;
+use gatepass_core::policy::key_rotation::{KeySet, Keys, Rotation, VerifyingKeys};
+use gatepass_core::timestamp::Timestamp;
+use rcgen::KeyPair;
+use serde_json::json;
+
+use super::entries::{CA_KEY, MARKER_KEY};
 use super::*;
+use crate::ca::keys::generate_key_set;
+use crate::ca::pki;
 use crate::kubernetes::store::fake::FakeApiServer;
 
-const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
+const NOW: Timestamp = Timestamp::from_unix(1_790_000_040);
+const RECORD: &str = "keys-dropped";
+const REQUIRED: [&str; 5] = [
+    CA_CERTIFICATE,
+    CA_KEY,
+    MARKER_KEY,
+    "serving-ca.crt",
+    "serving-ca.key",
+];
 
-/// A cluster where the chart has just been installed.
-fn fresh_cluster() -> FakeApiServer {
-    let api_server = FakeApiServer::default();
-    let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "keys"}});
-    api_server.state().insert("keys", secret);
-    api_server
+struct Cluster(FakeApiServer);
+
+impl Cluster {
+    /// A cluster where the chart has just been installed.
+    fn new() -> Self {
+        let cluster = Self(FakeApiServer::default());
+        cluster.store(&Entries::default());
+        cluster
+    }
+
+    /// A cluster with one running replica, and its keys.
+    async fn running() -> (Self, Replica, Entries) {
+        let cluster = Self::new();
+        let replica = cluster.replica();
+        let keys = replica.sync().await;
+        (cluster, replica, keys)
+    }
+
+    /// A replica with its own empty directory.
+    fn replica(&self) -> Replica {
+        let directory = tempfile::tempdir().unwrap();
+        let secret = KeySecret {
+            secrets: Api::default_namespaced(self.0.client()),
+            name: "keys".into(),
+            directory: directory.path().into(),
+            record: Record::new(self.0.client(), "keys", directory.path().into()),
+            required: Box::new(|| Some(REQUIRED.map(String::from).into())),
+            clock: Arc::new(|| NOW),
+            changed: Arc::default(),
+        };
+        Replica { secret, directory }
+    }
+
+    /// Writes the Secret as the tool `pipeline`.
+    fn store(&self, entries: &Entries) {
+        let managed = json!([{"manager": "pipeline", "fieldsV1": {"f:data": {"f:marker.key": {}}}}]);
+        let secret = json!({"metadata": {"name": "keys", "managedFields": managed}, "data": entries.0});
+        self.0.state().insert("keys", secret);
+    }
+
+    fn stored(&self) -> Entries {
+        Entries::of(&serde_json::from_value(self.0.state().objects["keys"].clone()).unwrap())
+    }
+
+    /// Does what `rotate --emergency` does in this replica's pod, and returns the new keys.
+    async fn drop_keys(&self, replica: &Replica) -> Entries {
+        replica.record_keys(&self.stored()).await;
+        self.store(&self.stored().with_keys(&Keys::replace_all(new_keys())));
+        replica.sync().await
+    }
 }
 
-fn secret_data(api_server: &FakeApiServer) -> Value {
-    api_server.state().objects["keys"]["data"].clone()
+struct Replica {
+    secret: KeySecret,
+    directory: tempfile::TempDir,
 }
 
-/// A replica with its own empty directory.
-fn replica(api_server: &FakeApiServer) -> (KeySecret, tempfile::TempDir) {
-    let directory = tempfile::tempdir().unwrap();
-    let keys = KeySecret {
-        secrets: Api::default_namespaced(api_server.client()),
-        name: "keys".into(),
-        directory: directory.path().to_owned(),
-        changed: Arc::default(),
-    };
-    (keys, directory)
+impl Replica {
+    async fn record_keys(&self, entries: &Entries) {
+        self.secret.record.add_keys(entries, NOW).unwrap();
+        self.secret.record.publish().await.ok();
+    }
+
+    /// One iteration of [`KeySecret::sync_forever`].
+    async fn sync(&self) -> Entries {
+        self.secret.sync().await.unwrap();
+        self.secret.record.publish().await.ok();
+        self.local()
+    }
+
+    async fn sync_without_delay(&self) -> Entries {
+        let started_at = Instant::now();
+        let entries = self.sync().await;
+        assert_eq!(started_at.elapsed(), Duration::ZERO);
+        entries
+    }
+
+    /// Polls in the background until `task` has finished.
+    async fn run_during<T>(&self, task: impl Future<Output = T>) -> T {
+        let run = async {
+            loop {
+                sleep(POLL_INTERVAL).await;
+                self.sync().await;
+            }
+        };
+        tokio::select! {
+            result = task => result,
+            result = run => result,
+        }
+    }
+
+    fn local(&self) -> Entries {
+        Entries::read(self.directory.path()).unwrap()
+    }
+
+    fn dropped_keys(&self) -> DroppedKeys {
+        DroppedKeys::read(self.directory.path()).unwrap()
+    }
 }
 
-async fn start((replica, _): &(KeySecret, tempfile::TempDir)) -> Files {
-    replica.load_or_generate(NOW, &SystemRandom::new()).await.unwrap();
-    replica.read_local().unwrap()
+impl Entries {
+    fn with(&self, name: &str, text: &str) -> Self {
+        let mut entries = self.clone();
+        entries.set(name, text.as_bytes());
+        entries
+    }
+
+    fn without(&self, names: &[&str]) -> Self {
+        let mut entries = self.clone();
+        entries.0.retain(|name, _| !names.contains(&name.as_str()));
+        entries
+    }
+
+    fn with_ca(&self, keys: &KeySet) -> Self {
+        self.with(CA_CERTIFICATE, &keys.verifying.ca_certificate)
+            .with(CA_KEY, &keys.ca_key)
+    }
+
+    fn with_keys(&self, keys: &Keys) -> Self {
+        self.with_ca(&keys.signing)
+            .with(DIRECT_MODE_CA, &keys.signing.verifying.ca_certificate)
+            .with(MARKER_KEY, &keys.signing.verifying.marker_key)
+            .with(ROTATION, &keys.stored_rotation())
+    }
+
+    fn signing_keys(&self) -> KeySet {
+        KeySet {
+            ca_key: self.text(CA_KEY),
+            verifying: VerifyingKeys {
+                ca_certificate: self.text(CA_CERTIFICATE),
+                marker_key: self.text(MARKER_KEY),
+            },
+        }
+    }
+
+    /// These entries at the first step of a rotation to `next`.
+    fn rotating_to(&self, next: KeySet) -> Self {
+        let keys = Keys {
+            signing: self.signing_keys(),
+            rotation: Rotation::default(),
+        };
+        self.with_keys(&keys.start(next).unwrap())
+    }
+}
+
+fn new_keys() -> KeySet {
+    generate_key_set(NOW, &SystemRandom::new()).unwrap()
+}
+
+#[track_caller]
+fn assert_only_signing_keys_are_new(new: &Entries, old: &Entries) {
+    let replaced = [CA_CERTIFICATE, CA_KEY, MARKER_KEY, DIRECT_MODE_CA, ROTATION];
+    assert!(new.without(&replaced) == old.without(&replaced));
+    assert!(
+        new.fingerprints()
+            .iter()
+            .all(|key| !old.fingerprints().contains(key))
+    );
+    assert!(REQUIRED.iter().all(|name| new.is_usable(name)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_replicas_agree_on_keys() {
-    let api_server = fresh_cluster();
-    let replicas = [(); 3].map(|()| replica(&api_server));
-    let [first, second, third] = &replicas;
-    let (first_keys, second_keys, third_keys) = tokio::join!(start(first), start(second), start(third));
-    assert!(first_keys == second_keys && second_keys == third_keys && first_keys.len() > 8);
-    let data_before = secret_data(&api_server);
-    assert!(start(&replica(&api_server)).await == first_keys);
-    assert_eq!(secret_data(&api_server), data_before);
+    let cluster = Cluster::new();
+    let [first, second, third] = [(); 3].map(|()| cluster.replica());
+    let (keys, second_keys, third_keys) = tokio::join!(first.sync(), second.sync(), third.sync());
+    assert!(keys == second_keys && keys == third_keys && keys.0.len() > 8);
+    assert!(cluster.replica().sync_without_delay().await == keys && cluster.stored() == keys);
 }
 
 #[tokio::test(start_paused = true)]
-async fn running_replica_restores_emptied_secret() {
-    let api_server = fresh_cluster();
-    let running = replica(&api_server);
-    let keys = start(&running).await;
-    let (running, _directory) = running;
-    tokio::spawn(running.sync_forever());
-    let empty_secret = json!({"metadata": {"name": "keys"}});
-    api_server.state().insert("keys", empty_secret);
-    assert!(start(&replica(&api_server)).await == keys);
+async fn deliberate_changes_take_effect_at_once() {
+    let (cluster, replica, keys) = Cluster::running().await;
+    let other = new_keys();
+    let rotating = keys
+        .rotating_to(new_keys())
+        .with("old-marker.key", &other.verifying.marker_key);
+    let both_cas = keys.text(CA_CERTIFICATE) + &other.verifying.ca_certificate;
+    for changed in [
+        rotating.clone(),
+        rotating.without(&["old-marker.key"]),
+        keys.with(CA_CERTIFICATE, &both_cas),
+        keys.with_ca(&other),
+        keys.with(MARKER_KEY, &other.verifying.marker_key),
+        keys.without(&["webhooks.key"]),
+    ] {
+        cluster.store(&changed);
+        assert!(replica.sync_without_delay().await == changed && cluster.stored() == changed);
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn copies_changed_keys() {
-    let api_server = fresh_cluster();
-    let replica = replica(&api_server);
-    start(&replica).await;
-    let mut secret = api_server.state().objects["keys"].clone();
-    secret["data"] = json!({"marker.key": "bmV3"});
-    api_server.state().insert("keys", secret);
-    assert!(start(&replica).await == Files::from([("marker.key".into(), ByteString(b"new".into()))]));
+async fn restores_required_entries_and_those_lost_with_them() {
+    let (cluster, replica, keys) = Cluster::running().await;
+    let keys = keys.rotating_to(new_keys());
+    cluster.store(&keys);
+    replica.sync().await;
+    let one_missing = REQUIRED.map(|name| keys.without(&[name]));
+    for damaged in one_missing.into_iter().chain([
+        Entries::default(),
+        Entries::default().with(ROTATION, &keys.text(ROTATION)),
+        keys.without(&[CA_KEY, ROTATION, "webhooks.key"]),
+        keys.with(MARKER_KEY, ""),
+        keys.with_ca(&new_keys()).without(&[CA_KEY]),
+        keys.with_ca(&new_keys()).without(&[CA_CERTIFICATE]),
+    ]) {
+        cluster.store(&damaged);
+        assert!(replica.sync_without_delay().await == keys && cluster.stored() == keys);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn does_not_restore_a_rotation_beside_other_keys() {
+    let (cluster, replica, keys) = Cluster::running().await;
+    let other = new_keys();
+    for replaced in [
+        keys.with_ca(&other),
+        keys.with(MARKER_KEY, &other.verifying.marker_key),
+    ] {
+        cluster.store(&keys.rotating_to(new_keys()));
+        replica.sync().await;
+        cluster.store(&replaced.without(&["serving-ca.key"]));
+        assert!(replica.sync().await == replaced);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_replica_waits_for_a_running_one_to_repair_the_secret() {
+    let (cluster, running, keys) = Cluster::running().await;
+    for damaged in [
+        Entries::default(),
+        keys.without(&["serving-ca.key"]),
+        keys.with(CA_KEY, &new_keys().ca_key),
+        keys.with(MARKER_KEY, "too short"),
+    ] {
+        cluster.store(&damaged);
+        assert!(running.run_during(cluster.replica().sync()).await == keys);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pair_can_be_replaced_in_two_writes() {
+    let (cluster, replica, keys) = Cluster::running().await;
+    let other = new_keys();
+    cluster.store(&keys.with(CA_KEY, &other.ca_key));
+    replica.run_during(sleep(POLL_INTERVAL * 8)).await;
+    assert!(replica.local() == keys);
+    cluster.store(
+        &cluster
+            .stored()
+            .with(CA_CERTIFICATE, &other.verifying.ca_certificate),
+    );
+    assert!(replica.sync().await == keys.with_ca(&other));
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_file_of_an_external_signer_can_be_removed() {
+    let (cluster, mut replica, keys) = Cluster::running().await;
+    replica.secret.required = Box::new(|| Some([CA_CERTIFICATE, MARKER_KEY].map(String::from).into()));
+    let switched = keys.with(CA_CERTIFICATE, &new_keys().verifying.ca_certificate);
+    for changed in [switched.clone(), switched.without(&[CA_KEY])] {
+        cluster.store(&changed);
+        assert!(replica.sync_without_delay().await == changed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn running_replica_undoes_every_write_of_a_dropped_key() {
+    let (cluster, replica, old) = Cluster::running().await;
+    let keys = cluster.drop_keys(&replica).await;
+    let stolen = old.signing_keys();
+    let ca_key = KeyPair::from_pem(&stolen.ca_key).unwrap();
+    let reissued = pki::self_signed_ca(ca_key, "renamed", &[], NOW).unwrap().pem();
+    // HMAC pads a short key with zeros.
+    let marker_key = BASE64
+        .decode(stolen.verifying.marker_key.trim().as_bytes())
+        .unwrap();
+    let padded = BASE64.encode(&[marker_key, vec![0]].concat());
+    let retiring = Keys {
+        signing: stolen.clone(),
+        rotation: old.rotating_to(keys.signing_keys()).rotation(),
+    };
+    let after_steps = |count| keys.with_keys(&(0..count).fold(retiring.clone(), |keys, _| keys.advance(NOW)));
+    for written_back in [
+        old.clone(),
+        old.without(&["serving-ca.key"]),
+        old.with("serving-ca.crt", &reissued)
+            .with("serving-ca.key", &stolen.ca_key),
+        keys.with_ca(&stolen),
+        keys.with(CA_KEY, &stolen.ca_key),
+        keys.with(CA_CERTIFICATE, &(keys.text(CA_CERTIFICATE) + &reissued)),
+        keys.with(MARKER_KEY, &stolen.verifying.marker_key.replace('\n', "\r\n")),
+        keys.with(MARKER_KEY, &padded),
+        keys.rotating_to(stolen.clone()),
+        after_steps(1),
+        after_steps(3),
+    ] {
+        cluster.store(&written_back);
+        assert!(replica.sync_without_delay().await == keys && cluster.stored() == keys);
+    }
+    let other_replica = cluster.replica();
+    other_replica.sync().await;
+    assert_eq!(
+        other_replica.dropped_keys().last_write_back(),
+        Some((NOW, "pipeline"))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn source_with_new_signing_keys_takes_effect() {
+    let (cluster, replica, old) = Cluster::running().await;
+    let old = old.rotating_to(new_keys());
+    cluster.store(&old);
+    cluster.drop_keys(&replica).await;
+    let new = new_keys();
+    let updated = old.with_ca(&new).with(MARKER_KEY, &new.verifying.marker_key);
+    cluster.store(&updated);
+    let expected = updated.with(DIRECT_MODE_CA, &new.verifying.ca_certificate);
+    assert!(replica.sync().await == expected);
+    assert_eq!(replica.dropped_keys().last_write_back(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_replicas_replace_dropped_keys_that_no_peer_restores() {
+    let (cluster, running, old) = Cluster::running().await;
+    let keys = cluster.drop_keys(&running).await;
+    cluster.store(&old);
+    assert!(running.run_during(cluster.replica().sync()).await == keys);
+
+    cluster.store(&old);
+    let [first, second] = [(); 2].map(|()| cluster.replica());
+    let (is_new, new) = tokio::join!(first.secret.sync(), second.sync());
+    assert!(!is_new.unwrap() && first.local() == new && cluster.stored() == new);
+    assert_only_signing_keys_are_new(&new, &old);
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_replica_generates_nothing_while_a_peer_and_a_tool_alternate() {
+    let (cluster, running, old) = Cluster::running().await;
+    let keys = cluster.drop_keys(&running).await;
+    cluster.store(&old);
+    let alternate = async {
+        for _ in 0..20 {
+            running.sync().await;
+            cluster.store(&old);
+            sleep(POLL_INTERVAL).await;
+        }
+        running.sync().await
+    };
+    let starting = cluster.replica();
+    let (started, kept) = tokio::join!(starting.sync(), alternate);
+    assert!(started == keys && kept == keys);
+}
+
+#[tokio::test(start_paused = true)]
+async fn replica_completes_an_interrupted_emergency_rotation() {
+    let (cluster, replica, old) = Cluster::running().await;
+    cluster.replica().record_keys(&old).await;
+    assert_only_signing_keys_are_new(&replica.sync().await, &old);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lagging_replica_does_not_restore_dropped_keys() {
+    let (cluster, lagging, old) = Cluster::running().await;
+    let current = cluster.replica();
+    let keys = cluster.drop_keys(&current).await;
+    cluster.store(&Entries::default());
+    assert!(current.run_during(lagging.sync()).await == keys);
+
+    cluster.drop_keys(&current).await;
+    cluster.store(&Entries::default());
+    let new = lagging.sync().await;
+    assert_only_signing_keys_are_new(&new, &keys);
+    assert_only_signing_keys_are_new(&new, &old);
+}
+
+#[tokio::test(start_paused = true)]
+async fn running_replica_restores_a_deleted_record() {
+    let (cluster, replica, old) = Cluster::running().await;
+    cluster.drop_keys(&replica).await;
+    cluster.0.state().delete(RECORD);
+    tokio::time::timeout(POLL_INTERVAL * 2, replica.secret.sync_forever())
+        .await
+        .unwrap_err();
+    cluster.store(&old);
+    assert_only_signing_keys_are_new(&cluster.replica().sync().await, &old);
+}
+
+#[tokio::test(start_paused = true)]
+async fn copies_nothing_while_the_record_is_unavailable() {
+    let (cluster, _, _) = Cluster::running().await;
+    cluster.0.state().failures.insert(RECORD, 500);
+    let replica = cluster.replica();
+    assert!(matches!(replica.secret.sync().await, Err(SecretError::Api(_))));
+    assert!(replica.local().0.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn works_with_the_role_of_an_earlier_chart() {
+    let (cluster, replica, old) = Cluster::running().await;
+    cluster.0.state().failures.insert(RECORD, 403);
+    let keys = cluster.drop_keys(&replica).await;
+    assert!(cluster.replica().sync().await == keys);
+    cluster.store(&old);
+    assert!(replica.sync().await == keys);
+}
+
+#[test]
+fn fingerprints_match_those_in_existing_records() {
+    assert_eq!(
+        fingerprints(&BASE64.encode(&[7; 32])),
+        ["marker.alpy6p4twavmj5w3d3udq7xoifswmsrvtdrjsqiil6x4bijwmxzq"]
+    );
+    let certificate = "\
+-----BEGIN CERTIFICATE-----
+MIIBETCBuQIUP6ZsD+Yp8kh9U8FGvKcIe++OQxYwCgYIKoZIzj0EAwIwDDEKMAgG
+A1UEAwwBYTAeFw0yNjEyMjkyMjMyMDZaFw0yNzAxMjgyMjMyMDZaMAwxCjAIBgNV
+BAMMAWEwWTATBgcqhkjOPQIBBggqhkjOPQMBBwNCAAS9IJ5oIv2BS1gbG0BRi7Ly
+WzVumKfOGxaURdA6iFprr1fz8lfKC7UZK7q1gJab7zHBJg0bvi/7zKpjtNKNFhPF
+MAoGCCqGSM49BAMCA0cAMEQCIHjQAQSfJ30mierLpIfyOFpZ+2s0CZbgWjYyjw++
+IORWAiAsma5fzVzyWxMOnFibfEYYb3BzR3KhqJWYYiw5P5pxGA==
+-----END CERTIFICATE-----
+";
+    assert_eq!(
+        fingerprints(certificate),
+        ["ca.m3ad6da6zaqpctctqfdpxxxevgueuplfxkqamptclsofx4fitr6q"]
+    );
 }

@@ -1,0 +1,114 @@
+//! The record of the keys that `rotate --emergency` has dropped. It is a ConfigMap that the chart does not render, so no sync, rollback or
+//! uninstallation resets it. Each pod keeps a copy, and restores from it whatever the ConfigMap loses.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use gatepass_core::timestamp::Timestamp;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::Client;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::json;
+
+use super::entries::{Entries, replace_file};
+use super::{FIELD_MANAGER, SecretError};
+
+const LOCAL_COPY: &str = "..dropped-keys";
+const WRITE_BACK: &str = "written-back";
+
+/// When each key was dropped, by fingerprint, and when and by whom one was last written back. Every value starts with its time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DroppedKeys(BTreeMap<String, String>);
+
+impl DroppedKeys {
+    pub(crate) fn read(directory: &Path) -> io::Result<Self> {
+        let path = directory.join(LOCAL_COPY);
+        if !path.exists() {
+            return Ok(Self::default());
+        }
+        Ok(Self(serde_json::from_slice(&fs::read(path)?)?))
+    }
+
+    pub(crate) fn contains_any(&self, fingerprints: impl IntoIterator<Item = String>) -> bool {
+        fingerprints.into_iter().any(|key| self.0.contains_key(&key))
+    }
+
+    pub(crate) fn last_write_back(&self) -> Option<(Timestamp, &str)> {
+        let (time, writer) = self.0.get(WRITE_BACK)?.split_once(' ')?;
+        Some((Timestamp::parse_rfc3339(time)?, writer))
+    }
+}
+
+pub(crate) struct Record {
+    config_maps: Api<ConfigMap>,
+    name: String,
+    directory: PathBuf,
+}
+
+impl Record {
+    pub(crate) fn new(client: Client, secret_name: &str, directory: PathBuf) -> Self {
+        Self {
+            config_maps: Api::default_namespaced(client),
+            name: format!("{secret_name}-dropped"),
+            directory,
+        }
+    }
+
+    /// Adds the ConfigMap to the local copy, and returns that.
+    pub(super) async fn load(&self) -> Result<DroppedKeys, SecretError> {
+        match self.fetch().await {
+            // The Role of an earlier chart lacks this permission, and the issuer must still start with it.
+            Err(kube::Error::Api(status)) if status.code == 403 => self.merge([]),
+            result => self.merge(result?),
+        }
+    }
+
+    /// Adds the local copy to the ConfigMap. A merge patch removes nothing, so concurrent writers cannot lose each other's keys.
+    pub(crate) async fn publish(&self) -> Result<(), SecretError> {
+        let DroppedKeys(data) = DroppedKeys::read(&self.directory)?;
+        if data.is_empty() || data == self.fetch().await? {
+            return Ok(());
+        }
+        // Create the ConfigMap with server-side apply, because only then can RBAC limit `create` to one name.
+        let empty = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": self.name}});
+        let parameters = PatchParams::apply(FIELD_MANAGER);
+        for patch in [Patch::Apply(empty), Patch::Merge(json!({"data": data}))] {
+            self.config_maps.patch(&self.name, &parameters, &patch).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds the keys in `stored` to the local copy, and the pod's own keys, which differ while the Secret holds an old copy.
+    pub(crate) fn add_keys(&self, stored: &Entries, now: Timestamp) -> Result<DroppedKeys, SecretError> {
+        let mut keys = stored.fingerprints();
+        keys.extend(Entries::read(&self.directory)?.fingerprints());
+        self.merge(keys.into_iter().map(|key| (key, now.to_rfc3339())))
+    }
+
+    pub(super) fn add_write_back(&self, writer: &str, now: Timestamp) -> Result<DroppedKeys, SecretError> {
+        // Each change reloads every replica, so record at most one a minute.
+        let minute = now.add_seconds(-now.to_unix() % 60);
+        self.merge([(WRITE_BACK.into(), format!("{} {writer}", minute.to_rfc3339()))])
+    }
+
+    async fn fetch(&self) -> kube::Result<BTreeMap<String, String>> {
+        let config_map = self.config_maps.get_opt(&self.name).await?;
+        Ok(config_map.and_then(|object| object.data).unwrap_or_default())
+    }
+
+    /// Of two values, the later one stays.
+    fn merge(&self, new: impl IntoIterator<Item = (String, String)>) -> Result<DroppedKeys, SecretError> {
+        let DroppedKeys(mut data) = DroppedKeys::read(&self.directory)?;
+        let is_later = |(key, value): &(String, String)| data.get(key) < Some(value);
+        let later: Vec<_> = new.into_iter().filter(is_later).collect();
+        if !later.is_empty() {
+            data.extend(later);
+            replace_file(
+                &self.directory.join(LOCAL_COPY),
+                json!(data).to_string().as_bytes(),
+            )?;
+        }
+        Ok(DroppedKeys(data))
+    }
+}
