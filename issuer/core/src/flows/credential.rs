@@ -1,9 +1,9 @@
 //! Authenticates tokens and certificates at the gateway. Each kind yields a [`GatewayCredential`].
 //!
 //! client-go closes its connections when its certificate changes. The plugin therefore gives it the session's first certificate for the
-//! whole session, only to prove possession of the key, and a new *gateway token* at each renewal. That token is JSON with a MAC. If the
-//! CA key is held by an external signer, or the token is scoped (`lend`, `sudo` or a browser), the token is instead a certificate in
-//! base64url. A scoped certificate has a critical extension, so API servers and older gateways reject it.
+//! whole session, only to prove possession of the key, and a new *gateway token* at each renewal. That token is JSON with a MAC. If the CA
+//! key is held by an external signer, or the token is scoped (`lend`, `sudo` or a browser), the token is instead a certificate in
+//! base64url. A scoped certificate has a critical extension, so API servers, and gateways that know no scopes, reject it.
 //!
 //! Other clients present their current certificate alone, or a bearer token if the operator allows that. In an emergency, a break-glass
 //! certificate is used instead.
@@ -92,7 +92,7 @@ pub struct Login {
     pub subject_id: String,
     pub session: String,
     pub login_time: Timestamp,
-    /// When the credential was issued. Absent in tokens from earlier versions.
+    /// When the credential was issued. Absent in tokens from before eb8da2d0.
     pub issued: Option<Timestamp>,
     /// When the provider issued the ID token, which a client may reuse for minutes. Absent in tokens from f24d16de and earlier.
     pub claims_time: Option<Timestamp>,
@@ -116,7 +116,7 @@ struct Claims {
     identity: Identity,
     marker: String,
     credential_id: String,
-    /// Absent in tokens from earlier versions.
+    /// Absent in tokens from before 8bdbab4f.
     alternate_id: Option<String>,
     bound: bool,
     #[serde(default)]
@@ -141,7 +141,7 @@ pub enum CredentialError {
          use a service account token or any other token, connect to the API server's own address instead of the gateway"
     )]
     Forged,
-    /// The certificate is not from this cluster, or an older issuer left out its [`ISSUANCE_CONTEXT_OID`].
+    /// The certificate is not from this cluster, or lacks the [`ISSUANCE_CONTEXT_OID`].
     #[error(
         "the client certificate was not issued for this gateway; run `kubectl gatepass login`. To use a certificate from another CA, \
          connect to the API server's own address instead of the gateway"
