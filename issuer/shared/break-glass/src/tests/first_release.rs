@@ -143,3 +143,30 @@ fn encoding_is_stable_across_library_versions() {
         assert_eq!(parsed.to_der().unwrap(), tbs);
     }
 }
+
+#[test]
+fn first_fleet_kit_still_issues_certificate() {
+    let prompter = ScriptedPrompter::with_secrets(&[]);
+    let shares = [
+        (
+            include_str!("first_release/fleet/alice.share"),
+            include_str!("first_release/keys/alice.key"),
+        ),
+        (
+            include_str!("first_release/fleet/bob.share"),
+            include_str!("first_release/keys/bob.key"),
+        ),
+    ]
+    .map(|(share, key)| {
+        let keys = read_identities("a key", key.as_bytes(), &prompter).unwrap();
+        Share::decrypt(share, &keys, prompter.as_ref()).unwrap()
+    });
+    let kit = shares[0].kit();
+    let payload = serde_json::to_string(kit.payload()).unwrap();
+    assert_eq!(sha256(&[b"gatepass/kit/v2\0", payload.as_bytes()]), kit.hash().0);
+    let certificate = fleet::grant(kit, &shares, &[ISSUER]).certificate.unwrap();
+    assert!(
+        kit.verify_leaf(pem::parse(certificate.pem).unwrap().contents(), ISSUER)
+            .is_ok()
+    );
+}
