@@ -1,9 +1,12 @@
 //! Serves an open emergency session from `get-credential`.
 
+use gatepass_break_glass::kit::Kit;
+
 use super::{
-    error::BreakGlassError,
+    error::{BreakGlassError, OPEN_COMMAND},
     kits::KitStore,
     kubeconfig_entry,
+    probe::{self, Endpoint, PROBE_TIMEOUT},
     route::{self, OPT_IN_REMEDY},
     session::{EmergencySession, EmergencySessionStore, EmergencySessions},
 };
@@ -16,8 +19,7 @@ use crate::{
     },
     config::settings::{IssuerUrl, Settings, SettingsError},
     error::{CommandError as _, Error, with_hint},
-    http::Route,
-    os::{clock::Clock, paths::Paths, terminal::Ui},
+    os::{clock::Clock, paths::Paths, runtime::block_on, terminal::Ui},
     store::{Store, StoreError},
     text::escape::Escaped,
 };
@@ -30,7 +32,8 @@ pub struct CredentialRequest<'a> {
     /// The API server's CA (PEM), if kubectl provides it.
     pub server_ca: Option<String>,
     pub server_kind: ServerKind,
-    pub route: Option<&'a Route>,
+    pub tls_server_name: Option<&'a str>,
+    pub proxy_url: Option<&'a str>,
     pub paths: &'a Paths,
     pub store: Result<&'a Store, &'a StoreError>,
     pub clock: &'a dyn Clock,
@@ -53,7 +56,9 @@ pub fn credential(request: &CredentialRequest<'_>) -> Emergency {
     match request.server_kind {
         ServerKind::Gateway => return request.at_gateway(&sessions.open),
         // An API server rejects a fleet's certificate, but may accept the normal credential or another session's.
-        ServerKind::Api => sessions.open.retain(|session| !session.is_for_fleet()),
+        ServerKind::Api => sessions
+            .open
+            .retain(|session| !session.is_for_fleet() || request.reaches_gateway_of(session)),
         ServerKind::Unknown => {}
     }
     let credential = request.first_usable_credential(request.cluster_sessions(&sessions.open));
@@ -61,9 +66,8 @@ pub fn credential(request: &CredentialRequest<'_>) -> Emergency {
 }
 
 impl CredentialRequest<'_> {
-    /// Prints a suggestion to use break-glass if the error may indicate an outage and the cluster's kit is stored on this machine. Returns
-    /// the error unchanged, except that a missing issuer becomes "no emergency session is open", because a kubeconfig that is only for
-    /// break-glass has no issuer.
+    /// Adds break-glass to the error's hint if the error may indicate an outage and the cluster's kit is stored on this machine. A missing
+    /// issuer becomes "no emergency session is open", because a kubeconfig that is only for break-glass has no issuer.
     pub fn suggest_break_glass(&self, error: Error) -> Error {
         let has_no_issuer = matches!(error, Error::Settings(SettingsError::NoIssuer));
         let is_outage = match &error {
@@ -84,24 +88,28 @@ impl CredentialRequest<'_> {
             is_same_url(self.server, Some(&payload.server))
                 || is_same_url(issuer, Some(payload.issuer.as_ref().unwrap_or(&payload.server)))
         });
-        let Some(kit) = kit else {
-            if let Some((issuer, kit)) = issuer.zip(kits.iter().find(|kit| kit.payload().fleet))
-                && !self.has_session_for(issuer)
-            {
-                let no_session = BreakGlassError::NoFleetSession {
-                    issuer: issuer.into(),
-                    fleet: Escaped(&kit.payload().cluster).to_string(),
-                };
-                self.say(&with_hint(&no_session, no_session.hint()));
-            }
-            return error;
+        let name = |kit: &Kit| Escaped(&kit.payload().cluster).to_string();
+        let instruction = match (kit, issuer.and(kits.iter().find(|kit| kit.payload().fleet))) {
+            (Some(kit), _) if has_no_issuer => return BreakGlassError::NoSessionForCluster(name(kit)).into(),
+            _ if issuer.is_some_and(|issuer| self.has_session_for(issuer)) => return error,
+            (Some(_), _) => "run".into(),
+            (None, Some(fleet)) => format!(
+                "and this cluster belongs to the fleet {}, switch to its context and run",
+                name(fleet)
+            ),
+            (None, None) => return error,
         };
-        let no_session = BreakGlassError::NoSessionForCluster(Escaped(&kit.payload().cluster).to_string());
-        if has_no_issuer {
-            return no_session.into();
+        let hints = error.hint().into_iter();
+        let hints: Vec<_> = hints
+            .chain([format!(
+                "if you still cannot log in, {instruction}: {OPEN_COMMAND}"
+            )])
+            .collect();
+        BreakGlassError::Outage {
+            message: error.to_string(),
+            hint: hints.join("\n        "),
         }
-        self.say(&with_hint(&no_session, no_session.hint()));
-        error
+        .into()
     }
 
     fn at_gateway(&self, open: &[EmergencySession]) -> Emergency {
@@ -132,7 +140,9 @@ impl CredentialRequest<'_> {
     fn works_at_gateway(&self, session: &EmergencySession, issuer: &str) -> bool {
         // Skip the probe if the kubeconfig specifies a tunnel or a proxy. The probe cannot use either, so it would only time out.
         let gateway_accepts = || {
-            let subject = session.ca_subject().filter(|_| self.route.is_none())?;
+            let subject = session
+                .ca_subject()
+                .filter(|_| self.tls_server_name.or(self.proxy_url).is_none())?;
             route::gateway_accepts(issuer, &subject, self.settings, self.paths)
         };
         if session.issuer.is_some() || session.is_for_fleet() {
@@ -142,6 +152,21 @@ impl CredentialRequest<'_> {
             // The kit names no issuer: its server must be this gateway, or a probe must show that this gateway accepts the kit.
             session.is_for_issuer(issuer) || gateway_accepts() == Some(true)
         }
+    }
+
+    /// Whether the server is a gateway that a fleet's session lists. Only a probe can tell a second load balancer from an API server.
+    fn reaches_gateway_of(&self, session: &EmergencySession) -> bool {
+        let issuer = self.settings.issuer.as_ref().map(IssuerUrl::as_str);
+        let server = self.server.and_then(kubeconfig::server_url);
+        let Some(server) = server.filter(|_| issuer.is_some_and(|issuer| session.is_for_issuer(issuer)))
+        else {
+            return false;
+        };
+        let proxy = self.proxy_url.map(Into::into);
+        let endpoint =
+            Endpoint::from_kubeconfig(&server, self.server_ca.clone(), self.tls_server_name, proxy);
+        let response = block_on(probe::probe_issuer(&endpoint, PROBE_TIMEOUT));
+        matches!(response, Ok(Ok(response)) if response.is_gateway && response.issuer.as_deref() == issuer)
     }
 
     fn has_session_for(&self, issuer: &str) -> bool {

@@ -18,6 +18,8 @@ use gatepass_break_glass::{
 
 use crate::{error::CommandError, os::paths::PathsError, text::escape};
 
+pub const OPEN_COMMAND: &str = "kubectl gatepass break-glass open --reason 'IdP down, ticket 4711'";
+
 /// Errors of the break-glass commands.
 #[derive(Debug, thiserror::Error)]
 pub enum BreakGlassError {
@@ -87,8 +89,9 @@ pub enum BreakGlassError {
         "the emergency session is open, but does not grant access to {failed} of {total} clusters now; see above"
     )]
     FleetIncomplete { failed: usize, total: usize },
-    #[error("no emergency session is open for {issuer}")]
-    NoFleetSession { issuer: String, fleet: String },
+    /// Another error, whose hint now also suggests break-glass.
+    #[error("{message}")]
+    Outage { message: String, hint: String },
     /// kubectl requested a credential, but no emergency session is open.
     #[error("no emergency session is open for {0}: it has expired, was closed, or was never opened")]
     NoSessionForCluster(String),
@@ -116,13 +119,8 @@ impl CommandError for BreakGlassError {
                     .into()
             }
             Self::NotReady { remedy, .. } | Self::NoAccess { remedy, .. } => remedy.clone(),
-            Self::NoSessionForCluster(_) => {
-                "if you still cannot log in, run: kubectl gatepass break-glass open --reason 'IdP down, ticket 4711'".into()
-            }
-            Self::NoFleetSession { fleet, .. } => format!(
-                "if you still cannot log in, and this cluster belongs to the fleet {fleet}, run: kubectl gatepass break-glass open \
-                 --contexts NAME --reason 'IdP down, ticket 4711'"
-            ),
+            Self::NoSessionForCluster(_) => format!("if you still cannot log in, run: {OPEN_COMMAND}"),
+            Self::Outage { hint, .. } => hint.clone(),
             Self::NoShare => "specify it with --share FILE; the path is saved for next time".into(),
             Self::Exists(_) => "choose another directory with --out".into(),
             Self::AgeDebugEnabled => "unset AGEDEBUG".into(),

@@ -41,6 +41,30 @@ impl Endpoint {
             route: None,
         }
     }
+
+    /// How kubectl reaches the server of a kubeconfig's cluster entry.
+    pub fn from_kubeconfig(
+        server: &Url,
+        ca: Option<String>,
+        tls_server_name: Option<&str>,
+        proxy: Option<String>,
+    ) -> Self {
+        let mut url = server.clone();
+        if let Some(name) = tls_server_name {
+            // Put the name in the URL, so that TLS verifies it. `route` still connects to the real server. An invalid name leaves the URL
+            // unchanged.
+            let _ = url.set_host(Some(name));
+        }
+        let route = (proxy.is_some() || url != *server).then(|| http::Route {
+            server: server.clone(),
+            proxy,
+        });
+        Self {
+            url: url.as_str().trim_end_matches('/').into(),
+            ca,
+            route,
+        }
+    }
 }
 
 /// Errors when probing a server.

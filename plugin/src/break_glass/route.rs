@@ -181,6 +181,7 @@ impl Route {
         let probe_result = probe::probe_issuer(endpoint, timeout).await;
         let mut route = Self::gateway(endpoint, &probe_result, &kit.ca_subject(), kit_arg);
         let Ok(response) = probe_result else { return route };
+        route.is_gateway = response.is_gateway;
         if response.issuer.as_deref() != Some(issuer) {
             let own_url = response.issuer.as_deref().unwrap_or("none");
             route.verdict = Verdict::refuses(

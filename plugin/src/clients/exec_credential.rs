@@ -40,7 +40,7 @@ pub struct ExecInfo {
 /// The kind of server that the client connects to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerKind {
-    /// The API server itself.
+    /// The API server itself, or a second load balancer for break-glass, which also shows another CA than the issuer's URL does.
     Api,
     /// The issuer, which is also the gateway.
     Gateway,
@@ -109,8 +109,8 @@ pub struct Cluster {
     /// URL of the API server or of the gateway.
     pub server: Option<String>,
     /// The name in the server's certificate, if it differs from the URL's host.
-    tls_server_name: Option<String>,
-    proxy_url: Option<String>,
+    pub tls_server_name: Option<String>,
+    pub proxy_url: Option<String>,
     certificate_authority_data: Option<String>,
     /// The cluster's extension `client.authentication.k8s.io/exec`.
     pub config: Option<Value>,

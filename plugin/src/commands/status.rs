@@ -117,7 +117,18 @@ pub fn status(
         }
     }
     print(output, &rows, out, |out| {
-        print_rows(&rows, out).and_then(|()| print_break_glass(paths, now, out))
+        let sessions = EmergencySessionStore::new(paths).list(now);
+        for warning in &sessions.warnings {
+            tracing::warn!("{warning}");
+        }
+        // An emergency session comes first, because kubectl uses it instead of the credentials below.
+        for session in &sessions.open {
+            writeln!(out, "{}\n", escape::message(&session.announcement()))?;
+        }
+        if sessions.open.is_empty() || !rows.is_empty() {
+            print_rows(&rows, out)?;
+        }
+        print_break_glass(paths, now, out)
     })
 }
 
@@ -261,15 +272,8 @@ fn print_rows(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Prints open emergency sessions and any break-glass maintenance that is due, without contacting a server.
+/// Prints any break-glass maintenance that is due, without contacting a server.
 fn print_break_glass(paths: &Paths, now: OffsetDateTime, out: &mut impl Write) -> io::Result<()> {
-    let sessions = EmergencySessionStore::new(paths).list(now);
-    for warning in &sessions.warnings {
-        tracing::warn!("{warning}");
-    }
-    for session in &sessions.open {
-        writeln!(out, "  {}", escape::message(&session.announcement()))?;
-    }
     for health in check_offline(paths).unwrap_or_default() {
         for finding in health.findings(now) {
             let label = finding.severity.label();
@@ -367,7 +371,10 @@ mod tests {
             status(output, &settings, &paths, &FixedClock(now), &mut out).unwrap();
             String::from_utf8(out).unwrap()
         };
-        assert!(status_text(OutputFormat::Text, NOW).contains(&session.announcement()));
+        assert_eq!(
+            status_text(OutputFormat::Text, NOW).trim(),
+            session.announcement()
+        );
         assert!(!status_text(OutputFormat::Text, NOW + Duration::hours(2)).contains("BREAK-GLASS"));
     }
 }

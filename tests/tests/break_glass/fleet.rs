@@ -6,12 +6,12 @@ use std::{fs, thread};
 
 use e2e::break_glass::participant::{KeyKind, Participant};
 use e2e::break_glass::quorum::{OPEN_ARGS, Quorum, emergency_sessions, enter_verification_words};
-use e2e::client::machine::{CommandOutput, Machine};
+use e2e::client::machine::{CommandOutput, Machine, kubeconfig};
 use e2e::fleet::{fleet_entry, write_fleet};
 use e2e::idp::Idp;
 use e2e::issuer::{Issuer, IssuerSetup};
-use e2e::kubernetes::cluster::{Cluster, write_kubeconfig};
-use e2e::net::pki::Identity;
+use e2e::kubernetes::cluster::{Cluster, cluster_entry, write_kubeconfig};
+use e2e::net::pki::{Identity, TestCa};
 use e2e::system::paths::{root, unix_time};
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
@@ -162,7 +162,9 @@ fn one_ceremony_opens_two_of_three_clusters() {
     // The third gateway has opted in too. The plugin does not send it the certificate, and it would refuse it.
     let refused = alice.machine.kubectl(&["--context", "dev", "get", "secrets"]);
     assert!(
-        !refused.ok && !refused.stderr.contains("BREAK-GLASS") && refused.stderr.contains("open --contexts"),
+        !refused.ok
+            && !refused.stderr.contains("BREAK-GLASS")
+            && refused.stderr.contains("belongs to the fleet acme"),
         "{}",
         refused.stderr
     );
@@ -341,6 +343,32 @@ fn reports_each_cluster_and_opens_the_others() {
         .machine
         .kubectl_without_terminal(&["--context", "eu", "get", "secrets"]);
     assert!(!unlisted.stderr.contains("BREAK-GLASS"), "{}", unlisted.stderr);
+}
+
+#[test]
+fn works_through_a_second_load_balancer_with_another_ca() {
+    let dir = DIRS.dir("second-path");
+    let idp = Idp::start(&dir.join("idp"));
+    let cluster = DIRS.shared_cluster();
+    let eu = start_gateway(&dir, "eu", &idp, cluster);
+    let quorum = create_fleet(&dir, &idp, &[(&eu, "prod")]);
+    opt_in(&eu, &quorum);
+    let alice = quorum.participant("alice");
+    // The plugin knows the issuer by another CA than the context has for its server, as it does behind a proxy that terminates TLS.
+    let connect_to = |server: &str, ca: &str| {
+        let mut entry = cluster_entry("eu", server, ca, &eu.url, &TestCa::new("proxy").pem());
+        entry["cluster"]["tls-server-name"] = "localhost".into();
+        alice.machine.write_kubeconfig(&kubeconfig(vec![entry]));
+    };
+    connect_to(&eu.direct_url(), &eu.serving_ca);
+    quorum.run_ceremony(&["drill"]).expect_ok();
+    quorum.run_ceremony(&OPEN_ARGS).expect_ok();
+    alice.kubectl_in_emergency_session(&["get", "secrets"]);
+
+    // An API server with the same name does not get the certificate, which it would reject.
+    connect_to(&cluster.url, &cluster.ca);
+    let direct = alice.machine.kubectl_without_terminal(&["get", "secrets"]);
+    assert!(!direct.stderr.contains("BREAK-GLASS"), "{}", direct.stderr);
 }
 
 #[test]

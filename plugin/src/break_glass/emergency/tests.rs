@@ -52,7 +52,8 @@ impl TestHome {
             server,
             server_ca: None,
             server_kind: ServerKind::Unknown,
-            route: None,
+            tls_server_name: None,
+            proxy_url: None,
             paths: &self.paths,
             store: Ok(&self.store),
             clock: &self.clock,
@@ -224,18 +225,16 @@ fn suggests_break_glass_on_outage_or_missing_issuer() {
     let add_hint = |issuer: Option<&str>, server: &str, error: Error| {
         let settings = settings_for(issuer);
         let error = home.request(&settings, Some(server)).suggest_break_glass(error);
-        (error.to_string(), home.take_messages())
+        with_hint(&error, error.hint()) + &home.take_messages()
     };
-    let (error, _) = add_hint(None, "https://server/", SettingsError::NoIssuer.into());
+    let error = add_hint(None, "https://server/", SettingsError::NoIssuer.into());
     assert!(error.contains("no emergency session is open for prod"), "{error}");
-    let (error, _) = add_hint(None, "https://other", SettingsError::NoIssuer.into());
+    let error = add_hint(None, "https://other", SettingsError::NoIssuer.into());
     assert!(error.contains("no issuer is configured"), "{error}");
     let outage = IssuerError::Outage(IssuerUrl::parse(url).unwrap(), 503);
-    let (error, messages) = add_hint(Some(url), SERVER, outage.into());
-    assert!(
-        error.contains("503") && messages.contains("break-glass open --reason"),
-        "{messages}"
-    );
-    let (_, messages) = add_hint(Some(url), SERVER, Error::LoginTimeout(1));
-    assert_eq!(messages, "", "only an outage should suggest break-glass");
+    let error = add_hint(Some(url), SERVER, outage.into());
+    assert!(error.contains("503") && error.ends_with(OPEN_COMMAND), "{error}");
+    assert_eq!(error.matches("next:").count(), 1, "{error}");
+    let error = add_hint(Some(url), SERVER, Error::LoginTimeout(1));
+    assert!(!error.contains("break-glass"), "only an outage should suggest it");
 }

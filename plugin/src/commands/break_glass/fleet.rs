@@ -16,6 +16,7 @@ use crate::{
     cli::{ConnectionArgs, break_glass::ClusterArgs},
     commands::{
         fleet::contexts::{self, Context},
+        get_credential::invocation::Invocation,
         setup::kubeconfig::Kubeconfig,
     },
     config::trusted_issuers::TrustedIssuersFile,
@@ -54,13 +55,18 @@ impl Fleet {
         ctx: &BreakGlassContext<'_>,
     ) -> Result<Self, Error> {
         let contexts = select_contexts(args, ctx)?;
-        let gateways = contexts.iter().flat_map(gateway_of);
-        let issuers: Vec<_> = gateways.map(|(issuer, _)| issuer.to_owned()).collect();
-        let issuers = Issuers::try_from(issuers).map_err(BreakGlassError::from)?;
         let probe = async |context: &Context| {
             let gateway = match gateway_of(context) {
                 Ok((issuer, endpoint)) => {
-                    Ok(Route::probe_for_fleet(&endpoint, issuer, kit, kit_arg, timeout).await)
+                    let route = Route::probe_for_fleet(&endpoint, issuer, kit, kit_arg, timeout).await;
+                    // In a kubeconfig, a second load balancer looks like an API server, so the probe decides.
+                    let is_direct =
+                        context.invocation().is_some_and(Invocation::is_direct) && !route.is_gateway;
+                    if is_direct {
+                        Err(Problem::no_gateway())
+                    } else {
+                        Ok(route)
+                    }
                 }
                 Err(problem) => Err(problem),
             };
@@ -80,6 +86,13 @@ impl Fleet {
             }
             clusters.push(cluster);
         }
+        let covered = contexts
+            .iter()
+            .zip(&clusters)
+            .filter(|(_, cluster)| cluster.gateway.is_ok());
+        let issuers = covered.flat_map(|(context, _)| gateway_of(context));
+        let issuers: Vec<_> = issuers.map(|(issuer, _)| issuer.to_owned()).collect();
+        let issuers = Issuers::try_from(issuers).map_err(BreakGlassError::from)?;
         let fleet = Self { issuers, clusters };
         if fleet.issuers.is_empty() {
             fleet.report_probes(&ctx.terminal);
@@ -171,7 +184,7 @@ impl Cluster {
 /// The issuer URL to list in the certificate, and how kubectl reaches that gateway.
 fn gateway_of(context: &Context) -> Result<(&str, Endpoint), Problem> {
     let gateway = context
-        .gateway()
+        .issuer_and_server()
         .map_err(|error| Problem::new(error.to_string(), SETUP_HINT))?;
     let (issuer, endpoint) = gateway.ok_or_else(Problem::no_gateway)?;
     Issuers::try_from(vec![issuer.to_string()])

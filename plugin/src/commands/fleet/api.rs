@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 use crate::{
     break_glass::probe::Endpoint,
     clients::{exec_credential::ExecCredential, issuer::RETRY_DELAYS},
-    http::{self, HttpError, Route, Trust},
+    http::{self, HttpError, Trust},
 };
 
 /// Enough for about 20,000 revocations.
@@ -76,21 +76,12 @@ pub(super) fn revocations_path(suffix: &str) -> String {
 
 impl Server {
     pub(super) fn endpoint(&self) -> Endpoint {
-        let mut url = self.url.clone();
-        if let Some(name) = &self.tls_server_name {
-            // Put the name in the URL, so that TLS verifies it. `route` still connects to the real server. An invalid name leaves the URL
-            // unchanged.
-            let _ = url.set_host(Some(name));
-        }
-        let route = (self.proxy.is_some() || url != self.url).then(|| Route {
-            server: self.url.clone(),
-            proxy: self.proxy.clone(),
-        });
-        Endpoint {
-            url: url.as_str().trim_end_matches('/').into(),
-            ca: self.ca.clone(),
-            route,
-        }
+        Endpoint::from_kubeconfig(
+            &self.url,
+            self.ca.clone(),
+            self.tls_server_name.as_deref(),
+            self.proxy.clone(),
+        )
     }
 }
 

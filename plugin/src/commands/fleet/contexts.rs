@@ -269,7 +269,7 @@ fn impersonation_headers(user: &Value, connection: &ConnectionArgs) -> Option<He
 }
 
 impl Context {
-    pub(super) fn invocation(&self) -> Option<&Invocation> {
+    pub fn invocation(&self) -> Option<&Invocation> {
         Some(&self.target.as_ref().ok()?.invocation)
     }
 
@@ -277,11 +277,10 @@ impl Context {
         self.invocation()?.settings.issuer.as_ref()
     }
 
-    /// The context's issuer, and how kubectl reaches its gateway. `None` if the context does not use a gateway.
-    pub fn gateway(&self) -> Result<Option<(&IssuerUrl, Endpoint)>, &Error> {
+    /// The context's issuer, and how kubectl reaches its server. `None` if the context has no issuer.
+    pub fn issuer_and_server(&self) -> Result<Option<(&IssuerUrl, Endpoint)>, &Error> {
         let target = self.target.as_ref()?;
-        let issuer = self.issuer().filter(|_| !target.invocation.is_direct());
-        Ok(issuer.map(|issuer| (issuer, target.server.endpoint())))
+        Ok(self.issuer().map(|issuer| (issuer, target.server.endpoint())))
     }
 
     /// Gets a credential and builds a client with it. On failure, returns the reply to record in the receipt for this cluster.
