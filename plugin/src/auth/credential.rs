@@ -8,7 +8,7 @@ use time::{Duration, OffsetDateTime};
 use zeroize::Zeroizing;
 
 use crate::{
-    clients::exec_credential::{ExecCredential, ServerKind},
+    clients::exec_credential::{ClientIdentity, ExecCredential, ServerKind},
     http::Route,
     os::clock::{from_rfc3339, seconds},
     text::escape::Escaped,
@@ -205,11 +205,13 @@ impl Credential {
     pub fn into_exec_credential(self, server: ServerKind) -> ExecCredential {
         ExecCredential {
             expires: self.expires(),
-            certificate: match self.first_certificate {
-                Some(first) if server == ServerKind::Gateway => first,
-                _ => self.certificate,
-            },
-            key: self.key,
+            identity: Some(ClientIdentity {
+                certificate: match self.first_certificate {
+                    Some(first) if server == ServerKind::Gateway => first,
+                    _ => self.certificate,
+                },
+                key: self.key,
+            }),
             token: self.pass.filter(|_| server != ServerKind::Api),
         }
     }
@@ -387,7 +389,10 @@ pub(crate) mod tests {
         ] {
             let response = third.clone().into_exec_credential(server);
             assert_eq!(
-                (&*response.certificate, response.token.as_deref()),
+                (
+                    &*response.identity.unwrap().certificate,
+                    response.token.as_deref()
+                ),
                 (certificate, token)
             );
         }

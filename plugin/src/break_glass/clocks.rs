@@ -49,15 +49,10 @@ fn agree(time: OffsetDateTime, other: OffsetDateTime) -> bool {
 }
 
 fn verdict_at(time: OffsetDateTime, reference_time: OffsetDateTime, route: &Route, kit: &Kit) -> Verdict {
-    let clock = format!(
-        "the {}'s clock shows {} UTC",
-        route.noun(),
-        format_time(time.unix_timestamp())
-    );
+    let clock = format!("the {}'s clock shows {} UTC", route.noun(), format_time(time));
     // Only an API server checks the start of the CA's validity.
-    if time.unix_timestamp() >= kit.not_after()
-        || !route.is_gateway && time.unix_timestamp() < kit.not_before()
-    {
+    let validity = kit.validity();
+    if time >= validity.end || !route.is_gateway && time < validity.start {
         Verdict::Refuses(Problem::new(
             format!("{clock}, when the kit's CA is not valid"),
             "correct that clock if it is wrong, or create a new kit: kubectl gatepass break-glass init --rotate",
@@ -68,7 +63,7 @@ fn verdict_at(time: OffsetDateTime, reference_time: OffsetDateTime, route: &Rout
         Verdict::Unknown(Problem::new(
             format!(
                 "{clock} instead of {} UTC, so it may reject the certificate",
-                format_time(reference_time.unix_timestamp())
+                format_time(reference_time)
             ),
             "correct the clock of that server's node",
         ))

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     clients::{
-        exec_credential::{ExecCredential, ServerKind},
+        exec_credential::{ClientIdentity, ExecCredential, ServerKind},
         issuer::IssuerError,
         kubeconfig,
         oidc::ErrorKind,
@@ -83,10 +83,11 @@ impl CredentialRequest<'_> {
             .then(|| KitStore::new(self.paths).usable().ok())
             .flatten();
         let kits = kits.unwrap_or_default();
-        let kit = kits.iter().filter(|kit| !kit.payload().fleet).find(|kit| {
-            let payload = kit.payload();
-            is_same_url(self.server, Some(&payload.server))
-                || is_same_url(issuer, Some(payload.issuer.as_ref().unwrap_or(&payload.server)))
+        let kit = kits.iter().find(|kit| {
+            kit.server().is_some_and(|server| {
+                is_same_url(self.server, Some(&server.url))
+                    || is_same_url(issuer, Some(server.issuer.as_ref().unwrap_or(&server.url)))
+            })
         });
         let name = |kit: &Kit| Escaped(&kit.payload().cluster).to_string();
         let instruction = match (kit, issuer.and(kits.iter().find(|kit| kit.payload().fleet))) {
@@ -113,7 +114,9 @@ impl CredentialRequest<'_> {
     }
 
     fn at_gateway(&self, open: &[EmergencySession]) -> Emergency {
-        let issuer = self.settings.issuer.as_ref().map_or("", IssuerUrl::as_str);
+        let Some(issuer) = self.settings.issuer.as_ref().map(IssuerUrl::as_str) else {
+            return Emergency::None;
+        };
         let (usable, unusable): (Vec<_>, Vec<_>) = open
             .iter()
             .partition(|session| self.works_at_gateway(session, issuer));
@@ -215,8 +218,10 @@ impl CredentialRequest<'_> {
                     self.ui.say(&session.announcement());
                     return Some(ExecCredential {
                         token: None,
-                        certificate: session.certificate.clone(),
-                        key,
+                        identity: Some(ClientIdentity {
+                            certificate: session.certificate.clone(),
+                            key,
+                        }),
                         expires: session.cache_until(now),
                     });
                 }

@@ -11,12 +11,15 @@ use super::{
     error::BreakGlassError,
     kits::KitStore,
     log_file,
-    route::{Routes, Verdict},
+    route::{Problem, Routes, Verdict},
 };
 use crate::{
     config::settings::Settings,
     os::paths::Paths,
-    text::escape::{Escaped, argument},
+    text::{
+        escape::{Escaped, argument},
+        hints::SETUP_HINT,
+    },
 };
 
 /// The health of one kit.
@@ -149,7 +152,7 @@ impl KitHealth {
                 findings.push(finding(Severity::Warning, with_kit_name(&message), remedy));
             }
         }
-        let ca_remaining = Duration::seconds(kit.not_after().saturating_sub(now.unix_timestamp()));
+        let ca_remaining = kit.validity().end - now;
         if ca_remaining < CA_EXPIRY_WARNING_PERIOD {
             let (severity, message) = match ca_remaining.is_positive() {
                 true => (
@@ -164,19 +167,38 @@ impl KitHealth {
                 "kubectl gatepass break-glass init --rotate".into(),
             ));
         }
-        if let Some(routes) = &self.routes
-            && let Some(problem) = routes.problem()
+        if let Some((severity, problem)) = self
+            .routes
+            .as_ref()
+            .and_then(|routes| route_problem(kit, routes, &kit_arg))
         {
-            // An API server that this machine cannot probe may still work from another network, even if the gateway refuses the kit.
-            // The severity therefore depends only on the server that the kit names.
-            let severity = match routes.primary().verdict {
-                Verdict::Refuses(_) => Severity::Failed,
-                Verdict::Accepts | Verdict::Unknown(_) => Severity::Unknown,
-            };
             findings.push(finding(severity, with_kit_name(&problem.reason), problem.remedy));
         }
         findings
     }
+}
+
+fn route_problem(kit: &Kit, routes: &Routes, kit_arg: &str) -> Option<(Severity, Problem)> {
+    let Some(first) = routes.all().first() else {
+        let reason = "no cluster is set up on this machine, so no gateway was checked";
+        return Some((Severity::Unknown, Problem::new(reason, SETUP_HINT)));
+    };
+    let problem = routes.problem()?;
+    // An API server that this machine cannot probe may still work from another network, even if the gateway refuses the kit. The severity
+    // therefore depends only on the server that the kit names.
+    Some(match first.verdict {
+        _ if kit.payload().fleet => (
+            Severity::Failed,
+            Problem::new(
+                "no gateway that this machine knows and can reach accepts the kit's certificates",
+                format!(
+                    "for each cluster's reason, run: kubectl gatepass break-glass drill --kit {kit_arg} --all-contexts"
+                ),
+            ),
+        ),
+        Verdict::Refuses(_) => (Severity::Failed, problem),
+        Verdict::Accepts | Verdict::Unknown(_) => (Severity::Unknown, problem),
+    })
 }
 
 #[cfg(test)]
@@ -184,12 +206,12 @@ pub(crate) mod tests {
     use gatepass_break_glass::{
         encryption::Recipients,
         keygen::{KitSpec, generate},
-        kit::Holder,
+        kit::{Holder, Server},
     };
     use rand_core::OsRng;
     use time::macros::datetime;
 
-    use super::{super::route::Problem, *};
+    use super::*;
 
     pub(crate) const NOW: OffsetDateTime = datetime!(2026-11-22 00:00:00 UTC);
 
@@ -200,11 +222,12 @@ pub(crate) mod tests {
     pub(crate) fn kit() -> Kit {
         let spec = KitSpec {
             cluster: "prod".into(),
-            fleet: false,
-            issuer: None,
-            server: "https://server".into(),
-            server_ca: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".into(),
-            created: NOW.unix_timestamp(),
+            server: Some(Server {
+                url: "https://server".into(),
+                ca: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".into(),
+                issuer: None,
+            }),
+            created: NOW,
             threshold: 2,
             holders: ["alice", "bob"]
                 .map(|holder| Holder {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use data_encoding::BASE64;
 use gatepass_api::kubeconfig::{EXTENSION, entries, entries_with_issuer};
-use gatepass_break_glass::kit::{Kit, pinned_ca};
+use gatepass_break_glass::kit::{Kit, Server, pinned_ca};
 use serde_json::{Value, json};
 
 use super::route::{Problem, Routes};
@@ -18,20 +18,19 @@ use crate::{
 };
 
 /// Generates a kubeconfig for only the kit's cluster. It contains no secrets.
-pub(crate) fn generate(kit: &Kit) -> Value {
-    let payload = kit.payload();
-    let mut cluster = json!({"server": payload.server});
-    if let Some(ca) = pinned_ca(&payload.server_ca) {
+pub(crate) fn generate(name: &str, server: &Server) -> Value {
+    let mut cluster = json!({"server": server.url});
+    if let Some(ca) = pinned_ca(&server.ca) {
         cluster["certificate-authority-data"] = BASE64.encode(ca.as_bytes()).into();
     }
-    let mut config = match &payload.issuer {
+    let mut config = match &server.issuer {
         Some(issuer) => {
             cluster["extensions"] = json!([{"name": EXTENSION, "extension": {"issuer": issuer}}]);
-            entries_with_issuer(&payload.cluster, &cluster, "kubectl-gatepass", issuer)
+            entries_with_issuer(name, &cluster, "kubectl-gatepass", issuer)
         }
-        None => entries(&payload.cluster, &cluster, "kubectl-gatepass"),
+        None => entries(name, &cluster, "kubectl-gatepass"),
     };
-    config["current-context"] = payload.cluster.as_str().into();
+    config["current-context"] = name.into();
     config
 }
 
@@ -58,7 +57,6 @@ pub(crate) fn problem(
     config: &Config,
     kit_path: Option<&Path>,
 ) -> Option<Problem> {
-    let payload = kit.payload();
     let has_context = |gateway: &str| {
         let mut contexts = config
             .contexts
@@ -72,26 +70,29 @@ pub(crate) fn problem(
         })
     };
     // If no gateway accepts a fleet kit, there is no server to have a context for.
-    if payload.fleet && routes.problem().is_some() {
-        return None;
-    }
-    if config.uses_plugin_for(&payload.server, payload.issuer.as_deref())
+    let accepting_url = routes.accepting().next().map(|route| &route.endpoint.url);
+    let kit_url = kit.server().map(|server| &server.url);
+    let url = accepting_url.or(kit_url)?;
+    if kit
+        .server()
+        .is_some_and(|server| config.uses_plugin_for(&server.url, server.issuer.as_deref()))
         || routes
             .accepting()
             .any(|route| route.is_gateway && has_context(&route.endpoint.url))
     {
         return None;
     }
-    let server = &routes.primary().endpoint.url;
     let reason = format!(
         "no kubeconfig context runs kubectl-gatepass for {}, so kubectl may not use an emergency session for {}",
-        Escaped(server),
-        Escaped(&payload.cluster)
+        Escaped(url),
+        Escaped(&kit.payload().cluster)
     );
-    Some(match *server == payload.server {
-        true => Problem::new(reason, remedy(kit_path)),
-        false => Problem::new(reason, SETUP_HINT),
-    })
+    let remedy = if kit_url == Some(url) {
+        remedy(kit_path)
+    } else {
+        SETUP_HINT.into()
+    };
+    Some(Problem::new(reason, remedy))
 }
 
 /// Explains how to generate a working kubeconfig, in one line because `doctor` joins the lines of a hint. `kit_path` is `None` if the

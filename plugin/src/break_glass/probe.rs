@@ -193,13 +193,13 @@ fn is_from_gateway(body: &Value) -> bool {
 /// was used only during a longer outage of the issuer.
 pub fn trigger_audit_event(session: &EmergencySession, key: &str) {
     // A fleet's session has no server, because only gateways accept its certificate.
-    if !is_plain_https(&session.server) {
+    let Some(server) = session.server.as_ref().filter(|server| is_plain_https(server)) else {
         return;
-    }
+    };
     let sent = block_on(async {
-        let trust = Trust::only(pinned_ca(&session.server_ca));
+        let trust = Trust::only(session.server_ca.as_deref().and_then(pinned_ca));
         let identity = Some((session.certificate.as_str(), key));
-        let (client, base) = http::client_with_identity(&session.server, None, trust, identity).ok()?;
+        let (client, base) = http::client_with_identity(server, None, trust, identity).ok()?;
         let response =
             tokio::time::timeout(PROBE_TIMEOUT, client.get(format!("{base}/version")).send()).await;
         response.ok()?.ok().map(drop)

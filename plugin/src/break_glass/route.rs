@@ -53,18 +53,22 @@ impl Routes {
     /// Concurrently probes the kit's server and each trusted issuer that may belong to the same cluster. `kit_arg` is the kit's path,
     /// quoted for the commands in remedies.
     pub async fn probe(kit: &Kit, kit_arg: &str, settings: &Settings, paths: &Paths) -> Self {
-        let (payload, subject) = (kit.payload(), kit.ca_subject());
-        if payload.fleet {
-            return Self::probe_fleet(kit, kit_arg, &trusted_issuers(settings, paths)).await;
-        }
-        let ca = pinned_ca(&payload.server_ca);
         let mut issuers = trusted_issuers(settings, paths);
-        let is_kit_server = |issuer: &Endpoint| same_url(&issuer.url, &payload.server);
+        let Some(server) = kit.server() else {
+            // A fleet kit does not list its clusters, so its routes are all trusted issuers.
+            let probe = async |issuer: &Endpoint| {
+                Route::probe_for_fleet(issuer, &issuer.url, kit, kit_arg, PROBE_TIMEOUT).await
+            };
+            return Self(for_each_cluster(&issuers, probe).await);
+        };
+        let subject = kit.ca_subject();
+        let ca = pinned_ca(&server.ca);
+        let is_kit_server = |issuer: &Endpoint| same_url(&issuer.url, &server.url);
         let server_is_gateway = issuers.iter().any(is_kit_server);
-        let kit_issuer = payload
+        let kit_issuer = server
             .issuer
             .as_ref()
-            .or(server_is_gateway.then_some(&payload.server));
+            .or(server_is_gateway.then_some(&server.url));
         issuers.retain(|issuer| kit_issuer.is_none_or(|kit_issuer| same_url(kit_issuer, &issuer.url)));
         // If the kit's server is a trusted issuer, probe it a second time only if its pinned CA differs from the server CA in the kit.
         issuers.retain(|issuer| !is_kit_server(issuer) || issuer.ca.as_deref() != ca);
@@ -76,8 +80,8 @@ impl Routes {
             // If the kit names no issuer, include a gateway only if it accepts the kit's CA. Other gateways may be for other clusters.
             (!is_direct_mode && (kit_issuer.is_some() || route.verdict == Verdict::Accepts)).then_some(route)
         });
-        let (server_probe, gateways) = tokio::join!(probe::probe(&payload.server, ca), gateway_probes);
-        let server = Endpoint::new(&payload.server, ca);
+        let (server_probe, gateways) = tokio::join!(probe::probe(&server.url, ca), gateway_probes);
+        let server = Endpoint::new(&server.url, ca);
         let server_route =
             match server_is_gateway || server_probe.as_ref().is_ok_and(|response| response.is_gateway) {
                 true => Route::gateway(&server, &server_probe, &subject, kit_arg),
@@ -91,31 +95,6 @@ impl Routes {
         )
     }
 
-    /// A fleet kit does not list its clusters, so its routes are the trusted issuers that accept it.
-    async fn probe_fleet(kit: &Kit, kit_arg: &str, issuers: &[Endpoint]) -> Self {
-        let probe = async |issuer: &Endpoint| {
-            Route::probe_for_fleet(issuer, &issuer.url, kit, kit_arg, PROBE_TIMEOUT).await
-        };
-        let mut routes = for_each_cluster(issuers, probe).await;
-        routes.retain(|route| route.verdict == Verdict::Accepts);
-        if !routes.is_empty() {
-            return Self(routes);
-        }
-        Self::from(if issuers.is_empty() {
-            Verdict::Unknown(Problem::new(
-                "no cluster is set up on this machine, so no gateway was checked",
-                SETUP_HINT,
-            ))
-        } else {
-            Verdict::refuses(
-                "no gateway that this machine knows and can reach accepts the kit's certificates",
-                format!(
-                    "for each cluster's reason, run: kubectl gatepass break-glass drill --kit {kit_arg} --all-contexts"
-                ),
-            )
-        })
-    }
-
     pub fn all(&self) -> &[Route] {
         &self.0
     }
@@ -127,11 +106,6 @@ impl Routes {
     /// The routes that accept the kit's certificates.
     pub fn accepting(&self) -> impl Iterator<Item = &Route> {
         self.0.iter().filter(|route| route.verdict == Verdict::Accepts)
-    }
-
-    /// The first route that accepts the certificates, or else the kit's server.
-    pub fn primary(&self) -> &Route {
-        self.accepting().next().unwrap_or(&self.0[0])
     }
 
     /// Returns the problem if access is blocked: no route accepts the certificates, and at least one refuses them.
@@ -152,11 +126,11 @@ impl Routes {
     }
 }
 
-/// A verdict that is not about any one server.
+#[cfg(test)]
 impl From<Verdict> for Routes {
     fn from(verdict: Verdict) -> Self {
         Self(vec![Route {
-            endpoint: Endpoint::new("", None),
+            endpoint: Endpoint::new("https://server", None),
             is_gateway: false,
             time: None,
             verdict,
@@ -231,7 +205,7 @@ impl Route {
             ),
             Err(error) => unknown(&error.to_string(), CHECK_NETWORK),
         };
-        Self::new(endpoint, false, probe_result, verdict)
+        Self::new(endpoint, probe_result, verdict)
     }
 
     fn gateway(
@@ -267,18 +241,16 @@ impl Route {
             ),
             Err(error) => Verdict::refuses(format!("the gateway {error}"), CHECK_NETWORK),
         };
-        Self::new(endpoint, true, probe_result, verdict)
+        Self {
+            is_gateway: true,
+            ..Self::new(endpoint, probe_result, verdict)
+        }
     }
 
-    fn new(
-        endpoint: &Endpoint,
-        is_gateway: bool,
-        probe_result: &Result<ProbeResponse, ProbeError>,
-        verdict: Verdict,
-    ) -> Self {
+    fn new(endpoint: &Endpoint, probe_result: &Result<ProbeResponse, ProbeError>, verdict: Verdict) -> Self {
         Self {
             endpoint: endpoint.clone(),
-            is_gateway,
+            is_gateway: false,
             time: probe_result
                 .as_ref()
                 .ok()

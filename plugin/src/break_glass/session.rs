@@ -38,7 +38,7 @@ pub struct EmergencySession {
     pub kit_hash: Hash,
     /// The display name of the cluster or fleet.
     pub cluster: String,
-    /// The gateways that a certificate from a fleet kit lists. Such a session has no `issuer`, and its `server` and `server_ca` are empty.
+    /// The gateways that a certificate from a fleet kit lists. Such a session has no `issuer`, `server` or `server_ca`.
     #[serde(default, skip_serializing_if = "Issuers::is_empty")]
     pub issuers: Issuers,
     /// The contexts that were selected for `issuers`.
@@ -48,9 +48,11 @@ pub struct EmergencySession {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
     /// URL of the API server or of the gateway.
-    pub server: String,
+    #[serde(with = "empty_as_none")]
+    pub server: Option<String>,
     /// The CA of that server's certificate, copied from the kit.
-    pub server_ca: String,
+    #[serde(with = "empty_as_none")]
+    pub server_ca: Option<String>,
     /// The requester's name, without the `break-glass:` prefix.
     pub who: String,
     /// Start of the certificate's validity, by the API server's clock.
@@ -68,6 +70,19 @@ pub struct EmergencySession {
     pub credential_id: String,
     /// The client certificate (PEM).
     pub certificate: String,
+}
+
+/// Earlier releases require a string in the stored session.
+mod empty_as_none {
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    pub fn serialize<S: Serializer>(value: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(value.as_deref().unwrap_or_default())
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+        Ok(Some(String::deserialize(deserializer)?).filter(|text| !text.is_empty()))
+    }
 }
 
 const VERSION: u8 = 1;
@@ -110,16 +125,16 @@ impl EmergencySession {
         let parsed = leaf
             .parse_x509()
             .map_err(|_| EmergencySessionError::MalformedCertificate)?;
-        let (payload, validity) = (kit.payload(), parsed.validity());
+        let validity = parsed.validity();
         Ok(Self {
             version: VERSION,
             kit_hash: kit.hash(),
-            cluster: payload.cluster.clone(),
+            cluster: kit.payload().cluster.clone(),
             issuers: Issuers::default(),
             contexts: Vec::new(),
-            issuer: payload.issuer.clone(),
-            server: payload.server.clone(),
-            server_ca: payload.server_ca.clone(),
+            issuer: kit.server().and_then(|server| server.issuer.clone()),
+            server: kit.server().map(|server| server.url.clone()),
+            server_ca: kit.server().map(|server| server.ca.clone()),
             who: who.into(),
             // Use the certificate's own validity period, because that is what the API server checks.
             not_before: validity.not_before.to_datetime(),
@@ -187,7 +202,8 @@ impl EmergencySession {
         if self.is_for_fleet() {
             return self.issuers.contains(issuer);
         }
-        same_url(self.issuer.as_ref().unwrap_or(&self.server), issuer)
+        let own = self.issuer.as_ref().or(self.server.as_ref());
+        own.is_some_and(|own| same_url(own, issuer))
     }
 
     /// The subject (DER) of the CA that signed the session's certificate.
@@ -198,13 +214,14 @@ impl EmergencySession {
 
     /// Whether the session is for the server at this URL.
     pub fn is_for_server(&self, server: &str) -> bool {
-        same_url(&self.server, server)
+        self.server.as_ref().is_some_and(|own| same_url(own, server))
     }
 
     /// Whether the session is for an API server with this CA bundle (PEM). One common certificate is enough, because the old and the new CA
     /// overlap during a rotation.
     pub fn is_for_server_ca(&self, ca: &str) -> bool {
-        !certificate_digests(&self.server_ca).is_disjoint(&certificate_digests(ca))
+        let own = self.server_ca.as_deref().map(certificate_digests);
+        own.is_some_and(|own| !own.is_disjoint(&certificate_digests(ca)))
     }
 
     /// The notice that is shown each time kubectl requests the session's credential.

@@ -2,7 +2,7 @@
 //!
 //! When kubectl runs the plugin, no other module may write to stdout.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal as _, Write};
 
 use data_encoding::BASE64;
 use gatepass_api::Token;
@@ -50,10 +50,8 @@ pub enum ServerKind {
 
 /// The credential for kubectl.
 pub struct ExecCredential {
-    /// PEM, leaf first. Empty with a bearer token.
-    pub certificate: String,
-    /// PKCS#8, PEM. Empty with a bearer token.
-    pub key: Zeroizing<String>,
+    /// `None` with a bearer token.
+    pub identity: Option<ClientIdentity>,
     /// The gateway token or bearer token.
     pub token: Option<String>,
     /// When kubectl should run the plugin again, by the local clock. It must be in the future, or client-go runs the plugin for
@@ -61,12 +59,18 @@ pub struct ExecCredential {
     pub expires: OffsetDateTime,
 }
 
+pub struct ClientIdentity {
+    /// PEM, leaf first.
+    pub certificate: String,
+    /// PKCS#8, PEM.
+    pub key: Zeroizing<String>,
+}
+
 impl ExecCredential {
     /// A bearer token without a certificate.
     pub fn bearer(token: &Token, expires: OffsetDateTime) -> Self {
         Self {
-            certificate: String::new(),
-            key: Zeroizing::default(),
+            identity: None,
             token: Some(token.expose().to_owned()),
             expires,
         }
@@ -117,15 +121,16 @@ pub struct Cluster {
 }
 
 impl ExecInfo {
-    /// Parses the variable's value. `None` means that the user ran the command directly; the response then uses v1.
-    pub fn parse(text: Option<&str>, is_terminal: bool) -> Result<Self, ExecInfoError> {
-        let Some(text) = text else {
-            return Ok(Self {
-                api_version: VERSIONS[0],
-                interactive: is_terminal,
-                ..Self::default()
-            });
-        };
+    /// Stands in for the variable if the user ran the command directly.
+    pub fn for_direct_run() -> Self {
+        Self {
+            api_version: VERSIONS[0],
+            interactive: io::stdin().is_terminal(),
+            ..Self::default()
+        }
+    }
+
+    pub fn parse(text: &str) -> Result<Self, ExecInfoError> {
         let input: Input = serde_json::from_str(text)?;
         let Some(api_version) = VERSIONS.into_iter().find(|version| *version == input.api_version) else {
             return Err(ExecInfoError::Version(input.api_version));
@@ -196,19 +201,20 @@ impl ExecInfo {
         #[derive(Serialize)]
         #[serde(rename_all = "camelCase")]
         struct Status<'a> {
-            #[serde(skip_serializing_if = "str::is_empty")]
-            client_certificate_data: &'a str,
-            #[serde(skip_serializing_if = "str::is_empty")]
-            client_key_data: &'a str,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            client_certificate_data: Option<&'a str>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            client_key_data: Option<&'a str>,
             #[serde(skip_serializing_if = "Option::is_none")]
             token: Option<&'a str>,
             expiration_timestamp: String,
         }
         let expiration_timestamp = credential.expires.format(&Rfc3339).map_err(io::Error::other)?;
-        let sec1 = pkcs8_to_sec1(&credential.key);
+        let identity = credential.identity.as_ref();
+        let sec1 = identity.and_then(|identity| pkcs8_to_sec1(&identity.key));
         let status = Status {
-            client_certificate_data: &credential.certificate,
-            client_key_data: sec1.as_ref().unwrap_or(&credential.key),
+            client_certificate_data: identity.map(|identity| identity.certificate.as_str()),
+            client_key_data: identity.map(|identity| sec1.as_ref().unwrap_or(&identity.key).as_str()),
             token: credential.token.as_deref(),
             expiration_timestamp,
         };
@@ -232,7 +238,7 @@ mod tests {
     use crate::config::settings::IssuerUrl;
 
     fn parse_info(text: &str) -> ExecInfo {
-        ExecInfo::parse(Some(text), false).unwrap()
+        ExecInfo::parse(text).unwrap()
     }
 
     #[test]
@@ -253,15 +259,12 @@ mod tests {
         assert!(parse_info(&format!("{kube_rs}\n")).is_client_go);
         assert!(!parse_info(kube_rs).is_client_go);
         assert!(!parse_info(&format!("{python}\n")).is_client_go);
-        assert!(!ExecInfo::parse(None, true).unwrap().is_client_go);
+        assert!(!ExecInfo::for_direct_run().is_client_go);
     }
 
     fn printed_status(credential: &ExecCredential) -> Value {
         let mut out = Vec::new();
-        ExecInfo::parse(None, false)
-            .unwrap()
-            .write(&mut out, credential)
-            .unwrap();
+        ExecInfo::for_direct_run().write(&mut out, credential).unwrap();
         serde_json::from_slice::<Value>(&out).unwrap()["status"].take()
     }
 
@@ -276,8 +279,10 @@ mod tests {
     fn prints_the_key_as_sec1() {
         let key = rcgen::KeyPair::generate().unwrap();
         let status = printed_status(&ExecCredential {
-            certificate: "CERT".into(),
-            key: Zeroizing::new(key.serialize_pem()),
+            identity: Some(ClientIdentity {
+                certificate: "CERT".into(),
+                key: Zeroizing::new(key.serialize_pem()),
+            }),
             token: None,
             expires: OffsetDateTime::UNIX_EPOCH,
         });
@@ -297,7 +302,7 @@ mod tests {
     #[test]
     fn reports_unsupported_version() {
         let text = r#"{"apiVersion":"client.authentication.k8s.io/v1alpha1","spec":{}}"#;
-        let error = ExecInfo::parse(Some(text), false).err().unwrap();
+        let error = ExecInfo::parse(text).err().unwrap();
         assert!(error.to_string().contains("v1alpha1"), "{error}");
     }
 
@@ -351,8 +356,10 @@ mod tests {
         let info = parse_info(r#"{"apiVersion":"client.authentication.k8s.io/v1beta1","spec":{}}"#);
         let mut out = Vec::new();
         let credential = ExecCredential {
-            certificate: "CERT".into(),
-            key: Zeroizing::new("KEY".into()),
+            identity: Some(ClientIdentity {
+                certificate: "CERT".into(),
+                key: Zeroizing::new("KEY".into()),
+            }),
             token: None,
             expires: datetime!(2026-11-22 01:02:03 UTC),
         };

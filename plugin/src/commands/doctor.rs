@@ -149,8 +149,8 @@ pub async fn doctor(
     let kit_statuses = check_online(settings, paths).await;
     let kits = (kit_statuses.iter().flatten()).filter_map(|health| health.kit.as_ref().ok());
     let break_glass_servers: Vec<_> = kits
-        .filter(|kit| kit.payload().issuer.is_none())
-        .map(|kit| kit.payload().server.as_str())
+        .filter_map(|kit| kit.server().filter(|server| server.issuer.is_none()))
+        .map(|server| server.url.as_str())
         .collect();
     let certificate_gateways = gateways.iter().filter(|(_, gateway)| gateway.certificate_alone);
     let certificate_gateways: Vec<_> = certificate_gateways

@@ -8,7 +8,7 @@ mod recipient;
 mod refresh;
 mod stderr;
 
-use std::io::{self, IsTerminal as _, Write};
+use std::io::Write;
 
 use crate::{
     auth::{
@@ -57,7 +57,9 @@ pub fn get_credential(
     };
     let read_inputs = || {
         ancestor::refuse_descendant_fast(paths)?;
-        let info = ExecInfo::parse(caller.exec_info, io::stdin().is_terminal())?;
+        let info = caller
+            .exec_info
+            .map_or_else(|| Ok(ExecInfo::for_direct_run()), ExecInfo::parse)?;
         let file = ConfigFile::read(&paths.config_file())?;
         Ok(Invocation::new(command, env, info, file)?)
     };
@@ -213,7 +215,7 @@ mod tests {
         for cluster in [
             json!({"server": "s", "config": {"issuer": session.issuer}}),
             json!({"server": session.issuer, "config": {"issuer": session.issuer}}),
-            json!({"server": "s", "config": null, "certificate-authority-data": BASE64.encode(session.server_ca.as_bytes())}),
+            json!({"server": "s", "config": null, "certificate-authority-data": BASE64.encode(session.server_ca.as_ref().unwrap().as_bytes())}),
         ] {
             let status = run(&paths, cluster).unwrap();
             assert_eq!(status["clientCertificateData"], certificate.as_str());

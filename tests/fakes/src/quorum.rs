@@ -4,12 +4,14 @@ use data_encoding::BASE64;
 use gatepass_break_glass::encryption::Recipients;
 use gatepass_break_glass::issuers::Issuers;
 use gatepass_break_glass::keygen::{KitSpec, generate};
-use gatepass_break_glass::kit::{Holder, Kit, SYSTEM_CAS};
+use gatepass_break_glass::kit::{Holder, Kit, SYSTEM_CAS, Server};
 use gatepass_break_glass::name::Name;
-use gatepass_break_glass::request::{BACKDATE_SECONDS, RequestKind};
+use gatepass_break_glass::request::{BACKDATE, RequestKind};
 use gatepass_break_glass::requester::{Ceremony, Certificate, Grant};
 use gatepass_break_glass::share::Share;
 use rand_core::OsRng;
+use time::macros::datetime;
+use time::{Duration, OffsetDateTime};
 
 /// A break-glass kit (the CA's public file), and the key shares of its two holders.
 pub struct Quorum {
@@ -20,26 +22,27 @@ pub struct Quorum {
 impl Quorum {
     /// Creates a kit for the API server URL `server` and the issuer URL `issuer`.
     pub fn new(server: &str, issuer: Option<&str>) -> Self {
-        Self::generate(Some(server), issuer)
+        Self::generate(Some(Server {
+            url: server.into(),
+            ca: SYSTEM_CAS.into(),
+            issuer: issuer.map(Into::into),
+        }))
     }
 
     /// Creates a kit for a fleet.
     pub fn for_fleet() -> Self {
-        Self::generate(None, None)
+        Self::generate(None)
     }
 
-    fn generate(server: Option<&str>, issuer: Option<&str>) -> Self {
+    fn generate(server: Option<Server>) -> Self {
         let holder = |holder| Holder {
             name: parse_name(holder),
             lock: Recipients::parse(&["passphrase"]).expect("a valid recipient"),
         };
         let spec = KitSpec {
             cluster: "prod".into(),
-            issuer: issuer.map(Into::into),
-            fleet: server.is_none(),
-            server: server.unwrap_or_default().into(),
-            server_ca: server.map_or("", |_| SYSTEM_CAS).into(),
-            created: 1_790_000_000,
+            server,
+            created: datetime!(2026-09-21 14:13:20 UTC),
             threshold: 2,
             holders: ["alice", "bob"].map(holder).into(),
         };
@@ -61,7 +64,7 @@ impl Quorum {
             seconds: 3600,
             key: BASE64.encode(key),
         };
-        let request_time = not_after - 3600 + BACKDATE_SECONDS;
+        let request_time = OffsetDateTime::UNIX_EPOCH + Duration::seconds(not_after - 3600) + BACKDATE;
         let ceremony = Ceremony::begin(
             &self.kit,
             parse_name("alice"),

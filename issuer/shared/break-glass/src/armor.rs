@@ -1,7 +1,5 @@
 //! ASCII-armored messages that can be sent through any chat: base64-encoded JSON between BEGIN and END lines (RFC 7468).
 
-use std::mem;
-
 use data_encoding::BASE64;
 use pem::{EncodeConfig, LineEnding, Pem};
 use serde::{
@@ -37,8 +35,8 @@ pub trait Armored: Serialize + DeserializeOwned {
 /// A decoded message of any type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Block {
-    /// The label from the BEGIN line; empty if that line was lost.
-    label: String,
+    /// The label from the BEGIN line; `None` if that line was lost.
+    label: Option<String>,
     json: Vec<u8>,
 }
 
@@ -75,7 +73,7 @@ const MAX_MESSAGE_SIZE: usize = 256 * 1024;
 /// rewrapping, merging dashes and dropping the BEGIN and END lines. A message ends as soon as it decodes to complete JSON.
 #[derive(Debug, Default)]
 pub struct Reader {
-    label: String,
+    label: Option<String>,
     /// The base64 read so far, if a message has started.
     pending_base64: Option<String>,
 }
@@ -99,7 +97,7 @@ impl Reader {
         for part in line.split('-') {
             let part = part.trim_matches([' ', '>']);
             if let Some(label) = part.strip_prefix(BEGIN) {
-                self.label = format!("GATEPASS {label}");
+                self.label = Some(format!("GATEPASS {label}"));
                 self.pending_base64 = Some(String::new());
                 parsed = ParsedLine::Partial;
             } else if part.starts_with(END) {
@@ -152,7 +150,7 @@ impl Reader {
             false => Ok(decode_complete(base64)?),
         };
         self.pending_base64 = None;
-        let label = mem::take(&mut self.label);
+        let label = self.label.take();
         Some(json.map(|json| Block { label, json }))
     }
 
@@ -184,15 +182,14 @@ fn normalize(c: char) -> Option<char> {
 impl Block {
     /// Parses the message as a `T`.
     pub fn read<T: Armored>(&self) -> Result<T, ArmorError> {
-        let label = || Escaped::new(&self.label);
-        T::from_json(&self.json).map_err(|error| match self.label.as_str() {
-            actual if actual == T::LABEL => ArmorError::Content {
-                label: label(),
+        T::from_json(&self.json).map_err(|error| match &self.label {
+            Some(label) if label == T::LABEL => ArmorError::Content {
+                label: Escaped::new(label),
                 detail: Escaped::new(&error.to_string()),
             },
-            "" => ArmorError::NotFound { expected: T::LABEL },
-            _ => ArmorError::WrongLabel {
-                found: label(),
+            None => ArmorError::NotFound { expected: T::LABEL },
+            Some(label) => ArmorError::WrongLabel {
+                found: Escaped::new(label),
                 expected: T::LABEL,
             },
         })

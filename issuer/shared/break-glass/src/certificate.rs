@@ -4,7 +4,7 @@
 //! produce identical bytes, so this module sets each field explicitly and relies on DER being canonical. `tests/first_release` holds files
 //! from the first release that must stay valid.
 
-use std::time::Duration;
+use std::ops::RangeInclusive;
 
 use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
 use der::{
@@ -16,6 +16,7 @@ use der::{
     },
 };
 use rustls_pki_types::CertificateDer;
+use time::{Duration, OffsetDateTime};
 use x509_cert::{
     attr::AttributeTypeAndValue,
     ext::{
@@ -34,11 +35,8 @@ pub const GROUP: &str = "gatepass:break-glass";
 /// The prefix of every break-glass username.
 pub const USER_PREFIX: &str = "break-glass:";
 
-/// The maximum lifetime of a break-glass certificate, in seconds.
-pub const MAX_LIFETIME_SECONDS: u32 = 3600;
-
-/// The minimum lifetime, in seconds. Certificates are backdated, so part of the lifetime has already passed at signing.
-pub const MIN_LIFETIME_SECONDS: u32 = 600;
+/// The permitted lifetimes of a certificate. Certificates are backdated, so part of the lifetime has already passed at signing.
+pub const LIFETIMES: RangeInclusive<Duration> = Duration::minutes(10)..=Duration::HOUR;
 
 /// The extension that lists a fleet certificate's [`Issuers`], as a SEQUENCE OF UTF8String. It is critical, so that an API server, which
 /// cannot check the list, rejects the certificate. RFC 5612 reserves the enterprise number for examples; Gatepass has none of its own.
@@ -74,9 +72,8 @@ type DistinguishedName = Vec<SetOfVec<AttributeTypeAndValue>>;
 pub(crate) struct Ca<'a> {
     pub(crate) cluster: &'a str,
     pub(crate) key: [u8; 32],
-    /// The start of the validity period. All times in this module are in Unix seconds.
-    pub(crate) not_before: i64,
-    pub(crate) not_after: i64,
+    pub(crate) not_before: OffsetDateTime,
+    pub(crate) not_after: OffsetDateTime,
 }
 
 /// The variable fields of a client certificate.
@@ -88,8 +85,8 @@ pub(crate) struct Leaf<'a> {
     /// The hash from which the serial number is derived. It is unique per request.
     pub(crate) serial: &'a [u8; 32],
     pub(crate) issuers: &'a Issuers,
-    pub(crate) not_before: i64,
-    pub(crate) not_after: i64,
+    pub(crate) not_before: OffsetDateTime,
+    pub(crate) not_after: OffsetDateTime,
 }
 
 /// A client certificate that a quorum signed. The caller must still check that the current time is within its validity period.
@@ -101,10 +98,8 @@ pub struct VerifiedLeaf {
     /// The user's public key, an uncompressed P-256 point.
     pub key: [u8; 65],
     pub(crate) issuers: Issuers,
-    /// The start of the validity period, in Unix seconds.
-    pub not_before: i64,
-    /// The end of the validity period, in Unix seconds.
-    pub not_after: i64,
+    pub not_before: OffsetDateTime,
+    pub not_after: OffsetDateTime,
 }
 
 /// Why a client certificate is not valid for a kit.
@@ -162,10 +157,10 @@ impl Ca<'_> {
                 subject_public_key: BitString::from_bytes(&self.key)?,
             },
             extensions: vec![
-                extension(true, &constraints)?,
-                extension(true, &KeyUsage(KeyUsages::KeyCertSign.into()))?,
+                critical_extension(&constraints)?,
+                critical_extension(&KeyUsage(KeyUsages::KeyCertSign.into()))?,
                 // Go's verifier checks a leaf's extended key usages against its CA's, so this limits the CA to client certificates.
-                extension(false, &client_auth_usage())?,
+                extension(&client_auth_usage())?,
             ],
         };
         tbs.to_der()
@@ -175,8 +170,8 @@ impl Ca<'_> {
     pub(crate) fn tbs_leaf(&self, leaf: &Leaf<'_>) -> der::Result<Vec<u8>> {
         let user = format!("{USER_PREFIX}{}", leaf.user);
         let mut extensions = vec![
-            extension(true, &KeyUsage(KeyUsages::DigitalSignature.into()))?,
-            extension(false, &client_auth_usage())?,
+            critical_extension(&KeyUsage(KeyUsages::DigitalSignature.into()))?,
+            extension(&client_auth_usage())?,
         ];
         if !leaf.issuers.is_empty() {
             extensions.push(Extension {
@@ -227,8 +222,7 @@ impl Ca<'_> {
         if !rebuilt.is_ok_and(|rebuilt| *rebuilt == *der) {
             return Err(LeafError::UnexpectedContent);
         }
-        let lifetime = leaf.not_after - leaf.not_before;
-        if !(MIN_LIFETIME_SECONDS.into()..=MAX_LIFETIME_SECONDS.into()).contains(&lifetime) {
+        if !LIFETIMES.contains(&(leaf.not_after - leaf.not_before)) {
             return Err(LeafError::UnexpectedContent);
         }
         Ok(leaf)
@@ -249,7 +243,7 @@ fn read_leaf(tbs: &[u8]) -> Option<(VerifiedLeaf, [u8; 32])> {
     let tbs = TbsCertificate::from_der(tbs).ok()?;
     let user = tbs.subject.first()?.get(0)?;
     let user = Utf8StringRef::try_from(&user.value).ok()?;
-    let unix_seconds = |time: Time| time.to_unix_duration().as_secs().try_into().ok();
+    let instant = |time: Time| OffsetDateTime::UNIX_EPOCH + time.to_unix_duration();
     let issuers = match tbs
         .extensions
         .iter()
@@ -267,8 +261,8 @@ fn read_leaf(tbs: &[u8]) -> Option<(VerifiedLeaf, [u8; 32])> {
             .ok()?,
         key: tbs.key.subject_public_key.raw_bytes().try_into().ok()?,
         issuers: issuers.try_into().ok()?,
-        not_before: unix_seconds(tbs.validity.not_before)?,
-        not_after: unix_seconds(tbs.validity.not_after)?,
+        not_before: instant(tbs.validity.not_before),
+        not_after: instant(tbs.validity.not_after),
     };
     let serial = [tbs.serial.as_bytes(), &[0; 16]].concat();
     Some((leaf, serial.try_into().ok()?))
@@ -298,11 +292,18 @@ fn attribute(oid: ObjectIdentifier, value: &str) -> der::Result<SetOfVec<Attribu
     SetOfVec::from_iter([AttributeTypeAndValue { oid, value }])
 }
 
-fn extension<T: AssociatedOid + Encode>(critical: bool, value: &T) -> der::Result<Extension> {
+fn extension<T: AssociatedOid + Encode>(value: &T) -> der::Result<Extension> {
     Ok(Extension {
         extn_id: T::OID,
-        critical,
+        critical: false,
         extn_value: OctetString::new(value.to_der()?)?,
+    })
+}
+
+fn critical_extension<T: AssociatedOid + Encode>(value: &T) -> der::Result<Extension> {
+    Ok(Extension {
+        critical: true,
+        ..extension(value)?
     })
 }
 
@@ -325,10 +326,10 @@ fn serial(hash: &[u8; 32]) -> der::Result<Uint> {
     Uint::new(&bytes)
 }
 
-fn validity(not_before: i64, not_after: i64) -> der::Result<Validity> {
-    let time = |unix_seconds: i64| {
-        let seconds = u64::try_from(unix_seconds).map_err(|_| der::ErrorKind::DateTime)?;
-        DateTime::from_unix_duration(Duration::from_secs(seconds)).map(Time::from)
+fn validity(not_before: OffsetDateTime, not_after: OffsetDateTime) -> der::Result<Validity> {
+    let time = |time: OffsetDateTime| {
+        let since_epoch = (time - OffsetDateTime::UNIX_EPOCH).try_into();
+        DateTime::from_unix_duration(since_epoch.map_err(|_| der::ErrorKind::DateTime)?).map(Time::from)
     };
     Ok(Validity::new(time(not_before)?, time(not_after)?))
 }

@@ -9,9 +9,10 @@ use frost_ed25519::{
     round1, round2,
 };
 use rand_core::{CryptoRng, RngCore};
+use time::OffsetDateTime;
 
 use crate::{
-    kit::{Holder, Kit, KitError, Payload, VERSION, check_cluster, check_quorum, identifier},
+    kit::{Holder, Kit, KitError, Payload, Server, VERSION, check_cluster, check_quorum, identifier},
     share::Share,
 };
 
@@ -20,16 +21,9 @@ use crate::{
 pub struct KitSpec {
     /// See [`Payload::cluster`].
     pub cluster: String,
-    /// See [`Payload::fleet`].
-    pub fleet: bool,
-    /// See [`Payload::issuer`].
-    pub issuer: Option<String>,
-    /// See [`Payload::server`].
-    pub server: String,
-    /// See [`Payload::server_ca`].
-    pub server_ca: String,
-    /// See [`Payload::created`].
-    pub created: i64,
+    /// `None` for a fleet.
+    pub server: Option<Server>,
+    pub created: OffsetDateTime,
     /// The number of holders that form a quorum.
     pub threshold: u16,
     pub holders: Vec<Holder>,
@@ -47,13 +41,7 @@ pub enum KeygenError {
 impl KitSpec {
     /// Validates the parameters, so that errors surface before any holder is prompted.
     pub fn check(&self) -> Result<(), KitError> {
-        check_cluster(
-            &self.cluster,
-            self.fleet,
-            self.issuer.as_deref(),
-            &self.server,
-            &self.server_ca,
-        )?;
+        check_cluster(&self.cluster, self.server.as_ref())?;
         check_quorum(self.threshold.into(), &self.holders)
     }
 }
@@ -68,11 +56,11 @@ pub fn generate(
     let payload = Payload {
         version: VERSION,
         cluster: spec.cluster,
-        fleet: spec.fleet,
-        issuer: spec.issuer,
-        server: spec.server,
-        server_ca: spec.server_ca,
-        created: spec.created,
+        fleet: spec.server.is_none(),
+        issuer: spec.server.as_ref().and_then(|server| server.issuer.clone()),
+        server: spec.server.as_ref().map(|server| server.url.clone()),
+        server_ca: spec.server.map(|server| server.ca),
+        created: spec.created.truncate_to_second(),
         holders: spec.holders,
         keys: public_keys,
     };

@@ -1,11 +1,12 @@
 //! The kit: the public file that identifies a break-glass CA, its cluster or fleet, and its holders. It is signed with the CA's key.
 
-use std::{collections::BTreeSet, fmt};
+use std::{collections::BTreeSet, fmt, ops::Range};
 
 use data_encoding::HEXLOWER;
 use frost_ed25519::{Identifier, Signature, keys::PublicKeyPackage};
 use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
+use time::{Duration, OffsetDateTime};
 
 use crate::{
     armor::{self, ArmorError, Armored},
@@ -21,7 +22,19 @@ use crate::{
 pub struct Kit {
     file: KitFile,
     payload: Payload,
+    server: Option<Server>,
     certificate: CertificateDer<'static>,
+}
+
+/// The server of a kit for one cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Server {
+    /// URL of the API server or of the gateway.
+    pub url: String,
+    /// The CA of the server's certificate (PEM), or [`SYSTEM_CAS`].
+    pub ca: String,
+    /// URL of the cluster's issuer, as it appears in kubeconfigs. `None` if the cluster has no issuer, or if this server is the issuer.
+    pub issuer: Option<String>,
 }
 
 /// The signed content of a kit.
@@ -31,19 +44,16 @@ pub struct Payload {
     pub(crate) version: u8,
     /// The display name of the cluster or fleet.
     pub cluster: String,
-    /// Whether the kit is for every gateway that opts in to it. Such a kit has no `issuer`, and its `server` and `server_ca` are empty.
+    /// Whether the kit is for every gateway that opts in to it. Such a kit has none of the next three fields.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fleet: bool,
-    /// URL of the cluster's issuer, as it appears in kubeconfigs. `None` if the cluster has no issuer, or if `server` is the issuer.
-    pub issuer: Option<String>,
-    /// URL of the API server or of the gateway.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub server: String,
-    /// The CA of that server's certificate (PEM), or [`SYSTEM_CAS`].
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub server_ca: String,
-    /// Creation time in Unix seconds.
-    pub created: i64,
+    pub(crate) issuer: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) server: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) server_ca: Option<String>,
+    #[serde(with = "time::serde::timestamp")]
+    pub created: OffsetDateTime,
     /// The holders in the order of their identifiers, which start at 1.
     pub holders: Vec<Holder>,
     /// The public keys of the shares and of the CA, and the threshold.
@@ -97,20 +107,19 @@ pub enum KitError {
     Certificate(#[from] der::Error),
 }
 
-/// The value of [`Payload::server_ca`] for a server with a publicly trusted certificate. It is an empty PEM block, because earlier
+/// The value of [`Server::ca`] for a server with a publicly trusted certificate. It is an empty PEM block, because earlier
 /// releases reject a kit without a block, and holders who run those releases must still be able to approve requests.
 pub const SYSTEM_CAS: &str = "-----BEGIN CERTIFICATE-----\n-----END CERTIFICATE-----\n";
 
-/// The CA that a [`Payload::server_ca`] pins; `None` for the system's CAs.
+/// The CA that a [`Server::ca`] pins; `None` for the system's CAs.
 pub fn pinned_ca(server_ca: &str) -> Option<&str> {
     (server_ca != SYSTEM_CAS).then_some(server_ca)
 }
 
 pub(crate) const VERSION: u8 = 2;
 
-/// The CA's lifetime in seconds. It is long so that a kit does not expire while it sits unused.
-const CA_LIFETIME_SECONDS: i64 = 20 * 365 * DAY;
-const DAY: i64 = 24 * 60 * 60;
+/// It is long so that a kit does not expire while it sits unused.
+const CA_LIFETIME: Duration = Duration::days(20 * 365);
 
 /// Maximum number of holders in a kit.
 const MAX_HOLDERS: usize = 15;
@@ -156,6 +165,7 @@ impl Kit {
         verify(&tbs, &file.authority_signature)?;
         Ok(Self {
             certificate: certificate::assemble(&tbs, &signature_bytes(&file.authority_signature))?,
+            server: payload.server()?,
             payload,
             file,
         })
@@ -184,6 +194,11 @@ impl Kit {
         &self.payload
     }
 
+    /// `None` for a fleet kit.
+    pub fn server(&self) -> Option<&Server> {
+        self.server.as_ref()
+    }
+
     /// The hash by which share files and requests refer to this kit.
     pub fn hash(&self) -> Hash {
         Hash(sha256(&[b"gatepass/kit/v2\0", self.file.payload.as_bytes()]))
@@ -209,14 +224,10 @@ impl Kit {
         certificate::pem(&self.certificate)
     }
 
-    /// Start of the CA certificate's validity, in Unix seconds.
-    pub fn not_before(&self) -> i64 {
-        self.ca().not_before
-    }
-
-    /// Expiry of the CA certificate, in Unix seconds.
-    pub fn not_after(&self) -> i64 {
-        self.payload.created.saturating_add(CA_LIFETIME_SECONDS)
+    /// The CA certificate's validity period.
+    pub fn validity(&self) -> Range<OffsetDateTime> {
+        let ca = self.ca();
+        ca.not_before..ca.not_after
     }
 
     /// The CA's subject (DER), as an API server lists it among its accepted client CAs.
@@ -293,9 +304,24 @@ impl Payload {
         Ok(Ca {
             cluster: &self.cluster,
             key: key.ok_or_else(|| KitError::Invalid("the kit's CA key is invalid".into()))?,
-            not_before: self.created.saturating_sub(DAY),
-            not_after: self.created.saturating_add(CA_LIFETIME_SECONDS),
+            not_before: self.created.saturating_sub(Duration::DAY),
+            not_after: self.created.saturating_add(CA_LIFETIME),
         })
+    }
+
+    fn server(&self) -> Result<Option<Server>, KitError> {
+        match (
+            self.fleet,
+            self.server.clone(),
+            self.server_ca.clone(),
+            self.issuer.clone(),
+        ) {
+            (true, None, None, None) => Ok(None),
+            (false, Some(url), Some(ca), issuer) => Ok(Some(Server { url, ca, issuer })),
+            _ => Err(KitError::Invalid(
+                "a kit must either be for a fleet, or name a server and its CA".into(),
+            )),
+        }
     }
 
     fn check(&self) -> Result<(), KitError> {
@@ -305,13 +331,7 @@ impl Payload {
                 "unsupported kit version {version} (this plugin supports version {VERSION}); create a new kit with `init --rotate`"
             )));
         }
-        check_cluster(
-            &self.cluster,
-            self.fleet,
-            self.issuer.as_deref(),
-            &self.server,
-            &self.server_ca,
-        )?;
+        check_cluster(&self.cluster, self.server()?.as_ref())?;
         check_quorum(self.threshold(), &self.holders)?;
         let ids: Result<BTreeSet<_>, _> = (0..self.holders.len()).map(identifier).collect();
         match ids.is_ok_and(|ids| ids.iter().eq(self.keys.verifying_shares().keys())) {
@@ -324,13 +344,7 @@ impl Payload {
 }
 
 /// Validates a kit's cluster name, URLs and server CA.
-pub(crate) fn check_cluster(
-    cluster: &str,
-    is_fleet: bool,
-    issuer: Option<&str>,
-    server: &str,
-    server_ca: &str,
-) -> Result<(), KitError> {
+pub(crate) fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<(), KitError> {
     // The name is shown to approvers in a table row, so it must not be able to imitate other rows.
     if cluster.len() > 100 || !is_one_line(cluster) {
         return Err(KitError::Invalid(
@@ -338,15 +352,15 @@ pub(crate) fn check_cluster(
                 .into(),
         ));
     }
-    if is_fleet {
-        if issuer.is_some() || !server.is_empty() || !server_ca.is_empty() {
-            return Err(KitError::Invalid(
-                "a fleet kit must not name an issuer or a server".into(),
-            ));
-        }
+    let Some(Server {
+        url: server,
+        ca,
+        issuer,
+    }) = server
+    else {
         return Ok(());
-    }
-    for url in [Some(server), issuer].into_iter().flatten() {
+    };
+    for url in issuer.iter().chain([server]) {
         if !url.starts_with("https://")
             || url.len() > MAX_URL_LENGTH
             || url.contains(' ')
@@ -359,12 +373,15 @@ pub(crate) fn check_cluster(
         }
     }
     // Earlier releases reject a kit whose issuer and server URLs are equal, so holders who run those releases could not approve requests.
-    if issuer.is_some_and(|issuer| issuer.trim_end_matches('/') == server.trim_end_matches('/')) {
+    if issuer
+        .as_ref()
+        .is_some_and(|issuer| issuer.trim_end_matches('/') == server.trim_end_matches('/'))
+    {
         return Err(KitError::Invalid(
             "the kit's issuer URL equals its server URL; a kit for a gateway must list the gateway's URL only as the server".into(),
         ));
     }
-    match pem::parse_many(server_ca) {
+    match pem::parse_many(ca) {
         Ok(blocks) if !blocks.is_empty() && blocks.iter().all(|block| block.tag() == "CERTIFICATE") => Ok(()),
         _ => Err(KitError::Invalid(
             "the server CA must consist of PEM certificates".into(),

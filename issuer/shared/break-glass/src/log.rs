@@ -158,9 +158,7 @@ pub fn last_drills(log: &str, kit: &Kit) -> BTreeMap<Name, OffsetDateTime> {
             continue;
         };
         // Use the request's time, because the entry's own time is not signed.
-        let Ok(time) = OffsetDateTime::from_unix_timestamp(request.terms().time) else {
-            continue;
-        };
+        let time = request.terms().time;
         if request.is_drill()
             && let Verdict::SignedBy(holders) = entry.verify(std::slice::from_ref(kit))
         {
@@ -208,10 +206,7 @@ impl Report {
                     "; INVALID SIGNATURES".into()
                 }
             };
-            let line = format!(
-                "{} UTC  {name}: {description}{verdict}",
-                format_time(entry.time.unix_timestamp())
-            );
+            let line = format!("{} UTC  {name}: {description}{verdict}", format_time(entry.time));
             self.lines.push((entry.time.to_offset(UtcOffset::UTC), line));
         }
         self.lines.sort_by_key(|(time, _)| *time);
@@ -271,9 +266,9 @@ fn describe_request(request: &Request) -> String {
         format!(" at {}", issuers.join(", "))
     };
     match &request.terms().ask {
-        RequestKind::Certificate { reason, .. } => format!(
+        RequestKind::Certificate { reason, seconds, .. } => format!(
             "access as {USER_PREFIX}{requester}{gateways} until {} UTC, reason: {reason}",
-            format_time(request.validity().unwrap_or_default().1)
+            format_time(request.expiry(*seconds))
         ),
         RequestKind::Drill {} => format!("a drill by {requester}{gateways}"),
     }

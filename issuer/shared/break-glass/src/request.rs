@@ -6,19 +6,21 @@ use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, ParsedPublicKey};
 use data_encoding::BASE64;
 use frost_ed25519::{Identifier, round1::SigningCommitments};
 use serde::{Deserialize, Serialize};
-use time::{OffsetDateTime, UtcOffset, format_description::BorrowedFormatItem, macros::format_description};
+use time::{
+    Duration, OffsetDateTime, UtcOffset, format_description::BorrowedFormatItem, macros::format_description,
+};
 
 use crate::{
     armor::Armored,
-    certificate::{GROUP, Leaf, MAX_LIFETIME_SECONDS, MIN_LIFETIME_SECONDS, USER_PREFIX},
+    certificate::{GROUP, LIFETIMES, Leaf, USER_PREFIX},
     issuers::Issuers,
     kit::{Hash, Kit},
     name::{Escaped, Name, Reason},
     words::{Words, sha256},
 };
 
-/// The number of seconds by which a certificate is backdated, so that a server with a slow clock accepts it.
-pub const BACKDATE_SECONDS: i64 = 300;
+/// How far a certificate is backdated, so that a server with a slow clock accepts it.
+pub const BACKDATE: Duration = Duration::minutes(5);
 
 /// The signers and their commitments (RFC 9591, section 5.1).
 pub type Signers = BTreeMap<Identifier, SigningCommitments>;
@@ -39,8 +41,9 @@ pub struct Terms {
     pub kit: Hash,
     /// The requester's name. It is not authenticated.
     pub by: Name,
-    /// Creation time in Unix seconds, by the API server's clock if that is known.
-    pub time: i64,
+    /// Creation time, by the API server's clock if that is known.
+    #[serde(with = "time::serde::timestamp")]
+    pub time: OffsetDateTime,
     pub ask: RequestKind,
     /// The gateways that a request with a fleet kit is for.
     #[serde(default, skip_serializing_if = "Issuers::is_empty")]
@@ -129,13 +132,18 @@ impl Request {
         matches!(self.terms.ask, RequestKind::Drill {})
     }
 
-    /// The start and end of the requested certificate's validity, in Unix seconds.
-    pub fn validity(&self) -> Option<(i64, i64)> {
+    /// The start and end of the requested certificate's validity.
+    pub fn validity(&self) -> Option<(OffsetDateTime, OffsetDateTime)> {
         let RequestKind::Certificate { seconds, .. } = self.terms.ask else {
             return None;
         };
-        let not_before = self.terms.time.saturating_sub(BACKDATE_SECONDS);
-        Some((not_before, not_before.saturating_add(seconds.into())))
+        Some((self.terms.time.saturating_sub(BACKDATE), self.expiry(seconds)))
+    }
+
+    pub(crate) fn expiry(&self, seconds: u32) -> OffsetDateTime {
+        self.terms
+            .time
+            .saturating_add(Duration::seconds(seconds.into()) - BACKDATE)
     }
 
     /// Builds the bytes to sign. They are derived locally from the terms that the approver sees, so the requester cannot substitute other
@@ -171,7 +179,7 @@ impl Request {
         let RequestKind::Certificate { seconds, key, .. } = ask else {
             return Ok([b"gatepass/drill/v2\0".as_slice(), &self.hash().0].concat());
         };
-        if !(MIN_LIFETIME_SECONDS..=MAX_LIFETIME_SECONDS).contains(seconds) {
+        if !LIFETIMES.contains(&Duration::seconds((*seconds).into())) {
             return Err(RequestError::Terms(
                 "the request has a certificate lifetime of more than an hour or less than ten minutes",
             ));
@@ -203,26 +211,28 @@ impl Request {
             Escaped::new(&payload.cluster).to_string(),
         );
         let issuers = self.terms.issuers.to_vec();
-        let gateways = payload.fleet.then(|| {
-            (
+        let scope = match kit.server() {
+            Some(server) => ("server", Escaped::new(&server.url).to_string()),
+            None => (
                 "gateways",
                 format!("{} in total:\n{}", issuers.len(), issuers.join("\n")),
-            )
-        });
+            ),
+        };
         match &self.terms.ask {
             RequestKind::Certificate { reason, seconds, .. } => vec![
                 ("who", format!("{requester} (not verified: confirm by voice)")),
                 // Not truncated, because approvers must see everything they approve. `Reason` already excludes control characters.
                 ("why", quoted(reason)),
                 cluster,
-                gateways.unwrap_or_else(|| ("server", Escaped::new(&payload.server).to_string())),
+                scope,
                 ("gives", format!("user {USER_PREFIX}{requester}, group {GROUP}")),
                 (
                     "for",
                     format!(
-                        "{} minutes, until {} UTC\n(and the 5 minutes before the request, for slow clocks)",
-                        seconds.div_ceil(60).saturating_sub(5),
-                        format_time(self.validity().unwrap_or_default().1)
+                        "{} minutes, until {} UTC\n(and the {} minutes before the request, for slow clocks)",
+                        i64::from(seconds.div_ceil(60)) - BACKDATE.whole_minutes(),
+                        format_time(self.expiry(*seconds)),
+                        BACKDATE.whole_minutes()
                     ),
                 ),
             ],
@@ -232,7 +242,7 @@ impl Request {
                     ("who", requester.to_string()),
                     cluster,
                 ];
-                rows.into_iter().chain(gateways).collect()
+                rows.into_iter().chain(payload.fleet.then_some(scope)).collect()
             }
         }
     }
@@ -264,9 +274,10 @@ fn quoted(reason: &Reason) -> String {
 const TIME_FORMAT: &[BorrowedFormatItem<'_>] = format_description!("[year]-[month]-[day] [hour]:[minute]");
 
 /// Formats a time for users to compare and type: UTC, to the minute.
-pub fn format_time(unix_seconds: i64) -> String {
-    OffsetDateTime::from_unix_timestamp(unix_seconds)
-        .ok()
-        .and_then(|time| time.to_offset(UtcOffset::UTC).format(TIME_FORMAT).ok())
-        .unwrap_or_else(|| format!("{unix_seconds} s after 1970"))
+pub fn format_time(time: OffsetDateTime) -> String {
+    let text = time
+        .checked_to_offset(UtcOffset::UTC)
+        .unwrap_or(time)
+        .format(TIME_FORMAT);
+    text.expect("the time has every component of the format")
 }

@@ -9,6 +9,7 @@ use frost_ed25519::{
     round2::{self, SignatureShare},
 };
 use rand_core::{CryptoRng, RngCore};
+use time::OffsetDateTime;
 
 use crate::{
     approver::{HolderResponse, RoundTwo, SignatureShares},
@@ -113,7 +114,7 @@ impl<'k> Ceremony<'k> {
     pub fn begin(
         kit: &'k Kit,
         requester: Name,
-        time: i64,
+        time: OffsetDateTime,
         kind: RequestKind,
         issuers: Issuers,
         shares: &[Share],
@@ -128,7 +129,7 @@ impl<'k> Ceremony<'k> {
         let request = Request::new(Terms {
             kit: kit.hash(),
             by: requester,
-            time,
+            time: time.truncate_to_second(),
             ask: kind,
             issuers,
             signers: signers.clone(),

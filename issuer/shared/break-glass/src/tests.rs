@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use data_encoding::BASE64;
 use rand_core::OsRng;
+use time::{OffsetDateTime, macros::datetime};
 use zeroize::Zeroizing;
 
 use crate::{
@@ -16,7 +17,7 @@ use crate::{
     encryption::{Prompter, RecipientError, Recipients, read_identities},
     issuers::Issuers,
     keygen::{KitSpec, generate},
-    kit::{Holder, Kit},
+    kit::{Holder, Kit, Server},
     log::{Entry, Event, Report, last_drills},
     name::{Name, Reason},
     request::{Request, RequestKind},
@@ -24,7 +25,7 @@ use crate::{
     share::{Share, ShareError},
 };
 
-const NOW: i64 = 1_797_000_000;
+const NOW: OffsetDateTime = datetime!(2026-12-11 14:40 UTC);
 const ISSUER: &str = "https://issuer.example";
 
 /// Responds to prompts with the given secrets, in order.
@@ -68,10 +69,11 @@ fn spec(threshold: u16, holders: &[(&str, &[&str])]) -> KitSpec {
     };
     KitSpec {
         cluster: "prod".into(),
-        fleet: false,
-        issuer: Some(ISSUER.into()),
-        server: "https://server.example:6443".into(),
-        server_ca: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".into(),
+        server: Some(Server {
+            url: "https://server.example:6443".into(),
+            ca: "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".into(),
+            issuer: Some(ISSUER.into()),
+        }),
         created: NOW,
         threshold,
         holders: holders.iter().map(holder).collect(),
@@ -344,10 +346,7 @@ fn rejects_invalid_keys_without_echoing_them() {
 #[test]
 fn detects_forged_log_entries() {
     let (kit, shares) = generate_kit(3);
-    let log_line = |event| {
-        let time = time::OffsetDateTime::from_unix_timestamp(NOW).unwrap();
-        Entry { time, event }.to_json_line()
-    };
+    let log_line = |event| Entry { time: NOW, event }.to_json_line();
     let grant = complete_ceremony(&kit, &shares);
     let report = |log: &str, kits: &[Kit]| {
         let mut report = Report::default();
@@ -435,9 +434,8 @@ fn last_drills_include_only_this_kits_drills() {
         .unwrap()
         .finish()
         .unwrap();
-        let time = time::OffsetDateTime::from_unix_timestamp(NOW).unwrap();
         Entry {
-            time,
+            time: NOW,
             event: Event::from(&grant),
         }
         .to_json_line()

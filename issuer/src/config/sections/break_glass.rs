@@ -87,17 +87,17 @@ impl BreakGlassKit {
         }
         let is_own_url =
             |candidate: &str| Url::parse(candidate).is_ok_and(|candidate| Url::parse(url) == Ok(candidate));
-        match payload.issuer.as_ref().or(self.issuer.as_ref()) {
-            Some(issuer) if is_own_url(issuer) => Ok(kit),
-            None if payload.fleet || is_own_url(&payload.server) => Ok(kit),
-            Some(issuer) => Err(KitError::OtherIssuer {
+        let kit_issuer = kit.server().and_then(|server| server.issuer.as_ref());
+        match (kit_issuer.or(self.issuer.as_ref()), kit.server()) {
+            (Some(issuer), _) if !is_own_url(issuer) => Err(KitError::OtherIssuer {
                 issuer: issuer.clone(),
                 url: url.to_owned(),
             }),
-            None => Err(KitError::NoIssuer {
-                server: payload.server.clone(),
+            (None, Some(server)) if !is_own_url(&server.url) => Err(KitError::NoIssuer {
+                server: server.url.clone(),
                 url: url.to_owned(),
             }),
+            _ => Ok(kit),
         }
     }
 }

@@ -92,7 +92,7 @@ fn certificate(request: &CredentialRequest<'_>) -> Option<String> {
         return None;
     };
     assert!(credential.expires > request.clock.now());
-    Some(credential.certificate)
+    Some(credential.identity.unwrap().certificate)
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn serves_session_matching_issuer_or_ca() {
     let home = TestHome::new();
     let session = home.open(|_| ());
     let issuer = session.issuer.as_deref();
-    let ca = session.server_ca.as_str();
+    let ca = session.server_ca.as_deref().unwrap();
     for (issuer, ca) in [
         (issuer, None),
         (issuer, Some(OTHER_CA)),
@@ -134,7 +134,7 @@ fn prefers_issuer_match_when_clusters_share_ca() {
         session.issuer = Some("https://two.example.com".into());
         session.kit_hash = test_kit_hash('b');
     });
-    let ca = first.server_ca.as_str();
+    let ca = first.server_ca.as_deref().unwrap();
     for session in [&first, &second] {
         let certificate = home.serve(session.issuer.as_deref(), Some(ca)).unwrap();
         assert_eq!(certificate, session.certificate);
@@ -144,8 +144,8 @@ fn prefers_issuer_match_when_clusters_share_ca() {
 #[test]
 fn skips_other_cluster_with_same_ca() {
     let home = TestHome::new();
-    let session = home.open(|session| session.server = "https://other".into());
-    let ca = Some(session.server_ca.as_str());
+    let session = home.open(|session| session.server = Some("https://other".into()));
+    let ca = session.server_ca.as_deref();
     assert_eq!(home.serve(Some("https://other.example.com"), ca), None);
     assert_eq!(home.serve(None, ca).unwrap(), session.certificate);
 }
@@ -170,8 +170,8 @@ fn serves_session_at_gateway_named_in_kit() {
         (Some("https://other.example.com"), SERVER, false),
     ] {
         let home = TestHome::new();
-        let session =
-            home.open(|session| (session.issuer, session.server) = (issuer.map(Into::into), server.into()));
+        let session = home
+            .open(|session| (session.issuer, session.server) = (issuer.map(Into::into), Some(server.into())));
         let certificate_at = |now| {
             certificate(&CredentialRequest {
                 server_kind: ServerKind::Gateway,

@@ -38,7 +38,7 @@ pub(crate) fn session_at(certificate: &str, now: OffsetDateTime, offset: Duratio
     EmergencySession {
         kit_hash: test_kit_hash('a'),
         issuer: Some("https://issuer.example.com".into()),
-        server_ca: CA.into(),
+        server_ca: Some(CA.into()),
         ..session.unwrap()
     }
 }
@@ -128,6 +128,21 @@ fn extreme_timestamps_do_not_panic() {
             session.announcement(),
         );
     }
+}
+
+#[test]
+fn fleet_session_is_stored_with_empty_strings() {
+    let session = EmergencySession {
+        server: None,
+        server_ca: None,
+        ..session_with_offset(Duration::ZERO)
+    };
+    let stored = serde_json::to_value(&session).unwrap();
+    assert_eq!([&stored["server"], &stored["serverCa"]], ["", ""]);
+    assert_eq!(
+        serde_json::from_value::<EmergencySession>(stored).unwrap(),
+        session
+    );
 }
 
 #[test]

@@ -9,6 +9,7 @@ use gatepass_break_glass::{
     request::{Request, Signers, format_time},
 };
 use rand_core::OsRng;
+use time::Duration;
 
 use super::{
     BreakGlassContext,
@@ -23,8 +24,8 @@ use crate::{
     cli::break_glass::ApproveArgs,
 };
 
-/// If a certificate's validity starts more than this many seconds ahead of the approver's clock, the approver must confirm the start time.
-const MAX_CLOCK_SKEW_SECONDS: i64 = 60;
+/// If a certificate's validity starts more than this far ahead of the approver's clock, the approver must confirm the start time.
+const MAX_CLOCK_SKEW: Duration = Duration::MINUTE;
 
 /// Signs a pasted request if the holder agrees.
 pub(super) fn approve(
@@ -160,13 +161,13 @@ fn confirm_words(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<bool,
 
 /// Asks for confirmation if the validity period disagrees with the local clock, which means that one of the two clocks is wrong.
 fn confirm_validity(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<bool, BreakGlassError> {
-    let now = ctx.clock.now().unix_timestamp();
+    let now = ctx.clock.now();
     let Some((not_before, not_after)) = request.validity() else {
         return Ok(true);
     };
     let problem = if not_after <= now {
         "has already expired"
-    } else if not_before > now.saturating_add(MAX_CLOCK_SKEW_SECONDS) {
+    } else if not_before - now > MAX_CLOCK_SKEW {
         "starts too far in the future"
     } else {
         return Ok(true);

@@ -56,7 +56,7 @@ fn describe_outcome(session: &EmergencySession, outcome: &Result<(), EmergencySe
         Ok(()) => format!(
             "The emergency session for {cluster} is closed, and its key is deleted. The certificate remains valid until {} UTC. If the \
              key may have been copied, revoke the certificate:\n  {}",
-            format_time(session.not_after.unix_timestamp()),
+            format_time(session.not_after),
             session.revoke_command()
         ),
         Err(error) => format!(

@@ -1,7 +1,7 @@
 //! Reads the cluster of kubectl's current context.
 
 use data_encoding::BASE64;
-use gatepass_break_glass::kit::SYSTEM_CAS;
+use gatepass_break_glass::kit::{SYSTEM_CAS, Server};
 
 use crate::{
     break_glass::{error::BreakGlassError, files::read_text},
@@ -14,12 +14,7 @@ use crate::{
 pub struct ClusterEntry {
     /// The entry's name.
     pub name: String,
-    /// URL of the API server or of the gateway.
-    pub server: String,
-    /// The CA of the server's certificate (PEM), or [`SYSTEM_CAS`].
-    pub server_ca: String,
-    /// The issuer's URL, if the entry specifies one.
-    pub issuer: Option<String>,
+    pub server: Server,
 }
 
 impl ClusterEntry {
@@ -57,9 +52,11 @@ impl ClusterEntry {
         };
         Ok(Self {
             name,
-            server: cluster.server,
-            server_ca,
-            issuer,
+            server: Server {
+                url: cluster.server,
+                ca: server_ca,
+                issuer,
+            },
         })
     }
 }
@@ -74,9 +71,9 @@ mod tests {
             "extensions":[{"name":"client.authentication.k8s.io/exec","extension":{"issuer":"https://i"}}]}}]}"#;
         let entry = ClusterEntry::from_config(serde_json::from_str(json).unwrap(), None).unwrap();
         assert_eq!(entry.name, "prod");
-        assert_eq!(entry.server, "https://h:6443");
-        assert_eq!(entry.server_ca, "PEM");
-        assert_eq!(entry.issuer.as_deref(), Some("https://i"));
+        assert_eq!(entry.server.url, "https://h:6443");
+        assert_eq!(entry.server.ca, "PEM");
+        assert_eq!(entry.server.issuer.as_deref(), Some("https://i"));
     }
 
     #[test]
@@ -84,7 +81,7 @@ mod tests {
         let json = r#"{"clusters":[{"name":"prod","cluster":{"server":"https://i",
             "extensions":[{"name":"client.authentication.k8s.io/exec","extension":{"issuer":"https://i"}}]}}]}"#;
         let entry = ClusterEntry::from_config(serde_json::from_str(json).unwrap(), None).unwrap();
-        assert_eq!(entry.server_ca, SYSTEM_CAS);
+        assert_eq!(entry.server.ca, SYSTEM_CAS);
     }
 
     #[test]
@@ -99,7 +96,8 @@ mod tests {
             let config = serde_json::from_value(config).unwrap();
             ClusterEntry::from_config(config, Some(&proxy_ca))
                 .unwrap()
-                .server_ca
+                .server
+                .ca
         };
         assert_eq!(server_ca(&format!("{gateway_ca}{proxy_ca}")), gateway_ca);
         assert_eq!(server_ca(&proxy_ca), SYSTEM_CAS);

@@ -9,7 +9,7 @@ use std::{
 use gatepass_break_glass::{
     encryption::{Prompter, Recipients},
     keygen::{KitSpec, generate},
-    kit::{Holder, Kit},
+    kit::{Holder, Kit, Server},
     log::Event,
     name::Name,
     share::Share,
@@ -33,7 +33,10 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
     check_writable(&args.out)?;
     let mut spec = kit_spec(args, ctx)?;
     // If the server is the issuer's gateway, the kit stores that URL only as its server, and has no `issuer`.
-    let gateway_url = spec.issuer.take_if(|issuer| same_url(issuer, &spec.server));
+    let gateway_url = spec
+        .server
+        .as_mut()
+        .and_then(|Server { url, issuer, .. }| issuer.take_if(|issuer| same_url(issuer, url)));
     spec.check()?;
     let stored_kits = kits
         .all()?
@@ -159,9 +162,14 @@ fn next_steps(
 
 /// Builds the specification of the new kit.
 fn kit_spec(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, BreakGlassError> {
-    let current_entry = (args.server.is_none() && args.fleet.is_none())
-        .then(|| ClusterEntry::current(ctx.settings.proxy_ca.as_deref()))
-        .transpose()?;
+    let (cluster, server) = match &args.fleet {
+        Some(name) => (name.clone(), None),
+        None => {
+            let ClusterEntry { name, mut server } = cluster_entry(args, ctx)?;
+            server.issuer = args.issuer.clone().or(server.issuer);
+            (args.cluster.clone().unwrap_or(name), Some(server))
+        }
+    };
     let mut holders: Vec<(Name, Vec<String>)> = Vec::new();
     for text in &args.holders {
         let (name, key) = parse_holder(text)?;
@@ -176,37 +184,28 @@ fn kit_spec(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, Bre
             Ok(lock) => Ok(Holder { name, lock }),
             Err(source) => Err(BreakGlassError::Holder { name, source }),
         });
-    let entry = current_entry.map_or_else(|| cluster_from_args(args), Ok)?;
     Ok(KitSpec {
-        cluster: args.cluster.clone().unwrap_or(entry.name),
-        fleet: args.fleet.is_some(),
-        issuer: args.issuer.clone().or(entry.issuer),
-        server: entry.server,
-        server_ca: entry.server_ca,
-        created: ctx.clock.now().unix_timestamp(),
+        cluster,
+        server,
+        created: ctx.clock.now(),
         threshold: args.threshold,
         holders: holders.collect::<Result<_, _>>()?,
     })
 }
 
-/// With `--server` or `--fleet`, the cluster comes from the command line instead of kubectl's context.
-fn cluster_from_args(args: &InitArgs) -> Result<ClusterEntry, BreakGlassError> {
-    if let Some(name) = &args.fleet {
-        return Ok(ClusterEntry {
-            name: name.clone(),
-            server: String::new(),
-            server_ca: String::new(),
-            issuer: None,
-        });
-    }
-    let missing = |flag: &str| BreakGlassError::Usage(format!("{flag} is required"));
-    let server_ca = args.server_ca.as_deref().map(read_text).transpose()?;
-    Ok(ClusterEntry {
-        name: args.cluster.clone().ok_or_else(|| missing("--cluster NAME"))?,
-        server: args.server.clone().ok_or_else(|| missing("--server URL"))?,
-        server_ca: server_ca.ok_or_else(|| missing("--server-ca FILE"))?,
+/// With `--server`, the cluster comes from the command line instead of kubectl's context.
+fn cluster_entry(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<ClusterEntry, BreakGlassError> {
+    let (Some(url), Some(ca_file)) = (&args.server, &args.server_ca) else {
+        return ClusterEntry::current(ctx.settings.proxy_ca.as_deref());
+    };
+    let server = Server {
+        url: url.clone(),
+        ca: read_text(ca_file)?,
         issuer: None,
-    })
+    };
+    let name = args.cluster.clone();
+    let name = name.ok_or_else(|| BreakGlassError::Usage("--cluster NAME is required".into()))?;
+    Ok(ClusterEntry { name, server })
 }
 
 /// Parses `NAME=KEY`. A key that ends in `.pub` is the path of a file that contains the key.

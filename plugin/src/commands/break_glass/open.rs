@@ -6,7 +6,7 @@ use data_encoding::BASE64;
 use gatepass_break_glass::{
     approver::HolderResponse,
     armor::Armored,
-    certificate::{MAX_LIFETIME_SECONDS, MIN_LIFETIME_SECONDS, USER_PREFIX},
+    certificate::{LIFETIMES, USER_PREFIX},
     issuers::Issuers,
     kit::Kit,
     log::Event,
@@ -51,7 +51,7 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
     let requester = ctx.participant_name(args.ceremony.by.as_deref())?;
     let reason = parse_reason(&args.reason)?;
     let seconds = u32::try_from(args.duration.whole_seconds()).unwrap_or_default();
-    if !(MIN_LIFETIME_SECONDS..=MAX_LIFETIME_SECONDS).contains(&seconds) {
+    if !LIFETIMES.contains(&args.duration) {
         return Err(BreakGlassError::Usage("--for must be between 10m and 1h".into()).into());
     }
     let mut targets = Targets::probe(&kit, &args.ceremony, &args.clusters, FLEET_PROBE_TIMEOUT, ctx)?;
@@ -74,7 +74,7 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
         let question = format!(
             "An emergency session for {} is open until {} UTC, and kubectl uses it. Ask the quorum for a new one to replace it?",
             Escaped(&session.cluster),
-            format_time(session.not_after.unix_timestamp())
+            format_time(session.not_after)
         );
         if !terminal.prompt_yes_no(&question)? {
             return Err(BreakGlassError::Declined.into());
@@ -121,7 +121,7 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
     terminal.say(&format!(
         "\nEmergency session started: you are {USER_PREFIX}{requester} until {} UTC. kubectl uses the session automatically and prints a \
          notice each time.\n  credential ID   {}\n  when done       kubectl gatepass break-glass close{}",
-        format_time(session.not_after.unix_timestamp()),
+        format_time(session.not_after),
         certificate.credential_id,
         if session.is_for_fleet() {
             format!("\n  to revoke it    {}", session.revoke_command())
@@ -138,7 +138,7 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
         terminal.say(&format!(
             "This replaces the previous emergency session, whose certificate remains valid until {} UTC. If its key may have been \
              copied, revoke that certificate:\n  {}",
-            format_time(session.not_after.unix_timestamp()),
+            format_time(session.not_after),
             session.revoke_command()
         ));
     }
@@ -197,7 +197,7 @@ fn clock_offset(route: &Route, ctx: &BreakGlassContext<'_>) -> Duration {
             .map_or("no Date header", |problem| &problem.reason);
         ctx.terminal.say(&format!(
             "The {server} did not report its time ({cause}), so this machine's clock is used: {} UTC.",
-            format_time(now.unix_timestamp())
+            format_time(now)
         ));
         return Duration::ZERO;
     };
@@ -205,8 +205,8 @@ fn clock_offset(route: &Route, ctx: &BreakGlassContext<'_>) -> Duration {
     if offset.abs() >= Duration::minutes(1) {
         ctx.terminal.say(&format!(
             "The {server}'s clock shows {} UTC (unverified), but this machine's shows {} UTC. Using the {server}'s clock.",
-            format_time(server_time.unix_timestamp()),
-            format_time(now.unix_timestamp())
+            format_time(server_time),
+            format_time(now)
         ));
     }
     // Ignore a small offset, because the `Date` header has a resolution of one second.
@@ -238,7 +238,7 @@ fn run_ceremony(
     } = *proposal;
     let terminal = &ctx.terminal;
     let now = ctx.clock.now();
-    let server_time = now.checked_add(offset).unwrap_or(now).unix_timestamp();
+    let server_time = now.checked_add(offset).unwrap_or(now);
     let begin_ceremony = |shares: &[Share]| {
         Ceremony::begin(
             kit,
@@ -287,7 +287,7 @@ fn run_ceremony(
     ctx.log_event(Event::from(&grant));
     let now = ctx.clock.now() + offset;
     match request.validity() {
-        Some((_, not_after)) if not_after <= now.unix_timestamp() => Err(BreakGlassError::CertificateExpired),
+        Some((_, not_after)) if not_after <= now => Err(BreakGlassError::CertificateExpired),
         _ => Ok(grant),
     }
 }

@@ -77,16 +77,15 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
         } else {
             ""
         },
-        server = Escaped(if payload.fleet {
-            "the gateway of each cluster"
-        } else {
-            &payload.server
-        }),
+        server = Escaped(
+            kit.server()
+                .map_or("the gateway of each cluster", |server| &server.url)
+        ),
         first_words = words[..6].join(" "),
         last_words = words[6..].join(" "),
         fingerprint_start = &fingerprint[..32],
         fingerprint_end = &fingerprint[32..],
-        printed_at = format_time(now.unix_timestamp()),
+        printed_at = format_time(now),
     )
 }
 

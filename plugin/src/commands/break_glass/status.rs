@@ -28,7 +28,6 @@ pub(super) fn status(
     let now = ctx.clock.now();
     let kit_statuses = block_on(check_online(&ctx.settings, ctx.paths))??;
     let sessions = EmergencySessionStore::new(ctx.paths).list(now);
-    let unix_seconds = OffsetDateTime::unix_timestamp;
     let value = json!({
         "kits": kit_statuses.iter().map(|health| json!({
             "file": health.path,
@@ -37,7 +36,7 @@ pub(super) fn status(
             "words": health.kit.as_ref().ok().map(|kit| kit.words().to_string()),
             "threshold": health.kit.as_ref().ok().map(Kit::threshold),
             "lastDrills": health.kit.as_ref().map(|kit| {
-                let drill_entry = |name| (name, health.drills.get(name).map(|time| format_time(unix_seconds(*time))));
+                let drill_entry = |name| (name, health.drills.get(name).map(|time| format_time(*time)));
                 kit.holders().map(|(_, name)| drill_entry(name)).collect::<BTreeMap<_, _>>()
             }).unwrap_or_default(),
             "faults": health.findings(now),
@@ -47,7 +46,7 @@ pub(super) fn status(
             "issuers": session.issuers,
             "who": session.who,
             "credentialId": session.credential_id,
-            "until": format_time(session.not_after.unix_timestamp()),
+            "until": format_time(session.not_after),
         })).collect::<Vec<_>>(),
         "notes": sessions.warnings,
     });
@@ -108,7 +107,7 @@ fn render_text(kit_statuses: &[KitHealth], sessions: &EmergencySessions, now: Of
                 let last_drill = health
                     .drills
                     .get(name)
-                    .map(|time| format!("last drill {} UTC", format_time(time.unix_timestamp())));
+                    .map(|time| format!("last drill {} UTC", format_time(*time)));
                 let last_drill = last_drill.unwrap_or_else(|| "no drill recorded on this machine".into());
                 lines.push(format!("    {:<12} {last_drill}", name.as_str()));
             }
@@ -127,7 +126,7 @@ fn render_text(kit_statuses: &[KitHealth], sessions: &EmergencySessions, now: Of
             "emergency session OPEN  {} as break-glass:{} until {} UTC\n  credential ID {}",
             Escaped(&session.cluster),
             Escaped(&session.who),
-            format_time(session.not_after.unix_timestamp()),
+            format_time(session.not_after),
             session.credential_id
         ));
         lines.extend(

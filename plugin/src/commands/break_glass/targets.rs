@@ -197,7 +197,9 @@ impl Targets {
 /// Uses a context of the kit's cluster, which the current context may not be.
 async fn check_permissions(kit: &Kit, routes: &Routes) -> Result<String, Problem> {
     let urls = routes.all().iter().map(|route| route.endpoint.url.as_str());
-    let urls: Vec<_> = urls.chain(kit.payload().issuer.as_deref()).collect();
+    let urls: Vec<_> = urls
+        .chain(kit.server().and_then(|server| server.issuer.as_deref()))
+        .collect();
     let config = Config::read().await.ok();
     match config.as_ref().and_then(|config| config.context_for(&urls)) {
         Some(context) => rbac::check(context).await,

@@ -29,12 +29,13 @@ pub(super) fn verify(
         }
         kit.certificate_pem()
     } else if args.kubeconfig {
-        if kit.payload().fleet {
+        let Some(server) = kit.server() else {
             return Err(BreakGlassError::Usage(
                 "a fleet kit names no server; use the contexts that `kubectl gatepass setup` writes".into(),
             ));
-        }
-        escape::yaml(&kubeconfig_entry::generate(&kit)).map_err(BreakGlassError::Output)?
+        };
+        escape::yaml(&kubeconfig_entry::generate(&kit.payload().cluster, server))
+            .map_err(BreakGlassError::Output)?
     } else {
         describe(&kit)
     };
@@ -52,23 +53,19 @@ pub(super) fn verify(
 /// Describes a kit for the user.
 fn describe(kit: &Kit) -> String {
     let payload = kit.payload();
-    let scope = if payload.fleet {
-        format!(
-            "  fleet         {} (every gateway that opts in)",
-            Escaped(&payload.cluster)
-        )
-    } else {
-        format!(
-            "  cluster       {} (server {})\n  issuer        {}",
-            Escaped(&payload.cluster),
-            Escaped(&payload.server),
+    let name = Escaped(&payload.cluster);
+    let scope = match kit.server() {
+        None => format!("  fleet         {name} (every gateway that opts in)"),
+        Some(server) => format!(
+            "  cluster       {name} (server {})\n  issuer        {}",
+            Escaped(&server.url),
             Escaped(
-                payload
+                server
                     .issuer
                     .as_deref()
                     .unwrap_or("none, or the same URL as the server")
             )
-        )
+        ),
     };
     let mut lines = vec![
         format!(
@@ -81,7 +78,7 @@ fn describe(kit: &Kit) -> String {
         format!(
             "  CA            ID {}, valid until {} UTC",
             kit.ca_id(),
-            format_time(kit.not_after())
+            format_time(kit.validity().end)
         ),
         format!("  SHA-256       {}", runbook::fingerprint(kit)),
         format!(

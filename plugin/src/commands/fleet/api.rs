@@ -92,8 +92,8 @@ impl Api {
         is_direct: bool,
     ) -> Result<Self, ApiError> {
         let Endpoint { url, ca, route } = server.endpoint();
-        let identity = Some((&*credential.certificate, credential.key.as_str()));
-        let identity = identity.filter(|(certificate, _)| !certificate.is_empty());
+        let identity = credential.identity.as_ref();
+        let identity = identity.map(|identity| (identity.certificate.as_str(), identity.key.as_str()));
         let trust = Trust::only(ca.as_deref());
         let (client, base) = http::client_with_identity(&url, route.as_ref(), trust, identity)?;
         Ok(Self {
@@ -195,8 +195,7 @@ pub(super) mod tests {
             headers: HeaderMap::new(),
         };
         let credential = ExecCredential {
-            certificate: String::new(),
-            key: Zeroizing::default(),
+            identity: None,
             token: Some("token".into()),
             expires: OffsetDateTime::UNIX_EPOCH,
         };

@@ -101,7 +101,7 @@ impl Invocation {
         let provides_info = exec["provideClusterInfo"] == true;
         cluster["config"] = json!(provides_info.then(|| extension(&cluster, EXTENSION)));
         let request = json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"cluster": cluster}});
-        let mut info = ExecInfo::parse(Some(&request.to_string()), false)?;
+        let mut info = ExecInfo::parse(&request.to_string())?;
         // Like client-go, the caller sends both a certificate and a token.
         info.is_client_go = true;
         Ok(Self::new(&command, &env.with(variables), info, file)?)

@@ -135,9 +135,10 @@ mod tests {
     fn printed_parts(recipient: Recipient, credential: Credential) -> String {
         let output = recipient.select(credential).unwrap();
         let token = output.token.unwrap_or_default();
-        format!("{} {} {token}", output.certificate, *output.key)
-            .trim()
-            .into()
+        let identity = output
+            .identity
+            .map(|identity| format!("{} {}", identity.certificate, *identity.key));
+        format!("{} {token}", identity.unwrap_or_default()).trim().into()
     }
 
     #[test]

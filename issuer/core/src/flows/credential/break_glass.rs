@@ -129,8 +129,8 @@ impl GatewayCredential {
             proof: Proof::Certificate,
             origin: Origin::Emergency(EmergencySession {
                 kit_hash: kit.hash(),
-                not_before: Timestamp::from_unix(leaf.not_before),
-                not_after: Timestamp::from_unix(leaf.not_after.min(kit.not_after())),
+                not_before: Timestamp::from_unix(leaf.not_before.unix_timestamp()),
+                not_after: Timestamp::from_unix(leaf.not_after.min(kit.validity().end).unix_timestamp()),
             }),
             credential_id: credential_id(der),
             alternate_id: None,

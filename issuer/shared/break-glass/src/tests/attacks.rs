@@ -89,10 +89,13 @@ fn rejects_kit_whose_issuer_url_equals_server_url() {
     let passphrase: &[&str] = &["passphrase"];
     let mut spec = spec(2, &[("alice", passphrase), ("bob", passphrase)]);
     assert!(spec.check().is_ok());
-    spec.issuer = Some(format!("{}/", spec.server));
+    let server = spec.server.as_mut().unwrap();
+    server.issuer = Some(format!("{}/", server.url));
     let error = spec.check().unwrap_err().to_string();
     assert!(error.contains("only as the server"), "{error}");
-    (spec.issuer, spec.server_ca) = (None, crate::kit::SYSTEM_CAS.into());
+    let server = spec.server.as_mut().unwrap();
+    server.issuer = None;
+    server.ca = crate::kit::SYSTEM_CAS.into();
     assert!(spec.check().is_ok());
 }
 
@@ -234,18 +237,8 @@ fn rejects_request_with_invalid_terms() {
         tamper(request, r#""seconds":3600"#, r#""seconds":0"#),
         "less than ten minutes",
     );
-    assert_rejected(
-        tamper(
-            request,
-            &format!(r#""time":{NOW}"#),
-            r#""time":9223372036854775807"#,
-        ),
-        "an invalid timestamp",
-    );
-    assert_rejected(
-        tamper(request, &format!(r#""time":{NOW}"#), r#""time":-1"#),
-        "an invalid timestamp",
-    );
+    let time = format!(r#""time":{}"#, NOW.unix_timestamp());
+    assert_rejected(tamper(request, &time, r#""time":-1"#), "an invalid timestamp");
     assert_rejected(
         tamper(request, r#""key":"B"#, r#""key":"A"#),
         "an invalid public key",
@@ -261,6 +254,7 @@ fn rejects_request_with_invalid_terms() {
     for (from, to) in [
         (r#""by":"alice""#, r#""by":"alice","groups":["system:masters"]"#),
         (r#""seconds":3600"#, r#""seconds":3600,"isCa":true"#),
+        (&time, r#""time":9223372036854775807"#),
         (r#""by":"alice""#, r#""by":"alice,O=system:masters""#),
         (r#""reason":"IdP down""#, r#""reason":"IdP down\u001b[2J""#),
     ] {

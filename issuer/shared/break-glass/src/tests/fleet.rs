@@ -13,10 +13,7 @@ const US: &str = "https://us.example:8443";
 fn fleet_spec() -> KitSpec {
     let passphrase: &[&str] = &["passphrase"];
     KitSpec {
-        fleet: true,
-        issuer: None,
-        server: String::new(),
-        server_ca: String::new(),
+        server: None,
         ..spec(2, &[("alice", passphrase), ("bob", passphrase)])
     }
 }
@@ -140,15 +137,18 @@ fn limits_the_number_of_gateways() {
 
 #[test]
 fn fleet_kit_names_no_cluster() {
-    for change in [
-        (|spec| spec.issuer = Some(EU.into())) as fn(&mut KitSpec),
-        |spec| spec.server = EU.into(),
-        |spec| spec.server_ca = crate::kit::SYSTEM_CAS.into(),
-        |spec| spec.fleet = false,
+    let (kit, _) = generate_fleet_kit();
+    let file = pem::parse(kit.file_contents()).unwrap();
+    let file = str::from_utf8(file.contents()).unwrap();
+    for (from, to) in [
+        (r#"\"issuer\":null"#, r#"\"issuer\":\"https://eu.example\""#),
+        (r#"\"issuer\":null"#, r#"\"server\":\"https://eu.example\""#),
+        (r#"\"issuer\":null"#, r#"\"serverCa\":\"PEM\""#),
+        (r#"\"fleet\":true"#, r#"\"fleet\":false"#),
     ] {
-        let mut spec = fleet_spec();
-        change(&mut spec);
-        assert!(spec.check().is_err(), "{spec:?}");
+        let changed = pem::encode(&pem::Pem::new("GATEPASS KIT", file.replace(from, to)));
+        let error = Kit::parse(&changed).unwrap_err().to_string();
+        assert!(error.contains("either be for a fleet"), "{to}: {error}");
     }
 }
 

@@ -69,7 +69,10 @@ fn accepts_what_the_quorum_signs() {
         .verify_leaf(&fixture.certificate.to_der().unwrap(), ISSUER)
         .unwrap();
     assert_eq!(leaf.user, name("alice"));
-    assert_eq!((leaf.not_before, leaf.not_after), (NOW - 300, NOW + 3300));
+    assert_eq!(
+        (leaf.not_before, leaf.not_after),
+        (NOW - Duration::from_secs(300), NOW + Duration::from_secs(3300))
+    );
     let key = &fixture.certificate.tbs_certificate.subject_public_key_info;
     assert_eq!(leaf.key, key.subject_public_key.raw_bytes());
     assert_eq!(
