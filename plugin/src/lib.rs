@@ -164,7 +164,7 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         Command::Revocations(args) if args.selection.is_set() => fleet::revocations(&args, &fleet()?, out),
         // With a single context, these commands read neither the settings nor the keyring, so that a problem with either cannot block an
         // urgent revocation.
-        Command::Revoke(args) => revocation::revoke(&args, clock, ui, out),
+        Command::Revoke(args) => revocation::revoke(&args, env, clock, ui, out),
         Command::Who(args) => who::who(&args, ui, out),
         Command::Unrevoke(args) => revocation::unrevoke(&args),
         Command::Revocations(args) => revocation::revocations(&args),

@@ -4,6 +4,7 @@
 //! operator's own kubeconfig and permissions, and show kubectl's output.
 
 mod certificate;
+pub mod own_session;
 pub mod report;
 
 use std::{
@@ -26,6 +27,7 @@ use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
     cli::{ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs, UnrevokeArgs},
+    config::settings::Environment,
     error::{CommandError, Error, with_hint},
     keys::random,
     os::{clock::Clock, terminal::Ui},
@@ -98,6 +100,7 @@ impl CommandError for RevocationError {
 /// Creates revocations, and succeeds only if the issuer confirms that they had the intended effect.
 pub fn revoke(
     command: &RevokeArgs,
+    env: &Environment,
     clock: &dyn Clock,
     ui: &dyn Ui,
     out: &mut impl Write,
@@ -132,6 +135,12 @@ pub fn revoke(
             let hint =
                 report::missed_hint(command, &others, |line| line.with_connection(&command.connection));
             return Err(RevocationError::ProbablyMissed { message, hint }.into());
+        }
+        Verdict::Unconfirmed(_)
+            if own_session::is_target(&targets, env, clock.now())
+                && own_session::is_refused(&command.connection) =>
+        {
+            None
         }
         Verdict::Unconfirmed(why) => return Err(RevocationError::Unconfirmed { why, names }.into()),
         Verdict::Refused(why) => return Err(RevocationError::Refused(why).into()),

@@ -26,7 +26,7 @@ use crate::{
     commands::{
         command_line::CommandLine,
         revocation::{
-            build_revocation,
+            build_revocation, own_session,
             report::{self, NOT_SEEN, with_accounts, with_target_flags},
             targets,
         },
@@ -79,7 +79,15 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
     })?;
     let accounts = accounts::spread(command, &revocations[0], fleet, &mut results.rows)?;
     let is_unknown = is_unknown_everywhere(&results.rows);
+    let is_own_session = own_session::is_target(&targets, fleet.env, fleet.clock.now());
     for Row { cluster, reply, .. } in &mut results.rows {
+        if is_own_session
+            && reply.outcome == Outcome::Unconfirmed
+            && reply.message.as_deref().is_some_and(own_session::says_revoked)
+        {
+            reply.outcome = Outcome::Revoked;
+            reply.message = Some("the cluster now refuses this emergency session".into());
+        }
         if is_unknown && command.require_known && reply.outcome == Outcome::Revoked {
             reply.outcome = Outcome::NotSeen;
         }

@@ -2,7 +2,7 @@
 
 use e2e::break_glass::participant::{KeyKind, Participant};
 use e2e::break_glass::piped_process::PipedProcess;
-use e2e::break_glass::quorum::{OPEN_ARGS, Quorum, path_arg};
+use e2e::break_glass::quorum::{OPEN_ARGS, Quorum, emergency_sessions, path_arg};
 use e2e::world::World;
 use serde_json::{Value, json};
 
@@ -90,6 +90,28 @@ fn new_kit_works_once_gateway_lists_it() {
     quorum
         .run_ceremony(&["drill"])
         .expect_refused(&["would not grant access: the gateway "]);
+}
+
+#[test]
+fn session_can_revoke_its_own_certificate() {
+    let world = World::behind_gateway(&DIRS, "self-revocation");
+    let quorum = make_kit(&world, &[]);
+    let alice = quorum.participant("alice");
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    for selection in ["--context=here", "--contexts=here"] {
+        quorum.run_ceremony(&OPEN_ARGS).expect_ok();
+        let sessions = emergency_sessions(alice);
+        let id = sessions[0]["credentialId"].as_str().expect("a string");
+        alice
+            .machine
+            .gatepass(&["revoke", "--credential-id", id, selection])
+            .expect_ok();
+        alice
+            .machine
+            .kubectl(&["get", "--raw=/api/v1/secrets"])
+            .expect_refused(&["access was revoked"]);
+        alice.run(&["close"]).expect_ok();
+    }
 }
 
 #[test]
