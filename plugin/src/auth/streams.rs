@@ -125,7 +125,9 @@ pub async fn keep_open(
         finished.as_ref().map(Token::expose) == Some(lease.token.expose())
     };
     while let Some(mut lease) = latest().filter(|lease| !is_finished(lease, &finished)) {
-        if ctx.clock.now() > lease.expires.saturating_add(grace) {
+        let mut outcome = lease.present(ctx).await;
+        // Only the gateway can tell sleep from a forward step of this machine's clock.
+        if outcome.is_err() && ctx.clock.now() > lease.expires.saturating_add(grace) {
             if progress.open_requests > 0 {
                 progress.open_requests = 0;
                 progress.failure.get_or_insert(Failure::new(
@@ -137,7 +139,6 @@ pub async fn keep_open(
             finished = Some(lease.token);
             continue;
         }
-        let mut outcome = lease.present(ctx).await;
         let open_requests = match &outcome {
             Ok(response) => {
                 acknowledged = lease.expires;

@@ -8,12 +8,16 @@ use serde_json::{Value, json};
 use super::*;
 use crate::{
     os::clock::Clock,
-    tests::{fake_home::FakeHome, fake_issuer::fake_server},
+    tests::{
+        fake_home::FakeHome,
+        fake_issuer::{fake_server, problem},
+    },
 };
 
 /// Stands still, except that it jumps ahead when the loop sleeps after a round.
 #[derive(Default)]
 struct SteppingClock {
+    step: i64,
     seconds: AtomicI64,
     readings_until_step: AtomicI64,
 }
@@ -24,7 +28,7 @@ const STEP: i64 = 60;
 impl Clock for SteppingClock {
     fn now(&self) -> OffsetDateTime {
         if self.readings_until_step.fetch_sub(1, Ordering::Relaxed) == 1 {
-            self.seconds.fetch_add(STEP, Ordering::Relaxed);
+            self.seconds.fetch_add(self.step, Ordering::Relaxed);
         }
         OffsetDateTime::UNIX_EPOCH + Duration::seconds(self.seconds.load(Ordering::Relaxed))
     }
@@ -42,10 +46,23 @@ async fn run(
     responses: Vec<(u16, Value)>,
     renewal_error: impl Fn() -> Option<Error>,
 ) -> (Vec<Value>, Progress) {
+    let (tokens, mut reports) = run_with_step(STEP, responses, renewal_error).await;
+    (tokens, reports.pop().unwrap())
+}
+
+/// Like [`run`], with the clock jumping by `step` seconds after each round. Returns all reports.
+async fn run_with_step(
+    step: i64,
+    responses: Vec<(u16, Value)>,
+    renewal_error: impl Fn() -> Option<Error>,
+) -> (Vec<Value>, Vec<Progress>) {
     let gateway = fake_server(responses);
     let home = FakeHome::new(&gateway.url, false);
     home.trust(|trusted| trusted.certificate_authority = Some(gateway.ca.clone()));
-    let clock = SteppingClock::default();
+    let clock = SteppingClock {
+        step,
+        ..SteppingClock::default()
+    };
     let context = AuthContext {
         clock: &clock,
         ..home.context()
@@ -66,9 +83,9 @@ async fn run(
             Ok(())
         }
     };
-    let last_report = RefCell::default();
+    let reports = RefCell::new(Vec::new());
     let report = |progress: &Progress| {
-        last_report.replace(progress.clone());
+        reports.borrow_mut().push(progress.clone());
         // The loop reads the clock once more, and `sleep` once before it starts to wait.
         clock.readings_until_step.store(3, Ordering::Relaxed);
     };
@@ -76,7 +93,7 @@ async fn run(
     let requests = gateway.requests.try_iter();
     let tokens =
         requests.map(|request| serde_json::from_slice::<Value>(&request.body).unwrap()["token"].take());
-    (tokens.collect(), last_report.take())
+    (tokens.collect(), reports.take())
 }
 
 #[tokio::test]
@@ -95,8 +112,9 @@ async fn renews_until_last_request_is_closed() {
 
 #[tokio::test]
 async fn waits_for_missing_replica_until_grace_period_ends() {
-    let (tokens, progress) = run(vec![response(0, 1); 6], || panic!("no request is open")).await;
-    assert_eq!(tokens.len(), 4);
+    let responses = [vec![response(0, 1); 4], vec![problem(403, "not_permitted", "")]].concat();
+    let (tokens, progress) = run(responses, || panic!("no request is open")).await;
+    assert_eq!(tokens.len(), 5);
     assert!(progress.failure.unwrap().message.contains("replicas"));
 }
 
@@ -118,6 +136,22 @@ async fn retries_failed_renewal() {
     let (tokens, progress) = run(responses, fail_once).await;
     assert_eq!(tokens, ["0", "0", "0", "120", "120", "120"]);
     assert_eq!(progress, Progress::default());
+}
+
+#[tokio::test]
+async fn renews_after_forward_step_of_clock() {
+    let responses = [vec![response(1, 0); 3], vec![response(0, 0)]].concat();
+    let (tokens, _) = run_with_step(3600, responses, || None).await;
+    assert_eq!(tokens, ["0", "0", "3600", "3600"]);
+}
+
+#[tokio::test]
+async fn stops_after_sleeping_past_grace_period() {
+    let responses = vec![response(1, 0), problem(403, "not_permitted", "")];
+    let (_, mut reports) = run_with_step(3600, responses, || panic!("the requests are closed")).await;
+    let last = reports.pop().unwrap();
+    assert_eq!(last.open_requests, 0);
+    assert!(last.failure.unwrap().message.contains("asleep"));
 }
 
 #[test]
