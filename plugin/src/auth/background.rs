@@ -10,7 +10,8 @@ use tokio::time::timeout;
 use crate::{
     auth::{
         context::{AuthContext, Purpose, TrustedContext},
-        streams::{Lease, Progress},
+        credential::Credential,
+        streams::{Lease, Progress, needs_user},
     },
     config::{settings::IssuerUrl, trusted_issuers::TrustedIssuer},
     os::{files::LockGuard, parallel::MAX_CONCURRENCY, platform::spawn_detached, state_file::StateFile},
@@ -41,12 +42,19 @@ fn records(store: &Store) -> StateFile<BTreeMap<String, Record>> {
     StateFile::new(store.metadata_dir().join("renewals.json"))
 }
 
-/// The state of the process for this credential. `None` if none has run.
+/// The state of the process for this credential. `None` if none has run, or none is needed any more.
 pub fn state(store: &Store, entry: &Entry<'_>) -> Option<Record> {
     let mut record = records(store)
         .read()
         .ok()?
         .remove(&entry.key(&store.metadata_dir()))?;
+    let stored = store.load(entry).ok().flatten();
+    if stored
+        .and_then(|bytes| Credential::read(&bytes))
+        .is_some_and(|credential| !credential.requires_renewal())
+    {
+        return None;
+    }
     // A process that was killed has not updated its record, but has released its lock.
     let locks = Locks::new(store.metadata_dir().join("locks"));
     if locks.try_acquire(entry, LockKind::Background).is_some() {
@@ -116,6 +124,7 @@ pub async fn warn_before_login(ctx: &TrustedContext<'_>) {
         let lease = Lease::from_credential(&ctx.credential()?, ctx.clock.now())?;
         let count = match timeout(WARNING_TIMEOUT, lease.present(&ctx)).await {
             Ok(Ok(response)) => response.open_requests,
+            Ok(Err(error)) if needs_user(&error) => 0,
             _ => record.progress.open_requests,
         };
         (count > 0).then(|| format!("{count} in cluster {}", Escaped(&trusted.cluster_name)))

@@ -6,7 +6,7 @@
 use std::{cell::RefCell, convert::Infallible};
 
 use gatepass_api::{
-    Token,
+    Code, Token,
     gateway::{
         Issued,
         renewal::{RenewalRequest, RenewalResponse},
@@ -107,6 +107,15 @@ impl Failure {
     }
 }
 
+impl From<&Error> for Failure {
+    fn from(error: &Error) -> Self {
+        Self {
+            message: error.to_string(),
+            hint: error.hint(),
+        }
+    }
+}
+
 /// Presents the `latest` token regularly, and calls `renew` when that token is due and a request is open. Returns when there is no token,
 /// when it has expired and no request is open, or when it cannot be renewed without a login.
 pub async fn keep_open(
@@ -164,7 +173,12 @@ pub async fn keep_open(
             open_requests,
             failure: failure(&outcome),
         };
-        report(&progress);
+        // The loop goes on with the old count, because one replica's refusal may be due to a rollout.
+        let is_refused = outcome.as_ref().is_err_and(needs_user);
+        report(&Progress {
+            open_requests: if is_refused { 0 } else { open_requests },
+            ..progress.clone()
+        });
         let remaining = lease.expires - ctx.clock.now();
         if progress == Progress::default() && !remaining.is_positive() {
             finished = Some(lease.token.clone());
@@ -182,10 +196,9 @@ fn failure(outcome: &Result<RenewalResponse, Error>) -> Option<Failure> {
             "the issuer cannot reach all of its replicas",
             "if this persists, ask your platform team to check the issuer's log and `listen.replicas`",
         )),
-        Err(error) => Some(Failure {
-            message: error.to_string(),
-            hint: error.hint(),
-        }),
+        // The gateway no longer requires renewals.
+        Err(Error::Issuer(error)) if error.code() == Some(&Code::NotFound) => None,
+        Err(error) => Some(error.into()),
     }
 }
 

@@ -135,11 +135,13 @@ pub async fn doctor(
     }
     let trusted = trusted.as_deref().unwrap_or_default();
     if let Some(store) = &store {
-        results.extend(
-            trusted
+        let is_off = |trusted| {
+            gateways
                 .iter()
-                .flat_map(|trusted| renewal::check(trusted, store, now)),
-        );
+                .any(|(issuer, gateway)| *issuer == trusted && !gateway.requires_renewal)
+        };
+        let renewing = trusted.iter().filter(|trusted| !is_off(*trusted));
+        results.extend(renewing.flat_map(|trusted| renewal::check(trusted, store, now)));
     }
     // The kubeconfig check skips issuers without a session, because running kubectl for them would open a browser.
     let logged_in_issuers = trusted

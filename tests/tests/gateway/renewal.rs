@@ -134,6 +134,24 @@ fn background_process_runs_from_login_to_logout() {
 }
 
 #[test]
+fn reports_nothing_once_requirement_is_off() {
+    let mut world = World::with_setup(&DIRS, "turned-off", require_renewal);
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+    background_process(&alice);
+    world.issuer.shut_down();
+    until("the process fails", || {
+        renewal_status(&alice)["failure"].as_object().map(drop)
+    });
+    world.issuer.edit(|config| config["gateway"] = json!({}));
+    world.issuer.start_again();
+    assert!(!alice.gatepass(&["doctor"]).stdout.contains("shells and watches"));
+    alice.forget_credential();
+    alice.whoami();
+    assert!(renewal_status(&alice).is_null());
+}
+
+#[test]
 fn starts_no_process_unless_required() {
     let world = World::behind_gateway(&DIRS, "off");
     let alice = world.machine_via_gateway("alice");

@@ -154,6 +154,20 @@ async fn stops_after_sleeping_past_grace_period() {
     assert!(last.failure.unwrap().message.contains("asleep"));
 }
 
+#[tokio::test]
+async fn reports_no_open_requests_once_gateway_refuses() {
+    for (status, code, is_failure) in [(403, "revoked", true), (404, "not_found", false)] {
+        let responses = [vec![response(1, 0)], vec![problem(status, code, ""); 8]].concat();
+        let (_, reports) = run_with_step(STEP, responses, || None).await;
+        assert_eq!(
+            (reports[0].open_requests, reports[1].open_requests),
+            (1, 0),
+            "{code}"
+        );
+        assert_eq!(reports[1].failure.is_some(), is_failure, "{code}");
+    }
+}
+
 #[test]
 fn presents_twice_in_each_grace_period() {
     let delay = |grace| delay(&Progress::default(), Duration::seconds(grace), Duration::HOUR).whole_seconds();
