@@ -1,7 +1,7 @@
 //! Starts the background process that keeps the stored session's streams open, and records what it does. There is at most one for each issuer
 //! and profile. The process itself is [`crate::commands::renew_streams`].
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, ops::ControlFlow, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use crate::{
     auth::{
+        cache::Cached,
         context::{AuthContext, Purpose, TrustedContext},
         credential::Credential,
         streams::{Lease, Progress, needs_user},
@@ -42,73 +43,126 @@ fn records(store: &Store) -> StateFile<BTreeMap<String, Record>> {
     StateFile::new(store.metadata_dir().join("renewals.json"))
 }
 
-/// The state of the process for this credential. `None` if none has run, or none is needed any more.
-pub fn state(store: &Store, entry: &Entry<'_>) -> Option<Record> {
-    let mut record = records(store)
+fn read_record(store: &Store, entry: &Entry<'_>) -> Option<Record> {
+    records(store)
         .read()
         .ok()?
-        .remove(&entry.key(&store.metadata_dir()))?;
-    let stored = store.load(entry).ok().flatten();
-    if stored
-        .and_then(|bytes| Credential::read(&bytes))
-        .is_some_and(|credential| !credential.requires_renewal())
-    {
+        .remove(&entry.key(&store.metadata_dir()))
+}
+
+/// The state of the process for this credential. `None` if none has run, or none is needed any more.
+pub fn state(store: &Store, entry: &Entry<'_>) -> Option<Record> {
+    let mut record = read_record(store, entry)?;
+    let credential = store
+        .load(entry)
+        .ok()
+        .flatten()
+        .and_then(|bytes| Credential::read(&bytes));
+    if credential.is_some_and(|credential| !credential.requires_renewal()) {
         return None;
     }
     // A process that was killed has not updated its record, but has released its lock.
     let locks = Locks::new(store.metadata_dir().join("locks"));
-    if locks.try_acquire(entry, LockKind::Background).is_some() {
+    if [LockKind::Background, LockKind::Retry]
+        .iter()
+        .all(|kind| locks.try_acquire(entry, *kind).is_some())
+    {
         (record.pid, record.progress.open_requests) = (None, 0);
     }
     Some(record)
 }
 
-/// Records the progress of the current process.
-pub fn record(ctx: &AuthContext<'_>, progress: &Progress) {
-    let key = ctx.credential_entry().key(&ctx.store.metadata_dir());
-    let record = Record {
-        pid: Some(std::process::id()),
-        progress: progress.clone(),
-    };
-    let file = records(ctx.store);
-    if file
-        .read()
-        .is_ok_and(|records| records.get(&key) == Some(&record))
-    {
-        return;
-    }
-    if let Err(error) = file.update(|records| records.insert(key, record)) {
-        tracing::info!(%error, "cannot record the state of the background renewal");
-    }
+/// The current process's role as the background process.
+///
+/// A failing process may have an outdated environment, such as yesterday's proxy. It keeps trying, but gives up its lock, so that the next
+/// command starts a successor. Nothing signals it: its PID may be from another container, and a kill could lose a rotated refresh token.
+pub struct Role<'a> {
+    ctx: &'a AuthContext<'a>,
+    lock: Option<(LockKind, LockGuard)>,
 }
 
-/// Makes the current process the background process. Returns `None` if there already is one.
-pub async fn lock(ctx: &AuthContext<'_>) -> Option<LockGuard> {
-    let entry = ctx.credential_entry();
-    let locks = ctx.locks();
-    locks
-        .acquire(&entry, LockKind::Background, HANDOVER_TIMEOUT)
-        .await
-        .ok()
-}
+impl<'a> Role<'a> {
+    /// Returns `None` if a working background process exists.
+    pub async fn claim(ctx: &'a AuthContext<'a>) -> Option<Self> {
+        let kind = LockKind::Background;
+        let guard = ctx
+            .locks()
+            .acquire(&ctx.credential_entry(), kind, HANDOVER_TIMEOUT)
+            .await
+            .ok()?;
+        Some(Self {
+            ctx,
+            lock: Some((kind, guard)),
+        })
+    }
 
-/// The plugin's arguments for the background process.
-pub fn arguments<'a>(issuer: &'a str, profile: &'a str) -> [String; 3] {
-    [
-        "renew-streams".into(),
-        format!("--issuer={issuer}"),
-        format!("--profile={profile}"),
-    ]
+    /// Records the result of a round, unless a successor has taken over.
+    pub fn report(&mut self, progress: &Progress) -> ControlFlow<()> {
+        let store = self.ctx.store;
+        let entry = self.ctx.credential_entry();
+        let record = Record {
+            pid: Some(std::process::id()),
+            progress: progress.clone(),
+        };
+        let recorded = read_record(store, &entry);
+        let held = self.lock.as_ref().map(|(kind, _)| *kind);
+        if held != Some(LockKind::Background)
+            && recorded.as_ref().is_some_and(|other| other.pid != record.pid)
+        {
+            return ControlFlow::Break(());
+        }
+        if recorded.as_ref() != Some(&record)
+            && let Err(error) =
+                records(store).update(|records| records.insert(entry.key(&store.metadata_dir()), record))
+        {
+            tracing::info!(%error, "cannot record the state of the background renewal");
+        }
+        let kind = if progress.failure.is_some() {
+            LockKind::Retry
+        } else {
+            LockKind::Background
+        };
+        if held != Some(kind) {
+            self.lock = self
+                .ctx
+                .locks()
+                .try_acquire(&entry, kind)
+                .map(|guard| (kind, guard));
+        }
+        ControlFlow::Continue(())
+    }
 }
 
 /// Starts the background process, unless this is that process.
 pub fn start(ctx: &AuthContext<'_>) {
+    let arguments = [
+        "renew-streams".into(),
+        format!("--issuer={}", ctx.issuer.as_str()),
+        format!("--profile={}", ctx.settings.profile),
+    ];
     if ctx.purpose != Purpose::Background
-        && let Err(error) = spawn_detached(&arguments(ctx.issuer.as_str(), &ctx.settings.profile))
+        && let Err(error) = spawn_detached(&arguments)
     {
         ctx.say(&format!(
             "cannot start the background process that renews your session, so shells and watches will be closed after a few minutes: {error}"
         ));
+    }
+}
+
+/// Starts the background process if a cached credential needs one, and it is failing or gone, as after a reboot.
+pub fn restart_if_needed(ctx: &AuthContext<'_>, cached: &Cached) {
+    let (Cached::Fresh(credential) | Cached::RenewalDue(credential)) = cached else {
+        return;
+    };
+    let is_vacant = || {
+        let lock = ctx
+            .locks()
+            .try_acquire(&ctx.credential_entry(), LockKind::Background);
+        // Where locks do not work, every command would start another process.
+        lock.is_some_and(|guard| guard.0.is_some())
+    };
+    if credential.requires_renewal() && !credential.is_forwarded() && is_vacant() {
+        start(ctx);
     }
 }
 

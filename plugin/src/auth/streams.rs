@@ -3,7 +3,7 @@
 //! No Kubernetes client runs the plugin while a stream is open, so something else must renew: the [`background`](super::background) process
 //! for the stored credential, and `lend` and `ssh` for the tokens that they hand out.
 
-use std::{cell::RefCell, convert::Infallible};
+use std::{cell::RefCell, convert::Infallible, ops::ControlFlow};
 
 use gatepass_api::{
     Code, Token,
@@ -117,12 +117,12 @@ impl From<&Error> for Failure {
 }
 
 /// Presents the `latest` token regularly, and calls `renew` when that token is due and a request is open. Returns when there is no token,
-/// when it has expired and no request is open, or when it cannot be renewed without a login.
+/// when it has expired and no request is open, when it cannot be renewed without a login, or when `report` says so.
 pub async fn keep_open(
     ctx: &AuthContext<'_>,
     latest: impl Fn() -> Option<Lease>,
     renew: impl AsyncFn() -> Result<(), Error>,
-    report: impl Fn(&Progress),
+    mut report: impl FnMut(&Progress) -> ControlFlow<()>,
 ) {
     let mut progress = Progress::default();
     let mut grace = DEFAULT_GRACE;
@@ -143,7 +143,7 @@ pub async fn keep_open(
                     "this machine was asleep for longer than the credential was valid",
                     "open your shells again",
                 ));
-                report(&progress);
+                let _ = report(&progress);
             }
             finished = Some(lease.token);
             continue;
@@ -175,10 +175,13 @@ pub async fn keep_open(
         };
         // The loop goes on with the old count, because one replica's refusal may be due to a rollout.
         let is_refused = outcome.as_ref().is_err_and(needs_user);
-        report(&Progress {
+        let next = report(&Progress {
             open_requests: if is_refused { 0 } else { open_requests },
             ..progress.clone()
         });
+        if next.is_break() {
+            return;
+        }
         let remaining = lease.expires - ctx.clock.now();
         if progress == Progress::default() && !remaining.is_positive() {
             finished = Some(lease.token.clone());
@@ -248,7 +251,13 @@ impl HeldLease {
     ) -> Infallible {
         loop {
             self.changed.notified().await;
-            keep_open(ctx, || self.lease.borrow().clone(), &renew, |_| {}).await;
+            keep_open(
+                ctx,
+                || self.lease.borrow().clone(),
+                &renew,
+                |_| ControlFlow::Continue(()),
+            )
+            .await;
         }
     }
 }

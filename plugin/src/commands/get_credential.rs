@@ -13,6 +13,7 @@ use std::io::Write;
 use crate::{
     auth::{
         attempts::Attempts,
+        background,
         cache::{self, Cached},
         context::AuthContext,
         exchange,
@@ -106,7 +107,9 @@ fn run_steps(
     }
 
     let ctx = invocation.auth_context(services)?;
-    let fallback = match cache::load(&ctx) {
+    let cached = cache::load(&ctx);
+    background::restart_if_needed(&ctx, &cached);
+    let fallback = match cached {
         Cached::Fresh(credential) => return invocation.select(credential),
         _ if has_just_failed() => return Err(Error::AlreadyReported),
         cached => cached.valid(),

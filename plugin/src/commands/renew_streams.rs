@@ -7,7 +7,7 @@ use time::Duration;
 
 use crate::{
     auth::{
-        background,
+        background::Role,
         context::{AuthContext, Purpose, TrustedContext},
         credential::Credential,
         renewal::renew,
@@ -61,14 +61,22 @@ pub fn renew_streams(
     };
     let trusted = context.pinned()?;
     block_on(async {
-        let Some(_lock) = background::lock(&context).await else {
+        let Some(mut role) = Role::claim(&context).await else {
             return;
         };
-        background::record(&context, &Progress::default());
+        // Tell `doctor` if the store cannot be read at all, as when the macOS keychain does not know this version of the plugin.
+        let failure = store
+            .load(&context.credential_entry())
+            .err()
+            .map(|error| (&Error::from(error)).into());
+        let _ = role.report(&Progress {
+            open_requests: 0,
+            failure,
+        });
         // Do not keep a directory busy, or a volume mounted.
         let _ = std::env::set_current_dir(paths.state_dir());
         tokio::select! {
-            () = keep_open(&context, latest, renew, |progress| background::record(&context, progress)) => {}
+            () = keep_open(&context, latest, renew, |progress| role.report(progress)) => {}
             () = until_logout(&trusted) => {}
         }
     })?;

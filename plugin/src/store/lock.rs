@@ -41,8 +41,10 @@ pub enum LockKind {
     Login,
     /// Asking the SSH agent for a signature. No other lock is taken while this one is held.
     Sign,
-    /// Being the background process that renews a credential. Held for the life of that process, and taken before any other lock.
+    /// Being the background process that renews a credential. Held unless that process is failing, and taken before any other lock.
     Background,
+    /// Held in place of `Background` by a failing process, only to show that it is running.
+    Retry,
 }
 
 /// Errors when acquiring a lock.
@@ -116,6 +118,7 @@ impl Locks {
             LockKind::Login => "login",
             LockKind::Sign => "sign",
             LockKind::Background => "background",
+            LockKind::Retry => "retry",
         };
         // Hash the entry name, because it contains URLs and can exceed the file name limit.
         let name = sha256_hex(entry.key(&self.dir).as_bytes());

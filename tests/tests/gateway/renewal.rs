@@ -104,9 +104,10 @@ fn background_process_runs_from_login_to_logout() {
 
     kill(first);
     assert!(wanda.gatepass(&["doctor"]).stdout.contains("open is not running"));
-    assert!(renewal_status(&wanda).is_null(), "the cached path starts nothing");
+    wanda.whoami();
+    assert_ne!(background_process(&wanda), first);
+    assert_eq!(world.issuer.issued_count(), 1, "the cached credential was enough");
 
-    wanda.forget_credential();
     let _watch = wanda.start_kubectl(&WATCH);
     until("the watch is open", || {
         world
@@ -131,6 +132,33 @@ fn background_process_runs_from_login_to_logout() {
         (!is_running(last)).then_some(())
     });
     assert!(wanda.stored_sessions().is_empty());
+}
+
+#[test]
+fn next_command_replaces_failing_process() {
+    let mut world = World::with_setup(&DIRS, "handover", |setup| {
+        setup.edit(|config| {
+            config["gateway"] = json!({"streams": {"requireRenewal": true, "renewalGrace": "30s"}})
+        });
+    });
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+    let first = background_process(&alice);
+    world.issuer.shut_down();
+    until("the process fails but goes on", || {
+        let status = renewal_status(&alice);
+        (status["pid"] == first && status["failure"].is_object()).then_some(())
+    });
+
+    alice.kubectl(&["get", "--raw=/api"]).expect_refused(&[]);
+    until("the failing process has exited", || {
+        (!is_running(first)).then_some(())
+    });
+    world.issuer.start_again();
+    until("its successor works", || {
+        let status = renewal_status(&alice);
+        (status["pid"].is_u64() && status["failure"].is_null()).then_some(())
+    });
 }
 
 #[test]

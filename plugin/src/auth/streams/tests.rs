@@ -88,6 +88,7 @@ async fn run_with_step(
         reports.borrow_mut().push(progress.clone());
         // The loop reads the clock once more, and `sleep` once before it starts to wait.
         clock.readings_until_step.store(3, Ordering::Relaxed);
+        ControlFlow::Continue(())
     };
     keep_open(&context, latest, renew, report).await;
     let requests = gateway.requests.try_iter();

@@ -42,10 +42,7 @@ pub(super) fn check(trusted: &TrustedIssuer, store: &Store, now: OffsetDateTime)
             CheckResult::warning(
                 CHECK,
                 format!("the process that keeps shells and watches at {url} open is not running"),
-                format!(
-                    "run in another terminal: kubectl gatepass {}",
-                    background::arguments(url, profile).join(" ")
-                ),
+                "run any kubectl command in that cluster, which starts it",
             )
         })
     };
