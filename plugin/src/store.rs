@@ -290,9 +290,11 @@ impl Store {
         let (persistent, volatile) = (self.persistent.iter(), self.volatile.iter());
         let (backends, starts_persistent): (Vec<_>, _) = match entry {
             // Keep credentials out of the desktop keyring. Every kubectl process reads one, and hundreds at once would overload it.
-            Entry::Credential { .. } if !self.volatile.is_empty() => (volatile.collect(), false),
+            Entry::Credential { .. } | Entry::HostLease { .. } if !self.volatile.is_empty() => {
+                (volatile.collect(), false)
+            }
             // Prefer the volatile backends, because break-glass keys expire within an hour. Credentials get here only if there are none.
-            Entry::Credential { .. } | Entry::BreakGlass { .. } => {
+            Entry::Credential { .. } | Entry::HostLease { .. } | Entry::BreakGlass { .. } => {
                 (volatile.chain(persistent).collect(), false)
             }
             Entry::Session { .. } | Entry::Probe => {

@@ -33,7 +33,7 @@ const MAX_INTERVAL: Duration = Duration::minutes(1);
 const RETRY_INTERVAL: Duration = Duration::seconds(5);
 
 /// A gateway token that keeps requests open. Times are by the local clock.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Lease {
     token: Token,
     route: Option<Route>,
@@ -231,16 +231,29 @@ pub struct HeldLease {
 }
 
 impl HeldLease {
-    /// Does nothing unless the gateway requires renewals for this token.
-    pub fn set(&self, ctx: &AuthContext<'_>, issued: &Issued) {
-        if issued
+    /// Returns the new lease. Does nothing unless the gateway requires renewals for this token.
+    pub fn set(&self, ctx: &AuthContext<'_>, issued: &Issued) -> Option<Lease> {
+        issued
             .gateway
             .as_ref()
-            .is_some_and(|gateway| gateway.requires_renewal)
-        {
-            self.lease.replace(Lease::from_response(ctx, issued));
+            .filter(|gateway| gateway.requires_renewal)?;
+        self.lease.replace(Lease::from_response(ctx, issued));
+        self.changed.notify_one();
+        self.lease.borrow().clone()
+    }
+
+    /// Takes over another command's lease if that is newer, and this command has no valid one. Returns whether it did.
+    pub fn adopt(&self, other: Lease, now: OffsetDateTime) -> bool {
+        let is_adopted = self
+            .lease
+            .borrow()
+            .as_ref()
+            .is_none_or(|own| own.expires < now.min(other.expires));
+        if is_adopted {
+            self.lease.replace(Some(other));
             self.changed.notify_one();
         }
+        is_adopted
     }
 
     /// Runs [`keep_open`] whenever there is a new token. `renew` must call [`Self::set`].

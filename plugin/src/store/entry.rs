@@ -27,6 +27,12 @@ pub enum Entry<'a> {
         /// The certificate's credential ID, so that no key is ever used with another certificate.
         credential: &'a str,
     },
+    /// The newest token that `ssh` obtained for a host, which all connections to that host keep renewing.
+    HostLease {
+        issuer: &'a str,
+        profile: &'a str,
+        host: &'a str,
+    },
     /// A test entry: `doctor` stores, reads and deletes it to check the keyring.
     Probe,
 }
@@ -57,6 +63,7 @@ impl Entry<'_> {
             Self::Credential { issuer, .. } => format!("Gatepass credential for {issuer}"),
             Self::Session { idp, .. } => format!("Gatepass session at {idp}"),
             Self::BreakGlass { credential } => format!("Gatepass break-glass key of {credential}"),
+            Self::HostLease { host, .. } => format!("Gatepass token for {host}"),
             Self::Probe => "Gatepass keyring test".into(),
         }
     }
@@ -72,6 +79,11 @@ impl Entry<'_> {
                 profile,
             } => (SESSION, &[idp, client_id, profile]),
             Self::BreakGlass { credential } => (BREAK_GLASS, &[credential]),
+            Self::HostLease {
+                issuer,
+                profile,
+                host,
+            } => (HOST_LEASE, &[issuer, profile, host]),
             Self::Probe => (PROBE, &[]),
         };
         let mut key = kind.to_owned();
@@ -107,6 +119,7 @@ pub(crate) fn parse_session_name(key: &str, state_dir: &Path) -> Option<SessionN
 const CREDENTIAL: &str = "credential";
 pub(super) const SESSION: &str = "session";
 const BREAK_GLASS: &str = "break-glass";
+const HOST_LEASE: &str = "host-lease";
 const PROBE: &str = "trial";
 
 /// Slashes are not escaped, so that URLs and paths stay readable. The separator is a colon.

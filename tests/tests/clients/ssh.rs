@@ -158,7 +158,7 @@ fn logged_in_client(world: &World) -> Machine {
 
 #[test]
 #[ignore = "extended: needs root and sshd"]
-fn client_renews_watch_on_host() {
+fn any_connection_renews_watch_on_host() {
     let world = World::with_setup(&DIRS, "renews", require_renewal);
     world.idp.set_user("remote", &json!({}));
     allow_watches(&world.cluster, "remote");
@@ -166,9 +166,16 @@ fn client_renews_watch_on_host() {
     user.whoami();
     // Only `ssh` can renew the delegation, which has its own session ID.
     let bastion = Bastion::new("renews-bastion", &user, "");
+    let mut first = Terminal::start(&bastion.ssh(&["--read"], &[]));
+    first.wait_for("[yes/no]");
+    first.type_line("yes");
+    first.type_line(&format!("{WHOAMI}; echo"));
+    first.wait_for("I am remote");
+    // The host has cached the credential, so it asks the second connection for nothing.
     let mut watch = Terminal::start(&bastion.ssh(&["--read"], &["kubectl", "get", "configmaps", "--watch"]));
-    watch.wait_for("[yes/no]");
-    watch.type_line("yes");
+    world.cluster.admin_ok(&["create", "configmap", "seen-at-first"]);
+    watch.wait_for("seen-at-first");
+    disconnect(first);
     until("the first token and its grace period have expired", || {
         let issued = world.issuer.audit().into_iter();
         let delegated =

@@ -170,6 +170,22 @@ async fn reports_no_open_requests_once_gateway_refuses() {
 }
 
 #[test]
+fn adopts_newer_lease_only_after_own_has_expired() {
+    let at = |seconds| OffsetDateTime::UNIX_EPOCH + Duration::seconds(seconds);
+    let expiring_at = |seconds| Lease {
+        token: Token::new("token".into()),
+        route: None,
+        renew_at: at(0),
+        expires: at(seconds),
+    };
+    let held = HeldLease::default();
+    assert!(held.adopt(expiring_at(100), at(0)));
+    assert!(!held.adopt(expiring_at(200), at(50)), "its own is valid");
+    assert!(!held.adopt(expiring_at(100), at(150)), "the other is no newer");
+    assert!(held.adopt(expiring_at(200), at(150)));
+}
+
+#[test]
 fn presents_twice_in_each_grace_period() {
     let delay = |grace| delay(&Progress::default(), Duration::seconds(grace), Duration::HOUR).whole_seconds();
     assert_eq!([0, 30, 120, 3600].map(delay), [5, 15, 60, 60]);

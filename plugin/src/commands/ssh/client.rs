@@ -60,7 +60,7 @@ use crate::{
         terminal::{Terminal, Ui},
     },
     session::Session,
-    store::Store,
+    store::{Entry, Store},
     text::escape::{self, Escaped},
 };
 
@@ -71,6 +71,11 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for the host to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often to look for a token that another connection has obtained. It leaves most of the shortest grace period.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The longest lifetime of a token, plus the longest grace period.
+const LEASE_TTL: Duration = Duration::from_secs(2 * 3600);
 
 /// The program that `ssh-add -c` uses if `SSH_ASKPASS` is not set.
 const DEFAULT_ASKPASS: &str = "/usr/bin/ssh-askpass";
@@ -84,6 +89,8 @@ const NO_PROMPTS: Terminal = Terminal {
 /// Serves the requests of one host.
 struct Forwarder<'a> {
     host: String,
+    /// The host and the kind of access, because a delegation cannot renew a full credential or be renewed by one.
+    lease_name: String,
     paths: &'a Paths,
     clock: &'a dyn Clock,
     store: Store,
@@ -141,6 +148,7 @@ pub fn ssh(command: &SshArgs, env: &Environment, paths: &Paths, clock: &dyn Cloc
             })
         });
         let forwarder = Forwarder {
+            lease_name: format!("{host} read={}", command.delegation.read),
             host,
             paths,
             clock,
@@ -413,7 +421,12 @@ impl Forwarder<'_> {
             None => with_session(ctx, request).await?,
         };
         allowed.csr.replace(csr.to_owned());
-        allowed.lease.set(ctx, &issued);
+        if let Some(lease) = allowed.lease.set(ctx, &issued)
+            && let Ok(json) = serde_json::to_vec(&(csr, lease))
+            && let Err(error) = self.store.save(&self.lease_entry(ctx), &json, Some(LEASE_TTL))
+        {
+            tracing::info!(%error, "cannot share the token with other connections to this host");
+        }
         Ok(issued)
     }
 
@@ -426,7 +439,30 @@ impl Forwarder<'_> {
             let trusted = login::ensure_trusted(&ctx).await?;
             self.renew(allowed, &trusted, &csr).await.map(drop)
         };
-        match allowed.lease.keep_open(&ctx, renew).await {}
+        // The host caches its credential, so it may never ask this connection for the one that its streams use.
+        let adopt_leases = async {
+            loop {
+                if let Ok(Some(json)) = self.store.load(&self.lease_entry(&ctx))
+                    && let Ok((csr, lease)) = serde_json::from_slice(&json)
+                    && allowed.lease.adopt(lease, self.clock.now())
+                {
+                    allowed.csr.replace(csr);
+                }
+                tokio::time::sleep(LEASE_POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            never = allowed.lease.keep_open(&ctx, renew) => match never {},
+            never = adopt_leases => never,
+        }
+    }
+
+    fn lease_entry<'a>(&'a self, ctx: &'a AuthContext<'_>) -> Entry<'a> {
+        Entry::HostLease {
+            issuer: ctx.issuer.as_str(),
+            profile: &ctx.settings.profile,
+            host: &self.lease_name,
+        }
     }
 
     /// Records an issued certificate in the log for the user to review.
