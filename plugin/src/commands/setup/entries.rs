@@ -8,8 +8,9 @@ use gatepass_api::{
 };
 use serde_json::{Value, json};
 
-use super::kubeconfig::PROFILE_FLAG;
 use crate::config::trusted_issuers::TrustedIssuer;
+
+pub(super) const PROFILE_FLAG: &str = "--profile";
 
 /// The names of a cluster's three kubeconfig entries.
 #[derive(Clone)]

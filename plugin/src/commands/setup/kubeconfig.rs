@@ -10,10 +10,12 @@ use std::{
 use gatepass_api::kubeconfig::{GATEWAY_FLAG, GATEWAY_VARIABLE, USER, user_name};
 use serde_json::{Map, Value, json};
 
-use super::{SetupError, entries::Names, yaml_file::YamlFile};
+use super::{
+    SetupError,
+    entries::{Names, PROFILE_FLAG},
+    yaml_file::YamlFile,
+};
 use crate::{config::settings::Environment, text::document::expand_tilde};
-
-pub(super) const PROFILE_FLAG: &str = "--profile";
 
 /// The path of a file in the `.kube` directory. On Windows, there are up to three home directories, and kubectl uses the first that
 /// contains a kubeconfig. If none does, kubectl prefers `HOME`, then `USERPROFILE`, because `HOMEDRIVE` may be a network drive that is not

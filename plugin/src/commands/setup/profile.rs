@@ -7,7 +7,10 @@ use std::collections::{HashMap, HashSet};
 use gatepass_api::kubeconfig::EXTENSION;
 use serde_json::{Value, json};
 
-use super::kubeconfig::{Kubeconfig, List, PROFILE_FLAG, is_user_entry_for_issuer};
+use super::{
+    entries::PROFILE_FLAG,
+    kubeconfig::{Kubeconfig, List, is_user_entry_for_issuer},
+};
 use crate::clients::kubeconfig::extension;
 
 /// The value of `--profile` in a user entry.
