@@ -10,7 +10,7 @@ use time::OffsetDateTime;
 use crate::{
     auth::{
         cache,
-        context::{AuthContext, TrustedContext},
+        context::{AuthContext, Purpose, TrustedContext},
         credential::Credential,
         exchange,
         store::{self, Stored},
@@ -42,6 +42,8 @@ pub async fn renew(ctx: &TrustedContext<'_>, held_lock: Option<LockGuard>) -> Re
     let renewed = request_and_save(ctx, started, request, save).await;
     if let Err(error) = &renewed
         && !matches!(error, Error::LoginRequired { .. })
+        // The background process may have an outdated environment, so a waiting command must make its own attempt.
+        && ctx.purpose != Purpose::Background
     {
         ctx.attempts().record_failure(error);
     }

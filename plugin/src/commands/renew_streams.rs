@@ -93,3 +93,27 @@ async fn until_logout(context: &TrustedContext<'_>) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        session::test_session,
+        tests::fake_home::{FakeHome, UNREACHABLE_URL},
+    };
+
+    #[tokio::test]
+    async fn failure_does_not_fail_waiting_commands() {
+        let home = FakeHome::new(UNREACHABLE_URL, false);
+        let command = home.trusted(|_| {});
+        command.save_session(&test_session("alice", command.clock.now(), "t"), "session");
+        let background = AuthContext {
+            purpose: Purpose::Background,
+            ..home.context()
+        };
+        assert!(renew(&background.pinned().unwrap(), None).await.is_err());
+        assert_eq!(command.attempts().last_failure(), None);
+        assert!(renew(&command, None).await.is_err());
+        assert!(command.attempts().last_failure().is_some());
+    }
+}

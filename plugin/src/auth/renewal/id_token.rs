@@ -5,7 +5,7 @@ use time::OffsetDateTime;
 
 use super::{NO_SESSION, login_needed};
 use crate::{
-    auth::context::TrustedContext,
+    auth::context::{Purpose, TrustedContext},
     clients::oidc::{self, CheckedTokens, ErrorKind},
     error::Error,
     session::{CannotRefresh, Session},
@@ -53,7 +53,9 @@ pub(super) async fn refresh(
         }
         Err(error) => {
             let error = error.into();
-            ctx.session_attempts().record_failure(&error);
+            if ctx.purpose != Purpose::Background {
+                ctx.session_attempts().record_failure(&error);
+            }
             return Err(error);
         }
     };
