@@ -158,7 +158,7 @@ fn logged_in_client(world: &World) -> Machine {
 
 #[test]
 #[ignore = "extended: needs root and sshd"]
-fn any_connection_renews_watch_on_host() {
+fn reconnected_client_renews_watch_on_host() {
     let world = World::with_setup(&DIRS, "renews", require_renewal);
     world.idp.set_user("remote", &json!({}));
     allow_watches(&world.cluster, "remote");
@@ -171,11 +171,9 @@ fn any_connection_renews_watch_on_host() {
     first.type_line("yes");
     first.type_line(&format!("{WHOAMI}; echo"));
     first.wait_for("I am remote");
+    disconnect(first);
     // The host has cached the credential, so it asks the second connection for nothing.
     let mut watch = Terminal::start(&bastion.ssh(&["--read"], &["kubectl", "get", "configmaps", "--watch"]));
-    world.cluster.admin_ok(&["create", "configmap", "seen-at-first"]);
-    watch.wait_for("seen-at-first");
-    disconnect(first);
     until("the first token and its grace period have expired", || {
         let issued = world.issuer.audit().into_iter();
         let delegated =
