@@ -27,7 +27,7 @@ pub struct Credential {
     #[serde(default)]
     pass: Option<String>,
     /// The authentication methods that the gateway accepts besides the gateway token. `None` if the cluster has no gateway, or if the
-    /// credential was issued or stored by an older version.
+    /// credential was issued or stored before 8bdbab4f.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Authentication>,
     /// A token that authenticates without the key, if the gateway allows that.

@@ -372,7 +372,7 @@ pub(crate) fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<()
             )));
         }
     }
-    // Earlier releases reject a kit whose issuer and server URLs are equal, so holders who run those releases could not approve requests.
+    // Release 850432c rejects a kit whose issuer and server URLs are equal, so holders who run it could not approve requests.
     if issuer
         .as_ref()
         .is_some_and(|issuer| issuer.trim_end_matches('/') == server.trim_end_matches('/'))

@@ -19,7 +19,7 @@ pub(super) struct Recipient {
     pub(super) server: ServerKind,
     pub(super) is_client_go: bool,
     /// Whether the kubeconfig's user entry has `--gateway`, or the equivalent environment variable. Without it, the default is to return
-    /// both the token and the certificate, because the issuer may still have replicas of an older version, which require both.
+    /// both the token and the certificate, because the issuer may still have replicas from before 8bdbab4f, which require both.
     pub(super) declares_gateway: bool,
     /// The value of `--credential`.
     pub(super) requested: Option<CredentialForm>,

@@ -230,7 +230,7 @@ pub(super) fn allowed_issuers(
         _ => format!(" with your profile {profile}"),
     };
     for issuer in issuers {
-        // Earlier versions stored one decision for all profiles. Such a denial always applies. An approval applies only if this is the
+        // Release 2d50dcc stored one decision for all profiles. Such a denial always applies. An approval applies only if this is the
         // user's only profile, because it may have been meant for another.
         let legacy_decision = issuer
             .hosts
