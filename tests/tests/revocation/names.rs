@@ -127,6 +127,7 @@ fn fleet_block_follows_the_account_where_it_was_never_seen() {
     let dir = DIRS.dir("fleet");
     let idp = Idp::start(&dir.join("idp"));
     idp.set_user("bob", &json!({"groups": ["security"]}));
+    idp.set_user("gina", &json!({"username": "gina"}));
     let [north, mut south] = ["north", "south"].map(|name| {
         let cluster = Cluster::start(&dir.join(name).join("cluster"));
         let setup = IssuerSetup::init(&dir.join(name).join("issuer"), name, &idp).for_cluster(&cluster);
