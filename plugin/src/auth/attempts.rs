@@ -71,6 +71,8 @@ struct Attempt {
     login: Option<LastLogin>,
     /// When the session was logged out or found revoked. The next login clears it.
     ended: Option<OffsetDateTime>,
+    /// When a process last tried to replace a credential that the cluster may have rejected.
+    recovery: Option<OffsetDateTime>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -258,6 +260,17 @@ impl Attempts {
     /// The time since the session was logged out or found revoked. `None` if the user has logged in since.
     pub fn since_session_ended(&self) -> Option<Duration> {
         Some(self.now - self.last().ended?)
+    }
+
+    /// Whether this process may try to replace a rejected credential. One process a minute may, and none if that cannot be recorded.
+    pub fn claim_recovery(&self) -> bool {
+        let is_due =
+            |at: Option<OffsetDateTime>| at.is_none_or(|at| (self.now - at).abs() >= Duration::MINUTE);
+        // Check again under the lock, because concurrent commands are rejected together.
+        let mut previous = self.last().recovery;
+        is_due(previous)
+            && self.update(|attempt| previous = attempt.recovery.replace(self.now))
+            && is_due(previous)
     }
 
     /// Clears the last failure and the rejected login.

@@ -30,13 +30,22 @@ pub async fn renew(ctx: &TrustedContext<'_>, held_lock: Option<LockGuard>) -> Re
     if ctx.session()?.is_none() {
         return Err(ctx.login_required(NO_SESSION.into()));
     }
-    let _lock = match held_lock {
+    let lock = match held_lock {
         Some(held_lock) => held_lock,
         None => ctx.lock_credential().await?,
     };
     if let Some(outcome) = concurrent_result(ctx, started) {
         return outcome;
     }
+    replace(ctx, started, lock).await
+}
+
+/// Like [`renew`], even if the cached credential is fresh.
+pub async fn replace(
+    ctx: &TrustedContext<'_>,
+    started: OffsetDateTime,
+    _lock: LockGuard,
+) -> Result<Credential, Error> {
     let request = async |session: &Session| exchange::credential(ctx, session).await;
     let save = |credential: &Credential| store::credential(ctx, credential);
     let renewed = request_and_save(ctx, started, request, save).await;

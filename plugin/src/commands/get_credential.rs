@@ -5,6 +5,7 @@
 
 pub mod invocation;
 mod recipient;
+mod recovery;
 mod refresh;
 mod stderr;
 
@@ -38,6 +39,7 @@ use crate::{
     store::Entry,
 };
 use invocation::{Invocation, Services};
+use recovery::replace_if_rejected;
 use refresh::Refreshed;
 
 /// Writes a credential to `out`.
@@ -93,7 +95,7 @@ pub fn get_credential(
 /// Returns the credential from the first step that has one: an [`emergency`] session, the [`cache`], a [`refresh`] of the session, or a
 /// [`login`]. The last two [`exchange`] the session's ID token for a certificate, and [`store`] it.
 ///
-/// Every kubectl command waits for this, so a cached credential is returned without an async runtime, threads or network access.
+/// Every kubectl command waits for this, so a cached credential is returned without threads or network access, except after a 401.
 fn run_steps(
     invocation: &Invocation,
     services: Services<'_>,
@@ -110,7 +112,10 @@ fn run_steps(
     let cached = cache::load(&ctx);
     background::restart_if_needed(&ctx, &cached);
     let fallback = match cached {
-        Cached::Fresh(credential) => return invocation.select(credential),
+        Cached::Fresh(credential) => {
+            let client_go = invocation.info.is_client_go.then(|| caller.id()).flatten();
+            return invocation.select(replace_if_rejected(&ctx, client_go, credential)?);
+        }
         _ if has_just_failed() => return Err(Error::AlreadyReported),
         cached => cached.valid(),
     };

@@ -37,9 +37,33 @@ fn certificate_alone_authenticates_until_it_is_revoked() {
     // An empty cache makes kubectl fail during discovery. It hides the body of a 401 there, so the reason must come from the gateway's
     // `Warning` header.
     let cache = format!("--cache-dir={}", alice.dir.join("empty-cache").display());
+    let stderr = alice.kubectl_without_terminal(&["get", "pods", &cache]).stderr;
+    assert!(stderr.contains("access was revoked: laptop stolen"), "{stderr}");
+    assert_ne!(
+        alice.whoami()["extra"],
+        user["extra"],
+        "the session gets another certificate"
+    );
+}
+
+#[test]
+fn rejected_command_of_revoked_session_starts_no_login() {
+    let world = World::behind_gateway(&DIRS, "revoked-session");
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+    let (http, _) = alice.credential_at_gateway(&world.issuer);
+    let status = alice.gatepass(&["status", "-o", "json"]).json();
+    let spec = json!({"target": {"session": status[0]["credential"]["session"]}, "reason": "left"});
+    world.cluster.revoke("no-recovery", &spec);
+    until("the gateway rejects the credential", || {
+        let response = http.send("GET", &format!("{}{PODS}", world.issuer.url), &[], Vec::new());
+        (response.ok()?.status == 401).then_some(())
+    });
+    let cache = format!("--cache-dir={}", alice.dir.join("empty-cache").display());
     alice
-        .kubectl_without_terminal(&["get", "pods", &cache])
-        .expect_refused(&["access was revoked: laptop stolen"]);
+        .kubectl(&["get", "pods", &cache])
+        .expect_refused(&["revoked: left"]);
+    assert_eq!((alice.opened_urls().len(), world.issuer.issued_count()), (1, 1));
 }
 
 #[test]

@@ -142,6 +142,21 @@ fn clock_jump_never_revives_expired_credential() {
     );
 }
 
+/// In WSL and virtual machines, the clock stands still while the host sleeps.
+#[test]
+fn recovers_after_clock_stood_still() {
+    let world = start_world("sleep");
+    let real_clock = world.clock.as_ref().expect("a fake clock is set up");
+    real_clock.set(-2 * TEN_MINUTES);
+    let (alice, _clock) = skewed_machine(&world, Browser::Fast, -2 * TEN_MINUTES);
+    alice.get_credential(&world.issuer).expect_ok();
+    real_clock.set(0);
+    // This command gets a 401, after which kubectl runs the plugin again.
+    alice.kubectl(&["auth", "whoami"]);
+    assert_eq!(alice.whoami()["username"], "alice");
+    assert_eq!((alice.opened_urls().len(), world.issuer.issued_count()), (1, 2));
+}
+
 #[test]
 fn login_survives_clock_jump() {
     for (name, offset) in [("login-ahead", TEN_MINUTES), ("login-behind", -TEN_MINUTES)] {
