@@ -76,12 +76,19 @@ pub struct Discovery {
     /// The gateway's optional authentication methods. Absent in direct mode (no gateway) and from older issuers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Authentication>,
+    /// The OIDC issuer URLs of the identity providers that the issuer has not reached. Their `scopes` may be incomplete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<String>,
 }
 
 impl Discovery {
     /// Creates a response; `gateway` is `None` in direct mode.
     pub fn new(cluster: ClusterInfo, gateway: Option<Authentication>) -> Self {
-        Self { cluster, gateway }
+        Self {
+            cluster,
+            gateway,
+            unreachable: Vec::new(),
+        }
     }
 }
 

@@ -52,7 +52,10 @@ pub(super) async fn discovery(State(app): State<App>) -> Json<Discovery> {
         gateway.requires_renewal = cluster.renewal_grace.is_some();
         gateway
     });
-    Json(Discovery::new(info, gateway_auth))
+    let mut discovery = Discovery::new(info, gateway_auth);
+    let unreachable = active.jwks.providers_without_keys().into_iter();
+    discovery.unreachable = unreachable.map(str::to_owned).collect();
+    Json(discovery)
 }
 
 /// `GET /v1/authority`: returns the CA certificate that `kubectl gatepass setup --ca-hash` verifies before it trusts this issuer.

@@ -8,7 +8,7 @@ mod file;
 
 use std::collections::BTreeMap;
 
-use gatepass_api::{Binding, ClusterInfo, Flow, IdentityProvider, seconds_dated_back};
+use gatepass_api::{Binding, ClusterInfo, Flow, IdentityProvider, gateway::Discovery, seconds_dated_back};
 use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 
@@ -180,6 +180,16 @@ impl PinnedIdp {
             idp: &self.issuer,
             client_id: &self.client_id,
             profile,
+        }
+    }
+
+    /// Restores the pinned scopes in the response of an issuer that could not ask the provider which scopes it supports.
+    pub fn correct_guessed_scopes(&self, discovery: &mut Discovery) {
+        for offered in &mut discovery.cluster.identity_providers {
+            let is_pinned = offered.issuer == self.issuer && offered.client_id == self.client_id;
+            if is_pinned && discovery.unreachable.contains(&offered.issuer) {
+                offered.scopes.clone_from(&self.scopes);
+            }
         }
     }
 

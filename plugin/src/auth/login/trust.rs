@@ -105,8 +105,9 @@ pub(super) async fn refresh_pins<'a>(
     ctx: &TrustedContext<'a>,
     args: &LoginArgs,
 ) -> Result<(TrustedContext<'a>, IdentityProvider, Flow), Error> {
-    let (info, offset) = ctx.client()?.cluster().await?;
-    let offered = trusted_issuers::check_pins(&ctx.pins, ctx.issuer, &info)?;
+    let (mut discovery, offset) = ctx.client()?.discovery().await?;
+    ctx.pins.identity_provider.correct_guessed_scopes(&mut discovery);
+    let offered = trusted_issuers::check_pins(&ctx.pins, ctx.issuer, &discovery.cluster)?;
     let chosen = choose_flow(ctx, args, &offered.flows);
     let flow = chosen.ok_or_else(|| TrustError::NoFlow(ctx.issuer.clone()))?;
     ctx.save_clock_offset(offset);
@@ -151,7 +152,10 @@ pub async fn propose_pins(
     args: &LoginArgs,
     existing: Option<&TrustedIssuer>,
 ) -> Result<(TrustedIssuer, Discovery), Error> {
-    let (discovery, offset) = ctx.issuer_client(ca.as_deref())?.discovery().await?;
+    let (mut discovery, offset) = ctx.issuer_client(ca.as_deref())?.discovery().await?;
+    if let Some(existing) = existing {
+        existing.identity_provider.correct_guessed_scopes(&mut discovery);
+    }
     let info = &discovery.cluster;
     let configured = ctx.settings.file.issuer_settings(ctx.issuer);
     let configured_idp = configured.and_then(|configured| configured.identity_provider.as_ref());

@@ -92,6 +92,30 @@ async fn stale_login_does_not_revert_new_pins() {
     assert_eq!(home.context().trusted_issuers().all().unwrap(), [new_pins]);
 }
 
+/// An issuer that restarts during an outage of the provider does not know that the provider supports `groups`.
+#[tokio::test]
+async fn keeps_scopes_while_issuer_cannot_reach_provider() {
+    let mut discovery = Discovery::new(info(), None);
+    discovery.cluster.url = OWN_URL.into();
+    discovery.cluster.server_time = SystemClock.now().format(&Rfc3339).unwrap();
+    discovery.cluster.identity_providers[0].scopes = vec!["openid".into()];
+    discovery.unreachable = vec!["https://idp".into()];
+    let issuer = fake_server(vec![(200, serde_json::to_value(discovery).unwrap()); 2]);
+    let home = FakeHome::new(&issuer.url, true);
+    let ctx = home.trusted(|trusted| {
+        trusted.certificate_authority = Some(issuer.ca.clone());
+        trusted.identity_provider.issuer = "https://idp".into();
+    });
+    let args = LoginArgs::default();
+    let (_, requested, _) = refresh_pins(&ctx, &args).await.unwrap();
+    assert_eq!(requested.scopes, ["openid", "groups"]);
+    assert_eq!(home.ui.output(), "");
+    let (proposed, _) = propose_pins(&ctx, Some(issuer.ca.clone()), &args, Some(&ctx.pins))
+        .await
+        .unwrap();
+    assert_eq!(proposed.identity_provider.scopes, requested.scopes);
+}
+
 #[tokio::test]
 async fn workload_rejects_changed_cluster_id() {
     for (cluster_id, is_same) in [("prod-1", true), ("other", false)] {
