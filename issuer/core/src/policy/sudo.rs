@@ -9,7 +9,7 @@ mod step_up;
 
 use std::time::Duration;
 
-use gatepass_api::sudo::{State, duration};
+use gatepass_api::sudo::{NO_ROLES, State, duration};
 
 pub(crate) use authn::AuthnContext;
 pub use request::{RoleRequest, is_request_id};
@@ -31,7 +31,7 @@ pub struct SudoPolicy<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(
-        "this cluster has no roles for sudo: ask your platform team to define them under `sudo` in the issuer's configuration"
+        "{NO_ROLES} for sudo: ask your platform team to define them under `sudo` in the issuer's configuration"
     )]
     NoRoles,
     #[error("sudo is not available to workloads")]
