@@ -1,5 +1,6 @@
 //! The identity provider client: discovery, authorization code flow with PKCE, device flow, refresh and revocation. The `oauth2`
-//! crate implements the flows, and `openidconnect` validates ID tokens.
+//! crate implements the flows, and `openidconnect` only validates ID tokens. Its own flows parse every standard claim
+//! strictly, and would discard a rotated refresh token together with an invalid ID token.
 
 mod device;
 mod id_token;
