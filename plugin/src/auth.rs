@@ -8,6 +8,7 @@
 //! [`batch`] renews the credentials of many clusters at once. On a remote host, `forwarded_sockets` finds the sockets that `kubectl
 //! gatepass ssh` has forwarded. [`streams`] and the [`background`] process keep renewing while shells are open.
 
+pub mod advice;
 pub mod attempts;
 pub mod background;
 pub mod batch;

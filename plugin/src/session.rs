@@ -294,9 +294,14 @@ impl Session {
     /// Whether the latest ID token has passed half of its lifetime, or most of the maximum age that the issuer accepts. `now` is the
     /// issuer's time.
     pub fn needs_refresh(&self, now: OffsetDateTime, max_token_age: Duration) -> bool {
+        let half_lifetime = self.id_token_lifetime() / 2_u8;
+        now - self.iat_and_exp().0 >= half_lifetime.min(max_token_age * REFRESH_FRACTION)
+    }
+
+    /// The lifetime of the latest ID token. Unlimited if an older version did not store its expiry.
+    pub fn id_token_lifetime(&self) -> Duration {
         let (iat, exp) = self.iat_and_exp();
-        let half_lifetime = exp.map_or(Duration::MAX, |exp| (exp - iat) / 2);
-        now - iat >= half_lifetime.min(max_token_age * REFRESH_FRACTION)
+        exp.map_or(Duration::MAX, |exp| exp - iat)
     }
 
     /// Whether the latest ID token has expired. `now` is the issuer's time.

@@ -7,7 +7,7 @@ use time::{Duration, OffsetDateTime};
 #[cfg(unix)]
 use crate::auth::forwarded_sockets;
 use crate::{
-    auth::{attempts::Attempts, credential::Credential},
+    auth::{advice, attempts::Attempts, credential::Credential},
     clients::{
         issuer::{IssuerClient, IssuerError},
         ssh_agent::{SshAgent, extra_timeout},
@@ -16,7 +16,7 @@ use crate::{
         settings::{IssuerUrl, Settings},
         trusted_issuers::{TrustError, TrustedIssuer, TrustedIssuersFile},
     },
-    error::Error,
+    error::{Error, with_hint},
     http::Route,
     os::{
         clock::{Clock, describe_offset},
@@ -270,6 +270,13 @@ impl TrustedContext<'_> {
         let fingerprint = session.fingerprint();
         if !self.pins.logins.contains(&fingerprint) {
             self.update_issuer(|trusted| trusted.record_login(&self.settings.profile, &fingerprint));
+        }
+    }
+
+    /// Shows the [`advice`] for a session that cannot be renewed.
+    pub fn advise(&self, session: &Session) {
+        if let Some((problem, hint)) = advice::for_session(session, &self.pins.identity_provider) {
+            self.say(&with_hint(problem, Some(hint)));
         }
     }
 

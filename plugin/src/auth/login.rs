@@ -206,14 +206,7 @@ impl Login<'_> {
         let result = result.map_err(|error| self.record_rejection(error));
         drop(self.credential_lock);
         let credential = report(ctx, self.browser, &self.account, result).await?;
-        let session = &self.session;
-        if session.refresh_token.is_none() && session.scopes.iter().any(|scope| scope == "offline_access") {
-            ctx.say(
-                "the identity provider returned no refresh token, so you will have to log in again in a few minutes\n  next: ask your \
-                 platform team to set `parameters: {prompt: consent}` for the issuer's client, under `idp` in the chart values; some \
-                 providers must also allow refresh tokens for public clients",
-            );
-        }
+        ctx.advise(&self.session);
         for warning in &credential.warnings {
             ctx.say(&format!(
                 "{warning}\n  next: if you lack access that you need, send this message to your platform team"

@@ -7,6 +7,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
     auth::{
+        advice,
         attempts::Attempts,
         background,
         context::stored_session,
@@ -64,6 +65,8 @@ struct SessionRow {
     /// Whether the next command can get a credential without a login.
     #[serde(skip)]
     can_get_credential: bool,
+    #[serde(skip)]
+    advice: Option<(String, String)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     stored_in: Option<&'static str>,
 }
@@ -150,6 +153,7 @@ fn build_row(
             state: SessionState::Present,
             logged_in: session.login_time().format(&Rfc3339).ok(),
             renewable: Some(session.can_refresh()),
+            advice: advice::for_session(&session, idp),
             can_get_credential: session.can_refresh()
                 || session.refusal().is_none()
                     && session.is_fresh(now + trusted.clock_offset(), idp.max_token_age()),
@@ -228,6 +232,10 @@ fn print_rows(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
             session.push_str(&format!(", stored in {backend}"));
         }
         line("session", &session)?;
+        if let Some((problem, hint)) = &row.session.advice {
+            line("warning", problem)?;
+            line("next", hint)?;
+        }
         match &row.credential {
             None => {
                 let has_session = row.session.state == SessionState::Present;

@@ -428,13 +428,14 @@ fn warns_once_if_refresh_returns_no_id_token() {
         second.stderr
     );
     assert_eq!((world.idp.stats().refreshes(), alice.opened_urls().len()), (1, 1));
+    // The background process may be the one that refreshes, so these commands and the next login also show the advice.
     set_clock(&world, 0);
-    assert_gets_credential(
-        &alice,
-        &world.issuer,
-        2,
-        "an expired ID token requires a new login",
-    );
+    for command in ["status", "doctor"] {
+        let stdout = alice.gatepass(&[command]).stdout;
+        assert!(stdout.contains("enable ID tokens on refresh"), "{stdout}");
+    }
+    let next_login = alice.get_credential(&world.issuer).expect_ok();
+    assert_eq!((warning_count(&next_login), alice.opened_urls().len()), (1, 2));
 }
 
 /// Some providers, such as Dex, revoke an account's earlier refresh tokens at each login.

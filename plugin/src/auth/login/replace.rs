@@ -6,7 +6,7 @@ use crate::{
     auth::context::{TrustedContext, stored_session},
     config::trusted_issuers::TrustedIssuer,
     error::Error,
-    session::{ReplacedSession, Session},
+    session::{CannotRefresh, ReplacedSession, Session},
 };
 
 /// Whether this session would replace another account's session that other clusters share. Logging in to one cluster must not
@@ -56,6 +56,10 @@ pub(super) async fn replace_session(ctx: &TrustedContext<'_>, session: &mut Sess
         }
     }
     if let Some(old) = old {
+        // The new session shows this problem only at its first refresh, which the background process may make.
+        if old.cannot_refresh == Some(CannotRefresh::NoIdToken) {
+            ctx.advise(&old);
+        }
         // Remove the old login from the trusted issuers file. If it stayed, a later logout could wrongly report that the old session may
         // still be in the desktop keyring.
         let file = ctx.trusted_issuers();

@@ -9,7 +9,6 @@ use crate::{
     clients::oidc::{self, CheckedTokens, ErrorKind},
     error::Error,
     session::{CannotRefresh, Session},
-    text::escape::Escaped,
 };
 
 /// Refreshes the session under its lock.
@@ -81,16 +80,8 @@ fn apply_response(
         }
         Some(checked) => checked.map_err(|error| error.to_string()),
         None => {
-            let idp = &ctx.pins.identity_provider;
-            // This message appears once per login, because `cannot_refresh` prevents further refreshes of the session.
-            ctx.say(&format!(
-                "{} returns no ID token when refreshing, so you must log in each time the ID token becomes too old (after {} min for \
-                 this cluster)\n  next: ask your platform team to enable ID tokens on refresh at the provider, or to raise the issuer's \
-                 maxTokenAge",
-                Escaped(&idp.issuer),
-                idp.max_token_age_seconds / 60
-            ));
             session.cannot_refresh = Some(CannotRefresh::NoIdToken);
+            ctx.advise(session);
             Err(CannotRefresh::NoIdToken.to_string())
         }
     };

@@ -5,10 +5,12 @@ use time::OffsetDateTime;
 use super::{CheckResult, CheckStatus, sessions_by_profile};
 use crate::{
     auth::{
+        advice,
         background::{self, Record},
         credential::{Credential, Freshness},
     },
     config::trusted_issuers::TrustedIssuer,
+    session::Session,
     store::Store,
 };
 
@@ -16,7 +18,7 @@ const CHECK: &str = "renewal";
 
 pub(super) fn check(trusted: &TrustedIssuer, store: &Store, now: OffsetDateTime) -> Vec<CheckResult> {
     let url = &trusted.url;
-    let check_profile = |profile: &str| {
+    let check_profile = |(profile, session): (&&str, &Session)| {
         let entry = trusted.credential_entry(profile);
         let Record { pid, progress } = background::state(store, &entry)?;
         if let Some(failure) = progress.failure {
@@ -30,6 +32,9 @@ pub(super) fn check(trusted: &TrustedIssuer, store: &Store, now: OffsetDateTime)
                 message,
                 failure.hint,
             ));
+        }
+        if !session.can_refresh() {
+            return None;
         }
         if let Some(pid) = pid {
             return Some(CheckResult::ok(
@@ -46,8 +51,11 @@ pub(super) fn check(trusted: &TrustedIssuer, store: &Store, now: OffsetDateTime)
             )
         })
     };
-    sessions_by_profile(trusted, Some(store), now)
-        .into_keys()
-        .filter_map(check_profile)
-        .collect()
+    let advise = |session| {
+        let (problem, hint) = advice::for_session(session, &trusted.identity_provider)?;
+        Some(CheckResult::warning(CHECK, format!("{url}: {problem}"), hint))
+    };
+    let sessions = sessions_by_profile(trusted, Some(store), now);
+    let advice = sessions.values().filter_map(advise);
+    advice.chain(sessions.iter().filter_map(check_profile)).collect()
 }
