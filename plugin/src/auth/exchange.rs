@@ -128,3 +128,31 @@ pub fn accept(ctx: &AuthContext<'_>, issued: Issued, key: &CredentialKey) -> Res
     credential.route = ctx.route.filter(|_| credential.requires_renewal()).cloned();
     Ok(credential.with_cluster_ca(ctx.cluster_ca, ctx.credential().as_ref()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        auth::credential::tests::{issuer_response, test_credential},
+        tests::fake_home::{FakeHome, UNREACHABLE_URL},
+    };
+
+    #[test]
+    fn reuses_key_only_for_same_login_at_gateway() {
+        let home = FakeHome::new(UNREACHABLE_URL, false);
+        let ctx = home.context();
+        for (token, login, is_reused) in [
+            (Some("t"), "a", true),
+            (Some("t"), "b", false),
+            (None, "a", false),
+        ] {
+            let mut response = issuer_response("alice");
+            response.pass = token.map(Into::into);
+            let mut cached = test_credential(response, ctx.clock.now()).with_origin(Origin::Login("a"), None);
+            cached.key = CredentialKey::generate().unwrap().pem();
+            ctx.save_credential(&cached);
+            let (key, _) = choose_key(&ctx, |cached| cached.origin() == Origin::Login(login)).unwrap();
+            assert_eq!(key.pem() == cached.key, is_reused, "{token:?} {login}");
+        }
+    }
+}
