@@ -20,7 +20,6 @@ use crate::telemetry::metrics::Metrics;
 #[derive(Clone)]
 pub struct App {
     pub config: SharedConfig,
-    /// This replica's cache of the revocations.
     pub revocations: Arc<RevocationCache>,
     /// Stores revocations and sudo requests in the cluster.
     pub store: Arc<Store>,
@@ -31,7 +30,6 @@ pub struct App {
     pub activity: Arc<ActivityTracker>,
     pub metrics: Arc<Metrics>,
     pub clock: Clock,
-    /// Timeout for reading a request body.
     pub body_timeout: Duration,
 }
 

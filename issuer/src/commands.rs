@@ -67,7 +67,6 @@ pub enum CommandError {
     /// `check` found problems and has already printed them.
     #[error("{0} of the checks failed")]
     ChecksFailed(usize),
-    /// Another rustls crypto provider is already installed.
     #[error(
         "failed to initialize TLS, because another crypto provider is already installed: this is a bug, please report it"
     )]
@@ -91,7 +90,6 @@ fn io_error(context: impl Into<String>) -> impl FnOnce(io::Error) -> CommandErro
     move |error| CommandError::Io(context.into(), error)
 }
 
-/// Runs a command.
 pub fn run(
     cli: Cli,
     clock: &(impl Fn() -> Timestamp + Clone + Send + Sync + 'static),

@@ -54,7 +54,6 @@ pub(crate) fn client(ca_bundle: Option<&str>) -> Result<reqwest::Client, ClientE
     Ok(builder.build()?)
 }
 
-/// Formats an error with all of its causes.
 pub(crate) fn error_chain(error: &dyn Error) -> String {
     let chain = successors(Some(error), |&error| error.source());
     chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")

@@ -45,7 +45,6 @@ pub struct Limits {
     pub max_connections: usize,
     /// Whether a new connection evicts the oldest unauthenticated one, instead of waiting, when `max_connections` is reached.
     pub evicts_unauthenticated: bool,
-    /// Timeout for the TLS handshake.
     pub handshake_timeout: Duration,
     /// Timeout for reading request headers, which is also the idle timeout between requests. Connections that use the gateway or come from
     /// a TLS-terminating proxy may get longer timeouts.

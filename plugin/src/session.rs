@@ -132,7 +132,6 @@ impl IdToken {
 pub struct Commitment {
     key: Zeroizing<Vec<u8>>,
     salt: Salt,
-    /// The nonce to request.
     pub nonce: String,
 }
 
@@ -276,7 +275,6 @@ impl Session {
         self.refresh_token = refresh_token.or(self.refresh_token.take());
     }
 
-    /// The latest ID token.
     pub fn id_token(&self) -> &Token {
         self.refreshed
             .as_ref()

@@ -63,7 +63,6 @@ pub struct Store {
 
 /// Stores secrets by key, which here means an entry's name ([`Entry::key`]). A backend opens nothing until it is first used.
 trait Backend: Debug + Send + Sync {
-    /// The backend's name in messages.
     fn name(&self) -> &'static str;
     /// Returns `None` if the secret is missing or unreadable.
     fn get(&self, key: &str) -> Result<Option<Secret>, StoreError>;

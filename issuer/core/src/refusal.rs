@@ -83,7 +83,6 @@ impl From<logout_token::Error> for Refusal {
 }
 
 impl Refusal {
-    /// The protocol's error code.
     pub fn code(&self) -> Code {
         match self {
             Self::Request(_) | Self::Delegation(_) => Code::MalformedRequest,

@@ -18,13 +18,11 @@ const API_SERVER_NAME: &str = "kube-apiserver";
 /// The name in the webhook serving certificate. API servers connect by address and verify this name.
 const WEBHOOK_SERVER_NAME: &str = "gatepass-issuer";
 
-/// Key generation errors.
 #[derive(Debug, thiserror::Error)]
 pub enum GenerateError {
     /// A certificate cannot be signed.
     #[error("failed to generate keys and certificates: {0}")]
     Pki(#[from] rcgen::Error),
-    /// The system's random number generator failed.
     #[error("the system's random number generator failed")]
     Random,
 }

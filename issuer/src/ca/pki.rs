@@ -19,7 +19,6 @@ use x509_cert::time::Time;
 use x509_parser::extensions::GeneralName;
 use zeroize::Zeroizing;
 
-/// Errors from issuing the serving certificate.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServingError {
     #[error("the CA is not a PEM-encoded X.509 certificate")]

@@ -24,13 +24,11 @@ const DATA_KEY: &str = "ca.crt";
 /// The key under which HAProxy's ingress controller looks for a CA in a Secret.
 const HAPROXY_DATA_KEY: &str = "tls.crt";
 
-/// Errors from publishing the CA.
 #[derive(Debug, thiserror::Error)]
 pub enum PublishError {
     /// The issuer has no in-cluster service account.
     #[error("--publish-ca requires the issuer to run in a pod: {0}")]
     NoPod(#[from] InClusterError),
-    /// There is no CA to publish.
     #[error("--publish-ca requires a PEM certificate in listen.tls.authority")]
     NoCertificate,
     /// The CA's file cannot be read.

@@ -45,7 +45,6 @@ enum Key {
 }
 
 impl Signer {
-    /// Loads the CA certificate and its key from PEM.
     pub fn from_pem(certificate: &str, key: &str, now: Timestamp) -> Result<Self, LoadError> {
         let ca = CaCertificate::from_pem(certificate, now)?;
         let key = parse_key_pair(key)?;

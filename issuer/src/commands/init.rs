@@ -23,7 +23,6 @@ use crate::config::{InvalidSetting, RuntimeConfig};
 use addresses::Addresses;
 pub use cluster::ClusterError;
 
-/// Errors from `init`.
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
     /// The output directory is not empty. `init` never overwrites files.
@@ -44,14 +43,12 @@ pub enum InitError {
     /// The cluster could not be prepared.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// The options produce an invalid configuration.
     #[error("these options produce an invalid configuration: {0}")]
     Options(InvalidSetting),
 }
 
 /// The subdirectory of `--dir` for the API server's files.
 const API_SERVER_DIR: &str = "apiserver";
-/// The file for the API server's serving CA.
 const API_SERVER_CA: &str = "api-server-ca.crt";
 /// The file for the issuer's own kubeconfig.
 const ISSUER_KUBECONFIG: &str = "issuer.kubeconfig";

@@ -77,11 +77,9 @@ pub enum RecordingsError {
 pub(super) struct Console<'a> {
     pub(super) out: &'a mut dyn Write,
     pub(super) err: &'a mut dyn Write,
-    /// Whether `out` is a terminal.
     pub(super) is_terminal: bool,
 }
 
-/// Runs a subcommand.
 pub(super) async fn run(
     command: RecordingsCommand,
     console: &mut Console<'_>,

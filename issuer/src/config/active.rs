@@ -25,7 +25,6 @@ pub struct ActiveConfig {
     pub web: Arc<Web>,
     /// Settings for session recording, if it is on.
     pub recording: Option<Arc<Recording>>,
-    /// The webhook for notifications.
     pub notifications: Option<Arc<Notifications>>,
     /// The identity providers' signing keys, in the order of `cluster.authenticators`.
     pub jwks: Arc<JwksSources>,

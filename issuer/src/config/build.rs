@@ -38,7 +38,6 @@ use crate::server::{
     server_config,
 };
 
-/// The objects that are built from a configuration.
 #[derive(Debug)]
 pub struct RuntimeConfig {
     /// The cluster's settings and authenticators.
@@ -53,7 +52,6 @@ pub struct RuntimeConfig {
     pub web: Web,
     /// Settings for session recording, if it is on.
     pub recording: Option<Arc<Recording>>,
-    /// The webhook for notifications.
     pub notifications: Option<Arc<Notifications>>,
     /// TLS and proxy settings of the listener for users' clients.
     pub tls: Arc<ListenerConfig>,
@@ -79,12 +77,10 @@ pub struct Webhooks {
 }
 
 impl RuntimeConfig {
-    /// Reads a configuration file and builds the runtime objects.
     pub fn load(file: &Path, now: Timestamp) -> Result<Self, ConfigError> {
         Self::new(&Configuration::read(file)?, now)
     }
 
-    /// Builds the runtime objects.
     pub fn new(configuration: &Configuration, now: Timestamp) -> Result<Self, ConfigError> {
         Self::build(configuration, now).map_err(|problem| ConfigError::new(&configuration.file, problem))
     }
@@ -453,7 +449,6 @@ impl ServingValidity {
         validity.check(now).map(|()| validity)
     }
 
-    /// Checks that the certificate is valid at `now`.
     pub fn check(&self, now: Timestamp) -> Result<(), String> {
         let Self(period) = self;
         if now < period.not_before {

@@ -9,9 +9,7 @@ use serde_path_to_error::Segment;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {problem}", file.display())]
 pub struct ConfigError {
-    /// The file's path.
     pub file: PathBuf,
-    /// The problem in the file.
     pub problem: InvalidSetting,
 }
 
@@ -22,7 +20,6 @@ impl ConfigError {
     }
 }
 
-/// An invalid part of the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct InvalidSetting {
     /// The path of the key, such as `sudo[0].role`. `None` if the error is not about one key.

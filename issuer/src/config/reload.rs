@@ -94,9 +94,7 @@ pub struct Reloader {
     active: Configuration,
     /// The `signer` section that is in effect.
     signer: SignerConfig,
-    /// The result of the last read.
     last_read: Result<Configuration, ConfigError>,
-    /// Whether the configuration in `last_read` was rejected.
     is_rejected: bool,
     /// The last warning about a serving certificate, so that it is logged once.
     warning: Option<String>,

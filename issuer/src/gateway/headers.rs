@@ -22,7 +22,6 @@ use super::rejection::Rejection;
 pub(super) const USER: HeaderName = HeaderName::from_static("impersonate-user");
 pub(super) const GROUP: HeaderName = HeaderName::from_static("impersonate-group");
 pub(super) const UID: HeaderName = HeaderName::from_static("impersonate-uid");
-/// Prefix of all impersonation headers.
 pub(super) const IMPERSONATE_PREFIX: &str = "impersonate-";
 /// Key in the user's `extra` that names the real user behind `--as`.
 const EXTRA_IMPERSONATOR: &str = "gatepass.dev/impersonator";
@@ -149,7 +148,6 @@ pub(super) fn filter_response(headers: &mut HeaderMap) {
     }
 }
 
-/// Returns the headers that impersonate the credential's user.
 pub(super) fn for_user(credential: &GatewayCredential) -> Result<HeaderMap, Rejection> {
     let login = match &credential.origin {
         Origin::Login(login) => login,

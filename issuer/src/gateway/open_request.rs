@@ -227,7 +227,6 @@ impl Drop for OpenRequest {
     }
 }
 
-/// Writes one of the gateway's audit records.
 pub(super) fn audit(app: &App, event: Event, request_id: &str, remote: &str, details: GatewayDetails<'_>) {
     app.audit.record_best_effort(&Record {
         time: (app.clock)().to_rfc3339(),

@@ -47,7 +47,6 @@ use report::{Failure, Reporter};
 /// The sender of a request that the gateway is about to forward.
 pub(super) struct Caller<'a> {
     pub(super) credential: &'a GatewayCredential,
-    /// The impersonation headers.
     pub(super) identity: &'a HeaderMap,
     pub(super) acting_as: Option<&'a str>,
     pub(super) remote: SocketAddr,

@@ -142,7 +142,6 @@ pub(crate) fn anonymous_config(url: &str, ca_bundle: Option<&str>) -> Result<Con
     Ok(config)
 }
 
-/// Creates a client for Kubernetes objects.
 pub(crate) fn client(config: &Config) -> Result<kube::Client, kube::Error> {
     let to_body = |request: Request<kube::client::Body>| request.map(Body::new);
     let service = ApiServer::new(config)?.0.map_request(to_body);
@@ -232,7 +231,6 @@ fn tcp_connector(config: &Config) -> TcpConnector {
     BoxCloneSyncService::new(tunnel.map_err(BoxError::from))
 }
 
-/// The cluster of a kubeconfig's current context.
 pub(crate) fn current_cluster(kubeconfig: &Kubeconfig) -> Option<&Cluster> {
     let name = kubeconfig.current_context.as_ref()?;
     let context = kubeconfig.contexts.iter().find(|entry| entry.name == *name)?;

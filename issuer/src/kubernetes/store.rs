@@ -97,7 +97,6 @@ pub enum ConnectError {
          `gatepass-issuer init --dir NEW_DIR --kubeconfig ADMIN_KUBECONFIG` and use NEW_DIR/issuer.kubeconfig"
     )]
     InCluster(#[from] kube::config::InClusterError),
-    /// The kubeconfig cannot be read.
     #[error("the kubeconfig cannot be used: {0}")]
     Kubeconfig(#[from] kube::config::KubeconfigError),
     /// Certificates or keys cannot be used.

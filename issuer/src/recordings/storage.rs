@@ -172,7 +172,6 @@ impl fmt::Display for RecordingId {
     }
 }
 
-/// The stored segments of one recording.
 #[derive(Debug, Default)]
 pub(crate) struct Segments {
     pub(crate) numbers: BTreeSet<u32>,

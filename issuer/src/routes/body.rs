@@ -20,7 +20,6 @@ pub(super) struct BodyLimits {
     pub(super) media_type: &'static str,
     /// Maximum size in bytes.
     pub(super) max_len: usize,
-    /// Timeout for the whole body.
     pub(super) timeout: Duration,
 }
 
@@ -53,7 +52,6 @@ pub(super) async fn drain(mut body: Body, timeout: Duration) {
     let _timed_out = tokio::time::timeout(timeout, read_all).await;
 }
 
-/// Reads a whole body.
 pub(super) async fn read(headers: &HeaderMap, body: Body, limits: BodyLimits) -> Result<Vec<u8>, Error> {
     // Reserve the whole declared length when the first chunk arrives: a vector that grows incrementally uses up to twice as much memory.
     let declared_len = body.size_hint().exact().and_then(|length| length.try_into().ok());

@@ -26,7 +26,6 @@ pub struct Health {
     pub readiness: Readiness,
     /// When the configuration was loaded, and whether a change to it was rejected or needs a restart.
     pub config_status: Arc<ArcSwap<ConfigurationStatus>>,
-    /// This replica's cache of the revocations.
     pub revocations: Arc<RevocationCache>,
     pub metrics: Arc<Metrics>,
     /// True while a new installation has not yet fetched the keys of all its identity providers. No user depends on the installation yet,
@@ -45,7 +44,6 @@ struct ReadyResponse<'a> {
     revocation: RevocationStatus,
 }
 
-/// The state of the revocation cache.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct RevocationStatus {

@@ -56,7 +56,6 @@ pub(super) async fn local_activity(
     }
 }
 
-/// Returns the combined activity of all replicas.
 pub(super) async fn cluster_activity(gateway: &Gateway, cluster: &Cluster, now: Timestamp) -> Activity {
     let auth = cluster.encode_with_mac(MacDomain::ReplicaRequest, &now);
     let request = || Request::get(PATH).header(AUTH_HEADER, &auth).body(Vec::new());

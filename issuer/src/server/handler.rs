@@ -75,7 +75,6 @@ struct Peer {
     name: Option<ClientName>,
 }
 
-/// A connection that is serving requests.
 struct ActiveConnection {
     handler: ConnectionHandler,
     peer: Peer,
@@ -165,7 +164,6 @@ fn uncached(mut response: Response) -> Response {
     response
 }
 
-/// Returns the client's certificate in DER.
 fn client_certificate(stream: &TlsStream<TcpStream>) -> Option<&[u8]> {
     Some(stream.get_ref().1.peer_certificates()?.first()?)
 }

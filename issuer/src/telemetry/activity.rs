@@ -44,7 +44,6 @@ struct SessionActivity {
 pub(crate) type OpenPaths = HashMap<String, Vec<String>>;
 
 impl ActivityTracker {
-    /// Records an accepted request.
     pub(crate) fn record_request(
         &self,
         credential: &Arc<GatewayCredential>,

@@ -21,10 +21,8 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
-/// Media type of the text that [`Metrics::render`] returns.
 pub const MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Counters with one label.
 #[derive(Debug)]
 struct Counters {
     label: &'static str,
@@ -113,7 +111,6 @@ impl Metrics {
         }
     }
 
-    /// Counts an issued certificate.
     pub fn certificate_issued(&self) {
         self.certificates.increment("issued");
     }
@@ -169,7 +166,6 @@ impl Metrics {
         self.unreadable_events.inc_by(unreadable as u64);
     }
 
-    /// Counts a reported finding.
     pub fn finding_reported(&self, finding: Finding) {
         self.findings.increment(finding.name());
     }
@@ -207,7 +203,6 @@ impl Metrics {
         self.write_back.set(time.to_unix());
     }
 
-    /// Renders all metrics as text.
     pub fn render(&self, revocations: &RevocationCache, now: Timestamp) -> String {
         let mut registry = Registry::with_prefix("gatepass");
         let help = "Certificate requests by outcome: `issued`, or the error code";

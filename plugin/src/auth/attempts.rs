@@ -61,7 +61,6 @@ struct Attempt {
     /// cause of the rejection may be fixed, but does not prompt the user to log in again.
     #[serde(rename = "useless")]
     rejected_login: Option<RejectedLogin>,
-    /// When a browser was last opened.
     #[serde(rename = "asked")]
     browser_opened: Option<OffsetDateTime>,
     /// The number of login pages that processes without a terminal have opened since the last login.

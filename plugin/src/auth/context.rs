@@ -41,11 +41,9 @@ const ISSUE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
 #[derive(Clone, Copy)]
 pub struct AuthContext<'a> {
     pub settings: &'a Settings,
-    /// The issuer to get a credential from.
     pub issuer: &'a IssuerUrl,
     pub paths: &'a Paths,
     pub store: &'a Store,
-    /// The local clock.
     pub clock: &'a dyn Clock,
     /// The user's terminal.
     pub ui: &'a dyn Ui,
@@ -228,7 +226,6 @@ impl<'a> Deref for TrustedContext<'a> {
 }
 
 impl TrustedContext<'_> {
-    /// The time by the issuer's clock.
     pub fn issuer_time(&self) -> OffsetDateTime {
         self.clock.now() + self.pins.clock_offset()
     }

@@ -67,7 +67,6 @@ pub struct Credential {
     /// Explanations for missing groups. Not stored, because they are shown only at login.
     #[serde(skip)]
     pub warnings: Vec<String>,
-    /// The session ID.
     pub session: String,
     /// Session expiry, RFC 3339.
     pub session_end: String,

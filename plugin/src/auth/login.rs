@@ -75,7 +75,6 @@ fn choose_flow(ctx: &AuthContext<'_>, args: &LoginArgs, offered: &[Flow]) -> Opt
     chosen.cloned()
 }
 
-/// Whether to open a browser on this machine.
 fn opens_browser(ctx: &AuthContext<'_>, args: &LoginArgs) -> bool {
     match args.flow {
         Some(flow) => flow == LoginFlow::Browser,

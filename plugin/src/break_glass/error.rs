@@ -20,7 +20,6 @@ use crate::{error::CommandError, os::paths::PathsError, text::escape};
 
 pub const OPEN_COMMAND: &str = "kubectl gatepass break-glass open --reason 'IdP down, ticket 4711'";
 
-/// Errors of the break-glass commands.
 #[derive(Debug, thiserror::Error)]
 pub enum BreakGlassError {
     #[error("failed to read input: {0}")]
@@ -44,7 +43,6 @@ pub enum BreakGlassError {
     NoShare,
     #[error("{path}: {source}", path = escape::path(path))]
     Kit { path: PathBuf, source: KitError },
-    /// The parameters for a new kit are invalid.
     #[error(transparent)]
     InvalidKit(#[from] KitError),
     #[error(transparent)]

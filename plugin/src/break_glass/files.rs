@@ -28,7 +28,6 @@ pub(crate) fn read_text(path: &Path) -> Result<String, BreakGlassError> {
     decode_utf8(path, &read(path)?)
 }
 
-/// Reads a text file, which must be a regular file.
 pub(crate) fn read_regular_text(path: &Path) -> Result<String, BreakGlassError> {
     let bytes = open_regular(path, OpenOptions::new().read(true)).and_then(read_limited);
     decode_utf8(path, &bytes.map_err(|source| file_error(path, source))?)
@@ -78,12 +77,10 @@ pub(crate) fn write_new(path: &Path, text: &str) -> Result<(), BreakGlassError> 
     }
 }
 
-/// Atomically replaces a text file.
 pub(crate) fn replace(path: &Path, text: &str) -> Result<(), BreakGlassError> {
     write_atomically(path, text.as_bytes()).map_err(|source| file_error(path, source))
 }
 
-/// Atomically replaces a file.
 pub(crate) fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
     persist(write_temporary(path, content)?, path)
 }

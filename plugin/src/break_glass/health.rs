@@ -22,7 +22,6 @@ use crate::{
     },
 };
 
-/// The health of one kit.
 pub struct KitHealth {
     pub path: PathBuf,
     /// The kit, or why it cannot be used.

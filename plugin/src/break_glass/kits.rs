@@ -116,12 +116,10 @@ impl KitStore {
         Ok(paths.into_iter().map(read_kit).collect())
     }
 
-    /// The valid stored kits.
     pub fn usable(&self) -> Result<Vec<Kit>, BreakGlassError> {
         Ok(self.all()?.into_iter().filter_map(|(_, kit)| kit.ok()).collect())
     }
 
-    /// Stores a kit and returns its path.
     pub fn save(&self, kit: &Kit) -> Result<PathBuf, BreakGlassError> {
         create_private_dir(&self.dir)?;
         let path = self.dir.join(file_name(kit, "kit"));

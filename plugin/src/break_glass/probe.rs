@@ -67,7 +67,6 @@ impl Endpoint {
     }
 }
 
-/// Errors when probing a server.
 #[derive(Debug, thiserror::Error)]
 pub enum ProbeError {
     #[error("{:?} is not a valid https URL for an API server", Escaped(.0).to_string())]
@@ -87,7 +86,6 @@ impl ProbeError {
     }
 }
 
-/// The result of a probe.
 #[derive(Debug)]
 pub struct ProbeResponse {
     /// Whether the response came from a gateway. It is false for an API server, and for an issuer in direct mode.

@@ -212,7 +212,6 @@ impl EmergencySession {
         Some(leaf.parse_x509().ok()?.issuer().as_raw().to_vec())
     }
 
-    /// Whether the session is for the server at this URL.
     pub fn is_for_server(&self, server: &str) -> bool {
         self.server.as_ref().is_some_and(|own| same_url(own, server))
     }

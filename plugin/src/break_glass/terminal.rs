@@ -78,7 +78,6 @@ impl CeremonyTerminal {
         }
     }
 
-    /// Prints to stderr.
     pub fn say(&self, text: &str) {
         // A closed stderr must not abort a ceremony.
         let _ = writeln!(io::stderr(), "{}", escape::message(text));
@@ -91,7 +90,6 @@ impl CeremonyTerminal {
         }
     }
 
-    /// Prompts for one line.
     pub fn prompt_line(&self, question: &str) -> Result<String, BreakGlassError> {
         self.input().consume_pending(self)?;
         self.read_answer(question)

@@ -37,7 +37,6 @@ pub struct ExecInfo {
     pub cluster: Cluster,
 }
 
-/// The kind of server that the client connects to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerKind {
     /// The API server itself, or a second load balancer for break-glass, which also shows another CA than the issuer's URL does.
@@ -48,7 +47,6 @@ pub enum ServerKind {
     Unknown,
 }
 
-/// The credential for kubectl.
 pub struct ExecCredential {
     /// `None` with a bearer token.
     pub identity: Option<ClientIdentity>,
@@ -189,7 +187,6 @@ impl ExecInfo {
         Some(Route { server, proxy })
     }
 
-    /// Writes the `ExecCredential` response.
     pub fn write(&self, out: &mut impl Write, credential: &ExecCredential) -> io::Result<()> {
         #[derive(Serialize)]
         #[serde(rename_all = "camelCase")]

@@ -59,7 +59,6 @@ pub enum IssuerError {
     Agent(#[from] AgentError),
 }
 
-/// An error response from the issuer.
 #[derive(Debug)]
 pub struct IssuerRefusal {
     pub problem: Problem,
@@ -161,7 +160,6 @@ impl IssuerError {
         }
     }
 
-    /// The error code, if the issuer sent one.
     pub fn code(&self) -> Option<&Code> {
         Some(&self.refusal()?.problem.code)
     }

@@ -275,7 +275,6 @@ pub(crate) fn is_this_program(path: &Path) -> bool {
 }
 
 impl User {
-    /// Whether kubectl gets this user's credentials from this plugin.
     pub(crate) fn uses_plugin(&self) -> bool {
         let Some(exec) = &self.exec else { return false };
         let program = Path::new(&exec.command).file_stem();
@@ -324,7 +323,6 @@ impl User {
         self.setting(cluster, "issuer")
     }
 
-    /// The profile that kubectl passes to the plugin for this cluster.
     pub(crate) fn profile<'a>(&'a self, cluster: &'a Cluster) -> Option<&'a str> {
         self.setting(cluster, "profile")
     }

@@ -244,7 +244,6 @@ impl Provider {
         Self::new(idp, http, metadata)
     }
 
-    /// Validates the metadata and builds a provider from it.
     pub fn new(idp: &PinnedIdp, http: reqwest::Client, metadata: Metadata) -> Result<Self, OidcError> {
         let metadata_error = |problem: &str| OidcError::new(idp, ErrorKind::Metadata, problem);
         // The metadata must name exactly the OIDC issuer URL that it was fetched for (OpenID Connect Discovery section 4.3).

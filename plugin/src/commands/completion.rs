@@ -19,7 +19,6 @@ pub fn is_completer(program: &OsStr) -> bool {
     Path::new(program).file_stem() == Some("kubectl_complete-gatepass".as_ref())
 }
 
-/// Prints the candidates for the last of `args`.
 pub fn print_candidates(args: Vec<OsString>, out: &mut impl Write) -> io::Result<()> {
     let last_index = args.len() - 1;
     let is_option = args[last_index].to_string_lossy().starts_with('-');

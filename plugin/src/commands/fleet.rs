@@ -59,7 +59,6 @@ trait Task<T>: AsyncFn(&Api) -> Result<Reply<T>, ApiError> {}
 
 impl<T, F: AsyncFn(&Api) -> Result<Reply<T>, ApiError>> Task<T> for F {}
 
-/// A command's work in one context.
 trait ContextTask<T>: AsyncFn(&Context, Services<'_>, &Batch) -> Reply<T> {}
 
 impl<T, F: AsyncFn(&Context, Services<'_>, &Batch) -> Reply<T>> ContextTask<T> for F {}

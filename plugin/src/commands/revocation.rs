@@ -236,7 +236,6 @@ fn find_revocation_names(
     }
 }
 
-/// Lists the revocations.
 pub fn revocations(command: &RevocationsArgs) -> Result<(), Error> {
     let output = format!("--output={}", command.output);
     run_kubectl(&mut kubectl(&command.connection, &["get", RESOURCE, &output]))?;

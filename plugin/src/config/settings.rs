@@ -102,11 +102,7 @@ pub enum SettingsError {
     #[error("cannot read {path}: {source}", path = path.display())]
     Unreadable { path: PathBuf, source: std::io::Error },
     #[error("{path} is not a valid configuration file: {problem}", path = path.display())]
-    File {
-        path: PathBuf,
-        /// The parser's error message.
-        problem: String,
-    },
+    File { path: PathBuf, problem: String },
     #[error("no issuer is configured for this cluster")]
     NoIssuer,
 }
@@ -189,7 +185,6 @@ pub struct Settings {
     pub issuer_ca: Option<String>,
     /// The CA of a proxy that inspects TLS, as PEM. Only the configuration file can set it.
     pub proxy_ca: Option<String>,
-    /// The SSH agent's socket.
     pub ssh_agent: Option<PathBuf>,
     /// The profile name, which selects one of the user's accounts.
     pub profile: String,

@@ -31,9 +31,7 @@ pub struct TrustedIssuer {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_authority: Option<String>,
     pub cluster_id: String,
-    /// The cluster's display name.
     pub cluster_name: String,
-    /// The identity provider in use.
     pub identity_provider: PinnedIdp,
     /// The issuer's clock minus the local clock, as measured at the last contact. It is never applied to other issuers.
     #[serde(default, rename = "clockOffsetSeconds", with = "seconds")]
@@ -99,7 +97,6 @@ impl TrustedIssuer {
         }
     }
 
-    /// The keyring entry for a profile's credential.
     pub fn credential_entry<'a>(&'a self, profile: &'a str) -> Entry<'a> {
         Entry::Credential {
             issuer: &self.url,
@@ -125,7 +122,6 @@ pub struct PinnedIdp {
     /// The client secret, if the provider requires one. It is not confidential.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_secret: Option<String>,
-    /// Scopes to request.
     pub scopes: Vec<String>,
     /// The provider's private CA as PEM. It comes from `login --idp-ca`, or from the issuer at the time that the user trusted it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -174,7 +170,6 @@ impl PinnedIdp {
         Duration::seconds(seconds.saturating_add(seconds_dated_back(&self.issuer)))
     }
 
-    /// The keyring entry for a profile's session.
     pub fn session_entry<'a>(&'a self, profile: &'a str) -> Entry<'a> {
         Entry::Session {
             idp: &self.issuer,

@@ -21,7 +21,6 @@ pub use windows::*;
 
 /// Line-based input from a terminal or a pipe.
 pub trait LineInput: Send {
-    /// The reader for the next line.
     fn input(&mut self) -> &mut dyn BufRead;
     /// Whether typed or pasted input is unread or still arriving. Always false for a pipe, because a program may write its response
     /// before the prompt appears.

@@ -66,7 +66,6 @@ impl<B: Backend> Encrypted<B> {
         }
     }
 
-    /// Returns the encryption key, creating it if necessary.
     fn get_or_create_key(&self) -> Result<Secret, StoreError> {
         // Lock, because if two processes each created a key, one of their sessions could not be decrypted. If locking is unavailable,
         // accept that risk.

@@ -37,7 +37,6 @@ pub enum Entry<'a> {
     Probe,
 }
 
-/// The parsed name of a stored session.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionName {
     pub idp: String,

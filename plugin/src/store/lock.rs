@@ -47,7 +47,6 @@ pub enum LockKind {
     Retry,
 }
 
-/// Errors when acquiring a lock.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
     #[error(

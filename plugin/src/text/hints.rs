@@ -26,7 +26,6 @@ pub fn contexts_flags(contexts: &[impl Borrow<str>]) -> String {
     }
 }
 
-/// The command that logs in at an issuer.
 pub fn login_command(issuer: &str, profile: &str) -> String {
     let issuer = argument(issuer, "URL");
     match profile {

@@ -7,7 +7,6 @@ use serde::de::DeserializeOwned;
 
 use crate::encoding::strict_json;
 
-/// Why a request body is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("the body is malformed: {0}")]

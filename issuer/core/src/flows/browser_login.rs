@@ -14,7 +14,6 @@ use crate::token::binding::Binding;
 use crate::token::csr::VerifiedCsr;
 use crate::token::id_token::{self, Claims, KeySets, TokenUse, UnverifiedToken};
 
-/// A completed browser login.
 #[derive(Debug)]
 pub struct BrowserLogin<'a> {
     /// The ID token that the issuer received for the authorization code.

@@ -96,7 +96,6 @@ pub struct Login {
     pub issued: Option<Timestamp>,
     /// When the provider issued the ID token, which a client may reuse for minutes. Absent in tokens from f24d16de and earlier.
     pub claims_time: Option<Timestamp>,
-    /// When the credential expires.
     pub not_after: Timestamp,
     /// The session marker, as the API server receives it.
     pub marker: String,
@@ -126,16 +125,13 @@ struct Claims {
     key: String,
 }
 
-/// Why a credential is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialError {
-    /// The request has no credential.
     #[error(
         "the request has neither a token nor a client certificate; run `kubectl gatepass setup` to configure your kubeconfig. If you have \
          already done that, a proxy may be terminating TLS: run `kubectl gatepass doctor`"
     )]
     Missing,
-    /// The token was not issued for this cluster.
     #[error(
         "the token was not issued by Gatepass for this cluster, or the issuer's keys were replaced since; run `kubectl gatepass login`. To \
          use a service account token or any other token, connect to the API server's own address instead of the gateway"

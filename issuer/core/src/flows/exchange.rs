@@ -277,7 +277,6 @@ impl ApprovedCertificate {
         self.is_bound
     }
 
-    /// The session ID.
     pub fn session(&self) -> &str {
         &self.session
     }
@@ -287,7 +286,6 @@ impl ApprovedCertificate {
         self.login_time
     }
 
-    /// When the session expires.
     pub fn session_end(&self) -> Timestamp {
         self.session_end
     }
@@ -316,7 +314,6 @@ impl ApprovedCertificate {
         self.is_gateway_token
     }
 
-    /// Whether a bearer token is issued with the certificate.
     pub fn has_bearer_token(&self) -> bool {
         self.has_bearer_token
     }

@@ -46,7 +46,6 @@ impl Logout {
     }
 }
 
-/// A revocation to store.
 #[derive(Debug, PartialEq, Eq)]
 pub struct NewRevocation {
     /// The object's name. It is derived from the session or subject, so a repeated logout does not create another object.
@@ -103,7 +102,6 @@ impl Cluster {
         })
     }
 
-    /// Builds the logout of one session.
     pub fn session_logout(&self, session: String, login_time: Timestamp) -> Logout {
         let session_end = login_time + self.lifetimes.session;
         let revocation = NewRevocation {

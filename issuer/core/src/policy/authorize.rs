@@ -72,7 +72,6 @@ pub enum DenyReason {
     Expired(Duration),
     /// The SubjectAccessReview exceeded the size limit, so its user is unknown.
     TooLong,
-    /// A revocation applies.
     Revoked {
         /// The kind of the revocation's target.
         target: &'static str,
@@ -137,7 +136,6 @@ impl<'a> UserInfo<'a> {
     }
 }
 
-/// Decides one request.
 pub fn decide(
     user_info: &UserInfo<'_>,
     cluster_id: &str,

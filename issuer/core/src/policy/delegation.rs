@@ -15,7 +15,6 @@ const MAX_DELEGATE_BYTES: usize = 64;
 /// The maximum number of namespaces in a delegation. They are listed in the token, which is sent with every request.
 const MAX_NAMESPACES: usize = 32;
 
-/// Why a delegation is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("`lend` requires the Gatepass gateway, but this cluster runs without it (direct mode)")]
@@ -30,7 +29,6 @@ pub enum Error {
     Namespaces,
 }
 
-/// Validates a requested delegation.
 pub fn validate(delegation: &Delegation, now: Timestamp) -> Result<(), Error> {
     let is_valid_delegate =
         sanitize(&delegation.by, MAX_DELEGATE_BYTES) == delegation.by && !delegation.by.trim().is_empty();

@@ -19,21 +19,17 @@ use crate::token::marker::MarkerKeys;
 pub use event::{Event, EventListError, EventListParser};
 pub use rules::{AllowedUser, DetectionRules};
 
-/// The username prefix of break-glass certificates.
 const BREAK_GLASS_USER_PREFIX: &str = "break-glass:";
 
 /// A problem with the use of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Finding {
-    /// A reserved or unexpected username.
     UnexpectedUsername,
-    /// A reserved or unexpected group.
     UnexpectedGroup,
     /// A certificate that is revoked by its credential ID.
     KnownBadCredential,
     /// A certificate that Gatepass did not issue, and that the configuration does not allow.
     ForeignCertificate,
-    /// A break-glass certificate.
     BreakGlassUsed,
 }
 

@@ -120,7 +120,6 @@ pub struct Rotation {
     retired: Vec<RetiredKey>,
 }
 
-/// The stored form of a [`Rotation`].
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Stored {

@@ -108,12 +108,10 @@ pub struct Identity {
     extra: BTreeMap<String, Vec<String>>,
 }
 
-/// The result of one validation rule.
 #[derive(Debug)]
 pub struct RuleResult<'a> {
     /// The rule's path in the configuration, relative to the identity provider.
     pub location: String,
-    /// The rule's text.
     pub rule: &'a str,
     pub result: Result<(), Error>,
 }

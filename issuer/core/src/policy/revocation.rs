@@ -38,7 +38,6 @@ pub enum StaleView {
     TooOld(Duration),
 }
 
-/// Why a revocation is ignored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpecError {
     #[error("spec.target: {0}")]
@@ -213,7 +212,6 @@ impl RevocationCache {
         read(&self.state().view)
     }
 
-    /// The names of expired revocations.
     pub fn expired_names(&self, now: Timestamp) -> Vec<String> {
         self.state().view.expired_names(now).map(str::to_owned).collect()
     }

@@ -38,7 +38,6 @@ pub struct Elevation {
     pub reason: String,
     /// The ID of the role request.
     pub request: String,
-    /// The usernames of the approvers.
     pub approved_by: Vec<String>,
     /// When the role expires.
     pub until: Timestamp,

@@ -117,7 +117,6 @@ impl Binding {
         &self.nonce
     }
 
-    /// When the login began.
     pub fn login_time(&self) -> Timestamp {
         self.login_time
     }

@@ -24,7 +24,6 @@ use crate::token::jws;
 /// The tolerated clock skew. It applies only to `exp`, `nbf`, `iat` and the login time that the client reports.
 pub(crate) const LEEWAY: Duration = Duration::from_secs(30);
 
-/// Why a token is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("the token is malformed: {0}")]

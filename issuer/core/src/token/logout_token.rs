@@ -20,7 +20,6 @@ const MAX_AGE: Duration = Duration::from_mins(5);
 /// The maximum length of a subject, which must fit in a revocation's target.
 const MAX_SUBJECT_LEN: usize = gatepass_api::revocation::MAX_TARGET;
 
-/// Why a logout token is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -42,7 +41,6 @@ pub enum Error {
     TooOld(Duration),
 }
 
-/// A verified logout token.
 #[derive(Debug)]
 pub struct LogoutToken {
     client_id: String,

@@ -16,7 +16,6 @@ use crate::token::jws::{self, UnverifiedJws};
 /// The maximum difference between a proof's `iat` and the issuer's clock, in either direction.
 const MAX_SKEW: Duration = Duration::from_mins(1);
 
-/// Why a proof is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("the request has no `DPoP` header")]

@@ -30,7 +30,6 @@ pub enum Error {
     Malformed,
 }
 
-/// A key that an agent lists.
 #[derive(Debug)]
 pub struct Key {
     /// The SHA-256 fingerprint, in the format of `ssh-add -l`.

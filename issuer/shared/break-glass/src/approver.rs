@@ -22,7 +22,6 @@ use crate::{
     share::Share,
 };
 
-/// A holder's response to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HolderResponse {
@@ -52,7 +51,6 @@ impl Armored for RoundTwo {
     const LABEL: &'static str = "GATEPASS ROUND TWO";
 }
 
-/// Errors when approving a request.
 #[derive(Debug, thiserror::Error)]
 pub enum ApprovalError {
     #[error("the request was rejected: {0}")]
@@ -164,5 +162,4 @@ impl PendingApproval {
     }
 }
 
-/// Signature shares by holder identifier.
 pub(crate) type SignatureShares = BTreeMap<frost_ed25519::Identifier, SignatureShare>;

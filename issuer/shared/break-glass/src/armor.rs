@@ -40,7 +40,6 @@ pub struct Block {
     json: Vec<u8>,
 }
 
-/// Errors when reading an armored message.
 #[derive(Debug, thiserror::Error)]
 pub enum ArmorError {
     /// The message is truncated, or does not decode to a JSON object.
@@ -90,7 +89,6 @@ pub enum ParsedLine {
 }
 
 impl Reader {
-    /// Processes one line.
     pub fn feed_line(&mut self, line: &str) -> ParsedLine {
         let mut parsed = ParsedLine::Other;
         let line: String = line.chars().filter_map(normalize).collect();
@@ -180,7 +178,6 @@ fn normalize(c: char) -> Option<char> {
 }
 
 impl Block {
-    /// Parses the message as a `T`.
     pub fn read<T: Armored>(&self) -> Result<T, ArmorError> {
         T::from_json(&self.json).map_err(|error| match &self.label {
             Some(label) if label == T::LABEL => ArmorError::Content {

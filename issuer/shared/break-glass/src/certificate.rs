@@ -32,7 +32,6 @@ use crate::{issuers::Issuers, name::Name, words::sha256};
 /// The only group in a break-glass certificate.
 pub const GROUP: &str = "gatepass:break-glass";
 
-/// The prefix of every break-glass username.
 pub const USER_PREFIX: &str = "break-glass:";
 
 /// The permitted lifetimes of a certificate. Certificates are backdated, so part of the lifetime has already passed at signing.

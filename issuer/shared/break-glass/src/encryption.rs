@@ -47,7 +47,6 @@ pub enum RecipientError {
     PassphraseWithKeys,
 }
 
-/// An identity file cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{file} cannot be used to decrypt a share file: {reason}")]
 pub struct IdentityError {

@@ -16,7 +16,6 @@ use crate::{
     share::Share,
 };
 
-/// The parameters of a new kit.
 #[derive(Clone, Debug)]
 pub struct KitSpec {
     /// See [`Payload::cluster`].

@@ -84,7 +84,6 @@ impl Armored for KitFile {
     const LABEL: &'static str = "GATEPASS KIT";
 }
 
-/// Errors when reading or validating a kit.
 #[derive(Debug, thiserror::Error)]
 pub enum KitError {
     #[error(transparent)]
@@ -171,7 +170,6 @@ impl Kit {
         })
     }
 
-    /// Returns the contents of the kit file.
     pub fn file_contents(&self) -> String {
         let owner = if self.payload.fleet {
             "a fleet of Kubernetes clusters"
@@ -214,7 +212,6 @@ impl Kit {
         self.payload.threshold()
     }
 
-    /// The CA certificate (DER).
     pub fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }

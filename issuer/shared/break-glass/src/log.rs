@@ -27,7 +27,6 @@ pub struct Entry {
     pub event: Event,
 }
 
-/// A ceremony event.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Event {
@@ -108,7 +107,6 @@ enum Verdict {
 }
 
 impl Entry {
-    /// Serializes the entry as one line.
     pub fn to_json_line(&self) -> String {
         let json = serde_json::to_string(self).expect("a log entry serializes to JSON");
         format!("{json}\n")

@@ -39,7 +39,6 @@ impl Name {
         &self.0
     }
 
-    /// Joins names with commas.
     pub fn join<'a>(names: impl IntoIterator<Item = &'a Self>) -> String {
         let names: Vec<_> = names.into_iter().map(Self::as_str).collect();
         names.join(", ")

@@ -33,7 +33,6 @@ pub struct Request {
     terms: Terms,
 }
 
-/// The content of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Terms {

@@ -22,7 +22,6 @@ use crate::{
     words::Words,
 };
 
-/// A request in progress.
 pub struct Ceremony<'k> {
     kit: &'k Kit,
     request: Request,
@@ -71,13 +70,11 @@ pub enum CeremonyError {
     /// The response claims to be from a holder who signs on this machine. Such a holder never sends a response.
     #[error("{0} has already approved on this machine, so a response from {0} is either forged or redundant")]
     LocalHolder(Name),
-    /// The holder already sent a different response.
     #[error("{0} has already sent a different response")]
     ConflictingResponse(Name),
     /// The quorum is already complete without this holder.
     #[error("the quorum is already complete, so the approval of {0} is not needed")]
     NotNeeded(Name),
-    /// The signature share is missing or invalid.
     #[error(
         "ignored a response from {0} with a missing or invalid signature; a valid response will still be accepted"
     )]

@@ -48,7 +48,6 @@ pub enum Error {
     Request(#[from] reqwest::Error),
 }
 
-/// A proxy that terminates TLS.
 #[derive(Debug)]
 pub struct TerminatingProxy {
     /// The name of the CA that signed the proxy's certificate. It is not escaped.

@@ -38,7 +38,6 @@ const EDIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Placeholder for the issuer's address in the webhook kubeconfigs. An operator replaces it.
 const ADDRESS_PLACEHOLDER: &str = "ADDRESS";
 
-/// Errors from loading or creating the keys.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
     /// The issuer has no in-cluster service account.
@@ -50,7 +49,6 @@ pub enum SecretError {
     /// Key generation failed.
     #[error(transparent)]
     Generate(#[from] GenerateError),
-    /// Files cannot be read or written.
     #[error("failed to read or write the key files in {DIRECTORY}: {0}")]
     Io(#[from] io::Error),
 }

@@ -8,7 +8,6 @@ use url::Url;
 use crate::ca::pki;
 use crate::ca::signer::{CaCertificate, LoadError, Signer};
 
-/// Errors from loading the pod CA.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PodCaError {
     #[error(transparent)]
@@ -26,7 +25,6 @@ pub(crate) struct PodCa {
     /// The PEM trust bundle for pods: this CA and, during a rotation, the other CAs.
     pub(super) bundle: String,
     issuer: Issuer<'static, KeyPair>,
-    /// The SPIFFE trust domain.
     trust_domain: String,
 }
 

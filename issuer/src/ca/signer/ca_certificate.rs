@@ -22,7 +22,6 @@ pub struct CaCertificate {
     public_key: Vec<u8>,
 }
 
-/// Errors from loading a CA certificate and key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
     #[error("the certificate is not a PEM-encoded X.509 certificate or chain")]
@@ -74,7 +73,6 @@ impl CaCertificate {
         })
     }
 
-    /// The validity period of the CA certificate.
     pub fn validity(&self) -> Validity {
         self.validity
     }

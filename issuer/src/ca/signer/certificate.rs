@@ -26,7 +26,6 @@ use x509_cert::time::{Time, Validity};
 
 use super::{CaCertificate, SignError, SignedCertificate};
 
-/// A certificate without its signature.
 #[derive(Debug)]
 pub(super) struct Draft<'a> {
     ca: &'a CaCertificate,

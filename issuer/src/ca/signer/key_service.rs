@@ -167,7 +167,6 @@ impl<T> CredentialCache<T> {
     }
 }
 
-/// Errors from a request to a key service.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RequestError {
     #[error(transparent)]
@@ -195,7 +194,6 @@ pub(super) fn read_token(file: &Path) -> Result<Zeroizing<String>, String> {
     Ok(Zeroizing::new(text).trim().to_owned().into())
 }
 
-/// Returns the string at a JSON pointer in a response body.
 pub(super) fn json_string(response: &str, pointer: &str) -> Result<String, BoxError> {
     let response: serde_json::Value = serde_json::from_str(response)?;
     let value = response.pointer(pointer).and_then(|value| value.as_str());

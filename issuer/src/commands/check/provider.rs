@@ -223,7 +223,6 @@ impl LoginProbe<'_> {
         Err(format!("the provider rejected the login request ({error}: {description}). {advice}").into())
     }
 
-    /// Builds the authorization request URL.
     fn authorization_url(&self, prompt: Option<&str>) -> Result<Url, Box<dyn Error>> {
         let mut url = self.endpoint("authorization_endpoint")?;
         let parameters = self

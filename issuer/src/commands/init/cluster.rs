@@ -40,13 +40,11 @@ const MIN_TOKEN_LIFETIME: Duration = Duration::from_hours(365 * 24);
 /// How long to wait for the API server to serve a new CRD.
 const CRD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Errors from preparing the cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     /// The administrator's kubeconfig cannot be loaded.
     #[error("--kubeconfig: {0}")]
     Kubeconfig(#[from] KubeconfigError),
-    /// The kubeconfig has no current context, or that context has no cluster.
     #[error(
         "--kubeconfig: the file has no current context with a cluster: select one with `kubectl config use-context`"
     )]
@@ -57,7 +55,6 @@ pub enum ClusterError {
          certificate-authority instead"
     )]
     InsecureTls,
-    /// The kubeconfig's CA file cannot be read.
     #[error("--kubeconfig: failed to read the cluster's CA file: {0}")]
     CaFile(io::Error),
     /// The TLS library does not support X.509 version 1 certificates.
@@ -70,7 +67,6 @@ pub enum ClusterError {
     /// The API server rejected a request, for example because the administrator lacks a permission.
     #[error("failed to prepare the cluster: {}", store::error_message(.0))]
     Api(#[from] kube::Error),
-    /// The API server does not serve the new CRD yet.
     #[error("the API server does not serve the Revocation CRD yet: try again later")]
     CrdNotServed,
     /// The TokenRequest response contains no token.
@@ -85,7 +81,6 @@ pub enum ClusterError {
     ShortTokenLifetime(Duration),
 }
 
-/// A cluster that is ready for an external issuer.
 pub(super) struct PreparedCluster {
     /// The issuer's kubeconfig.
     pub(super) kubeconfig: Zeroizing<String>,

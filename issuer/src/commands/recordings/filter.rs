@@ -13,7 +13,6 @@ const DAY: Duration = Duration::from_hours(24);
 /// The longest time that a shell can stay open, which is the largest allowed value of `session.maxAge`.
 const MAX_SESSION_AGE: Duration = Duration::from_hours(30 * 24);
 
-/// A [`Filter`] with its times parsed.
 pub(super) struct Conditions {
     filter: Filter,
     since: Timestamp,

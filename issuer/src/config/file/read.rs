@@ -14,7 +14,6 @@ use crate::config::{ConfigError, InvalidSetting, at_key, deserialize};
 const IN_CLUSTER_CA_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt";
 
 impl Configuration {
-    /// Reads a configuration and all files that it names.
     pub fn read(file: &Path) -> Result<Self, ConfigError> {
         let read = || {
             let mut config_file = File::from(file.to_owned());

@@ -52,7 +52,6 @@ pub(super) struct Http2Pool {
     tcp: TcpConnector,
     tls: TlsConnector,
     url: Uri,
-    /// The name in the API server's certificate.
     server_name: ServerName<'static>,
     connect_timeout: Duration,
     /// Set to false once the peer declines HTTP/2, as some proxies do.

@@ -203,7 +203,6 @@ fn failure_status(code: u16, reason: &str) -> (u16, Value) {
 }
 
 impl FakeApiServer {
-    /// Returns a store that uses this fake API server.
     pub(crate) fn store(&self, revocations: &Arc<RevocationCache>, clock: Clock) -> Store {
         self.state().clock = Some(Arc::clone(&clock));
         Store::with_client(self.client(), Arc::clone(revocations), clock)

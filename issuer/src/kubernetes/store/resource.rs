@@ -21,18 +21,14 @@ pub(crate) struct ResourceClient {
     pub(crate) api: Api<DynamicObject>,
 }
 
-/// A watch event.
 pub(crate) enum WatchChange {
-    /// An object was created or updated.
     Applied(DynamicObject),
-    /// An object was deleted.
     Deleted(DynamicObject),
     /// There are no further changes up to this resource version.
     Bookmark(String),
 }
 
 impl ResourceClient {
-    /// Creates a client for one of Gatepass's CRDs.
     pub(crate) fn gatepass(client: Client, kind: &str) -> Self {
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk(GROUP, VERSION, kind));
         Self {

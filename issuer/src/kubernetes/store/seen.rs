@@ -39,7 +39,6 @@ pub(crate) struct Sighting<'a> {
 /// What this replica has seen.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
-    /// When this replica started.
     started_at: Timestamp,
     /// Usernames, groups and UIDs. A subject ID is stored as the UID that it is by default.
     names: HashMap<Target, Name>,
@@ -196,7 +195,6 @@ impl Seen {
         names.take(MAX_SUGGESTIONS).collect()
     }
 
-    /// All other names of the target's kind.
     fn other_names(&self, target: &Target) -> impl Iterator<Item = &Target> {
         let target = target.clone();
         self.names

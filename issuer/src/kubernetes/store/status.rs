@@ -24,7 +24,6 @@ const STAGGER: Duration = Duration::from_secs(1);
 /// The maximum number of other spellings in a status. Together they must fit into one condition's message.
 const MAX_SPELLINGS: usize = 10;
 
-/// The state of one replica that a status depends on.
 pub(super) struct Replica<'a> {
     pub(super) seen: &'a Seen,
     /// Whether this replica is a gateway, or an API server has called its authorization webhook.

@@ -23,7 +23,6 @@ const REQUESTER_LABEL: &str = "gatepass.dev/asker";
 /// How long a call waits for a change, in seconds. It must be shorter than the connection's read timeout.
 const WATCH_TIMEOUT: u32 = 3;
 
-/// The client for `SudoRequest` objects.
 pub(crate) struct SudoRequests(ResourceClient);
 
 /// A request, and the object that it was read from.

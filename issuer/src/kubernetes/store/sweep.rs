@@ -18,7 +18,6 @@ const SWEEPS_PER_HOUR: u64 = 3600 / SWEEP_INTERVAL.as_secs();
 /// The maximum skew between the local clock and the API server's. With a larger skew, nothing is deleted.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(30);
 
-/// Errors that abort a sweep.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SweepError {
     #[error("{}", error_message(.0))]

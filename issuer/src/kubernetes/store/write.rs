@@ -13,7 +13,6 @@ use super::{MAX_WRITE_ATTEMPTS, Store, error_message};
 
 const ERROR_PREFIX: &str = "the revocation could not be written";
 
-/// Errors from writing a revocation.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
     #[error("{ERROR_PREFIX}: {}", error_message(.0))]

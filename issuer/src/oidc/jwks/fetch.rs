@@ -68,7 +68,6 @@ impl Fetcher {
         })
     }
 
-    /// Fetches the provider's metadata.
     pub(crate) async fn metadata(&self) -> Result<Map<String, Value>, FetchError> {
         // OpenID Connect Discovery section 4: remove any trailing slash first.
         let base = self.issuer.strip_suffix('/').unwrap_or(&self.issuer);
@@ -83,7 +82,6 @@ impl Fetcher {
         }
     }
 
-    /// Fetches the key set at the metadata's `jwks_uri`.
     pub(crate) async fn keys(&self, metadata: &Map<String, Value>) -> Result<KeySet, FetchError> {
         let keys_url = metadata
             .get("jwks_uri")

@@ -181,7 +181,6 @@ fn sudo_handler<'a>(
     })
 }
 
-/// Audits the refusal and returns its error page.
 fn refuse(browser: &BrowserRequest, audit_context: &AuditContext, refusal: Refusal) -> EarlyResponse {
     browser
         .context

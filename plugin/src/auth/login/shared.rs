@@ -10,7 +10,6 @@ use crate::{
     os::platform::kubectl_run_time,
 };
 
-/// Why a login is needed.
 pub struct LoginNeed<'a> {
     pub ctx: TrustedContext<'a>,
     pub reason: String,
@@ -86,7 +85,6 @@ fn would_undo_logout(ctx: &TrustedContext<'_>) -> bool {
     !ctx.ui.interactive() || kubectl_run_time().is_some_and(started_earlier)
 }
 
-/// The fingerprint of the stored session.
 pub fn stored_fingerprint(ctx: &TrustedContext<'_>) -> Option<String> {
     let session = ctx.session().ok()??;
     Some(session.fingerprint())

@@ -44,7 +44,6 @@ impl EmergencySessions {
     }
 }
 
-/// Maximum size of a session file.
 const MAX_FILE_SIZE: u64 = 256 * 1024;
 
 impl EmergencySessionStore {

@@ -10,9 +10,7 @@ use crate::{
     os::runtime::block_on,
 };
 
-/// A cluster entry of a kubeconfig.
 pub struct ClusterEntry {
-    /// The entry's name.
     pub name: String,
     pub server: Server,
 }

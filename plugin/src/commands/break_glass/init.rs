@@ -160,7 +160,6 @@ fn next_steps(
     )
 }
 
-/// Builds the specification of the new kit.
 fn kit_spec(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, BreakGlassError> {
     let (cluster, server) = match &args.fleet {
         Some(name) => (name.clone(), None),

@@ -50,7 +50,6 @@ pub(super) fn verify(
     Ok(())
 }
 
-/// Describes a kit for the user.
 fn describe(kit: &Kit) -> String {
     let payload = kit.payload();
     let name = Escaped(&payload.cluster);

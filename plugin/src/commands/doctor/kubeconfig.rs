@@ -237,7 +237,6 @@ fn other_credential(user: &User) -> Option<&'static str> {
     credential.map(|(description, _)| *description)
 }
 
-/// Runs `kubectl auth whoami` for a context.
 async fn whoami(context: &str) -> Result<Vec<u8>, KubectlError> {
     let context = format!("--context={context}");
     let output = kubectl::run(&["auth", "whoami", "-o", "json", &context]).await;

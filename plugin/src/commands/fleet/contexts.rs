@@ -33,7 +33,6 @@ use crate::{
     text::escape::{Escaped, argument},
 };
 
-/// A selected context.
 pub struct Context {
     pub name: String,
     /// An error here is reported for this context only, and does not stop the command in other contexts.

@@ -40,7 +40,6 @@ pub struct Services<'a> {
     pub ui: &'a dyn Ui,
 }
 
-/// The `get-credential` command of one context.
 pub struct Invocation {
     pub settings: Settings,
     pub(super) info: ExecInfo,

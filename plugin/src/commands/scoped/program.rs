@@ -61,7 +61,6 @@ impl<'a> Program<'a> {
         }
     }
 
-    /// The user's shell.
     pub fn shell(env: &'a Environment) -> Result<Self, ProgramError> {
         let shell = match cfg!(windows) {
             true => "powershell",

@@ -12,7 +12,6 @@ pub enum SetupError {
     /// The issuer has a private CA, and `--ca-hash` is missing.
     #[error("the certificate of {0} is signed by a CA that this machine does not trust; nothing was written")]
     UnknownCa(IssuerUrl),
-    /// The issuer's certificate is not from the pinned CA.
     #[error("the certificate of {0} is not signed by the CA that you trusted before; nothing was written")]
     CaChanged(IssuerUrl),
     /// The server's CA does not match the given hash.

@@ -126,7 +126,6 @@ pub(super) fn prepare_all(files: &[YamlFile]) -> Result<Vec<Prepared>, SetupErro
     files.iter().map(YamlFile::prepare).collect()
 }
 
-/// The new content of a file.
 pub(super) struct Prepared {
     path: PathBuf,
     text: String,

@@ -86,7 +86,6 @@ async fn call_with<T: DeserializeOwned>(
     gateway.with_session(request).await.map_err(without_generic_hint)
 }
 
-/// Makes one call.
 pub async fn send<T: DeserializeOwned>(
     ctx: &TrustedContext<'_>,
     session: &Session,

@@ -8,7 +8,6 @@ use crate::{
     os::runtime::block_on,
 };
 
-/// The context in which `approve` runs.
 pub fn approval_context(command: &ApproveArgs) -> Result<ContextArgs, Error> {
     let Some(issuer) = &command.issuer else {
         return Ok(command.cluster.clone());

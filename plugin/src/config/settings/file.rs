@@ -22,7 +22,6 @@ use crate::{
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ConfigFile {
-    /// The default issuer.
     pub issuer: Option<String>,
     /// Issuers that are trusted without confirmation.
     #[serde(deserialize_with = "null_as_default")]
@@ -53,9 +52,7 @@ pub struct ConfigFile {
     /// The fingerprint of an SSH agent key to use as the key for all sessions.
     #[serde(deserialize_with = "fingerprint")]
     pub session_key: Option<String>,
-    /// The SSH agent's socket.
     pub ssh_agent: Option<PathBuf>,
-    /// The log level for stderr.
     #[serde(deserialize_with = "log_level")]
     pub log: Option<LevelFilter>,
     #[serde(deserialize_with = "login_timeout")]
@@ -76,13 +73,11 @@ pub struct IssuerSettings {
     pub identity_provider: Option<String>,
 }
 
-/// This machine's settings for one identity provider.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct IdentityProviderSettings {
     /// The provider's OIDC issuer URL, which must match exactly.
     pub issuer: String,
-    /// Path to the provider's CA certificate.
     pub certificate_authority: PathBuf,
 }
 

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 use super::{PinnedIdp, TrustError, TrustedIssuer};
 use crate::{config::settings::IssuerUrl, os::state_file::StateFile};
 
-/// The file that stores the trusted issuers.
 pub struct TrustedIssuersFile(StateFile<Document>);
 
 #[derive(Default, Serialize, Deserialize)]

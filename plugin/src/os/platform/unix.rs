@@ -63,7 +63,6 @@ impl Signals {
     }
 }
 
-/// A signal that this process received.
 pub struct Signal(process::Signal);
 
 impl Signal {
@@ -216,7 +215,6 @@ fn has_unread_input(terminal: impl AsFd) -> bool {
     poll_result.is_ok() && events.contains(PollFlags::IN) && !events.contains(PollFlags::HUP)
 }
 
-/// Line input from a terminal.
 pub struct TerminalInput<T>(BufReader<T>);
 
 impl<T: Read> TerminalInput<T> {

@@ -56,7 +56,6 @@ pub struct Evidence {
     pub not_after: Timestamp,
 }
 
-/// Why evidence is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvidenceError {
     #[error("only a break-glass certificate can submit evidence")]

@@ -33,7 +33,6 @@ pub struct Event<'a> {
     request_received_timestamp: Cow<'a, str>,
 }
 
-/// The user of an event.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct User<'a> {
@@ -72,7 +71,6 @@ const MAX_EVENT_BYTES: usize = 32 * 1024 * 1024;
 /// The JSON nesting depth inside the `items` array.
 const ITEMS_DEPTH: usize = 2;
 
-/// Why an event list is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EventListError {
     #[error("the body is not an EventList")]

@@ -24,7 +24,6 @@ const MAX_SOURCE_LEN: usize = 4096;
 /// A stack size that is enough to parse any expression. Only the part that is used takes memory.
 const PARSER_STACK_SIZE: usize = 256 * 1024 * 1024;
 
-/// A compiled expression.
 #[derive(Clone)]
 pub struct Expression {
     source: String,
@@ -34,7 +33,6 @@ pub struct Expression {
 /// The variable that an expression reads, `claims` or `user`, with its value.
 pub struct Variable(Context<'static, 'static>);
 
-/// Why an evaluation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvalError {
     #[error("needs the claim `{claim}`, which is missing from the ID token: {hint}")]
@@ -48,7 +46,6 @@ pub enum EvalError {
 }
 
 impl Expression {
-    /// Compiles an expression over `variable`.
     pub fn new(text: &str, variable: &'static str) -> Result<Self, CompileError> {
         if text.len() > MAX_SOURCE_LEN {
             return Err(CompileError::TooLong);
@@ -83,7 +80,6 @@ impl Expression {
         &self.source
     }
 
-    /// The names of all claims that the expression reads.
     pub fn claims(&self) -> impl Iterator<Item = &str> {
         self.compiled.claims.iter().map(String::as_str)
     }

@@ -73,7 +73,6 @@ impl NameKind {
     }
 }
 
-/// Why a name is forbidden.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Violation {
     Empty,

@@ -40,7 +40,6 @@ impl NameSource {
         }
     }
 
-    /// The claims that this source reads.
     pub fn claims(&self) -> Vec<&str> {
         match self {
             Self::Claim(claim) => vec![&claim.claim],
@@ -133,7 +132,6 @@ impl<'a> TokenClaims<'a> {
         })
     }
 
-    /// Evaluates an expression over the claims.
     pub(super) fn evaluate(&self, expression: &Expression) -> Result<CelValue, EvalError> {
         let variable = self.variable.get_or_init(|| Variable::new("claims", self.claims));
         expression.evaluate(variable).map_err(|fault| match fault {

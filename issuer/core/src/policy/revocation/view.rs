@@ -58,12 +58,10 @@ struct Rule {
     provider: Option<Box<str>>,
 }
 
-/// Which logins a revocation denies.
 #[derive(Clone, Copy, Debug)]
 enum Logins {
     /// Logins up to this time, and credentials without a known login time.
     UpTo(Timestamp),
-    /// The one login of the revoked session.
     OfSession,
     All,
 }
@@ -144,7 +142,6 @@ pub struct LoginSession<'a> {
     pub time: Timestamp,
 }
 
-/// The revocation that denies a credential.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denial {
     /// The kind of the revocation's target, for logs.
@@ -195,7 +192,6 @@ impl RevocationView {
         }
     }
 
-    /// Removes the revocation with this name and target.
     pub fn remove(&mut self, name: &str, target: &Target) {
         let (kind, key) = index_key(target);
         if self.remove_rules(kind, &key, name) {
@@ -231,7 +227,6 @@ impl RevocationView {
         was_removed
     }
 
-    /// The names of expired revocations.
     pub fn expired_names(&self, now: Timestamp) -> impl Iterator<Item = &str> {
         let rules = self.rules.values().flat_map(BTreeMap::values).flatten();
         let expired = rules.filter(|rule| rule.expires_at <= now);
@@ -241,7 +236,6 @@ impl RevocationView {
             .into_iter()
     }
 
-    /// The names of the revocations that block this username.
     pub fn blocks_of(&self, user: &str, now: Timestamp) -> impl Iterator<Item = &str> {
         self.unexpired_rules(Kind::User, user, now)
             .filter(|rule| matches!(rule.denied_logins, Logins::All))
@@ -290,7 +284,6 @@ impl RevocationView {
         })
     }
 
-    /// The denial for a certificate that is revoked by its credential ID.
     pub fn denies_credential(&self, credential_id: &str, now: Timestamp) -> Option<Denial> {
         self.unexpired_rules(Kind::CredentialId, credential_id, now)
             .next()

@@ -34,7 +34,6 @@ struct Spec {
     terms: Terms,
     /// The requester. The field name is part of the stored format.
     asker: UserSession,
-    /// When the request was made.
     asked: Timestamp,
     approvals: Vec<UserSession>,
     /// When the role expires; `None` until it is granted.
@@ -45,7 +44,6 @@ struct Spec {
     denied_by: Option<UserSession>,
 }
 
-/// Whether a string has the form of a request ID.
 pub fn is_request_id(text: &str) -> bool {
     text.len() == ID_LEN && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
@@ -122,7 +120,6 @@ impl RoleRequest {
         &self.0.asker
     }
 
-    /// When the request was made.
     pub fn requested_at(&self) -> Timestamp {
         self.0.asked
     }

@@ -106,7 +106,6 @@ impl Claims {
         &self.subject
     }
 
-    /// The client the token was issued to.
     pub fn client_id(&self) -> &str {
         &self.client_id
     }

@@ -133,7 +133,6 @@ impl PendingResponse {
 /// A parsed redirect, and the channel on which to send the result page for it.
 type ReceivedRedirect = (Redirect, oneshot::Sender<String>);
 
-/// The request that a login waits for.
 struct ExpectedRequest {
     state: String,
     host: String,

@@ -1,6 +1,5 @@
 use crate::{error::CommandError, text::escape::Escaped};
 
-/// Why `setup --fleet` failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FleetError {
     #[error("--fleet must be a path, or an https:// URL without a username or password")]

@@ -30,7 +30,6 @@ const MAX_LABELS: usize = 32;
 const MAX_FILE_MIB: usize = 4;
 const MAX_FILE_BYTES: usize = MAX_FILE_MIB * 1024 * 1024;
 
-/// One cluster of a fleet.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) name: String,

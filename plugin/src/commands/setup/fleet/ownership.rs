@@ -26,7 +26,6 @@ pub fn labels(context: &Value) -> Labels {
     Labels::deserialize(&extension(context, EXTENSION)["labels"]).unwrap_or_default()
 }
 
-/// Whether `setup --fleet` wrote this entry.
 pub fn is_from_fleet(entry: &Value) -> bool {
     !extension(entry, EXTENSION).is_null()
 }

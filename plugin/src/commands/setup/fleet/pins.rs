@@ -56,7 +56,6 @@ impl Pins {
         }
     }
 
-    /// All pins of a cluster.
     pub(super) fn from_cluster(trusted: &TrustedIssuer, server: &ApiServer) -> Self {
         Self {
             api_server: Some(api_server_pin(&server.url, &trusted.url)),

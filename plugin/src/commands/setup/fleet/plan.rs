@@ -37,7 +37,6 @@ pub(super) struct ContactedIssuer {
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) rows: Vec<Row>,
-    /// The issuers to trust.
     pub(super) issuers: Vec<NewIssuer>,
     /// Kubeconfigs to merge into the user's.
     updates: Vec<Value>,
@@ -79,7 +78,6 @@ pub(super) struct Planner<'a> {
     fleet_entries: &'a [Entry],
     ownership: Ownership<'a>,
     history: &'a History<'a>,
-    /// The trusted issuers, by URL.
     trusted: HashMap<&'a str, &'a TrustedIssuer>,
     /// The issuer URL for each cluster ID, covering the trusted issuers and the issuers planned so far.
     cluster_ids: HashMap<String, String>,

@@ -32,7 +32,6 @@ pub(super) struct Report<'a> {
 /// The planned action for one cluster.
 #[derive(Serialize)]
 pub(super) struct Row {
-    /// The name in the fleet file.
     pub(super) name: String,
     /// The context's name. It differs from `name` if that name was already in use, or if the user renamed the context.
     pub(super) context: Option<String>,
