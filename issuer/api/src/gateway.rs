@@ -1,6 +1,6 @@
 //! How clients authenticate at the gateway, and how they learn which methods it accepts.
 //!
-//! The types here add members to the requests and responses of the crate root. Older issuers neither send nor read these members.
+//! The types here add members to the requests and responses of the crate root. Issuers before 8bdbab4f neither send nor read them.
 
 pub mod probe;
 pub mod renewal;
@@ -73,7 +73,7 @@ pub struct Discovery {
     /// The cluster and its identity providers.
     #[serde(flatten)]
     pub cluster: ClusterInfo,
-    /// The gateway's optional authentication methods. Absent in direct mode (no gateway) and from older issuers.
+    /// The gateway's optional authentication methods. Absent in direct mode (no gateway) and from issuers before 8bdbab4f.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Authentication>,
     /// The OIDC issuer URLs of the identity providers that the issuer has not reached. Their `scopes` may be incomplete.
@@ -100,7 +100,7 @@ pub struct Issued {
     /// The certificate and its gateway token.
     #[serde(flatten)]
     pub response: CertificateResponse,
-    /// The gateway's optional authentication methods. Absent in direct mode (no gateway) and from older issuers.
+    /// The gateway's optional authentication methods. Absent in direct mode (no gateway) and from issuers before 8bdbab4f.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Authentication>,
     /// A bearer token, if the client requested one and the gateway allows it. It expires with the certificate.
@@ -125,8 +125,8 @@ impl Issued {
 
 /// The claims of a proof for `POST /v1/certificates`: those of every proof, and an optional request for a bearer token.
 ///
-/// A bearer token is requested with a claim because older issuers ignore unknown claims but refuse unknown members of the body. The session
-/// key also signs the claim, so an attacker who replays an ordinary request cannot add it.
+/// A bearer token is requested with a claim because issuers before 8bdbab4f ignore unknown claims but refuse unknown members of the body.
+/// The session key also signs the claim, so an attacker who replays an ordinary request cannot add it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
