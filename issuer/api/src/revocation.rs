@@ -1,5 +1,6 @@
 //! The Kubernetes object `Revocation` (`deploy/chart/crds/revocations.yaml`).
 
+mod reported;
 pub mod spread;
 pub mod status;
 pub mod verdict;

@@ -4,70 +4,14 @@
 //! cluster that lacks one a second revocation, which lists them in an annotation. Every version of the CRD stores annotations, and operators
 //! can create revocations but not update them.
 
-use std::str::FromStr;
-
 use serde_json::{Value, json};
 
-use super::status::Account;
+pub use super::reported::{MAX_SPREAD, ReportedAccount};
 use super::verdict::{Report, Verdict};
 use super::{Revocation, RevocationSpec};
 
 /// The annotation that lists further accounts for a block on a username, as JSON.
 pub const ANNOTATION: &str = "gatepass.dev/accounts";
-/// The maximum number of accounts to spread. It limits how many users a compromised cluster can lock out of the others.
-pub const MAX_SPREAD: usize = 10;
-
-/// An account that another cluster has seen with the blocked username. As text, it is `SUBJECT_ID,PROVIDER,UID`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReportedAccount(Account);
-
-impl ReportedAccount {
-    fn new(account: &Account) -> Self {
-        Self(Account {
-            // The reporting cluster's time is not trusted, so whatever the receiving cluster has seen takes precedence.
-            seen: "1970-01-01T00:00:00Z".into(),
-            ..account.clone()
-        })
-    }
-
-    /// Reads the value of [`ANNOTATION`]. A malformed value has no accounts.
-    pub fn from_annotation(value: &str) -> Vec<Self> {
-        let texts: Vec<String> = serde_json::from_str(value).unwrap_or_default();
-        let accounts = texts.iter().filter_map(|text| text.parse().ok());
-        accounts.take(MAX_SPREAD).collect()
-    }
-
-    /// The account, with the earliest possible time of sighting.
-    pub fn account(&self) -> &Account {
-        &self.0
-    }
-
-    /// The form that [`FromStr`] reads.
-    pub fn to_argument(&self) -> String {
-        format!("{},{},{}", self.0.subject_id, self.0.provider, self.0.uid)
-    }
-
-    /// Whether one of `accounts` belongs to the same user.
-    pub fn is_among(&self, accounts: &[Account]) -> bool {
-        accounts.iter().any(|account| account.is_same_user(&self.0))
-    }
-}
-
-impl FromStr for ReportedAccount {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let [subject_id, provider, uid] = text.splitn(3, ',').collect::<Vec<_>>()[..] else {
-            return Err("expected SUBJECT_ID,PROVIDER,UID");
-        };
-        Ok(Self::new(&Account {
-            provider: provider.into(),
-            subject_id: subject_id.into(),
-            uid: uid.into(),
-            seen: String::new(),
-        }))
-    }
-}
 
 /// The accounts that the clusters have reported for one block.
 #[derive(Clone, Debug)]
@@ -84,12 +28,15 @@ impl Spread {
         given: &'a [ReportedAccount],
         clusters: impl Iterator<Item = (&'a str, &'a Report)>,
     ) -> Self {
-        let given = given.iter().map(|given| ("--account", &given.0));
+        let given = given.iter().map(|given| ("--account", given.account()));
         let found =
             clusters.flat_map(|(name, report)| report.accounts.iter().map(move |account| (name, account)));
         let mut reports = Vec::<(String, ReportedAccount)>::new();
         for (source, account) in given.chain(found).filter(|_| spec.blocks_username()) {
-            if !reports.iter().any(|(_, other)| other.0.is_same_user(account)) {
+            if !reports
+                .iter()
+                .any(|(_, other)| other.account().is_same_user(account))
+            {
                 reports.push((source.into(), ReportedAccount::new(account)));
             }
         }
@@ -142,9 +89,10 @@ pub fn to_object(revocation: &Revocation, accounts: &[ReportedAccount]) -> Value
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::revocation::status::Account;
 
     fn account(text: &str) -> Account {
-        text.parse::<ReportedAccount>().unwrap().0
+        text.parse::<ReportedAccount>().unwrap().account().clone()
     }
 
     fn block() -> Revocation {

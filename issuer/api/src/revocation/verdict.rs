@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::spread::ReportedAccount;
+use super::reported::ReportedAccount;
 use super::status::{ACCEPTED, ACCOUNTS_REVOKED, Account, STREAMS_CLOSED, Status};
 use super::{CHECKED, Revocation, RevocationSpec, Target, is_credential_id};
 
