@@ -47,8 +47,8 @@ pub struct TrustedIssuer {
     /// shell, share the home directory. Each session is recorded before it is first used, so that a logout can always revoke it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub logins: Vec<String>,
-    /// The user's decisions on whether hosts reached with `kubectl gatepass ssh` may use this cluster. Keyed by host and profile;
-    /// entries from earlier versions lack the profile.
+    /// The user's decisions on whether hosts reached with `kubectl gatepass ssh` may use this cluster. Keyed by host and profile; entries
+    /// from release 2d50dcc lack the profile.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts: BTreeMap<String, bool>,
 }
