@@ -50,7 +50,7 @@ pub(crate) const KUBECONFIGS: Target = Target {
         let Some(text) = document::decode(input.into()) else {
             return;
         };
-        let _ = ExecInfo::parse(Some(&text), false);
+        let _ = ExecInfo::parse(&text);
         let Ok(mut documents) = document::yaml_documents(&text) else {
             return;
         };
