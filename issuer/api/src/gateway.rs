@@ -11,6 +11,13 @@ use crate::{CertificateResponse, ClusterInfo, ProofClaims, Token};
 
 /// The prefix of every bearer token. Gateway tokens, which are bound to a key, never have it.
 pub const BEARER_TOKEN_PREFIX: &str = "gatepass-bearer.";
+/// Starts the message of a `Status` that Gatepass wrote. Neither a `Status` nor a warning has a field for our codes, so this and the next
+/// two strings are part of the protocol.
+pub const MESSAGE_PREFIX: &str = "Gatepass: ";
+/// Follows [`MESSAGE_PREFIX`] if the credential is revoked.
+pub const REVOKED_MESSAGE: &str = "access was revoked";
+/// Occurs in the warning of a 403 if the user may request a role. `--role A|B` follows if there are several.
+pub const SUDO_COMMAND: &str = "kubectl gatepass sudo ";
 
 /// The optional authentication methods that a gateway accepts; by default, none. A gateway token together with its certificate is always
 /// accepted.

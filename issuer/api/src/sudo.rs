@@ -105,7 +105,7 @@ pub fn duration(seconds: u32) -> String {
 }
 
 /// The 200 response to a call. `list` returns an array of these, newest first.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SudoRequest {
     /// The request ID: eight letters and digits.
@@ -137,6 +137,17 @@ pub struct SudoRequest {
     /// For a call without a confirmation: the parameters of the confirming login, from [`crate::LOGIN_PARAMETERS`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub login: BTreeMap<String, String>,
+}
+
+/// Omits the ticket.
+impl std::fmt::Debug for SudoRequest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SudoRequest")
+            .field("id", &self.id)
+            .field("terms", &self.terms)
+            .field("state", &self.state)
+            .finish_non_exhaustive()
+    }
 }
 
 /// The state of a role request.

@@ -10,6 +10,7 @@ use axum::http::header::{
     TRANSFER_ENCODING, UPGRADE, WARNING,
 };
 use data_encoding::BASE64;
+use gatepass_api::gateway::SUDO_COMMAND;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::authorize::{BREAK_GLASS_GROUP, EXTRA_CREDENTIAL_ID, EXTRA_SESSION};
 use gatepass_core::policy::delegation;
@@ -220,10 +221,10 @@ pub(super) fn add_sudo_hint(response: &mut HeaderMap, credential: &GatewayCreden
     }
     let role_flag = match roles.len() {
         1 => String::new(),
-        _ => format!(" --role {}", roles.join("|")),
+        _ => format!("--role {} ", roles.join("|")),
     };
     let warning = format!(
-        "299 - \"Gatepass: you can request more permissions: kubectl gatepass sudo{role_flag} --reason WHY -- kubectl ... (upgrade the \
+        "299 - \"Gatepass: you can request more permissions: {SUDO_COMMAND}{role_flag}--reason WHY -- kubectl ... (upgrade the \
          plugin if it has no sudo command)\""
     );
     response.append(WARNING, warning.try_into().expect("role names are ASCII"));

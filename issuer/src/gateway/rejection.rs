@@ -5,6 +5,7 @@ use std::fmt::Display;
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use gatepass_api::gateway::MESSAGE_PREFIX;
 use gatepass_core::flows::credential::AccessDenied;
 use serde_json::{Value, json};
 
@@ -48,7 +49,7 @@ impl From<AccessDenied> for Rejection {
 
 impl Rejection {
     fn new(status: StatusCode, reason: &'static str, message: impl Display) -> Self {
-        let message = format!("Gatepass: {message}");
+        let message = format!("{MESSAGE_PREFIX}{message}");
         Self {
             status,
             reason,

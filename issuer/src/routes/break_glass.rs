@@ -7,6 +7,7 @@ use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use gatepass_api::Code;
+use gatepass_api::gateway::MESSAGE_PREFIX;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::flows::credential::EvidenceError;
 use gatepass_core::timestamp::Timestamp;
@@ -46,7 +47,7 @@ pub(super) async fn record_evidence(
         .map_err(|rejection| {
             Problem::new(
                 Code::NotPermitted,
-                rejection.message.trim_start_matches("Gatepass: "),
+                rejection.message.trim_start_matches(MESSAGE_PREFIX),
             )
         })?;
     let id = &credential.credential_id;

@@ -2,6 +2,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use axum::extract::State;
 use axum::response::{Html, IntoResponse as _, Response};
 use data_encoding::BASE64;
+use gatepass_api::gateway::MESSAGE_PREFIX;
 use gatepass_api::page::{STYLE, html, policy, text};
 
 use crate::app::App;
@@ -77,7 +78,7 @@ impl Notice {
             message,
             links,
         } = self;
-        let mut message = text(message.trim_start_matches("Gatepass: ").trim_end_matches('.'));
+        let mut message = text(message.trim_start_matches(MESSAGE_PREFIX).trim_end_matches('.'));
         if let Some(first) = message.get_mut(..1) {
             first.make_ascii_uppercase();
         }

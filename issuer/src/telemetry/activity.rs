@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use gatepass_api::gateway::MESSAGE_PREFIX;
 use gatepass_api::people::{ActiveSession, Activity, Refused};
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
@@ -71,7 +72,7 @@ impl ActivityTracker {
 
     /// Records the rejection of an authenticated user's request.
     pub(crate) fn record_refusal(&self, user: &str, address: IpAddr, reason: &str, now: Timestamp) {
-        let reason = sanitize(reason.trim_start_matches("Gatepass: "), 300).into_owned();
+        let reason = sanitize(reason.trim_start_matches(MESSAGE_PREFIX), 300).into_owned();
         // Drop this user's earlier entry with the same reason, and their oldest entries above the limit. The count includes the new entry.
         let (mut refusals, mut user_entry_count) = (lock(&self.refusals), 1);
         refusals.retain(|entry| {

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use gatepass_api::gateway::MESSAGE_PREFIX;
 use gatepass_api::path;
 use gatepass_break_glass::kit::pinned_ca;
 use reqwest::header;
@@ -183,7 +184,7 @@ fn is_from_gateway(body: &Value) -> bool {
     body["gateway"].is_object()
         || body["message"]
             .as_str()
-            .is_some_and(|message| message.starts_with("Gatepass: "))
+            .is_some_and(|message| message.starts_with(MESSAGE_PREFIX))
 }
 
 /// Makes one last request with the certificate when the session is closed, only to produce an audit event. An API server drops events that

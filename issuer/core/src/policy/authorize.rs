@@ -6,6 +6,7 @@ mod review;
 use std::fmt;
 use std::time::Duration;
 
+use gatepass_api::gateway::{MESSAGE_PREFIX, REVOKED_MESSAGE};
 use gatepass_api::{GROUP_PREFIX, Marker};
 
 use crate::encoding::escape::sanitize;
@@ -83,7 +84,7 @@ pub enum DenyReason {
 impl fmt::Display for DenyReason {
     /// One line that kubectl shows. The revocation's reason is escaped.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Gatepass: ")?;
+        f.write_str(MESSAGE_PREFIX)?;
         match self {
             Self::Forged => f.write_str(
                 "the issuer does not recognize this certificate; log in again: kubectl gatepass login",
@@ -92,11 +93,11 @@ impl fmt::Display for DenyReason {
             Self::TooLong => {
                 f.write_str("this request is too large to authorize; use shorter label or field selectors")
             }
-            Self::Revoked { reason: None, .. } => f.write_str("access was revoked"),
+            Self::Revoked { reason: None, .. } => f.write_str(REVOKED_MESSAGE),
             Self::Revoked {
                 reason: Some(reason), ..
             } => {
-                write!(f, "access was revoked: {}", sanitize(reason, MAX_REASON_BYTES))
+                write!(f, "{REVOKED_MESSAGE}: {}", sanitize(reason, MAX_REASON_BYTES))
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use std::iter::once;
 
+use gatepass_api::gateway::MESSAGE_PREFIX;
 use serde_json::Value;
 
 use super::{CheckResult, CheckStatus, MAX_HEAVY_CHECKS, NETWORK_HINT};
@@ -295,7 +296,7 @@ fn interpret_whoami(context: &str, uses_gateway: bool, output: Result<Vec<u8>, K
         // Show the plugin's own hint. Require its name, because an error message from the API server could imitate a hint.
         Some(report) if stderr.starts_with("kubectl-gatepass: ") => report,
         _ if stderr.contains("x509: ") => (&*stderr, setup_hint),
-        _ if stderr.contains("Gatepass: ") => (&*stderr, REFUSAL_HINT),
+        _ if stderr.contains(MESSAGE_PREFIX) => (&*stderr, REFUSAL_HINT),
         _ if stderr.starts_with("Unable to connect") => (&*stderr, NETWORK_HINT),
         _ => (&*stderr, setup_hint),
     };

@@ -1,5 +1,6 @@
 //! A minimal Kubernetes client: JSON requests to one API server or gateway.
 
+use gatepass_api::gateway::SUDO_COMMAND;
 use gatepass_api::revocation::{API_VERSION, PLURAL};
 use reqwest::{
     Client, Method, StatusCode,
@@ -163,7 +164,7 @@ fn parse_sudo_roles(headers: &HeaderMap) -> Option<Vec<String>> {
         .get_all(WARNING)
         .iter()
         .filter_map(|value| value.to_str().ok());
-    let (_, flags) = warnings.find_map(|warning| warning.split_once("kubectl gatepass sudo "))?;
+    let (_, flags) = warnings.find_map(|warning| warning.split_once(SUDO_COMMAND))?;
     let roles = flags
         .strip_prefix("--role ")
         .and_then(|rest| rest.split(' ').next());

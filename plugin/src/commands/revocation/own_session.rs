@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, process::Stdio};
 
+use gatepass_api::gateway::{MESSAGE_PREFIX, REVOKED_MESSAGE};
 use gatepass_api::revocation::Target;
 use time::OffsetDateTime;
 
@@ -22,9 +23,9 @@ pub fn is_target(targets: &[Target], env: &Environment, now: OffsetDateTime) -> 
     sessions.open.iter().any(|session| session.credential_id == *id)
 }
 
-/// Whether a cluster's error says that the client's credential is revoked. A Kubernetes `Status` has no code for that.
+/// Whether a cluster's error says that the client's credential is revoked.
 pub fn says_revoked(message: &str) -> bool {
-    message.contains("Gatepass: access was revoked")
+    message.contains(&format!("{MESSAGE_PREFIX}{REVOKED_MESSAGE}"))
 }
 
 /// Whether the cluster refuses kubectl's credential as revoked.

@@ -3,6 +3,8 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use gatepass_api::gateway::MESSAGE_PREFIX;
+
 use super::{BreakGlassError, CredentialError, GatewayCredential, Login, Origin, Proof};
 use crate::cluster::Cluster;
 use crate::policy::authorize::DenyReason;
@@ -65,7 +67,7 @@ impl AccessDenied {
 
     /// The reason without the program's name, which revocations include for the API server's messages.
     pub fn message(&self) -> String {
-        self.to_string().trim_start_matches("Gatepass: ").to_owned()
+        self.to_string().trim_start_matches(MESSAGE_PREFIX).to_owned()
     }
 
     /// The kind of reason, for audit records and metrics.
