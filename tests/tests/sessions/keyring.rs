@@ -495,7 +495,9 @@ fn recovers_from_corrupt_entries() {
     let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
     whoami(&alice);
     let another_version = json!({"version": 2, "certificate": "-", "key": "-"}).to_string();
-    let oversized = "x".repeat(20_000);
+    // Other users may keep only 20,000 bytes in the kernel keyring in all.
+    let is_root = rustix::process::geteuid().is_root();
+    let oversized = "x".repeat(if is_root { 20_000 } else { 8_000 });
     let mut logins = 1;
     for junk in [
         "\0",

@@ -354,18 +354,22 @@ fn reports_remaining_access_at_unreachable_issuer() {
 #[cfg(target_os = "linux")]
 #[test]
 fn writes_trusted_issuers_once() {
-    let bytes_written = || {
-        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
-        let written = counters.lines().find_map(|line| line.strip_prefix("wchar: "));
-        written.unwrap().parse::<u64>().unwrap()
-    };
+    use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+
     let home = Home::new();
     for number in 0..20 {
         let url = format!("{IDP}/{number}");
         home.trust(&number.to_string(), &url, None, Some(String::new()));
     }
-    let file = home.machine.paths.state_dir().join("accepted.json");
-    let before = bytes_written();
+    // Each write renames a temporary file. The kernel merges equal events in a row, so watch both ends of a rename.
+    let watch = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).unwrap();
+    inotify::add_watch(&watch, home.machine.paths.state_dir(), WatchFlags::MOVE).unwrap();
     home.logout().0.unwrap();
-    assert!(bytes_written() - before < 2 * file.metadata().unwrap().len());
+    let mut buffer = [std::mem::MaybeUninit::uninit(); 4096];
+    let mut events = inotify::Reader::new(watch, &mut buffer);
+    let mut writes = 0;
+    while let Ok(event) = events.next() {
+        writes += usize::from(event.file_name() == Some(c"accepted.json"));
+    }
+    assert_eq!(writes, 1);
 }
