@@ -2,6 +2,7 @@
 //! kubectl, because Go programs ignore the fake clock.
 
 use e2e::client::machine::{Browser, Machine};
+use e2e::net::pki::Identity;
 use e2e::system::clock::Clock;
 use e2e::system::paths::unix_time;
 use e2e::system::process::until;
@@ -56,6 +57,21 @@ fn get_checked_credential(world: &World, alice: &Machine, offset: i64) -> (Value
     (status["clientCertificateData"].clone(), run.stderr)
 }
 
+/// Presents Alice's certificate to the API server. Her own kubectl is unsuitable: by its real clock the credential may have expired, so it
+/// would run the plugin again and again, as it otherwise does only after a 401.
+fn assert_is_accepted(world: &World, alice: &Machine) {
+    let status = &alice.get_credential(&world.issuer).expect_ok().json()["status"];
+    let pem = |name: &str| status[name].as_str().expect("PEM").to_owned();
+    let kubeconfig = world.cluster.kubeconfig_for(&Identity {
+        certificate: pem("clientCertificateData"),
+        key: pem("clientKeyData"),
+        pin: String::new(),
+    });
+    let whoami = ["auth", "whoami", "-o", "jsonpath={.status.userInfo.username}"];
+    let output = world.cluster.kubectl(&kubeconfig, &whoami);
+    assert_eq!(output.stdout, b"alice", "{output:?}");
+}
+
 /// Converts an RFC 3339 time to Unix seconds.
 fn unix_seconds(alice: &Machine, time: &str) -> i64 {
     let date = alice
@@ -72,13 +88,7 @@ fn assert_works_with_skew(name: &'static str, offset: i64, direction: &str) {
     assert!(reports_skew(&run.stderr, direction), "{}", run.stderr);
     let (first_certificate, stderr) = get_checked_credential(&world, &alice, offset);
     assert_eq!(stderr, "", "the skew is reported only once");
-    assert_eq!(
-        alice
-            .kubectl(&["auth", "whoami", "-o", "json"])
-            .expect_ok()
-            .json()["status"]["userInfo"]["username"],
-        "alice"
-    );
+    assert_is_accepted(&world, &alice);
     assert_eq!(world.issuer.issued_count(), 1, "the certificate is reused");
 
     // Correct the clock, skew it in the other direction, and correct it again.
@@ -94,7 +104,7 @@ fn assert_works_with_skew(name: &'static str, offset: i64, direction: &str) {
         if offset != 0 {
             assert!(reports_skew(&stderr, direction), "{stderr}");
         }
-        assert_eq!(alice.whoami()["username"], "alice");
+        assert_is_accepted(&world, &alice);
     }
     assert_eq!(
         (alice.opened_urls().len(), world.idp.stats().logins()),
