@@ -10,6 +10,19 @@ use tokio::runtime::Runtime;
 
 use crate::system::process::HANG_TIMEOUT;
 
+/// Waits until the gateway closes a watch, by aborting it or with a last event. Panics if the API server ends the watch instead.
+pub fn wait_until_closed(watch: Response) {
+    let body = runtime().block_on(async { tokio::time::timeout(HANG_TIMEOUT, watch.bytes()).await });
+    if let Ok(body) = body.expect("the watch is closed before the timeout") {
+        let body = String::from_utf8_lossy(&body);
+        let last_event = body.lines().last().unwrap_or_default();
+        assert!(
+            last_event.contains(r#""ERROR""#) && last_event.contains("Gatepass: "),
+            "{body}"
+        );
+    }
+}
+
 /// A fully read response.
 #[derive(Clone, Debug)]
 pub struct HttpResponse {

@@ -4,13 +4,12 @@ mod commands;
 
 use std::fs::{self, File};
 use std::process::Command;
-use std::time::Duration;
 
 use e2e::idp::Idp;
 use e2e::issuer::findings::findings_for;
 use e2e::issuer::{Issuer, IssuerSetup};
 use e2e::kubernetes::cluster::Cluster;
-use e2e::net::http::{Http, HttpResponse, runtime};
+use e2e::net::http::{Http, HttpResponse, wait_until_closed};
 use e2e::system::paths::{node_program, root, unix_time};
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
@@ -23,7 +22,6 @@ use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("break_glass_gateway");
 const SECRETS_PATH: &str = "/api/v1/namespaces/default/secrets";
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Creates a kit and configures the gateway to trust only that kit.
 fn trust_new_kit(issuer: &Issuer) -> Quorum {
@@ -97,14 +95,6 @@ fn post_evidence(http: &Http, url: &str, evidence: &str) -> u16 {
         evidence.into(),
     );
     response.expect("the gateway responds").status
-}
-
-/// Waits until the gateway closes the watch's connection. Panics if the response completes normally, because that means that the
-/// API server ended the watch.
-fn wait_until_closed(watch: Response) {
-    let body = runtime().block_on(async { tokio::time::timeout(TIMEOUT, watch.bytes()).await });
-    body.expect("the watch is closed before the timeout")
-        .expect_err("the gateway closed the connection");
 }
 
 #[test]

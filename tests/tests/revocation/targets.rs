@@ -6,10 +6,10 @@ use std::process::Command;
 
 use e2e::client::machine::{Machine, kubeconfig};
 use e2e::issuer::Issuer;
-use e2e::net::http::{Http, HttpResponse, runtime};
+use e2e::net::http::{Http, HttpResponse, runtime, wait_until_closed};
 use e2e::operator::Operator;
 use e2e::system::paths::{asset, unix_time};
-use e2e::system::process::{HANG_TIMEOUT, until, write_secret};
+use e2e::system::process::{until, write_secret};
 use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
 use fakes::quorum::Quorum;
@@ -258,8 +258,7 @@ fn successful_revoke_ends_exactly_the_described_credentials() {
             let is_described = described.split(' ').any(|kind| kind == client.kind);
             assert_eq!(client.has_access(), !is_described, "{flags:?}: {}", client.kind);
             if is_described {
-                let body = runtime().block_on(tokio::time::timeout(HANG_TIMEOUT, watch.bytes()));
-                body.expect("the watch ends").expect_err("the gateway closed it");
+                wait_until_closed(watch);
             }
         }
         let undo = revoked
