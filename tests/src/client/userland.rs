@@ -1,12 +1,14 @@
 //! Another Linux system on this kernel: a root directory from `tests/setup`, in which the packages of a release are installed.
 
-use std::fs;
+use std::fs::{self, Permissions};
 use std::io::{BufRead as _, BufReader};
 use std::net::{Ipv4Addr, TcpStream};
-use std::os::unix::fs::chown;
+use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
+
+use tempfile::TempDir;
 
 use crate::net::addresses::API_SERVER_HOST;
 use crate::net::pki::TestCa;
@@ -38,7 +40,7 @@ root=${0%/*}/root id=$1
 shift
 mount --rbind /dev "$root/dev"
 mount --rbind /proc "$root/proc"
-mount --bind "$root/tmp" "$root/dev/shm"
+[ -z "$SHM_DIR" ] || mount --bind "$SHM_DIR" "$root/dev/shm"
 [ -z "$BUS_DIR" ] || mount --bind "$BUS_DIR" "$root/run/user"
 [ -z "$SHARED_DIR" ] || mount --bind "$SHARED_DIR" "$root$SHARED_DIR"
 exec unshare --root="$root" --wd="${USER_HOME:-/}" --setgid="$id" --setuid="$id" "$@"
@@ -68,6 +70,8 @@ pub struct Userland {
     /// The user's home directory, as seen from inside.
     home: String,
     keyring: Option<DesktopKeyring>,
+    /// The user's `/dev/shm`. The plugin needs it in memory when the kernel keyring, which all systems share, is full.
+    shm: TempDir,
 }
 
 impl Userland {
@@ -110,7 +114,10 @@ impl Userland {
         if let Some(nsswitch) = nsswitch {
             fs::write(dir.join("root/etc/nsswitch.conf"), nsswitch).expect("the test directory is writable");
         }
+        let shm = TempDir::new_in("/dev/shm").expect("Linux has /dev/shm");
+        fs::set_permissions(shm.path(), Permissions::from_mode(0o1777)).expect("the test owns the directory");
         Self {
+            shm,
             dir: dir.to_owned(),
             home,
             keyring: matches!(system, System::Debian13Desktop).then(|| DesktopKeyring::start(dir)),
@@ -123,6 +130,7 @@ impl Userland {
         command.arg(USER_ID.to_string()).args(args).env_clear();
         command.env("PATH", "/usr/local/bin:/usr/bin:/bin");
         command.env("HOME", &self.home).env("USER_HOME", &self.home);
+        command.env("SHM_DIR", self.shm.path());
         if let Some(keyring) = &self.keyring {
             command.env("BUS_DIR", &keyring.bus_dir);
             command.env("DBUS_SESSION_BUS_ADDRESS", "unix:path=/run/user/bus");
