@@ -7,6 +7,7 @@
 use serde_json::{Value, json};
 
 pub use super::reported::{MAX_SPREAD, ReportedAccount};
+use super::status::Account;
 use super::verdict::{Report, Verdict};
 use super::{Revocation, RevocationSpec};
 
@@ -33,10 +34,9 @@ impl Spread {
             clusters.flat_map(|(name, report)| report.accounts.iter().map(move |account| (name, account)));
         let mut reports = Vec::<(String, ReportedAccount)>::new();
         for (source, account) in given.chain(found).filter(|_| spec.blocks_username()) {
-            if !reports
-                .iter()
-                .any(|(_, other)| other.account().is_same_user(account))
-            {
+            // An equal subject is not enough, or a cluster could displace another's report by adding a wrong UID to that subject.
+            let is_equal = |other: &Account| other.provider == account.provider && other.uid == account.uid;
+            if !reports.iter().any(|(_, other)| is_equal(other.account())) {
                 reports.push((source.into(), ReportedAccount::new(account)));
             }
         }
@@ -89,7 +89,6 @@ pub fn to_object(revocation: &Revocation, accounts: &[ReportedAccount]) -> Value
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::revocation::status::Account;
 
     fn account(text: &str) -> Account {
         text.parse::<ReportedAccount>().unwrap().account().clone()
@@ -136,6 +135,12 @@ mod tests {
             let report = report(reason, &[account(known)]);
             assert_eq!(spread.is_needed(&report), Ok(is_needed), "{known}");
         }
+    }
+
+    #[test]
+    fn wrong_report_displaces_no_other() {
+        let accounts = ["bob,wrong,1", "bob,p,operator", "bob,p,1"].map(account);
+        assert_eq!(spread(&accounts).reports.len(), 3);
     }
 
     #[test]

@@ -375,6 +375,16 @@ fn account_uid_is_spared_only_at_another_known_provider() {
 }
 
 #[test]
+fn account_subject_is_blocked_whatever_provider_was_reported() {
+    let view = block_with_account(&block("old-name"), ID, "another-uid");
+    let login = LoginSession {
+        provider: Some("https://other"),
+        ..LOGIN
+    };
+    assert!(view.denies(&principal(Some(login)), NOW).is_some());
+}
+
+#[test]
 fn account_with_empty_uid_blocks_no_bystander() {
     let without_uid = Principal {
         uid: "",

@@ -18,8 +18,8 @@ const MIN_EXPIRY_TOLERANCE: Duration = Duration::from_mins(10);
 pub struct RevocationView {
     /// Indexed by the target's kind, then by its value. Several revocations may have the same target.
     rules: BTreeMap<Kind, BTreeMap<Box<str>, Vec<Rule>>>,
-    /// By a revocation's name, its `loggedInBefore` and the accounts that it extends to. Each of their IDs has a rule of the kind
-    /// [`Kind::Uid`].
+    /// By a revocation's name, its `loggedInBefore` and the accounts that it extends to. Each has rules of the kinds
+    /// [`Kind::Subject`] and [`Kind::Uid`].
     accounts: HashMap<Box<str>, (Timestamp, Vec<Account>)>,
     count: usize,
 }
@@ -175,6 +175,12 @@ impl RevocationView {
         self.add_rule(kind, key, Rule::new(name, revocation));
         self.count += 1;
         for account in revocation.accounts {
+            // A subject ID includes its provider, so it applies even if another cluster has reported a wrong provider with it.
+            self.add_rule(
+                Kind::Subject,
+                account.subject_id.as_str().into(),
+                Rule::new(name, revocation),
+            );
             // An empty UID would match every user who has none.
             for id in ids_of(account).filter(|id| Target::Uid((*id).into()).check().is_ok()) {
                 let rule = Rule {
@@ -200,6 +206,7 @@ impl RevocationView {
         let (_, accounts) = self.accounts.remove(name).unwrap_or_default();
         for id in accounts.iter().flat_map(ids_of) {
             self.remove_rules(Kind::Uid, id, name);
+            self.remove_rules(Kind::Subject, id, name);
         }
     }
 
@@ -251,7 +258,7 @@ impl RevocationView {
     ) -> Vec<Account> {
         let (kind, key) = index_key(&revocation.spec.target);
         self.unexpired_rules(kind, &key, now)
-            .filter(|rule| *rule.name != *name && rule.provider.is_none())
+            .filter(|rule| *rule.name != *name && rule.provider.is_none() && kind != Kind::Subject)
             .filter_map(|rule| self.accounts.get(&rule.name))
             .filter(|(time, _)| *time <= revocation.logged_in_before)
             .flat_map(|(_, accounts)| accounts.clone())
