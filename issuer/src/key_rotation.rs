@@ -137,7 +137,10 @@ impl Installation {
                     // Record first: if this process ends in between, the replicas find dropped keys and replace them.
                     self.record.add_keys(&Entries::of(&snapshot.secret), now)?;
                     // A record that cannot be written must not keep stolen keys in use. The command tries again, and then reports it.
-                    self.record.publish().await.ok();
+                    // After five seconds, this pod's replica would take the unchanged Secret for a write-back.
+                    tokio::time::timeout(Duration::from_secs(2), self.record.publish())
+                        .await
+                        .ok();
                     Keys::replace_all(new.clone())
                 }
                 Step::Trust { .. } | Step::Sign { .. } => return Ok(snapshot.keys.newest().clone()),
