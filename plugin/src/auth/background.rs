@@ -79,6 +79,8 @@ pub fn state(store: &Store, entry: &Entry<'_>) -> Option<Record> {
 pub struct Role<'a> {
     ctx: &'a AuthContext<'a>,
     lock: Option<(LockKind, LockGuard)>,
+    /// Until this process has written the record, as on a full disk, another PID in it is a predecessor's.
+    has_recorded: bool,
 }
 
 impl<'a> Role<'a> {
@@ -93,6 +95,7 @@ impl<'a> Role<'a> {
         Some(Self {
             ctx,
             lock: Some((kind, guard)),
+            has_recorded: false,
         })
     }
 
@@ -106,7 +109,8 @@ impl<'a> Role<'a> {
         };
         let recorded = read_record(store, &entry);
         let held = self.lock.as_ref().map(|(kind, _)| *kind);
-        if held != Some(LockKind::Background)
+        if self.has_recorded
+            && held != Some(LockKind::Background)
             && recorded.as_ref().is_some_and(|other| other.pid != record.pid)
         {
             return ControlFlow::Break(());
@@ -116,6 +120,8 @@ impl<'a> Role<'a> {
                 records(store).update(|records| records.insert(entry.key(&store.metadata_dir()), record))
         {
             tracing::info!(%error, "cannot record the state of the background renewal");
+        } else {
+            self.has_recorded = true;
         }
         let kind = if progress.failure.is_some() {
             LockKind::Retry
