@@ -89,7 +89,7 @@ const NO_PROMPTS: Terminal = Terminal {
 /// Serves the requests of one host.
 struct Forwarder<'a> {
     host: String,
-    /// The host and the kind of access, because a delegation cannot renew a full credential or be renewed by one.
+    /// The host and the kind of access, because a connection must not keep streams open that have other permissions than its own.
     lease_name: String,
     paths: &'a Paths,
     clock: &'a dyn Clock,
@@ -147,8 +147,10 @@ pub fn ssh(command: &SshArgs, env: &Environment, paths: &Paths, clock: &dyn Cloc
                 ..AllowedIssuer::default()
             })
         });
+        let mut namespaces = command.delegation.namespace.clone();
+        namespaces.sort();
         let forwarder = Forwarder {
-            lease_name: format!("{host} read={}", command.delegation.read),
+            lease_name: format!("{host} read={} {}", command.delegation.read, namespaces.join(",")),
             host,
             paths,
             clock,
