@@ -299,6 +299,7 @@ fn unrevoke_deletes_by_name_or_target() {
         last_kubectl_call(&["unrevoke", "--", "-x"]),
         [&delete_args[..], &["-x"]].concat()
     );
+    assert!(home.kubectl_calls().concat().contains(&"-x-accounts".to_owned()));
     let run = home.run(&["unrevoke", "--user=carol"]);
     assert_eq!(run.code, Some(1));
     assert!(

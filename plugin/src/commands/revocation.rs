@@ -210,7 +210,21 @@ fn settled_statuses(connection: &ConnectionArgs, names: &[&str]) -> Vec<Status> 
 pub fn unrevoke(command: &UnrevokeArgs) -> Result<(), Error> {
     let names = match command.names.as_slice() {
         [] => find_revocation_names(&targets(&command.target)?, &command.connection)?,
-        names => names.to_vec(),
+        names => {
+            // A block in several clusters may have left a second revocation here, which would keep the user out.
+            let mut delete = kubectl(
+                &command.connection,
+                &["delete", RESOURCE, "--ignore-not-found", "--"],
+            );
+            run_kubectl(
+                delete.args(
+                    names
+                        .iter()
+                        .map(|name| gatepass_api::revocation::spread::companion_name(name)),
+                ),
+            )?;
+            names.to_vec()
+        }
     };
     let mut delete = kubectl(&command.connection, &["delete", RESOURCE, "--"]);
     run_kubectl(delete.args(names))?;
