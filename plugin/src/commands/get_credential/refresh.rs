@@ -20,7 +20,7 @@ pub(super) enum Refreshed<'a> {
     LoginNeeded(LoginNeed<'a>),
 }
 
-/// `fallback` is the cached credential, if it is still valid.
+/// On first use, this also asks the user to trust the issuer. `fallback` is the cached credential, if it is still valid.
 pub(super) async fn credential<'a>(
     ctx: &AuthContext<'a>,
     fallback: Option<Credential>,
