@@ -17,7 +17,7 @@ use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE32_NOPAD;
 use gatepass_api::revocation::{
     Revocation, RevocationSpec, Subject, Target,
-    spread::to_object,
+    spread::{companion_name, to_object},
     status::Status,
     verdict::{AccountReport, CONFIRMATION_TIMEOUT, Report, SETTLE_TIME, Verdict},
 };
@@ -216,13 +216,7 @@ pub fn unrevoke(command: &UnrevokeArgs) -> Result<(), Error> {
                 &command.connection,
                 &["delete", RESOURCE, "--ignore-not-found", "--"],
             );
-            run_kubectl(
-                delete.args(
-                    names
-                        .iter()
-                        .map(|name| gatepass_api::revocation::spread::companion_name(name)),
-                ),
-            )?;
+            run_kubectl(delete.args(names.iter().map(|name| companion_name(name))))?;
             names.to_vec()
         }
     };

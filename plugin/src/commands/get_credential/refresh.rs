@@ -1,4 +1,4 @@
-//! Obtains a new credential without user interaction, or decides that the user must log in.
+//! Obtains a new credential without a login, or decides that the user must log in.
 
 use crate::{
     auth::{
