@@ -217,6 +217,7 @@ impl Request {
                 format!("{} in total:\n{}", issuers.len(), issuers.join("\n")),
             ),
         };
+        let backdate = BACKDATE.whole_minutes();
         match &self.terms.ask {
             RequestKind::Certificate { reason, seconds, .. } => vec![
                 ("who", format!("{requester} (not verified: confirm by voice)")),
@@ -228,11 +229,14 @@ impl Request {
                 (
                     "for",
                     format!(
-                        "{} minutes, until {} UTC\n(and the {} minutes before the request, for slow clocks)",
-                        i64::from(seconds.div_ceil(60)) - BACKDATE.whole_minutes(),
-                        format_time(self.expiry(*seconds)),
-                        BACKDATE.whole_minutes()
+                        "{} minutes, until {} UTC",
+                        i64::from(seconds.div_ceil(60)) - backdate,
+                        format_time(self.expiry(*seconds))
                     ),
+                ),
+                (
+                    "",
+                    format!("(and the {backdate} minutes before the request, for slow clocks)"),
                 ),
             ],
             RequestKind::Drill {} => {
