@@ -115,6 +115,16 @@ impl<'a> Role<'a> {
         {
             return ControlFlow::Break(());
         }
+        // The lock changes first, so that a command that follows a reported failure always starts a successor.
+        let kind = if progress.failure.is_some() {
+            LockKind::Retry
+        } else {
+            LockKind::Background
+        };
+        if held != Some(kind) {
+            let guard = self.ctx.locks().try_acquire(&entry, kind);
+            self.lock = guard.map(|guard| (kind, guard));
+        }
         if recorded.as_ref() != Some(&record)
             && let Err(error) =
                 records(store).update(|records| records.insert(entry.key(&store.metadata_dir()), record))
@@ -122,18 +132,6 @@ impl<'a> Role<'a> {
             tracing::info!(%error, "cannot record the state of the background renewal");
         } else {
             self.has_recorded = true;
-        }
-        let kind = if progress.failure.is_some() {
-            LockKind::Retry
-        } else {
-            LockKind::Background
-        };
-        if held != Some(kind) {
-            self.lock = self
-                .ctx
-                .locks()
-                .try_acquire(&entry, kind)
-                .map(|guard| (kind, guard));
         }
         ControlFlow::Continue(())
     }

@@ -135,6 +135,23 @@ fn background_process_runs_from_login_to_logout() {
 }
 
 #[test]
+fn background_process_outlives_the_terminal() {
+    let world = World::with_setup(&DIRS, "hangup", require_renewal);
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+    kill(background_process(&alice));
+    // The plugin leads the terminal's session, so its exit sends SIGHUP to every process that has not left its process group yet.
+    alice
+        .start(
+            "kubectl-gatepass",
+            &["get-credential", "--issuer", &world.issuer.url],
+        )
+        .finish(&alice)
+        .expect_ok();
+    background_process(&alice);
+}
+
+#[test]
 fn next_command_replaces_failing_process() {
     let mut world = World::with_setup(&DIRS, "handover", |setup| {
         setup.edit(|config| {

@@ -128,16 +128,24 @@ pub fn launch_browser(program: &str, arguments: &[String], url: &str, timeout: D
 }
 
 /// Runs the plugin again in the background, without this process's stdin, stdout and stderr: kubectl waits until every process has closed
-/// the plugin's output. The new process must call [`detach`].
+/// the plugin's output. Waits until the new process has called [`detach`], because until then, Ctrl-C or a terminal that closes with kubectl
+/// would end it.
 pub fn spawn_detached(arguments: &[String]) -> io::Result<()> {
+    const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
     let mut command = Command::new(current_exe()?);
     command
         .args(arguments)
         .stdin(Stdio::null())
-        .stdout(Stdio::null())
+        .stdout(Stdio::piped())
         .stderr(Stdio::null());
     let mut child = command.spawn()?;
-    thread::spawn(move || child.wait());
+    let mut stdout = child.stdout.take().expect("stdout is a pipe");
+    let (sender, detached) = mpsc::channel();
+    thread::spawn(move || {
+        let _ = sender.send(stdout.read_exact(&mut [0]));
+        child.wait()
+    });
+    let _ = detached.recv_timeout(DETACH_TIMEOUT);
     Ok(())
 }
 
@@ -146,6 +154,8 @@ pub fn spawn_detached(arguments: &[String]) -> io::Result<()> {
 pub fn detach() {
     // This fails only if a user has run the command in a shell, where it may as well stay.
     let _ = process::setsid();
+    // Tell `spawn_detached`.
+    let _ = rustix::io::write(io::stdout(), b"\n");
     let entries = fs::read_dir("/dev/fd").into_iter().flatten().flatten();
     let descriptors: Vec<i32> = entries
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
