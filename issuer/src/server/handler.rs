@@ -5,10 +5,10 @@ use std::future::pending;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use axum::Router;
-use axum::http::header::{CACHE_CONTROL, CONNECTION, COOKIE};
+use axum::http::header::{CACHE_CONTROL, CONNECTION, COOKIE, DATE};
 use axum::http::{HeaderValue, Request, StatusCode, Version};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
@@ -155,8 +155,14 @@ async fn handshake(
     Some((Box::new(stream), peer))
 }
 
-/// Forbids caching an error. kubectl stores any response to a discovery request, and replays it while its own clock is behind the `Date`.
-fn uncached(mut response: Response) -> Response {
+/// Adds the headers that every response needs, whichever route it comes from.
+fn finish(mut response: Response) -> Response {
+    // Break-glass reads this clock. hyper would repeat its last `Date` until a clock that was set back has caught up.
+    response.headers_mut().entry(DATE).or_insert_with(|| {
+        let date = httpdate::fmt_http_date(SystemTime::now());
+        date.try_into().expect("a date is ASCII")
+    });
+    // kubectl stores any response to a discovery request, and replays it while its own clock is behind the `Date`.
     if response.status().as_u16() >= 400 {
         let no_store = HeaderValue::from_static("no-store");
         response.headers_mut().insert(CACHE_CONTROL, no_store);
@@ -247,7 +253,7 @@ impl ActiveConnection {
         // HTTP/2 does not limit the number of headers, and each one uses more memory than its size on the wire.
         let cookie_count = request.headers().get_all(COOKIE).iter().take(MAX_COOKIES).count();
         if request.headers().len() > MAX_HEADER_COUNT + cookie_count {
-            return Ok(uncached(
+            return Ok(finish(
                 StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE.into_response(),
             ));
         }
@@ -269,7 +275,7 @@ impl ActiveConnection {
                 .headers_mut()
                 .insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        Ok(uncached(response))
+        Ok(finish(response))
     }
 
     /// Returns the address of the request's client. Uses the current list of trusted proxies, because a proxy's connection can stay open

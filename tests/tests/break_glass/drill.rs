@@ -161,7 +161,7 @@ fn one_wrong_clock_fails_only_its_cluster() {
     opt_in(&eu, &quorum);
     opt_in(&us, &quorum);
     let alice = quorum.participant("alice");
-    for offset in [HOUR, 24 * HOUR] {
+    for offset in [HOUR, 24 * HOUR, -HOUR] {
         clock.set(offset);
         let drill = quorum
             .run_ceremony(&["drill", "--all-contexts"])
