@@ -116,17 +116,11 @@ impl KeySecret {
 
     /// Polls the Secret and keeps the local copy up to date.
     pub(crate) async fn sync_forever(self) {
-        let mut is_error_logged = false;
-        loop {
-            sleep(POLL_INTERVAL).await;
-            let result = self.sync().await.and(self.record.publish().await);
-            if let Err(error) = &result
-                && !is_error_logged
-            {
-                tracing::warn!(%error, "failed to sync the keys; retrying");
-            }
-            is_error_logged = result.is_err();
-        }
+        // Poll separately, so that a write to the record that hangs does not delay the keys.
+        tokio::join!(
+            poll_forever(|| self.sync()),
+            poll_forever(|| self.record.publish())
+        );
     }
 
     /// Polls until the Secret and the local copy are equal. Returns whether the installation is new.
@@ -190,6 +184,20 @@ impl KeySecret {
         }
         secret.data = Some(entries.0);
         Ok(replace(&self.secrets, &secret).await?)
+    }
+}
+
+async fn poll_forever<T, F: Future<Output = Result<T, SecretError>>>(poll: impl Fn() -> F) {
+    let mut is_error_logged = false;
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let result = poll().await;
+        if let Err(error) = &result
+            && !is_error_logged
+        {
+            tracing::warn!(%error, "failed to sync the keys; retrying");
+        }
+        is_error_logged = result.is_err();
     }
 }
 

@@ -240,7 +240,8 @@ impl FakeApiServer {
                 if is_slow {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
-                if head.method == "POST" {
+                // Server-side apply creates objects too.
+                if head.method == "POST" || head.method == "PATCH" && query.contains("fieldManager") {
                     let gate = Arc::clone(&server.state().create_gate);
                     drop(gate.lock().await);
                 }

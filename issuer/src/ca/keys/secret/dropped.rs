@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::{fs, io};
 
 use gatepass_core::timestamp::Timestamp;
@@ -44,6 +45,7 @@ pub(crate) struct Record {
     config_maps: Api<ConfigMap>,
     name: String,
     directory: PathBuf,
+    permission_warning: Once,
 }
 
 impl Record {
@@ -52,6 +54,7 @@ impl Record {
             config_maps: Api::default_namespaced(client),
             name: format!("{secret_name}-dropped"),
             directory,
+            permission_warning: Once::new(),
         }
     }
 
@@ -59,7 +62,15 @@ impl Record {
     pub(super) async fn load(&self) -> Result<DroppedKeys, SecretError> {
         match self.fetch().await {
             // The Role of an earlier chart lacks this permission, and the issuer must still start with it.
-            Err(kube::Error::Api(status)) if status.code == 403 => self.merge([]),
+            Err(kube::Error::Api(status)) if status.code == 403 => {
+                self.permission_warning.call_once(|| {
+                    tracing::warn!(
+                        config_map = self.name,
+                        "the issuer may not read its record of dropped keys, so a new pod would accept them; apply the current chart's Role"
+                    );
+                });
+                self.merge([])
+            }
             result => self.merge(result?),
         }
     }

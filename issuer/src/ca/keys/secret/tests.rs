@@ -411,6 +411,25 @@ async fn running_replica_restores_a_deleted_record() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn hanging_write_to_the_record_does_not_delay_keys() {
+    let (cluster, replica, old) = Cluster::running().await;
+    let gate = Arc::clone(&cluster.0.state().create_gate);
+    let _hang = gate.lock().await;
+    replica.secret.record.add_write_back("pipeline", NOW).unwrap();
+    let new = old.with_keys(&Keys::replace_all(new_keys()));
+    let replace_keys = async {
+        sleep(POLL_INTERVAL * 2).await;
+        cluster.store(&new);
+        sleep(POLL_INTERVAL * 2).await;
+    };
+    tokio::select! {
+        () = replica.secret.sync_forever() => {}
+        () = replace_keys => {}
+    }
+    assert!(Entries::read(replica.directory.path()).unwrap() == new);
+}
+
+#[tokio::test(start_paused = true)]
 async fn copies_nothing_while_the_record_is_unavailable() {
     let (cluster, _, _) = Cluster::running().await;
     cluster.0.state().failures.insert(RECORD, 500);
