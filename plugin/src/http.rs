@@ -254,12 +254,21 @@ pub fn probe(issuer: &str, route: Option<&Route>, trust: Trust<'_>) -> Result<Pr
 ///
 /// The kubeconfig may be untrusted. Only requests to the issuer take this route, and the issuer's certificate is still verified against
 /// its own host name and the pinned CA, so no intermediary can read them.
-#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub struct Route {
     /// `server` in the kubeconfig.
     pub server: Url,
     /// `proxy-url` in the kubeconfig.
     pub proxy: Option<String>,
+}
+
+/// Omits the proxy, whose URL may contain a password.
+impl std::fmt::Debug for Route {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Route")
+            .field("server", &self.server.as_str())
+            .finish_non_exhaustive()
+    }
 }
 
 impl Route {
