@@ -179,17 +179,21 @@ impl GatewayFixture {
 }
 
 #[tokio::test]
-async fn only_short_requests_hold_dedicated_slots() {
+async fn requests_and_streams_have_separate_dedicated_connections() {
     let fixture = GatewayFixture::new().await;
-    let free_slots = || fixture.gateway.dedicated_slots.available_permits();
+    let gateway = &fixture.gateway;
+    let free = || {
+        [&gateway.dedicated_requests, &gateway.dedicated_streams].map(|permits| permits.available_permits())
+    };
     let list = fixture.start_request(Request::get("/api/v1/pods"), &[]).await;
-    assert_eq!(free_slots(), 63);
-    list.into_body().collect().await.unwrap();
-    assert_eq!(free_slots(), 64);
+    assert_eq!(free(), [63, 32]);
     let watch = fixture
         .start_request(Request::get("/api/v1/pods?watch=1"), &[])
         .await;
-    assert_eq!((watch.status(), free_slots()), (StatusCode::OK, 64));
+    assert_eq!(free(), [63, 31]);
+    list.into_body().collect().await.unwrap();
+    drop(watch);
+    assert_eq!(free(), [64, 32]);
 }
 
 #[tokio::test]
