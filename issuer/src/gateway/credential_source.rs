@@ -1,10 +1,11 @@
 //! Reads a request's credential from its `Authorization` header, client certificate or cookie. Credentials for browsers are valid only in a
 //! cookie, and no other credential is valid in a cookie.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::http::header::AUTHORIZATION;
-use axum::http::{Extensions, HeaderMap};
+use axum::http::{Extensions, HeaderMap, HeaderValue};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::flows::credential::{GatewayCredential, Proof};
 use gatepass_core::timestamp::Timestamp;
@@ -43,8 +44,10 @@ impl CredentialSource {
                 .ok_or_else(|| Rejection::unauthorized("you are not logged in"));
         }
         // An invalid token is refused even if the certificate is valid: the client may have meant another identity or a narrower scope.
-        let header = headers.get(AUTHORIZATION);
-        let header = header.map(|value| String::from_utf8_lossy(value.as_bytes()));
+        // The lossy conversion is slow, and tokens are long.
+        let header = headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
+        let header = header
+            .map(|bytes| str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::from));
         let credential = connection.credential(cluster, header.as_deref().and_then(parse_bearer));
         let credential = credential.map_err(Rejection::unauthorized)?;
         credential

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use axum::http::HeaderMap;
 use axum::http::header::{
-    CONNECTION, COOKIE, HeaderName, HeaderValue, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, TE, TRAILER,
-    TRANSFER_ENCODING, UPGRADE, WARNING,
+    CONNECTION, COOKIE, DATE, HeaderName, HeaderValue, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, TE,
+    TRAILER, TRANSFER_ENCODING, UPGRADE, WARNING,
 };
 use data_encoding::BASE64;
 use gatepass_api::gateway::SUDO_COMMAND;
@@ -23,6 +23,7 @@ use super::rejection::Rejection;
 pub(super) const USER: HeaderName = HeaderName::from_static("impersonate-user");
 pub(super) const GROUP: HeaderName = HeaderName::from_static("impersonate-group");
 pub(super) const UID: HeaderName = HeaderName::from_static("impersonate-uid");
+pub(super) const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 pub(super) const IMPERSONATE_PREFIX: &str = "impersonate-";
 /// Key in the user's `extra` that names the real user behind `--as`.
 const EXTRA_IMPERSONATOR: &str = "gatepass.dev/impersonator";
@@ -58,6 +59,8 @@ const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 /// Removes the headers that must not be forwarded, and adds the impersonation headers and the client's address.
 pub(super) fn rewrite(headers: &mut HeaderMap, identity: HeaderMap, remote: SocketAddr) {
     filter_request(headers);
+    // Grow only once. The address, `Host` and the issuer's token are added too.
+    headers.reserve(identity.len() + 3);
     // For the API server's audit log.
     let address = HeaderValue::from_str(&remote.ip().to_string());
     headers.insert("x-forwarded-for", address.expect("an IP address is ASCII"));
@@ -146,6 +149,12 @@ fn filter_request(headers: &mut HeaderMap) {
 pub(super) fn filter_response(headers: &mut HeaderMap) {
     for name in &HOP_BY_HOP {
         headers.remove(name);
+    }
+    // These values do not repeat for long. Keep them out of HTTP/2's compression table, which is searched for every response.
+    for name in [AUDIT_ID, DATE] {
+        if let Some(value) = headers.get_mut(name) {
+            value.set_sensitive(true);
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use axum::extract::Request;
 use axum::http::header::UPGRADE;
-use axum::http::{HeaderMap, HeaderName, Method, Response, StatusCode};
+use axum::http::{HeaderMap, Method, Response, StatusCode};
 use data_encoding::HEXLOWER;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::encoding::escape::sanitize;
@@ -15,6 +15,7 @@ use gatepass_core::shell::exit::ExitStatusReader;
 use gatepass_core::shell::target::Target;
 
 use super::Gateway;
+use super::headers::AUDIT_ID;
 use super::registry::Registration;
 use crate::app::App;
 use crate::recordings::storage::RecordingId;
@@ -25,7 +26,6 @@ use crate::telemetry::audit::{AuthMethod, Closed, Event, GatewayDetails, Gateway
 pub(super) const MAX_PATH_LEN: usize = 1024;
 /// Maximum recorded length of a command, in bytes. Container runtimes split log lines at 16 KiB.
 const MAX_COMMAND_LEN: usize = 8 * 1024;
-const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 
 /// An open request. Dropping it updates the metrics and writes the audit record, however the request ends.
 pub(super) struct OpenRequest {

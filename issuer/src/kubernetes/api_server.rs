@@ -1,7 +1,7 @@
 //! Connections to the API server, for the gateway and for the issuer's own requests.
 //!
-//! Watches, followed logs and bursts of reads share a few HTTP/2 connections: see [`multiplex`]. Every other request has exclusive use
-//! of a pooled HTTP/1.1 connection. HTTP/2 cannot carry an upgraded connection such as a shell, and a write cannot be retried if a
+//! A request has exclusive use of a pooled HTTP/1.1 connection. Reads that the gateway marks, because too many are open, share a few HTTP/2
+//! connections instead: see [`multiplex`]. HTTP/2 cannot carry an upgraded connection such as a shell, and a write cannot be retried if a
 //! shared connection closes.
 
 mod batch;
@@ -81,6 +81,10 @@ impl ApiServer {
         connector.set_read_timeout(config.read_timeout);
         // Restart the read timeout for each request. Otherwise, the time that a pooled connection was idle would count toward it.
         connector.set_reset_reader_on_write(true);
+        // The client clones its connector for every request, so make that cheap.
+        let connector = Arc::new(connector);
+        let connector =
+            service_fn(move |url: Uri| Box::pin(TimeoutConnector::clone(&connector).oneshot(url)));
         let mut builder = Client::builder(TokioExecutor::new());
         builder
             .pool_timer(TokioTimer::new())
@@ -94,8 +98,9 @@ impl ApiServer {
         let client = service_fn(move |request: Request<Body>| {
             let pools = Arc::clone(&pools);
             async move {
+                // Box the future, or that of every request would include kilobytes of handshake state.
                 if let Some(head) = multiplex::replayable_head(&request)
-                    && let Some(response) = pools.http2.send(head).await
+                    && let Some(response) = Box::pin(pools.http2.send(head)).await
                 {
                     return Ok::<_, BoxError>(response);
                 }

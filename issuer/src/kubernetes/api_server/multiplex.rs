@@ -105,8 +105,7 @@ impl Http2Pool {
 
     /// Sends the request on a shared connection. Returns `None` if it needs a dedicated connection instead.
     pub(super) async fn send(&self, head: Request<()>) -> Option<Response<Body>> {
-        // Box this future, or the future of every API server request would include kilobytes of handshake state.
-        let connection = Box::pin(timeout(self.connect_timeout, self.connection_with_room()))
+        let connection = timeout(self.connect_timeout, self.connection_with_room())
             .await
             .ok()?;
         let response = async { Ok(connection?.send(head).await?) };
