@@ -16,6 +16,8 @@ const STREAMING_TABLE_DURATION: Duration = Duration::from_secs(60);
 const CPU_TABLE_DURATION: Duration = Duration::from_secs(40);
 /// The values of `get-credential --credential` other than `both`, which kubectl uses.
 const OTHER_CREDENTIAL_FORMS: [&str; 2] = ["certificate", "token"];
+/// Enough watches that further ones share connections to the API server.
+const MANY_WATCHES: usize = 50;
 const CLIENTS: usize = 32;
 const REQUESTS_PER_CLIENT: usize = 25;
 
@@ -57,6 +59,7 @@ pub(crate) fn streaming(world: &World) -> io::Result<()> {
     let direct = Endpoint::direct(world, &gateway);
     let (process, haproxy) = proxies::start_haproxy(world, &direct);
     let replicas = start_replicas(world);
+    let crowded = world.issuer.replica("crowded");
     let mut routes = vec![
         Route::new("haproxy", haproxy, || process.cpu_time()),
         Route::new("direct", direct, Duration::default),
@@ -64,6 +67,12 @@ pub(crate) fn streaming(world: &World) -> io::Result<()> {
     for (name, replica) in &replicas {
         routes.push(Route::via_replica(name, replica, gateway.clone()));
     }
+    let route = Route::via_replica("gateway with many open watches", &crowded, gateway.clone());
+    let mut connection = route.endpoint.connect(Protocol::Http2);
+    let _idle_watches: Vec<_> = (0..MANY_WATCHES)
+        .map(|_| connection.open("?watch=true&fieldSelector=metadata.name=none"))
+        .collect();
+    routes.push(route);
     for (protocol, name) in Protocol::BOTH {
         let title = format!("List of 10,000 pods over {name}");
         print_streaming_table(world, &title, &routes, |endpoint| {
@@ -139,6 +148,25 @@ pub(crate) fn cpu_time(world: &World) -> io::Result<()> {
         print_cpu_table(&title, &routes, |route| {
             let mut connection = route.endpoint.connect(protocol);
             route.cpu_per_unit(|| gigabytes(connection.get("")))
+        })?;
+    }
+    Ok(())
+}
+
+/// Measures the CPU time of small requests from a few fast clients that have only a bearer token.
+pub(crate) fn under_h2load(world: &World) -> io::Result<()> {
+    world.cluster.add_pod("small", 0);
+    let gateway = Endpoint::with_credential(world, &world.machine_via_gateway("alice"), "token");
+    let (process, haproxy) = proxies::start_haproxy(world, &Endpoint::direct(world, &gateway));
+    let replicas = start_replicas(world);
+    let mut routes = vec![Route::new("haproxy", haproxy, || process.cpu_time())];
+    for (name, replica) in &replicas {
+        routes.push(Route::via_replica(name, replica, gateway.clone()));
+    }
+    for (protocol, name) in Protocol::BOTH {
+        let title = format!("µs per GET from h2load over {name}");
+        print_cpu_table(&title, &routes, |route| {
+            1e6 * route.cpu_per_unit(|| route.endpoint.run_h2load(protocol) as f64)
         })?;
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! Endpoints that lead to the API server, and the measurements taken on them.
 
+use std::process::Command;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -151,6 +152,22 @@ impl Endpoint {
         let (connections, mut requests) = (self.connect_all(protocol, clients), 0);
         let seconds = elapsed_seconds(|| requests = connections.get_concurrently(1600 / clients));
         requests as f64 / seconds
+    }
+
+    /// Requests a small response with h2load, on eight connections and without a client certificate. Returns the number of requests.
+    pub(crate) fn run_h2load(&self, protocol: Protocol) -> usize {
+        const REQUESTS: usize = 1600;
+        let token = self.token.as_ref().expect("the endpoint has a token");
+        let output = Command::new("h2load")
+            .args(["--clients=8", &format!("--requests={REQUESTS}")])
+            .arg(format!("--header=authorization: {token}"))
+            .args((protocol == Protocol::Http1).then_some("--h1"))
+            .arg(format!("https://127.0.0.1:{}{PODS}/small", self.port))
+            .output()
+            .expect("h2load is installed");
+        let report = String::from_utf8_lossy(&output.stdout);
+        assert!(report.contains(&format!(": {REQUESTS} 2xx")), "{report}");
+        REQUESTS
     }
 
     /// Returns the seconds it takes to list all pods.

@@ -25,10 +25,11 @@ use serde_json::json;
 type Part = fn(&World) -> io::Result<()>;
 
 /// Each part gets its own API server and issuer.
-const PARTS: [(&str, Part); 10] = [
+const PARTS: [(&str, Part); 11] = [
     ("beside", comparison::direct_access_and_proxies),
     ("streaming", cost::streaming),
     ("cpu", cost::cpu_time),
+    ("h2load", cost::under_h2load),
     ("neighbors", neighbors::latency),
     ("idle", comparison::idle_watches),
     ("pods", scaling::pods),
@@ -70,12 +71,9 @@ fn start_replicas(world: &World) -> Vec<(String, Replica)> {
     let mut replicas = vec![("gateway".to_owned(), world.issuer.replica("measured"))];
     for (number, program) in programs_from_env("ISSUERS").enumerate() {
         let name = program.display().to_string();
-        // Remove `gateway.bearerTokens`, which older releases reject.
         let replica = world
             .issuer
-            .replica_from_binary(program, &format!("other-{number}"), |config| {
-                config["gateway"] = json!({});
-            });
+            .replica_from_binary(program, &format!("other-{number}"), |_| {});
         replicas.push((name, replica));
     }
     replicas
