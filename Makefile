@@ -111,7 +111,7 @@ advisories: $(deny) ## check dependencies for known vulnerabilities; fails if th
 bench: release ## run the benchmarks and compare them with their baselines
 	tests/setup
 	export KUBEBUILDER_ASSETS=$(CURDIR)/target/kubernetes/1.36
-	test -x /usr/sbin/haproxy || { apt-get update && apt-get install -y --no-install-recommends haproxy; } >target/apt.log
+	test -x /usr/sbin/haproxy -a -x /usr/bin/h2load || { apt-get update && apt-get install -y --no-install-recommends haproxy nghttp2-client; } >target/apt.log
 	cargo build --locked --workspace --test main --bin hot-path --bin recording-bench --bin fleet-bench
 	# Optimize the load generators, or they would be the bottleneck.
 	cargo build --locked --workspace --profile bench --bench '*' --bin gateway-bench
@@ -147,10 +147,9 @@ endef
 release: ## build both static release binaries into target/dist
 	@$(require_static_glibc)
 	export RUSTFLAGS="$(static)"
-	cargo build --locked --release --target $(host) -p gatepass-issuer
-	cargo build --locked --profile plugin --target $(host) -p kubectl-gatepass
+	cargo build --locked --release --target $(host) -p gatepass-issuer -p kubectl-gatepass
 	mkdir -p $(dist)
-	cp target/$(host)/release/gatepass-issuer target/$(host)/plugin/kubectl-gatepass $(dist)/
+	cp target/$(host)/release/{gatepass-issuer,kubectl-gatepass} $(dist)/
 	ln -sf kubectl-gatepass $(dist)/kubectl_complete-gatepass
 
 image: release ## build the issuer's container image with podman, buildah or docker: IMAGE=name:tag
