@@ -14,20 +14,14 @@ pub struct Pattern {
     anchored: Regex,
 }
 
-/// An invalid regular expression.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct PatternError(String);
-
 impl Pattern {
     /// Parses an expression in the syntax of the crate `regex-lite`.
-    pub fn new(text: &str) -> Result<Self, PatternError> {
-        let to_error = |error: regex_lite::Error| PatternError(error.to_string());
+    pub fn new(text: &str) -> Result<Self, regex_lite::Error> {
         // Compile it on its own first, because the parentheses added below would make `a)|(b` valid.
-        Regex::new(text).map_err(to_error)?;
+        Regex::new(text)?;
         Ok(Self {
             source: text.to_owned(),
-            anchored: Regex::new(&format!(r"\A(?:{text})\z")).map_err(to_error)?,
+            anchored: Regex::new(&format!(r"\A(?:{text})\z"))?,
         })
     }
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::timestamp::Timestamp;
 use crate::token::id_token::claims::{audiences, numeric_date, string_claim};
@@ -69,7 +69,8 @@ impl LogoutToken {
             return Err(Error::Type);
         }
         let claims = id_token::verify_signature(token, idp, keys)?;
-        if !has_logout_event(&claims) {
+        let event = claims.get("events").and_then(|events| events.get(LOGOUT_EVENT));
+        if !event.is_some_and(Value::is_object) {
             return Err(Error::Event);
         }
         if claims.contains_key("nonce") {
@@ -123,12 +124,4 @@ impl LogoutToken {
     pub fn issued_at(&self) -> Timestamp {
         self.issued_at
     }
-}
-
-fn has_logout_event(claims: &Map<String, Value>) -> bool {
-    claims
-        .get("events")
-        .and_then(Value::as_object)
-        .and_then(|events| events.get(LOGOUT_EVENT))
-        .is_some_and(Value::is_object)
 }

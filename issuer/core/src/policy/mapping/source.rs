@@ -77,7 +77,11 @@ impl<'a> TokenClaims<'a> {
     ) -> Result<(&'s str, String), Error> {
         match source {
             NameSource::Claim(PrefixedClaim { claim, prefix }) => match self.get(claim) {
-                None | Some(Value::Null) => Err(self.missing_claim_error(kind, claim)),
+                None | Some(Value::Null) => Err(Error::Missing {
+                    kind,
+                    claim: claim.clone(),
+                    hint: self.missing_claim_hint(claim),
+                }),
                 Some(Value::String(text)) => Ok((prefix, text.clone())),
                 Some(other) => Err(wrong_type_error(kind, claim, other)),
             },
@@ -143,14 +147,6 @@ impl<'a> TokenClaims<'a> {
             }
             fault => fault,
         })
-    }
-
-    fn missing_claim_error(&self, kind: NameKind, claim: &str) -> Error {
-        Error::Missing {
-            kind,
-            claim: claim.to_owned(),
-            hint: self.missing_claim_hint(claim),
-        }
     }
 
     /// A sentence to append to a hint, which names the claims that may hold the user's groups. It is empty if the token has none.

@@ -88,7 +88,8 @@ impl KeySet {
         let keys = list
             .iter()
             .filter_map(Value::as_object)
-            .flat_map(signing_keys)
+            .filter_map(signing_keys)
+            .flatten()
             .collect();
         Ok(Self { keys })
     }
@@ -132,11 +133,7 @@ pub enum KeySetError {
     NoKeys,
 }
 
-fn signing_keys(jwk: &Map<String, Value>) -> Vec<Key> {
-    try_signing_keys(jwk).unwrap_or_default()
-}
-
-fn try_signing_keys(jwk: &Map<String, Value>) -> Option<Vec<Key>> {
+fn signing_keys(jwk: &Map<String, Value>) -> Option<Vec<Key>> {
     let member = |name: &str| jwk.get(name).and_then(Value::as_str);
     if jwk.get("use").is_some_and(|usage| usage != "sig") {
         return None;
@@ -153,24 +150,9 @@ fn try_signing_keys(jwk: &Map<String, Value>) -> Option<Vec<Key>> {
     }
     let parsed: Vec<(Algorithm, ParsedPublicKey)> = match (member("kty")?, member("crv")) {
         ("RSA", _) => rsa_keys(jwk)?,
-        ("EC", Some("P-256")) => vec![ec_key(
-            jwk,
-            Algorithm::Es256,
-            &signature::ECDSA_P256_SHA256_FIXED,
-            32,
-        )?],
-        ("EC", Some("P-384")) => vec![ec_key(
-            jwk,
-            Algorithm::Es384,
-            &signature::ECDSA_P384_SHA384_FIXED,
-            48,
-        )?],
-        ("EC", Some("P-521")) => vec![ec_key(
-            jwk,
-            Algorithm::Es512,
-            &signature::ECDSA_P521_SHA512_FIXED,
-            66,
-        )?],
+        ("EC", Some("P-256")) => ec_keys(jwk, Algorithm::Es256, &signature::ECDSA_P256_SHA256_FIXED, 32)?,
+        ("EC", Some("P-384")) => ec_keys(jwk, Algorithm::Es384, &signature::ECDSA_P384_SHA384_FIXED, 48)?,
+        ("EC", Some("P-521")) => ec_keys(jwk, Algorithm::Es512, &signature::ECDSA_P521_SHA512_FIXED, 66)?,
         ("OKP", Some("Ed25519")) => {
             let x = jws::base64url(member("x")?).ok().filter(|x| x.len() == 32)?;
             vec![(
@@ -217,14 +199,14 @@ fn rsa_keys(jwk: &Map<String, Value>) -> Option<Vec<(Algorithm, ParsedPublicKey)
         .collect()
 }
 
-fn ec_key(
+fn ec_keys(
     jwk: &Map<String, Value>,
     algorithm: Algorithm,
     verification: &'static signature::EcdsaVerificationAlgorithm,
     length: usize,
-) -> Option<(Algorithm, ParsedPublicKey)> {
+) -> Option<Vec<(Algorithm, ParsedPublicKey)>> {
     let point = ec_point(jwk, length)?;
-    Some((algorithm, ParsedPublicKey::new(verification, point).ok()?))
+    Some(vec![(algorithm, ParsedPublicKey::new(verification, point).ok()?)])
 }
 
 /// The uncompressed point of an EC JWK whose coordinates have exactly the curve's length.
