@@ -5,6 +5,7 @@ use gatepass_api::{Token, limit};
 use crate::audit_context::{AuditContext, SubjectKind};
 use crate::cluster::{Cluster, JwtAuthenticator};
 use crate::encoding::escape::sanitize;
+use crate::policy::authorize::MAX_REASON_BYTES;
 use crate::policy::mapping::{Identity, groups_size};
 use crate::policy::revocation::{IssuanceDenial, RevocationCache};
 use crate::policy::user::UserSession;
@@ -15,9 +16,6 @@ use crate::token::id_token::{self, Claims, KeySet, KeySets, TokenUse, Unverified
 use crate::token::idp::Client;
 use crate::token::ids;
 use crate::token::proof::{self, Proof, UnverifiedProof};
-
-/// The maximum number of bytes of a revocation's reason that the user is shown.
-const MAX_REASON_BYTES: usize = 1024;
 
 /// A user or workload whose ID token is verified. Except for a browser login, the request's proof is verified too.
 #[derive(Debug)]

@@ -28,7 +28,7 @@ pub(crate) const AUTHENTICATED_GROUP: &str = "system:authenticated";
 /// The tolerated clock skew between this replica and the API server.
 pub(crate) const LEEWAY: Duration = Duration::from_secs(30);
 /// The maximum number of bytes of a revocation's reason that the user is shown.
-const MAX_REASON_BYTES: usize = 1024;
+pub(crate) const MAX_REASON_BYTES: usize = 1024;
 
 /// The user who sent the request, as authenticated by the API server.
 #[derive(Clone, Debug)]

@@ -13,12 +13,11 @@
 use std::fmt;
 use std::time::Duration;
 
-use aws_lc_rs::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 use crate::policy::sudo::REQUEST_RETENTION;
 use crate::timestamp::Timestamp;
-use crate::token::ids::{base32, length_prefixed};
+use crate::token::ids;
 
 /// Added to the overlap, because the clocks of the replicas and of the identity provider may differ.
 const CLOCK_MARGIN: Duration = Duration::from_mins(2);
@@ -262,11 +261,8 @@ impl Keys {
 
 /// Identifies the contents of key files without revealing them.
 pub fn fingerprint(files: &[&str]) -> String {
-    let mut context = Context::new(&SHA256);
-    length_prefixed(files.iter().map(|file| file.trim()), |bytes| {
-        context.update(bytes)
-    });
-    base32(&context.finish().as_ref()[..16])
+    let contents: Vec<&str> = files.iter().map(|file| file.trim()).collect();
+    ids::hash(&contents)
 }
 
 #[cfg(test)]

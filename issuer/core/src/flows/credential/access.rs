@@ -210,10 +210,6 @@ impl GatewayCredential {
             return false;
         };
         let is_same_name = self.identity.username == newer.identity.username;
-        let lacks_a_group = || {
-            let groups: HashSet<_> = newer.identity.groups.iter().collect();
-            self.identity.groups.iter().any(|group| !groups.contains(group))
-        };
         let is_same_user_or_job = if new.is_workload {
             self.key == newer.key
         } else {
@@ -231,6 +227,14 @@ impl GatewayCredential {
             // Compare browser credentials only with each other, because the identity provider may report different groups for the browser's
             // OIDC client.
             && (self.proof == Proof::Cookie) == (newer.proof == Proof::Cookie)
-            && (!is_same_name || self.identity.groups != newer.identity.groups && lacks_a_group())
+            && (!is_same_name || !newer.has_all_groups_of(self))
+    }
+
+    pub(super) fn has_all_groups_of(&self, other: &Self) -> bool {
+        if self.identity.groups == other.identity.groups {
+            return true;
+        }
+        let groups: HashSet<_> = self.identity.groups.iter().collect();
+        other.identity.groups.iter().all(|group| groups.contains(group))
     }
 }

@@ -3,7 +3,6 @@
 //!
 //! A renewal moves only this deadline. [`Cluster::authorize`] still applies to the credential that opened the request.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use super::{AccessDenied, CredentialError, GatewayCredential, Origin, Proof};
@@ -41,13 +40,9 @@ impl GatewayCredential {
         // The session ID of a scoped credential depends only on its key, so an hour-long `sudo` token could share it with a delegation.
         let is_same_kind = old.scope.is_none() && new.scope.is_none()
             || self.delegation().and(renewal.delegation()).is_some();
-        let has_all_groups = || {
-            let groups: HashSet<_> = renewal.identity.groups.iter().collect();
-            self.identity.groups.iter().all(|group| groups.contains(group))
-        };
         let is_renewal =
             old.session == new.session && is_same_kind && self.identity.username == renewal.identity.username;
-        (is_renewal && has_all_groups()).then_some(new.not_after)
+        (is_renewal && renewal.has_all_groups_of(self)).then_some(new.not_after)
     }
 
     /// Decides whether a request may stay open. `renewed_until` is the latest result of [`Self::renewed_until`] for that request, if any.

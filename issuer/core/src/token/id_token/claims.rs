@@ -90,7 +90,7 @@ impl Claims {
         if valid_from > now + LEEWAY {
             return Err(Error::NotYetValid(valid_from.since(now)));
         }
-        let age = now.since(self.issued_at.add_seconds(seconds_dated_back(&self.issuer)));
+        let age = now.since(self.claims_time());
         // No leeway: `max_age` limits how long a group membership that was removed at the provider remains in effect here.
         if usage == TokenUse::Fresh && age > max_age {
             return Err(Error::NotFresh { age, max: max_age });
@@ -120,8 +120,7 @@ impl Claims {
 
     /// When the identity provider stated these claims.
     pub fn claims_time(&self) -> Timestamp {
-        self.issued_at
-            .add_seconds(gatepass_api::seconds_dated_back(self.issuer()))
+        self.issued_at.add_seconds(seconds_dated_back(&self.issuer))
     }
 
     /// The nonce from a workload's audience (`<client id>/<nonce>`), or else the `nonce` claim.
