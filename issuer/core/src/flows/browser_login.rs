@@ -38,13 +38,8 @@ impl BrowserAuth {
         audit.idp = Some(self.provider);
         audit.add("identityProvider", &self.authenticator.idp.issuer);
         let keys = keys.get(self.provider).and_then(Option::as_deref);
-        let token = id_token::verify(
-            UnverifiedToken::parse(token)?,
-            &self.authenticator.idp,
-            keys,
-            TokenUse::Fresh,
-            now,
-        )?;
+        let token = UnverifiedToken::parse(token)?;
+        let token = id_token::verify(token, &self.authenticator.idp, keys, TokenUse::Fresh, now)?;
         audit.add_token(&token);
         audit.bound = Some(false);
         Ok(token)
@@ -88,16 +83,12 @@ impl BrowserAuth {
             kind,
             session: session.clone(),
         });
-        cluster.approve(
-            &caller,
-            CertificateContents {
-                identity,
-                session,
-                scope,
-                csr: login.csr,
-            },
-            ca_validity,
-            now,
-        )
+        let contents = CertificateContents {
+            identity,
+            session,
+            scope,
+            csr: login.csr,
+        };
+        cluster.approve(&caller, contents, ca_validity, now)
     }
 }

@@ -68,14 +68,12 @@ impl Cluster {
         let binding = binding::bind(&id_token, login_token.as_ref(), &proof, session_lifetime, now)?;
         audit.bound = Some(binding.is_bound());
         audit.add("loginTime", &binding.login_time().to_rfc3339());
-        Ok((
-            Caller {
-                authenticator,
-                id_token,
-                binding,
-            },
-            proof,
-        ))
+        let caller = Caller {
+            authenticator,
+            id_token,
+            binding,
+        };
+        Ok((caller, proof))
     }
 
     /// Maps the caller's claims to an identity. `advertised_scopes` lists the OAuth scopes that the identity provider advertises, if any.

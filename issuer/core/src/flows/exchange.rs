@@ -132,17 +132,11 @@ impl Cluster {
         ca_validity: Validity,
         now: Timestamp,
     ) -> Result<ApprovedCertificate, Refusal> {
-        let VerifiedRequest {
-            caller,
-            csr,
-            delegation,
-            wants_bearer_token,
-            ..
-        } = verified;
-        let (identity, user) = self.map_identity(&caller, advertised_scopes)?;
-        let session = match delegation.is_some() || role_request.is_some() {
-            true => user.scoped_session_id(&ids::key_id(csr.key().subject_public_key.raw_bytes())),
-            false => user.session.clone(),
+        let (identity, user) = self.map_identity(&verified.caller, advertised_scopes)?;
+        let session = if verified.delegation.is_some() || role_request.is_some() {
+            user.scoped_session_id(&ids::key_id(verified.csr.key().subject_public_key.raw_bytes()))
+        } else {
+            user.session.clone()
         };
         check_not_revoked(&user, &session, revocations, now)?;
         let kind = match role_request {
@@ -151,22 +145,22 @@ impl Cluster {
                     |view: &_| role_request.elevation(&user, &session, &self.sudo_policy(), view, now);
                 Some(ScopeKind::Sudo(revocations.query(now, find_elevation)??))
             }
-            None => delegation.map(ScopeKind::Delegation),
+            None => verified.delegation.map(ScopeKind::Delegation),
         };
         let scope = kind.map(|kind| Scope {
             kind,
             session: user.session,
         });
-        let has_bearer_token = wants_bearer_token && self.bearer_tokens.allows(scope.is_some());
+        let has_bearer_token = verified.wants_bearer_token && self.bearer_tokens.allows(scope.is_some());
         let contents = CertificateContents {
             identity,
             session,
             scope,
-            csr,
+            csr: verified.csr,
         };
         Ok(ApprovedCertificate {
             has_bearer_token,
-            ..self.approve(&caller, contents, ca_validity, now)?
+            ..self.approve(&verified.caller, contents, ca_validity, now)?
         })
     }
 

@@ -60,18 +60,11 @@ impl Cluster {
         if caller.is_workload() {
             return Err(Error::Workload.into());
         }
-        let (authenticator, keys) = (
-            caller.authenticator,
-            audit.idp.and_then(|idp| keys.get(idp)?.as_deref()),
-        );
+        let authenticator = caller.authenticator;
+        let keys = audit.idp.and_then(|idp| keys.get(idp)?.as_deref());
         let verify = |token: Token| {
-            id_token::verify(
-                UnverifiedToken::parse(token.expose())?,
-                &authenticator.idp,
-                keys,
-                TokenUse::Fresh,
-                now,
-            )
+            let token = UnverifiedToken::parse(token.expose())?;
+            id_token::verify(token, &authenticator.idp, keys, TokenUse::Fresh, now)
         };
         let confirmation = call
             .confirmation

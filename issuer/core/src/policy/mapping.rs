@@ -228,14 +228,12 @@ impl Mapping {
     }
 
     fn check_user_rules<'a>(&'a self, identity: &Identity) -> impl Iterator<Item = RuleResult<'a>> {
-        let Identity {
-            username,
-            groups,
-            uid,
-            extra,
-            ..
-        } = identity;
-        let user = json!({"username": username, "groups": groups, "uid": uid, "extra": extra});
+        let user = json!({
+            "username": identity.username,
+            "groups": identity.groups,
+            "uid": identity.uid,
+            "extra": identity.extra,
+        });
         let user = Variable::new("user", user.as_object().expect("an object"));
         self.user_rules
             .iter()

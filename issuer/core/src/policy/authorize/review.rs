@@ -58,24 +58,19 @@ impl<'a> SubjectAccessReview<'a> {
 
     /// The user whose request is reviewed.
     pub fn user_info(&self) -> UserInfo<'_> {
-        let Spec {
-            user,
-            uid,
-            groups,
-            extra,
-        } = &self.spec;
+        let spec = &self.spec;
         let extra_values = |key| {
-            let values = extra.as_ref().and_then(|extra| extra.get(key)?.as_ref());
+            let values = spec.extra.as_ref().and_then(|extra| extra.get(key)?.as_ref());
             values.into_iter().flatten().map(|value| &**value)
         };
-        let groups = groups.iter().flatten().map(|group| &**group);
+        let groups = spec.groups.iter().flatten().map(|group| &**group);
         // Ignore sudo role groups in requests from the gateway: it adds them itself, so the session marker's MAC does not cover them. In
         // other requests they are kept, so that a certificate with such a group is denied as forged.
         let is_from_gateway = extra_values(EXTRA_SESSION).next().is_some();
         let groups = groups.filter(|group| !(is_from_gateway && group.starts_with(ROLE_GROUP_PREFIX)));
         UserInfo {
-            user,
-            uid,
+            user: &spec.user,
+            uid: &spec.uid,
             groups: groups.chain(extra_values(EXTRA_SESSION)).collect(),
             credential_ids: extra_values(EXTRA_CREDENTIAL_ID).collect(),
         }
