@@ -21,7 +21,6 @@ use crate::token::marker::MarkerKeys;
 pub struct Cluster {
     /// The stable ID, which is part of every proof, session ID and session marker.
     pub id: String,
-    /// The display name.
     pub name: String,
     /// The issuer's URL, without a trailing slash.
     pub url: String,
@@ -38,7 +37,6 @@ pub struct Cluster {
     /// The break-glass kits whose certificates the gateway accepts. Each kit describes one emergency CA.
     pub break_glass: Vec<Kit>,
     pub replicas: Replicas,
-    /// The URL from which users download the plugin.
     pub download_url: Option<String>,
     /// One authenticator for each identity provider.
     pub authenticators: Vec<JwtAuthenticator>,

@@ -162,7 +162,6 @@ pub enum CredentialError {
     /// The certificate or bearer token has expired. Many client libraries do not renew by themselves.
     #[error("the {0} has expired; reload the kubeconfig or restart the program to get a new one")]
     NotRenewed(&'static str),
-    /// The key that signed the credential is no longer trusted.
     #[error(
         "the credential was signed with a key that Gatepass no longer trusts; run `kubectl gatepass login`"
     )]
@@ -170,7 +169,6 @@ pub enum CredentialError {
     /// The credential's scope has expired, so it cannot be renewed.
     #[error("temporary access has expired")]
     ScopeExpired,
-    /// A break-glass certificate is not valid.
     #[error(transparent)]
     BreakGlass(#[from] BreakGlassError),
 }

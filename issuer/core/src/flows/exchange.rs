@@ -256,12 +256,10 @@ impl ApprovedCertificate {
         &self.provider
     }
 
-    /// Whether the subject is a workload rather than a user.
     pub fn is_workload(&self) -> bool {
         self.is_workload
     }
 
-    /// The certificate's username, groups and UID.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -275,7 +273,6 @@ impl ApprovedCertificate {
         &self.session
     }
 
-    /// When the user logged in.
     pub fn login_time(&self) -> Timestamp {
         self.login_time
     }

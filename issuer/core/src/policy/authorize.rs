@@ -64,7 +64,6 @@ pub enum Decision {
     Deny(DenyReason),
 }
 
-/// Why a request is denied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DenyReason {
     /// The session marker does not verify for this username and these groups.
@@ -76,7 +75,6 @@ pub enum DenyReason {
     Revoked {
         /// The kind of the revocation's target.
         target: &'static str,
-        /// The revocation's reason.
         reason: Option<String>,
     },
 }
@@ -104,7 +102,6 @@ impl fmt::Display for DenyReason {
 }
 
 impl<'a> UserInfo<'a> {
-    /// Determines who issued the credential.
     pub fn origin(&self, cluster_id: &str, keys: &MarkerKeys) -> Origin<'a> {
         let mut gatepass_groups = self
             .groups

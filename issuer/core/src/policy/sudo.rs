@@ -16,7 +16,6 @@ pub use request::{RoleRequest, is_request_id};
 pub use role::{Approval, Role, Roles};
 pub use step_up::{StepUpError, StepUpRule};
 
-/// How long requests are retained.
 pub const REQUEST_RETENTION: Duration = Duration::from_hours(30 * 24);
 
 /// The parts of the current configuration that decide whether a request and its approvals are valid.

@@ -5,7 +5,6 @@ use serde_json::{Map, Value};
 
 use crate::encoding::strict_json;
 
-/// Why a compact JWS is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("it is not a JWT with three dot-separated parts")]

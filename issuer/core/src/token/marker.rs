@@ -20,7 +20,6 @@ pub const MIN_KEY_BYTES: usize = 32;
 pub enum MacDomain {
     /// A gateway token that consists of claims and a MAC. The other form of gateway token is a certificate, which the CA signs.
     GatewayToken,
-    /// The claims of a bearer token.
     BearerToken,
     /// A stored `sudo` request.
     SudoRequest,
@@ -75,7 +74,6 @@ impl MarkerKey {
         base32(&self.id.0)
     }
 
-    /// Computes the tag of these fields.
     fn tag<'a>(&self, fields: impl Iterator<Item = &'a str>) -> String {
         let mut context = Context::with_key(&self.key);
         length_prefixed(fields, |bytes| context.update(bytes));

@@ -179,7 +179,6 @@ impl Proof {
         &self.id
     }
 
-    /// Whether the client requests a bearer token.
     pub fn wants_bearer_token(&self) -> bool {
         self.wants_bearer_token
     }

@@ -27,7 +27,6 @@ pub struct EmergencySession {
     not_after: Timestamp,
 }
 
-/// Why a break-glass certificate is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BreakGlassError {
     #[error(

@@ -38,7 +38,6 @@ struct Spec<'a> {
 /// Go writes an absent list or map as `null`.
 type Strings<'a> = Option<Vec<Cow<'a, str>>>;
 
-/// Why a review body is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReviewError {
     #[error("the body is not a SubjectAccessReview")]

@@ -10,7 +10,6 @@ use super::source::TokenClaims;
 /// A claim validation rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// Requires one claim to have a given value.
     Claim(RequiredClaim),
     /// An expression over all claims.
     Expression(Condition),

@@ -21,9 +21,7 @@ pub struct Role {
     pub name: String,
     /// The groups whose members may request the role.
     pub eligible_groups: Vec<String>,
-    /// The maximum duration.
     pub max_seconds: u32,
-    /// The pattern that reasons must match.
     pub reason_pattern: Option<Pattern>,
     /// How requesters and approvers must authenticate.
     pub step_up: StepUpRule,
@@ -67,7 +65,6 @@ impl Roles {
 }
 
 impl Role {
-    /// Checks the duration and the reason.
     pub(super) fn check_terms(&self, terms: &Terms) -> Result<(), Error> {
         if terms.seconds > self.max_seconds {
             return Err(Error::TooLong(self.max_seconds));

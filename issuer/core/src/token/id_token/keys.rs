@@ -124,7 +124,6 @@ impl fmt::Debug for KeySet {
     }
 }
 
-/// Why a JWK set is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeySetError {
     #[error("the key set is malformed: {0}")]

@@ -19,7 +19,6 @@ impl<'a> UnverifiedToken<'a> {
         Ok(Self { jws, issuer })
     }
 
-    /// The header's `typ`.
     pub(crate) fn typ(&self) -> Option<&str> {
         self.jws.typ.as_deref()
     }

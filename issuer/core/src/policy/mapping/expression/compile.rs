@@ -135,7 +135,6 @@ struct Rewriter {
 }
 
 impl Rewriter {
-    /// Rewrites a subexpression.
     fn rewrite(&mut self, node: IdedExpr) -> Result<IdedExpr, CompileError> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
