@@ -59,6 +59,11 @@ impl App {
         (app, outbox)
     }
 
+    /// Whether the rate limit allows another log line of this kind.
+    pub(crate) fn may_log(&self, kind: &'static str) -> bool {
+        self.audit.rate_limiter.allow(kind, (self.clock)()).is_some()
+    }
+
     /// Reports the findings in `analysis` that are new, and sends a notification if one of them is the use of a break-glass certificate.
     pub(crate) fn report_findings(&self, event: &Event<'_>, analysis: &Analysis<'_>, now: Timestamp) {
         if self

@@ -47,11 +47,7 @@ pub(super) async fn require_allowed_client(State(app): State<App>, request: Requ
         Problem::new(Code::NotPermitted, detail).into_response()
     };
     if let Some(Problem { code, detail, .. }) = response.extensions().get()
-        && app
-            .audit
-            .rate_limiter
-            .allow("API servers", (app.clock)())
-            .is_some()
+        && app.may_log("API servers")
     {
         let client = client_name.map_or(String::new(), |client_name| {
             sanitize(&client_name.0, MAX_LOGGED_LEN).into_owned()
@@ -101,7 +97,7 @@ async fn decide_review(app: &App, request: Request) -> Result<Decision, Problem>
         // On an error, the API server applies its `failurePolicy`.
         .map_err(|stale| Problem::new(Code::RevocationViewStale, stale))?;
     if let Decision::Deny(why) = &decision
-        && app.audit.rate_limiter.allow("revoked", now).is_some()
+        && app.may_log("revoked")
     {
         let revoked = match why {
             // Log the revocation's target type, such as user or group, to help an operator find the revocation.

@@ -55,7 +55,7 @@ pub(super) async fn record_evidence(
         if error == EvidenceError::NotBreakGlass {
             return Problem::new(Code::NotPermitted, error);
         }
-        if app.audit.rate_limiter.allow("break-glass evidence", now).is_some() {
+        if app.may_log("break-glass evidence") {
             tracing::warn!(credential_id = id, %error, "rejected the evidence for a break-glass certificate");
         }
         Problem::new(Code::MalformedRequest, error)

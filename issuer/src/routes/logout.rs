@@ -46,12 +46,7 @@ pub(super) async fn log_out_subject(State(app): State<App>, request: Request) ->
     let context = match RequestContext::read(&app, request, "application/x-www-form-urlencoded").await {
         Ok(context) => context,
         Err(problem) => {
-            if app
-                .audit
-                .rate_limiter
-                .allow("unreadable logout request", (app.clock)())
-                .is_some()
-            {
+            if app.may_log("unreadable logout request") {
                 tracing::warn!(code = %problem.code, "rejected a back-channel logout request");
             }
             return backchannel_error(&problem);

@@ -103,13 +103,7 @@ pub(super) async fn finish_response(State(app): State<App>, mut request: Request
         let is_refusal = !response.status().is_success();
         // The page shows the request ID, so log it for the operator to find. The log line is rate-limited, because unauthenticated clients
         // can trigger it.
-        if is_refusal
-            && app
-                .audit
-                .rate_limiter
-                .allow("refusal page", (app.clock)())
-                .is_some()
-        {
+        if is_refusal && app.may_log("refusal page") {
             let (path, detail) = (sanitize(&path, 128), sanitize(&notice.message, 500));
             tracing::info!(request_id = id, %path, %detail, "served an error page");
         }

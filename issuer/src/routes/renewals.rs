@@ -38,13 +38,7 @@ pub(super) async fn renew_everywhere(
             .body(body.clone())
     };
     let (mut counts, missing) = call_all::<usize>(&cluster, forwarded).await;
-    if !missing.is_empty()
-        && app
-            .audit
-            .rate_limiter
-            .allow("missed renewal", (app.clock)())
-            .is_some()
-    {
+    if !missing.is_empty() && app.may_log("missed renewal") {
         tracing::warn!(
             ?missing,
             "some of listen.replicas missed a renewal; if this persists, their shells and watches are closed"
