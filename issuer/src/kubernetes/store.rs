@@ -26,7 +26,7 @@ mod write;
 use std::collections::HashSet;
 use std::path::Path;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
@@ -42,6 +42,7 @@ use tower::util::rng::{HasherRng, Rng as _};
 use crate::clock::Clock;
 use crate::https::error_chain;
 use crate::kubernetes::api_server;
+use crate::sync::lock;
 use report::{Observations, STATUS_QUEUE_SIZE, StatusQueue};
 use revocation_object::RevocationObject;
 use sudo_requests::SudoRequests;
@@ -159,10 +160,6 @@ impl Store {
             .map_err(|error| format!("{}; {}", error_message(&error), remedy(&error)))
     }
 
-    fn pending_writes(&self) -> MutexGuard<'_, Option<Vec<RevocationObject>>> {
-        self.pending_writes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Keeps the revocation cache up to date and deletes expired revocations. Never returns. The cached revocations stay in effect during a
     /// relist.
     pub async fn watch_forever(self: Arc<Self>) {
@@ -244,7 +241,7 @@ impl Store {
     /// Lists all revocations and replaces the cache's contents. Returns the resource version and the names of the invalid revocations.
     async fn relist(&self, status_queue: &StatusQueue) -> Result<(String, HashSet<String>), kube::Error> {
         let started_at = (self.clock)();
-        *self.pending_writes() = Some(Vec::new());
+        *lock(&self.pending_writes) = Some(Vec::new());
         let (mut view, mut invalid_names) = (RevocationView::default(), HashSet::new());
         let mut outdated = Vec::new();
         let listing = self.resource.list(ListParams::default(), |object| {
@@ -256,7 +253,7 @@ impl Store {
         });
         let version = listing.await?;
         // Writes also take this lock, so a concurrent write cannot be lost when the cache's contents are replaced.
-        let mut pending = self.pending_writes();
+        let mut pending = lock(&self.pending_writes);
         for revocation in pending.take().unwrap_or_default() {
             // Older writes are already in the list, unless they have since been deleted.
             if parse_version(&revocation.version) > parse_version(&version) {

@@ -9,6 +9,7 @@ use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::detection::{Analysis, Event, Finding};
 use gatepass_core::timestamp::Timestamp;
 
+use crate::sync::lock;
 use crate::telemetry::metrics::Metrics;
 use dedup::ReportedFindings;
 
@@ -38,11 +39,8 @@ impl FindingReporter {
     pub fn report(&self, event: &Event<'_>, analysis: &Analysis<'_>, now: Timestamp) -> Vec<Finding> {
         let mut reported = Vec::new();
         for finding in &analysis.findings {
-            let is_new = self
-                .history
-                .lock()
-                .unwrap_or_else(|poisoned| poisoned.into_inner())
-                .is_new(*finding, analysis.credential_id, &event.user.username, now);
+            let is_new =
+                lock(&self.history).is_new(*finding, analysis.credential_id, &event.user.username, now);
             if is_new {
                 self.metrics.finding_reported(*finding);
                 log_finding(*finding, event, analysis, now);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use gatepass_api::revocation::CHECKED;
@@ -20,6 +20,7 @@ use super::revocation_object::RevocationObject;
 use super::seen::{Seen, Sighting};
 use super::status::{Replica, StatusUpdate};
 use super::{Store, error_message};
+use crate::sync::lock;
 
 /// The maximum number of queued status updates. If an update is dropped, it is queued again when its object is next read.
 pub(super) const STATUS_QUEUE_SIZE: usize = 1024;
@@ -49,12 +50,7 @@ impl Observations {
     }
 
     pub(super) fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn outdated_blocks(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        let names = self.outdated_blocks.lock();
-        names.unwrap_or_else(PoisonError::into_inner)
+        lock(&self.seen)
     }
 }
 
@@ -75,7 +71,7 @@ impl Store {
         if self.observations.seen().add(sighting, cluster.prefixes()) {
             let blocks = self.blocks_of(sighting.username);
             if !blocks.is_empty() {
-                self.observations.outdated_blocks().extend(blocks);
+                lock(&self.observations.outdated_blocks).extend(blocks);
                 self.observations.has_outdated_blocks.notify_one();
             }
         }
@@ -176,7 +172,7 @@ impl Store {
     async fn extend_blocks(&self) {
         loop {
             self.observations.has_outdated_blocks.notified().await;
-            let names = std::mem::take(&mut *self.observations.outdated_blocks());
+            let names = std::mem::take(&mut *lock(&self.observations.outdated_blocks));
             for name in names {
                 match self.resource.api.get_opt(&name).await {
                     Ok(Some(object)) => self.write_status(&RevocationObject::new(object)).await,

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::revocation_object::RevocationObject;
 use super::{MAX_WRITE_ATTEMPTS, Store, error_message};
+use crate::sync::lock;
 
 const ERROR_PREFIX: &str = "the revocation could not be written";
 
@@ -100,7 +101,7 @@ impl Store {
     fn apply_locally(&self, object: DynamicObject) -> Result<(), WriteError> {
         let revocation = RevocationObject::new(object);
         let validated = revocation.validate().map_err(WriteError::Invalid)?;
-        let mut pending = self.pending_writes();
+        let mut pending = lock(&self.pending_writes);
         self.revocations
             .update(|view| view.insert(&revocation.name, &validated));
         if let Some(writes) = &mut *pending {

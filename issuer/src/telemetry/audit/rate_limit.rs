@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::mem;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use gatepass_core::timestamp::Timestamp;
+
+use crate::sync::lock;
 
 /// The maximum number of lines of one kind per second.
 const MAX_PER_SECOND: u64 = 10;
@@ -22,7 +24,7 @@ struct Window {
 impl LogRateLimiter {
     /// Returns `None` if the line must be dropped. Otherwise returns the number of dropped lines that have not been reported yet.
     pub fn allow(&self, kind: &'static str, now: Timestamp) -> Option<u64> {
-        let mut windows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut windows = lock(&self.0);
         let window = windows.entry(kind).or_default();
         let mut dropped = 0;
         if window.time != now {
