@@ -75,16 +75,10 @@ pub(super) async fn record_evidence(
         issuers: &evidence.issuers,
         not_after: evidence.not_after.to_rfc3339(),
     };
+    let audit_context = AuditContext::default();
     let record = Record {
-        time: now.to_rfc3339(),
-        event: Event::BreakGlassGranted,
-        request_id: &context.id,
-        remote: &context.remote,
-        cluster: &cluster.id,
-        refusal: None,
-        context: &AuditContext::default(),
-        certificate: None,
         gateway_request: Some(GatewayDetails::Granted { grant }),
+        ..context.new_record(&app, Event::BreakGlassGranted, &audit_context)
     };
     if let Err(error) = app.audit.record(&record).await {
         recorded.unexpired(now).remove(id);

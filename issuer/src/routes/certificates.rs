@@ -99,19 +99,7 @@ async fn exchange(
     Ok(Issued::new(response, gateway_auth, bearer_token))
 }
 
-/// Signs a certificate, and writes its audit record.
-pub(super) async fn sign(
-    app: &App,
-    context: &RequestContext,
-    approved: &ApprovedCertificate,
-    audit_context: &AuditContext,
-) -> Result<(SignedCertificate, Audited), Refusal> {
-    let leaf = context.config.signer.sign(approved).await?;
-    let audited = record_issuance(app, context, approved, &leaf, audit_context).await?;
-    Ok((leaf, audited))
-}
-
-async fn record_issuance(
+pub(super) async fn record_issuance(
     app: &App,
     context: &RequestContext,
     approved: &ApprovedCertificate,

@@ -131,7 +131,8 @@ async fn issue_gateway_token(
         ca_validity,
         browser.now(),
     )?;
-    let (leaf, receipt) = certificates::sign(app, context, &approved_login, audit_context).await?;
+    let leaf = context.config.signer.sign(&approved_login).await?;
+    let receipt = certificates::record_issuance(app, context, &approved_login, &leaf, audit_context).await?;
     app.metrics.certificate_issued();
     Ok(leaf.to_token(&receipt))
 }
