@@ -319,30 +319,22 @@ pub(super) enum FileKind {
     Secret,
 }
 
-/// An error from reading a file.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{name} {kind}")]
 pub(super) struct FileError {
     /// The file's name in the message: its path, or a generic phrase for a secret file.
     pub(super) name: String,
     kind: FileErrorKind,
 }
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 enum FileErrorKind {
+    #[error("cannot be read: {0}")]
     Io(std::io::Error),
+    #[error("is larger than 1 MiB")]
     TooLarge,
+    #[error("is world-accessible: run `chmod o=` on it")]
     WorldAccessible,
-}
-
-impl fmt::Display for FileError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = &self.name;
-        match &self.kind {
-            FileErrorKind::Io(error) => write!(f, "{name} cannot be read: {error}"),
-            FileErrorKind::TooLarge => write!(f, "{name} is larger than 1 MiB"),
-            FileErrorKind::WorldAccessible => write!(f, "{name} is world-accessible: run `chmod o=` on it"),
-        }
-    }
 }
 
 impl File {
