@@ -21,7 +21,6 @@ use url::Url;
     max_term_width = 100
 )]
 pub struct Cli {
-    /// The subcommand to run.
     #[command(subcommand)]
     pub command: Command,
 }
@@ -41,7 +40,6 @@ pub enum Command {
     /// records go to `audit.file`. On SIGTERM or SIGINT, the issuer finishes in-flight requests before it exits. It reloads a changed
     /// configuration, certificate or key within seconds, or immediately on SIGHUP.
     Serve {
-        /// The configuration.
         #[command(flatten)]
         from: ConfigArgs,
         /// Name of the Secret that holds the keys, in the namespace of the issuer's pod. If the Secret is empty, `serve` generates the
@@ -61,7 +59,6 @@ pub enum Command {
     Ca(ConfigArgs),
     /// Validate a configuration and the files that it refers to.
     Check {
-        /// The configuration.
         #[command(flatten)]
         from: ConfigArgs,
         /// Also probe the services that logins and kubectl depend on: the identity providers, the issuer's own URL and the API server.
@@ -79,7 +76,6 @@ pub enum Command {
     ///
     /// The issuer does not need to be running. Without a file, this opens your browser to log in at the identity provider.
     Whois {
-        /// The configuration.
         #[command(flatten)]
         from: ConfigArgs,
         /// File that contains an ID token, or its claims as JSON. Use `-` for standard input.
@@ -114,7 +110,6 @@ pub struct ConfigArgs {
 /// Options of `rotate`.
 #[derive(Debug, Args)]
 pub struct RotateArgs {
-    /// The configuration.
     #[command(flatten)]
     pub from: ConfigArgs,
     /// Remove the old keys at once, as after a theft. This ends every credential, open shell, watch and `sudo` grant, so use a kubeconfig
@@ -129,7 +124,6 @@ pub struct RotateArgs {
 /// Options of `fleet-entry`.
 #[derive(Debug, Args)]
 pub struct FleetEntryArgs {
-    /// The configuration.
     #[command(flatten)]
     pub from: ConfigArgs,
     /// Name of the cluster in the fleet file, which is also the name of its kubeconfig context. Defaults to `cluster.name` in the

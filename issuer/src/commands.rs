@@ -55,7 +55,6 @@ pub enum CommandError {
     /// `serve --publish-ca` could not be set up.
     #[error(transparent)]
     Publish(#[from] PublishError),
-    /// A missing CA certificate could not be created.
     #[error("failed to create a CA certificate: {0}")]
     Ca(tower::BoxError),
     /// The HTTPS client for an identity provider could not be built.

@@ -12,7 +12,6 @@ use gatepass_http::{CONNECT_TIMEOUT, tls};
 const REQUEST_TIMEOUT: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_secs(5));
 const USER_AGENT: &str = concat!("gatepass-issuer/", env!("CARGO_PKG_VERSION"));
 
-/// The HTTPS client could not be built.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClientError {
     /// The configured CA certificates are unusable.

@@ -20,7 +20,6 @@ const WEBHOOK_SERVER_NAME: &str = "gatepass-issuer";
 
 #[derive(Debug, thiserror::Error)]
 pub enum GenerateError {
-    /// A certificate cannot be signed.
     #[error("failed to generate keys and certificates: {0}")]
     Pki(#[from] rcgen::Error),
     #[error("the system's random number generator failed")]

@@ -31,10 +31,8 @@ pub enum PublishError {
     NoPod(#[from] InClusterError),
     #[error("--publish-ca requires a PEM certificate in listen.tls.authority")]
     NoCertificate,
-    /// The CA's file cannot be read.
     #[error("failed to read listen.tls.authority: {0}")]
     Io(#[from] io::Error),
-    /// A request to the API server failed.
     #[error("failed to update the Secret or ConfigMap named by --publish-ca: {}", error_message(.0))]
     Api(#[from] kube::Error),
 }

@@ -25,22 +25,17 @@ pub use cluster::ClusterError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
-    /// The output directory is not empty. `init` never overwrites files.
     #[error("{0} is not empty, and `init` never overwrites files: choose another --dir")]
     NotEmpty(PathBuf),
-    /// A file cannot be read or written.
     #[error("{0}: {1}")]
     Io(PathBuf, io::Error),
     /// The `--idp-ca` file does not contain valid PEM certificates.
     #[error("{}: expected PEM-encoded X.509 certificates", .0.display())]
     NoCertificate(PathBuf),
-    /// Key generation failed.
     #[error(transparent)]
     Generate(#[from] GenerateError),
-    /// The async runtime could not be started.
     #[error("failed to start the async runtime: {0}")]
     Runtime(io::Error),
-    /// The cluster could not be prepared.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     #[error("these options produce an invalid configuration: {0}")]

@@ -18,7 +18,6 @@ pub(crate) use login::log_in;
 /// The maximum number of bytes shown for one value.
 const MAX_VALUE_LEN: usize = 2000;
 
-/// Errors from `whois`, including a rejected login.
 #[derive(Debug, thiserror::Error)]
 pub enum WhoisError {
     #[error("{0}: {1}")]

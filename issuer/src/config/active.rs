@@ -15,15 +15,11 @@ use crate::oidc::jwks::JwksSources;
 /// The objects that request handlers use, built from the active configuration.
 #[derive(Clone)]
 pub struct ActiveConfig {
-    /// The cluster's settings and authenticators.
     pub cluster: Arc<Cluster>,
-    /// Signs user certificates.
     pub signer: Arc<Signer>,
     /// The age of the keys, and the state of their rotation.
     pub keys: LoadedKeys,
-    /// Settings for browser access.
     pub web: Arc<Web>,
-    /// Settings for session recording, if it is on.
     pub recording: Option<Arc<Recording>>,
     pub notifications: Option<Arc<Notifications>>,
     /// The identity providers' signing keys, in the order of `cluster.authenticators`.

@@ -40,7 +40,6 @@ use crate::server::{
 
 #[derive(Debug)]
 pub struct RuntimeConfig {
-    /// The cluster's settings and authenticators.
     pub cluster: Cluster,
     /// Signs user certificates.
     pub signer: Arc<Signer>,
@@ -48,14 +47,11 @@ pub struct RuntimeConfig {
     pub keys: LoadedKeys,
     /// Signs pod certificates.
     pub(crate) pod_ca: Option<PodCa>,
-    /// Settings for browser access.
     pub web: Web,
-    /// Settings for session recording, if it is on.
     pub recording: Option<Arc<Recording>>,
     pub notifications: Option<Arc<Notifications>>,
     /// TLS and proxy settings of the listener for users' clients.
     pub tls: Arc<ListenerConfig>,
-    /// The validity period of the serving certificate.
     pub validity: ServingValidity,
     /// The listener for API servers.
     pub webhooks: Option<Webhooks>,
@@ -70,7 +66,6 @@ pub struct RuntimeConfig {
 pub struct Webhooks {
     /// TLS settings, which request a client certificate.
     pub tls: Arc<ListenerConfig>,
-    /// The validity period of the serving certificate.
     pub validity: ServingValidity,
     /// Common names of the client certificates that may call the webhooks.
     pub client_names: Arc<[String]>,

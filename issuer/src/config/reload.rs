@@ -51,11 +51,9 @@ fn as_rfc3339<S: Serializer>(time: &Timestamp, serializer: S) -> Result<S::Ok, S
 /// The parts of a running issuer that a reload reads and replaces.
 #[derive(Clone)]
 pub struct ReloadTargets {
-    /// The source of the current time.
     pub clock: Clock,
     /// The configuration at startup. Some of its keys stay in effect until a restart.
     pub startup: Configuration,
-    /// The validity periods of the serving certificates.
     pub validities: Vec<ServingValidity>,
     /// The active configuration, which every request reads.
     pub config: SharedConfig,

@@ -92,7 +92,6 @@ pub struct Store {
 /// Errors from creating the API server client.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// The issuer does not run in a pod with a service account.
     #[error(
         "no pod service account was found: {0}. An issuer outside the cluster needs `revocation.kubeconfig`. To create one, run \
          `gatepass-issuer init --dir NEW_DIR --kubeconfig ADMIN_KUBECONFIG` and use NEW_DIR/issuer.kubeconfig"

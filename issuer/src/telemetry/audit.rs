@@ -34,40 +34,31 @@ impl Audited {
 #[error("failed to write the audit record")]
 pub struct Unavailable;
 
-/// The type of an audit event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum Event {
-    /// A certificate was issued.
     #[serde(rename = "certificate.issued")]
     CertificateIssued,
-    /// A certificate request was rejected.
     #[serde(rename = "certificate.refused")]
     CertificateRefused,
-    /// A pod certificate was issued.
     #[serde(rename = "pod-certificate.issued")]
     PodCertificateIssued,
     /// A user logged out.
     #[serde(rename = "session.ended")]
     SessionEnded,
-    /// A logout request was rejected.
     #[serde(rename = "logout.refused")]
     LogoutRefused,
     /// An identity provider ended a subject's sessions through back-channel logout.
     #[serde(rename = "subject.logged-out")]
     SubjectLoggedOut,
-    /// A back-channel logout request was rejected.
     #[serde(rename = "backchannel-logout.refused")]
     BackchannelLogoutRefused,
-    /// A user requested a role.
     #[serde(rename = "sudo.asked")]
     SudoRequested,
-    /// An approver approved a role request.
     #[serde(rename = "sudo.approved")]
     SudoApproved,
     /// An approver denied a role request, or the requester withdrew it.
     #[serde(rename = "sudo.denied")]
     SudoDenied,
-    /// The issuer rejected a sudo API call.
     #[serde(rename = "sudo.refused")]
     SudoRefused,
     /// A request through the gateway has completed. Recorded for mutating and long-running requests, and for every request under sudo or
@@ -95,7 +86,6 @@ pub enum Event {
 pub struct Record<'a> {
     /// The time of the event, in RFC 3339 format.
     pub time: String,
-    /// The event type.
     pub event: Event,
     /// The request ID, which also appears in the response and in the log.
     pub request_id: &'a str,

@@ -43,10 +43,8 @@ pub enum SecretError {
     /// The issuer has no in-cluster service account.
     #[error("--keys requires the issuer to run in a pod: {0}")]
     NoPod(#[from] InClusterError),
-    /// A request to the API server failed.
     #[error("failed to read or update the Secret named by --keys, or its record of dropped keys: {}", error_message(.0))]
     Api(#[from] kube::Error),
-    /// Key generation failed.
     #[error(transparent)]
     Generate(#[from] GenerateError),
     #[error("failed to read or write the key files in {DIRECTORY}: {0}")]

@@ -42,7 +42,6 @@ const CRD_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    /// The administrator's kubeconfig cannot be loaded.
     #[error("--kubeconfig: {0}")]
     Kubeconfig(#[from] KubeconfigError),
     #[error(
@@ -69,10 +68,8 @@ pub enum ClusterError {
     Api(#[from] kube::Error),
     #[error("the API server does not serve the Revocation CRD yet: try again later")]
     CrdNotServed,
-    /// The TokenRequest response contains no token.
     #[error("the API server returned no token for the service account")]
     NoToken,
-    /// The API server's maximum token lifetime is too short.
     #[error(
         "the API server limits service account tokens to {} hours, after which an issuer outside the cluster would stop working: run the \
          issuer in the cluster, where its token is renewed automatically (see docs/quick-start.md)",

@@ -14,7 +14,6 @@ pub struct Fetcher {
     issuer: String,
 }
 
-/// The HTTPS client for a provider could not be created.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot set up TLS for the identity provider {issuer}: {source}")]
 pub struct ClientError {
