@@ -7,7 +7,7 @@ use std::{
 };
 
 use gatepass_api::kubeconfig::{EXTENSION, GATEWAY_FLAG, GATEWAY_VARIABLE};
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use serde_json::Value;
 use url::Url;
 
@@ -15,18 +15,19 @@ use crate::{
     clients::kubectl::{self, KubectlError},
     config::settings::{IssuerUrl, Settings},
     os::paths::is_remote,
+    text::document::null_as_default,
 };
 
-/// The parts of a kubeconfig that this program reads.
+/// The parts of a kubeconfig that this program reads. kubectl prints an empty list as `null`.
 #[derive(Deserialize)]
 pub struct Config {
     #[serde(rename = "current-context")]
     current_context: Option<String>,
-    #[serde(default, deserialize_with = "nullable_list")]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub(crate) clusters: Vec<NamedCluster>,
-    #[serde(default, deserialize_with = "nullable_list")]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub(crate) contexts: Vec<NamedContext>,
-    #[serde(default, deserialize_with = "nullable_list")]
+    #[serde(default, deserialize_with = "null_as_default")]
     pub(crate) users: Vec<NamedUser>,
 }
 
@@ -45,7 +46,7 @@ pub(crate) struct Cluster {
     pub(crate) certificate_authority_data: Option<String>,
     pub(crate) proxy_url: Option<String>,
     pub(crate) tls_server_name: Option<String>,
-    #[serde(default, deserialize_with = "nullable_list")]
+    #[serde(default, deserialize_with = "null_as_default")]
     extensions: Vec<Extension>,
 }
 
@@ -91,9 +92,9 @@ pub(crate) struct User {
 #[serde(rename_all = "camelCase")]
 struct Exec {
     command: String,
-    #[serde(default, deserialize_with = "nullable_list")]
+    #[serde(default, deserialize_with = "null_as_default")]
     args: Vec<String>,
-    #[serde(default, deserialize_with = "nullable_list")]
+    #[serde(default, deserialize_with = "null_as_default")]
     env: Vec<Variable>,
     #[serde(default)]
     provide_cluster_info: bool,
@@ -104,13 +105,6 @@ struct Variable {
     name: String,
     #[serde(default)]
     value: String,
-}
-
-/// Deserializes a list, which kubectl prints as `null` if it is empty.
-fn nullable_list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
-    deserializer: D,
-) -> Result<Vec<T>, D::Error> {
-    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -19,8 +19,6 @@ use oauth2::{
     TokenResponse as _, TokenUrl,
     http::{Request, header::ACCEPT},
 };
-use serde::{Deserialize as _, Deserializer};
-use serde_json::Value;
 use url::{Url, form_urlencoded};
 
 use crate::{
@@ -384,12 +382,6 @@ fn check_token_response(idp: &PinnedIdp, response: &TokenResponse, nonce: &str) 
         id_token: response.id_token().map(check),
         refresh_token: refresh_token.map(|token| Token::new(token.secret().clone())),
     }
-}
-
-/// Deserializes an optional string from the provider's metadata. A value of any other type is treated as absent, so that it cannot prevent
-/// a login.
-fn optional_string<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    Ok(Value::deserialize(deserializer)?.as_str().map(str::to_owned))
 }
 
 #[cfg(test)]

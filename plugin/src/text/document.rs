@@ -7,7 +7,7 @@ use std::{
 };
 
 use gatepass_escape::yaml::quote_go_strings;
-use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, de::DeserializeOwned};
 use serde_json::Value;
 use serde_saphyr::UserMessageFormatter;
 
@@ -63,6 +63,12 @@ pub fn from_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
         "" | "." | "?" => yaml_error_message(&error),
         key => format!("{key}: {}", yaml_error_message(&error)),
     })
+}
+
+pub(crate) fn null_as_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
 /// Parses all documents in a YAML file. As in kubectl, the last value of a repeated key wins, and `0755` is octal.

@@ -4,8 +4,6 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use url::Url;
 
-use super::optional_string;
-
 /// The members that the plugin uses. All others are ignored, so that a malformed one cannot prevent a login.
 #[derive(Debug, Deserialize)]
 pub struct Metadata {
@@ -21,6 +19,11 @@ pub struct Metadata {
     /// RFC 8628 section 4. Validated when it is used, because browser logins work without it.
     #[serde(default, deserialize_with = "optional_string")]
     pub(super) device_authorization_endpoint: Option<String>,
+}
+
+/// A value of any other type is treated as absent, so that it cannot prevent a login.
+fn optional_string<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    Ok(Value::deserialize(deserializer)?.as_str().map(str::to_owned))
 }
 
 /// Reads a boolean, which some providers put in quotes.

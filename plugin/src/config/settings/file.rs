@@ -12,7 +12,7 @@ use super::{IssuerUrl, SettingsError};
 use crate::{
     store::StoreKind,
     text::{
-        document::{self, expand_tilde},
+        document::{self, expand_tilde, null_as_default},
         duration,
     },
 };
@@ -79,12 +79,6 @@ pub struct IdentityProviderSettings {
     /// The provider's OIDC issuer URL, which must match exactly.
     pub issuer: String,
     pub certificate_authority: PathBuf,
-}
-
-fn null_as_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
-    deserializer: D,
-) -> Result<T, D::Error> {
-    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
 /// Deserializes a program and its arguments, expanding `~/` because no shell is involved.
