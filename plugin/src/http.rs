@@ -175,10 +175,8 @@ pub fn client_with_identity(
     let mut tls = tls_config(trust)?;
     if let Some((chain, key)) = identity {
         let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<_, _>>();
-        let (chain, key) = chain
-            .ok()
-            .zip(PrivateKeyDer::from_pem_slice(key.as_bytes()).ok())
-            .ok_or(HttpError::Identity)?;
+        let chain = chain.map_err(|_| HttpError::Identity)?;
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| HttpError::Identity)?;
         let key = tls.crypto_provider().key_provider.load_private_key(key);
         let identity = CertifiedKey::new(chain, key.map_err(|_| HttpError::Identity)?);
         // rustls cannot parse a fleet's break-glass certificate, because of its critical extension. The server verifies it.
@@ -358,11 +356,9 @@ pub async fn send(
 ) -> Result<http::Response<Vec<u8>>, HttpError> {
     let request = reqwest::Request::try_from(request)?;
     // Do not log the query, which may hold secrets.
-    let (method, host, path) = (
-        request.method().clone(),
-        request.url().authority().to_owned(),
-        request.url().path().to_owned(),
-    );
+    let method = request.method().clone();
+    let host = request.url().authority().to_owned();
+    let path = request.url().path().to_owned();
     let response = client.execute(request).await?;
     tracing::debug!(%method, host, path, status = response.status().as_u16(), "received a response from the identity provider");
     let status = response.status();

@@ -58,17 +58,13 @@ impl SessionKey {
             [4, point @ ..] if point.len() == 64 => {
                 let [x, y] = [&point[..32], &point[32..]].map(|number| BASE64URL_NOPAD.encode(number));
                 let public = serde_json::from_value(json!({"kty": "EC", "crv": "P-256", "x": x, "y": y}));
-                (
-                    public.expect("the JWK is valid"),
-                    PrivateKey::InAgent(stored.to_vec()),
-                )
+                let private = PrivateKey::InAgent(stored.to_vec());
+                (public.expect("the JWK is valid"), private)
             }
             pkcs8 => {
                 let key = EncodingKey::from_ec_der(pkcs8);
-                (
-                    Jwk::from_encoding_key(&key, Algorithm::ES256)?,
-                    PrivateKey::Local(key),
-                )
+                let public = Jwk::from_encoding_key(&key, Algorithm::ES256)?;
+                (public, PrivateKey::Local(key))
             }
         };
         let thumbprint = Jwk::thumbprint(&public, ThumbprintHash::SHA256)?;

@@ -158,9 +158,7 @@ impl Store {
     pub fn check_hint_shown(&self, error: &StoreError) -> bool {
         let mut last_hint = self.last_hint.lock().unwrap_or_else(PoisonError::into_inner);
         let hint = error.hint();
-        let was_shown = last_hint.as_ref() == Some(&hint);
-        *last_hint = Some(hint);
-        was_shown
+        last_hint.replace(hint.clone()) == Some(hint)
     }
 
     /// Returns an entry's secret, or `None` if there is none.

@@ -155,9 +155,8 @@ pub async fn log_in<'a>(
     reason: Option<&str>,
 ) -> Result<LoggedIn<'a>, Error> {
     if let Some(source) = &ctx.settings.workload {
-        return Ok(LoggedIn::Credential(
-            workload_credential(ctx, source).await?.into(),
-        ));
+        let credential = workload_credential(ctx, source).await?;
+        return Ok(LoggedIn::Credential(credential.into()));
     }
     // Record each failure for the processes that are waiting, and so that kubectl's next attempt does not prompt the user again.
     let refreshed = trust::refresh_pins(ctx, args).await;

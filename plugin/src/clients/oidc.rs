@@ -131,7 +131,7 @@ impl OidcError {
             ErrorKind::Outage => {
                 "try again. If the problem persists, log in again (kubectl gatepass login), or tell your platform team"
             }
-            ErrorKind::Metadata => "send this message to your platform team",
+            ErrorKind::Metadata | ErrorKind::Token => "send this message to your platform team",
             ErrorKind::Refused if ["invalid_client", "unauthorized_client"].contains(&&*self.code) => {
                 "ask your platform team to register Gatepass as a public client at the identity provider: it must work without a secret"
             }
@@ -142,7 +142,6 @@ impl OidcError {
                 "ask your platform team to correct authentication.jwt[].clients[].scopes in the issuer's configuration, or to grant your \
                  account these scopes"
             }
-            ErrorKind::Token => "send this message to your platform team",
             ErrorKind::MixUp => {
                 "close other login pages and try again. If this repeats, tell your platform team: it may be an attack"
             }

@@ -71,26 +71,23 @@ impl Entry<'_> {
     /// is included to separate the home directories of one user.
     pub(crate) fn key(&self, state_dir: &Path) -> String {
         let (kind, parts): (_, &[&str]) = match self {
-            Self::Credential { issuer, profile } => (CREDENTIAL, &[issuer, profile]),
+            Self::Credential { issuer, profile } => ("credential", &[issuer, profile]),
             Self::Session {
                 idp,
                 client_id,
                 profile,
             } => (SESSION, &[idp, client_id, profile]),
-            Self::BreakGlass { credential } => (BREAK_GLASS, &[credential]),
+            Self::BreakGlass { credential } => ("break-glass", &[credential]),
             Self::HostLease {
                 issuer,
                 profile,
                 host,
-            } => (HOST_LEASE, &[issuer, profile, host]),
-            Self::Probe => (PROBE, &[]),
+            } => ("host-lease", &[issuer, profile, host]),
+            Self::Probe => ("trial", &[]),
         };
         let mut key = kind.to_owned();
-        for part in parts
-            .iter()
-            .map(|part| part.as_bytes())
-            .chain([state_dir.as_os_str().as_encoded_bytes()])
-        {
+        let parts = parts.iter().map(|part| part.as_bytes());
+        for part in parts.chain([state_dir.as_os_str().as_encoded_bytes()]) {
             key.push(':');
             key.extend(percent_encode(part, ESCAPED_CHARS));
         }
@@ -115,11 +112,7 @@ pub(crate) fn parse_session_name(key: &str, state_dir: &Path) -> Option<SessionN
     (name.entry().key(state_dir) == key).then_some(name)
 }
 
-const CREDENTIAL: &str = "credential";
 pub(super) const SESSION: &str = "session";
-const BREAK_GLASS: &str = "break-glass";
-const HOST_LEASE: &str = "host-lease";
-const PROBE: &str = "trial";
 
 /// Slashes are not escaped, so that URLs and paths stay readable. The separator is a colon.
 const ESCAPED_CHARS: &AsciiSet = &NON_ALPHANUMERIC

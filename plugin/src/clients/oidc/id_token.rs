@@ -28,10 +28,8 @@ pub(super) enum IdTokenError {
 
 /// Checks a token from the provider's token endpoint. A wrong nonce is an error; a missing one is left to the caller.
 pub(super) fn check(idp: &PinnedIdp, token: &Token, nonce: &str) -> Result<IdToken, IdTokenError> {
-    let (client_id, issuer) = (
-        ClientId::new(idp.client_id.clone()),
-        IssuerUrl::new(idp.issuer.clone())?,
-    );
+    let client_id = ClientId::new(idp.client_id.clone());
+    let issuer = IssuerUrl::new(idp.issuer.clone())?;
     let verifier = CoreIdTokenVerifier::new_public_client(client_id, issuer, CoreJsonWebKeySet::default())
         .insecure_disable_signature_check()
         // Disables the expiry check, which is left to the Gatepass issuer.

@@ -46,7 +46,7 @@ pub async fn revoke(
     match tokio::time::timeout(TIMEOUT, request.request_async(&send)).await {
         Ok(Ok(())) => Ok(()),
         // Only the status matters (RFC 7009 section 2.2), and some providers respond with 204.
-        Ok(Err(_)) if (200..300).contains(&transport.status()) => Ok(()),
+        Ok(Err(_)) if (200..300).contains(&transport.status.get()) => Ok(()),
         Ok(Err(error)) => Err(transport.classify_error(error)),
         Err(_) => Err(transport.outage(format!(
             "did not respond to the revocation request within {} s",

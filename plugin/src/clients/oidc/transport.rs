@@ -17,7 +17,8 @@ pub(super) struct Transport<'a> {
     http: reqwest::Client,
     /// The name of the expected response, for error messages.
     response_name: &'static str,
-    status: Cell<u16>,
+    /// 0 until there has been a response.
+    pub(super) status: Cell<u16>,
 }
 
 impl<'a> Transport<'a> {
@@ -28,11 +29,6 @@ impl<'a> Transport<'a> {
             response_name,
             status: Cell::default(),
         }
-    }
-
-    /// The status of the last response, or 0 if there has been none.
-    pub(super) fn status(&self) -> u16 {
-        self.status.get()
     }
 
     pub(super) async fn send(&self, request: oauth2::HttpRequest) -> Result<oauth2::HttpResponse, HttpError> {
@@ -46,7 +42,7 @@ impl<'a> Transport<'a> {
         &self,
         error: RequestTokenError<HttpError, StandardErrorResponse<T>>,
     ) -> OidcError {
-        let status = self.status();
+        let status = self.status.get();
         match error {
             RequestTokenError::Request(error) => unreachable_error(self.idp, &error),
             RequestTokenError::ServerResponse(response)

@@ -62,19 +62,15 @@ impl TrustedIssuersFile {
     pub fn save_all(&self, new_issuers: &[NewIssuer]) -> Result<(), TrustError> {
         let result = self.0.update(|document| {
             let mut issuers = document.issuers.clone();
-            for NewIssuer {
-                trusted,
-                url,
-                replaces,
-            } in new_issuers
-            {
-                issuers.retain(|other| other.url != trusted.url && Some(&other.url) != replaces.as_ref());
+            for new in new_issuers {
+                let trusted = &new.trusted;
+                issuers.retain(|other| other.url != trusted.url && Some(&other.url) != new.replaces.as_ref());
                 if let Some(duplicate) = issuers
                     .iter()
                     .find(|other| other.cluster_id == trusted.cluster_id)
                 {
                     return Err(TrustError::DuplicateClusterId {
-                        url: url.clone(),
+                        url: new.url.clone(),
                         id: duplicate.cluster_id.clone(),
                         other: duplicate.url.clone(),
                     });

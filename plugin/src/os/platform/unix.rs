@@ -10,7 +10,7 @@ use std::{
         fd::AsFd,
         unix::{
             fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _},
-            process::{CommandExt as _, parent_id},
+            process::CommandExt as _,
         },
     },
     path::Path,
@@ -35,6 +35,7 @@ use tokio::{
 
 use super::LineInput;
 pub use line_editor::LineEditor;
+pub use std::os::unix::process::parent_id as parent_pid;
 
 /// The environment variable that holds the home directory.
 pub const HOME: &str = "HOME";
@@ -84,10 +85,6 @@ impl Signal {
 /// Whether this process is in the foreground process group of its controlling terminal.
 fn is_in_foreground() -> bool {
     File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()))
-}
-
-pub fn parent_pid() -> u32 {
-    parent_id()
 }
 
 /// Re-executes the plugin as the home directory's owner if root runs it in another user's home, for example under `sudo kubefwd`.
