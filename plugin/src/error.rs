@@ -132,7 +132,6 @@ impl<E: CommandError + 'static> From<E> for Error {
 }
 
 impl Error {
-    /// The suggested next step, if any.
     pub fn hint(&self) -> Option<String> {
         let hint = match self {
             Self::Settings(error) => return error.hint(),

@@ -19,7 +19,6 @@ use serde::Serialize;
 use serde_json::json;
 use zeroize::{Zeroize as _, Zeroizing};
 
-/// A key could not be generated, parsed or used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
     #[error("the system's random number generator failed")]
@@ -38,7 +37,6 @@ pub struct SessionKey {
     thumbprint: String,
 }
 
-/// The location of a session's private key.
 pub enum PrivateKey {
     Local(EncodingKey),
     /// The key is in an SSH agent, and is identified by this uncompressed public point.
@@ -145,7 +143,6 @@ pub fn sha256_base64url(bytes: &[u8]) -> String {
     BASE64URL_NOPAD.encode(digest::digest(&digest::SHA256, bytes).as_ref())
 }
 
-/// SHA-256 as lowercase hexadecimal.
 pub fn sha256_hex(bytes: &[u8]) -> String {
     HEXLOWER.encode(digest::digest(&digest::SHA256, bytes).as_ref())
 }

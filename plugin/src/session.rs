@@ -238,7 +238,6 @@ impl Session {
         (session.version == VERSION && session.key().is_ok()).then_some(session)
     }
 
-    /// Serializes the session for the keyring.
     pub fn write(&self) -> Zeroizing<Vec<u8>> {
         Zeroizing::new(serde_json::to_vec(self).expect("a session is plain JSON"))
     }

@@ -57,7 +57,6 @@ pub struct Store {
     persistent: Option<Arc<dyn Backend>>,
     /// The backends that a reboot clears, in order of preference.
     volatile: Vec<Arc<dyn Backend>>,
-    /// The last hint shown to the user.
     last_hint: Mutex<Option<String>>,
 }
 
@@ -95,7 +94,6 @@ pub const MEMORY: &str = "memory";
 
 /// A secret, and where it was found.
 pub struct StoredSecret {
-    /// The stored bytes.
     pub secret: Zeroizing<Vec<u8>>,
     /// The backend's name, for messages.
     pub backend: &'static str,
@@ -161,7 +159,6 @@ impl Store {
         last_hint.replace(hint.clone()) == Some(hint)
     }
 
-    /// Returns an entry's secret, or `None` if there is none.
     pub fn load(&self, entry: &Entry<'_>) -> Result<Option<Zeroizing<Vec<u8>>>, StoreError> {
         Ok(self.find(entry)?.map(|stored| stored.secret))
     }

@@ -186,7 +186,6 @@ impl Attempts {
             .is_some_and(|at| self.is_within(REPORT_INTERVAL, *at))
     }
 
-    /// Records that this caller was shown the failure.
     pub fn record_reported(&self, caller: &str) {
         self.update(|attempt| {
             attempt
@@ -249,7 +248,6 @@ impl Attempts {
         });
     }
 
-    /// Records that the session was logged out or revoked.
     pub fn record_session_ended(&self) {
         self.update(|attempt| {
             attempt.ended.get_or_insert(self.now);

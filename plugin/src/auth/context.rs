@@ -37,7 +37,6 @@ const REFRESH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(45);
 /// How long to wait for another process to obtain this cluster's certificate: a refresh and two issuer requests with retries.
 const ISSUE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
 
-/// The settings and services that a command uses to authenticate.
 #[derive(Clone, Copy)]
 pub struct AuthContext<'a> {
     pub settings: &'a Settings,
@@ -45,7 +44,6 @@ pub struct AuthContext<'a> {
     pub paths: &'a Paths,
     pub store: &'a Store,
     pub clock: &'a dyn Clock,
-    /// The user's terminal.
     pub ui: &'a dyn Ui,
     /// Digest of the target API server's CA, if kubectl provided it.
     pub cluster_ca: Option<&'a str>,
@@ -107,7 +105,6 @@ impl<'a> AuthContext<'a> {
         self.ui.say(&format!("kubectl-gatepass: {text}"));
     }
 
-    /// The locks that guard this store's entries.
     pub fn locks(&self) -> Locks {
         Locks::new(self.store.metadata_dir().join("locks"))
     }
@@ -161,7 +158,6 @@ impl<'a> AuthContext<'a> {
         }
     }
 
-    /// Loads the cached credential.
     pub fn credential(&self) -> Option<Credential> {
         if !self.settings.caches_credentials {
             return None;

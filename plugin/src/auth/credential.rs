@@ -87,10 +87,8 @@ const RENEW_SPREAD_PERMILLE: u32 = 150;
 
 const MAX_LIFETIME: Duration = Duration::HOUR;
 
-/// Delay before a failed renewal is retried.
 const RETRY_DELAY: Duration = Duration::seconds(30);
 
-/// Where a credential came from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Origin<'a> {
     /// The login with this [`Session::fingerprint`](crate::session::Session::fingerprint).
@@ -101,7 +99,6 @@ pub enum Origin<'a> {
     SshClient(&'a str),
 }
 
-/// The state of a cached credential.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Freshness {
@@ -235,7 +232,6 @@ impl Credential {
             .filter(|credential: &Self| credential.version == VERSION)
     }
 
-    /// Serializes the credential for the keyring.
     pub fn write(&self) -> Zeroizing<Vec<u8>> {
         Zeroizing::new(serde_json::to_vec(self).expect("a credential is plain JSON"))
     }

@@ -72,7 +72,6 @@ impl Lease {
         })
     }
 
-    /// Presents the token to the gateway.
     pub async fn present(&self, ctx: &AuthContext<'_>) -> Result<RenewalResponse, Error> {
         let route = self.route.as_ref();
         let ctx = AuthContext { route, ..*ctx }.pinned()?;

@@ -65,7 +65,6 @@ pub struct ClientIdentity {
 }
 
 impl ExecCredential {
-    /// A bearer token without a certificate.
     pub fn bearer(token: &Token, expires: OffsetDateTime) -> Self {
         Self {
             identity: None,
@@ -75,7 +74,6 @@ impl ExecCredential {
     }
 }
 
-/// Why `KUBERNETES_EXEC_INFO` cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ExecInfoError {
     #[error("KUBERNETES_EXEC_INFO is not an ExecCredential: {0}")]

@@ -90,7 +90,6 @@ impl IssuerError {
             .map_or_else(|| self.to_string(), IssuerRefusal::reason)
     }
 
-    /// The suggested next step.
     pub fn hint(&self) -> Option<String> {
         Some(match self {
             Self::Unreachable(_, HttpError::NoSystemCas(_)) => return None,
@@ -132,7 +131,6 @@ impl IssuerError {
         })
     }
 
-    /// Whether the issuer's certificate is from an untrusted CA.
     pub fn is_unknown_ca(&self) -> bool {
         matches!(self, Self::Unreachable(_, source) if source.is_unknown_ca())
     }
@@ -279,7 +277,6 @@ impl<'a> IssuerClient<'a> {
         self.parse_body(&self.send_with_retries(post, 200).await?)
     }
 
-    /// Calls the `sudo` endpoint.
     pub async fn sudo<T: DeserializeOwned>(
         &self,
         call: &IssuerRequest<'_, SudoCall>,

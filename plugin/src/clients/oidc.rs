@@ -33,7 +33,6 @@ pub use refresh::refresh;
 pub use revoke::revoke;
 use transport::{Transport, unreachable_error};
 
-/// A failed interaction with an identity provider.
 #[derive(Debug, thiserror::Error)]
 #[error("the identity provider {idp} {kind}{problem}")]
 pub struct OidcError {
@@ -124,7 +123,6 @@ impl OidcError {
         }
     }
 
-    /// The suggested next step.
     pub fn hint(&self) -> &'static str {
         match self.kind {
             // Also suggest a new login, because some providers respond with 500 to every refresh for a disabled account.
@@ -370,7 +368,6 @@ fn oauth_client(idp: &PinnedIdp) -> Client {
     oauth::client(&idp.client_id, idp.client_secret.as_deref())
 }
 
-/// Extracts the tokens of a response, and checks the ID token.
 fn check_token_response(idp: &PinnedIdp, response: &TokenResponse, nonce: &str) -> CheckedTokens {
     let check = |token| {
         id_token::check(idp, token, nonce)

@@ -108,7 +108,6 @@ pub enum SettingsError {
 }
 
 impl SettingsError {
-    /// The suggested next step.
     pub fn hint(&self) -> Option<String> {
         Some(match self {
             Self::NotAllowed { .. } => {
@@ -309,7 +308,6 @@ impl Settings {
         })
     }
 
-    /// Returns the issuer, or an error that explains how to specify one.
     pub fn issuer(&self) -> Result<&IssuerUrl, SettingsError> {
         self.issuer.as_ref().ok_or(SettingsError::NoIssuer)
     }
@@ -320,7 +318,6 @@ impl Settings {
         Trust { ca, proxy_ca }
     }
 
-    /// Opens the configured secret store.
     pub fn store(&self, paths: &Paths) -> Result<Store, StoreError> {
         // Workloads never use the kernel keyring, because other users' pods may share it.
         let kernel_allowed = match self.workload {
@@ -335,7 +332,6 @@ impl Settings {
         )
     }
 
-    /// Whether a command that has no terminal may open a browser for a login.
     pub fn opens_browser_without_terminal(&self) -> bool {
         self.file.browser_without_terminal.unwrap_or(true) && self.has_browser
     }

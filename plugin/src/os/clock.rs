@@ -5,7 +5,6 @@ use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
 /// The largest offset between two clocks that the plugin compensates for. A larger offset means that one of the clocks is broken.
 pub const MAX_OFFSET: Duration = Duration::days(366);
 
-/// A source of the current time.
 pub trait Clock: Sync {
     /// The current time according to this machine's clock, which may be inaccurate.
     fn now(&self) -> OffsetDateTime;

@@ -10,7 +10,6 @@ use crate::{
     text::escape,
 };
 
-/// The current user's configuration and state directories.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Paths {
     config: PathBuf,

@@ -16,7 +16,6 @@ use crate::{
 
 /// Shows messages and prompts to the user.
 pub trait Ui: Sync {
-    /// Shows one message.
     fn say(&self, text: &str);
     /// Whether the user can respond to prompts.
     fn interactive(&self) -> bool;

@@ -43,7 +43,6 @@ pub enum StoreError {
     Untrusted { path: PathBuf, fault: &'static str },
     #[error("cannot use {path}: {kind}", path = path.display())]
     Io { path: PathBuf, kind: io::ErrorKind },
-    /// Any other failure.
     #[error("{store} failed: {reason}")]
     Failed {
         store: &'static str,
@@ -53,7 +52,6 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// The next step to suggest to the user.
     pub fn hint(&self) -> String {
         const USE_ANOTHER_STORE: &str = "set `store: file` (unencrypted, readable only by you) or, on Linux, `store: kernel` (cleared on \
             reboot) in ~/.config/gatepass/config.yaml";

@@ -71,7 +71,6 @@ impl Locks {
         Self { dir }
     }
 
-    /// Takes a lock if it is free.
     pub fn try_acquire(&self, entry: &Entry<'_>, kind: LockKind) -> Option<LockGuard> {
         self.try_acquire_or_open(entry, kind).ok()
     }

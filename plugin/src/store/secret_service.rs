@@ -210,7 +210,6 @@ fn store_error(reason: String) -> StoreError {
     StoreError::Failed { store: NAME, reason }
 }
 
-/// Maps a D-Bus error name to a store error.
 fn from_dbus_name(name: &str, message: impl FnOnce() -> String) -> StoreError {
     let (prefix, name) = name.rsplit_once('.').unwrap_or(("", name));
     match (prefix, name) {

@@ -28,7 +28,6 @@ impl Timeout {
         }
     }
 
-    /// Runs `call` and waits for it up to the limit.
     pub(super) fn run<T: Send + 'static>(
         &self,
         call: impl FnOnce() -> Result<T, StoreError> + Send + 'static,

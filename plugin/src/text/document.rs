@@ -92,7 +92,6 @@ fn parser_options() -> serde_saphyr::Options {
     }
 }
 
-/// Serializes documents as multi-document YAML.
 pub fn to_yaml(documents: &[Value]) -> io::Result<String> {
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
     serde_saphyr::to_string_multiple_with_options(documents, options).map_err(io::Error::other)

@@ -11,7 +11,6 @@ use crate::{
     error::Error,
 };
 
-/// The action that the user confirms.
 pub struct Confirmation<'a> {
     /// The reason shown in the login prompt.
     pub reason: &'a str,

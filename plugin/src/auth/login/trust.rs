@@ -238,7 +238,6 @@ fn pins_from_discovery(
     pins_for_idp(url, info, chosen)
 }
 
-/// The pins for one of the issuer's identity providers.
 fn pins_for_idp(
     url: &IssuerUrl,
     info: &ClusterInfo,

@@ -70,7 +70,6 @@ pub enum Diagnosis {
     Terminated { signer: String, problems: Vec<Problem> },
 }
 
-/// The gateway to diagnose.
 pub struct Target<'a> {
     pub issuer: &'a TrustedIssuer,
     pub bearer_tokens: BearerTokens,

@@ -9,7 +9,6 @@ use crate::{
     },
 };
 
-/// Reasons why an issuer cannot be trusted or used.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
     #[error("the issuer {0} is not trusted on this machine yet, so nothing was sent to it")]
@@ -63,7 +62,6 @@ impl TrustError {
         }
     }
 
-    /// The suggested next step.
     pub fn hint(&self) -> Option<String> {
         Some(match self {
             // Do not suggest a setup command with this URL, because the user could then trust a mistyped one.

@@ -4,7 +4,6 @@ use gatepass_api::page;
 
 use crate::text::escape::Escaped;
 
-/// The page after a successful login.
 pub(super) fn logged_in(user: &str, cluster: &str, idp: &str) -> String {
     let body = format!(
         "<p>You are <b>{}</b> on cluster <b>{}</b>.</p><p class=\"soft\">Identity provider: {}</p>",
