@@ -29,7 +29,7 @@ pub trait Prompter: Send + Sync {
 
 /// The recipients of a share file: either a passphrase, or a list of public keys. Any one of the matching private keys decrypts the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Vec<String>", into = "Vec<String>")]
+#[serde(try_from = "Vec<String>")]
 pub struct Recipients(Vec<String>);
 
 /// Invalid recipients. The messages never quote the input, which may be a secret.
@@ -186,12 +186,6 @@ impl TryFrom<Vec<String>> for Recipients {
             }
             recipients => recipients,
         }
-    }
-}
-
-impl From<Recipients> for Vec<String> {
-    fn from(recipients: Recipients) -> Self {
-        recipients.0
     }
 }
 

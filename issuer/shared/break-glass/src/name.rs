@@ -11,14 +11,14 @@ pub(crate) type Escaped = gatepass_escape::Escaped<String>;
 /// The name of a holder or requester. It appears in certificate subjects, file names and terminal output, so it is limited to 1 to 64
 /// characters from `A-Z a-z 0-9 . _ @ -` and must start with a letter or digit.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[serde(try_from = "String")]
 pub struct Name(String);
 
 /// The reason for an emergency request: 1 to 500 bytes of characters that are safe to display (see [`gatepass_escape::classify_chars`]), so
 /// that it cannot move the cursor or reorder text on an approver's terminal. Repeated spaces are rejected, because they can make one
 /// wrapped line look like several lines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[serde(try_from = "String")]
 pub struct Reason(String);
 
 /// An invalid name or reason.
@@ -74,18 +74,6 @@ impl TryFrom<String> for Reason {
             true => Ok(Self(text)),
             false => Err(NameError::Reason(Escaped::new(&text))),
         }
-    }
-}
-
-impl From<Name> for String {
-    fn from(name: Name) -> Self {
-        name.0
-    }
-}
-
-impl From<Reason> for String {
-    fn from(reason: Reason) -> Self {
-        reason.0
     }
 }
 
