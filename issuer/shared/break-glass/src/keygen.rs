@@ -97,11 +97,8 @@ fn run_dkg(
     let (mut keys, mut public_package) = (Vec::new(), None);
     for (own_id, secret) in round2_secrets {
         let round2_packages = received.remove(&own_id).unwrap_or_default();
-        let (key, public_keys) = dkg::part3(
-            &secret,
-            &packages_from_others(own_id, &round1_packages),
-            &round2_packages,
-        )?;
+        let others = packages_from_others(own_id, &round1_packages);
+        let (key, public_keys) = dkg::part3(&secret, &others, &round2_packages)?;
         keys.push(key);
         public_package = Some(public_keys);
     }

@@ -349,15 +349,10 @@ pub(crate) fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<()
                 .into(),
         ));
     }
-    let Some(Server {
-        url: server,
-        ca,
-        issuer,
-    }) = server
-    else {
+    let Some(server) = server else {
         return Ok(());
     };
-    for url in issuer.iter().chain([server]) {
+    for url in server.issuer.iter().chain([&server.url]) {
         if !url.starts_with("https://")
             || url.len() > MAX_URL_LENGTH
             || url.contains(' ')
@@ -370,15 +365,14 @@ pub(crate) fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<()
         }
     }
     // Release 850432c rejects a kit whose issuer and server URLs are equal, so holders who run it could not approve requests.
-    if issuer
-        .as_ref()
-        .is_some_and(|issuer| issuer.trim_end_matches('/') == server.trim_end_matches('/'))
+    if let Some(issuer) = &server.issuer
+        && issuer.trim_end_matches('/') == server.url.trim_end_matches('/')
     {
         return Err(KitError::Invalid(
             "the kit's issuer URL equals its server URL; a kit for a gateway must list the gateway's URL only as the server".into(),
         ));
     }
-    match pem::parse_many(ca) {
+    match pem::parse_many(&server.ca) {
         Ok(blocks) if !blocks.is_empty() && blocks.iter().all(|block| block.tag() == "CERTIFICATE") => Ok(()),
         _ => Err(KitError::Invalid(
             "the server CA must consist of PEM certificates".into(),

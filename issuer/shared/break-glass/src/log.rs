@@ -119,26 +119,21 @@ impl Entry {
         let Some(kit) = kits.iter().find(|kit| kit.hash() == request.terms().kit) else {
             return Verdict::NoKit;
         };
-        match &self.event {
-            Event::Granted { .. } => match self.event.verify_grant(kit) {
-                Some(grant) => Verdict::SignedBy(grant.holders),
-                None => Verdict::Invalid,
-            },
+        let holders = match &self.event {
             Event::Signed {
-                request,
                 holder,
                 signers,
                 share,
+                ..
             } => {
                 let inputs = kit.identifier(holder).zip(request.message(kit).ok());
-                let verified = inputs.map(|(id, message)| verify_share(kit, signers, id, share, &message));
-                match verified {
-                    Some(Ok(())) => Verdict::SignedBy(vec![holder.clone()]),
-                    _ => Verdict::Invalid,
-                }
+                inputs
+                    .filter(|(id, message)| verify_share(kit, signers, *id, share, message).is_ok())
+                    .map(|_| vec![holder.clone()])
             }
-            _ => Verdict::None,
-        }
+            granted => granted.verify_grant(kit).map(|grant| grant.holders),
+        };
+        holders.map_or(Verdict::Invalid, Verdict::SignedBy)
     }
 }
 
@@ -228,11 +223,7 @@ impl fmt::Display for Report {
 fn describe_event(event: &Event) -> String {
     match event {
         Event::Made { kit, cluster } => {
-            format!(
-                "kit {} was created for {}",
-                short_hash(kit),
-                Escaped::new(cluster)
-            )
+            format!("kit {:.8} was created for {}", kit.to_string(), Escaped::new(cluster))
         }
         Event::Asked(request) => format!("requested {}", describe_request(request)),
         Event::Declined(request) => format!("a holder declined {}", describe_request(request)),
@@ -270,9 +261,4 @@ fn describe_request(request: &Request) -> String {
         ),
         RequestKind::Drill {} => format!("a drill by {requester}{gateways}"),
     }
-}
-
-/// The first eight hex digits of a hash, which identify a kit in the report.
-fn short_hash(hash: &Hash) -> String {
-    hash.to_string().chars().take(8).collect()
 }

@@ -148,34 +148,25 @@ impl Request {
     /// Builds the bytes to sign. They are derived locally from the terms that the approver sees, so the requester cannot substitute other
     /// bytes. Fails if the request is not valid for the kit.
     pub fn message(&self, kit: &Kit) -> Result<Vec<u8>, RequestError> {
-        let Terms {
-            by,
-            ask,
-            issuers,
-            signers,
-            ..
-        } = &self.terms;
-        if self.terms.kit != kit.hash() {
+        let terms = &self.terms;
+        if terms.kit != kit.hash() {
             return Err(RequestError::KitMismatch {
-                requested: Words::from_hash(&self.terms.kit.0),
+                requested: Words::from_hash(&terms.kit.0),
                 local: kit.words(),
             });
         }
-        if signers.len() > kit.threshold()
-            || !signers
-                .keys()
-                .all(|signer| kit.holders().any(|(id, _)| id == *signer))
-        {
+        let is_holder = |signer: &Identifier| kit.holders().any(|(id, _)| id == *signer);
+        if terms.signers.len() > kit.threshold() || !terms.signers.keys().all(is_holder) {
             return Err(RequestError::Terms(
                 "the request lists signers that do not match this kit",
             ));
         }
-        if !kit.allows(issuers) {
+        if !kit.allows(&terms.issuers) {
             return Err(RequestError::Terms(
                 "a request must list gateways if its kit is for a fleet, and must not otherwise",
             ));
         }
-        let RequestKind::Certificate { seconds, key, .. } = ask else {
+        let RequestKind::Certificate { seconds, key, .. } = &terms.ask else {
             return Ok([b"gatepass/drill/v2\0".as_slice(), &self.hash().0].concat());
         };
         if !LIFETIMES.contains(&Duration::seconds((*seconds).into())) {
@@ -189,10 +180,10 @@ impl Request {
         ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &key).map_err(|_| invalid_key.clone())?;
         let (not_before, not_after) = self.validity().expect("the request is for a certificate");
         let leaf = Leaf {
-            user: by,
+            user: &terms.by,
             key: key.as_slice().try_into().map_err(|_| invalid_key)?,
             serial: &self.hash().0,
-            issuers,
+            issuers: &terms.issuers,
             not_before,
             not_after,
         };

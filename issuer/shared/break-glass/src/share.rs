@@ -107,19 +107,16 @@ impl Share {
         let mut holders = self.kit.payload().holders.iter();
         let holder = holders.find(|holder| holder.name == self.holder);
         let holder_keys = &holder.ok_or(ShareError::KitMismatch)?.lock;
-        let encryptor = match holder_keys.is_passphrase() {
-            true => {
-                let mut recipient =
-                    scrypt::Recipient::new(prompt_new_passphrase(prompter.as_ref(), &self.holder)?);
-                recipient.set_work_factor(WORK_FACTOR);
-                Encryptor::with_recipients([&recipient as &dyn age::Recipient].into_iter())
-                    .map_err(encrypt_error)?
-            }
-            false => {
-                let recipients = holder_keys.to_age(prompter).map_err(encrypt_error)?;
-                Encryptor::with_recipients(recipients.iter().map(AsRef::as_ref)).map_err(encrypt_error)?
-            }
+        let recipients = if holder_keys.is_passphrase() {
+            let passphrase = prompt_new_passphrase(prompter.as_ref(), &self.holder)?;
+            let mut recipient = scrypt::Recipient::new(passphrase);
+            recipient.set_work_factor(WORK_FACTOR);
+            vec![Box::new(recipient) as Box<dyn age::Recipient>]
+        } else {
+            holder_keys.to_age(prompter).map_err(encrypt_error)?
         };
+        let encryptor =
+            Encryptor::with_recipients(recipients.iter().map(AsRef::as_ref)).map_err(encrypt_error)?;
         let write = || {
             let armor = ArmoredWriter::wrap_output(Vec::new(), Format::AsciiArmor)?;
             let mut file = encryptor.wrap_output(armor)?;
