@@ -13,9 +13,10 @@ use crate::{
         health::{KitHealth, Severity, check_online},
         session::{EmergencySessionStore, EmergencySessions},
     },
-    cli::{OutputFormat, break_glass::StatusArgs},
+    cli::break_glass::StatusArgs,
     error::Error,
     os::runtime::block_on,
+    output,
     text::escape::{self, Escaped},
 };
 
@@ -50,14 +51,9 @@ pub(super) fn status(
         })).collect::<Vec<_>>(),
         "notes": sessions.warnings,
     });
-    let text = match args.output {
-        OutputFormat::Json => {
-            escape::json(&serde_json::to_string_pretty(&value).expect("a JSON value is serializable"))
-        }
-        OutputFormat::Yaml => escape::yaml(&value).map_err(Error::Output)?,
-        OutputFormat::Text => render_text(&kit_statuses, &sessions, now),
-    };
-    writeln!(out, "{}", text.trim_end()).map_err(Error::Output)?;
+    output::print(args.output, &value, out, |out| {
+        writeln!(out, "{}", render_text(&kit_statuses, &sessions, now).trim_end())
+    })?;
     let findings = kit_statuses.iter().flat_map(|health| health.findings(now));
     match findings
         .filter(|finding| finding.severity == Severity::Failed)
@@ -72,12 +68,8 @@ pub(super) fn status(
 fn fleet_gateways(health: &KitHealth) -> Option<Vec<&str>> {
     let is_fleet = health.kit.as_ref().is_ok_and(|kit| kit.payload().fleet);
     let routes = health.routes.as_ref().filter(|_| is_fleet)?;
-    Some(
-        routes
-            .accepting()
-            .map(|route| route.endpoint.url.as_str())
-            .collect(),
-    )
+    let urls = routes.accepting().map(|route| route.endpoint.url.as_str());
+    Some(urls.collect())
 }
 
 fn render_text(kit_statuses: &[KitHealth], sessions: &EmergencySessions, now: OffsetDateTime) -> String {
@@ -129,22 +121,15 @@ fn render_text(kit_statuses: &[KitHealth], sessions: &EmergencySessions, now: Of
             format_time(session.not_after),
             session.credential_id
         ));
-        lines.extend(
-            session
-                .issuers
-                .to_vec()
-                .iter()
-                .map(|issuer| format!("  valid at      {issuer}")),
-        );
+        for issuer in session.issuers.to_vec() {
+            lines.push(format!("  valid at      {issuer}"));
+        }
     }
     if sessions.open.is_empty() {
         lines.push("No emergency session is open.".into());
     }
-    lines.extend(
-        sessions
-            .warnings
-            .iter()
-            .map(|warning| format!("NOTE  {}", escape::message(warning))),
-    );
+    for warning in &sessions.warnings {
+        lines.push(format!("NOTE  {}", escape::message(warning)));
+    }
     lines.join("\n")
 }
