@@ -100,12 +100,8 @@ impl CredentialRequest<'_> {
             ),
             (None, None) => return error,
         };
-        let hints = error.hint().into_iter();
-        let hints: Vec<_> = hints
-            .chain([format!(
-                "if you still cannot log in, {instruction}: {OPEN_COMMAND}"
-            )])
-            .collect();
+        let suggestion = format!("if you still cannot log in, {instruction}: {OPEN_COMMAND}");
+        let hints: Vec<_> = error.hint().into_iter().chain([suggestion]).collect();
         BreakGlassError::Outage {
             message: error.to_string(),
             hint: hints.join("\n        "),

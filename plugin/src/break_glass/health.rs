@@ -166,10 +166,8 @@ impl KitHealth {
                 "kubectl gatepass break-glass init --rotate".into(),
             ));
         }
-        if let Some((severity, problem)) = self
-            .routes
-            .as_ref()
-            .and_then(|routes| route_problem(kit, routes, &kit_arg))
+        if let Some(routes) = &self.routes
+            && let Some((severity, problem)) = route_problem(kit, routes, &kit_arg)
         {
             findings.push(finding(severity, with_kit_name(&problem.reason), problem.remedy));
         }

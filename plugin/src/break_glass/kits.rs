@@ -5,10 +5,7 @@ use std::{
     path::{self, Path, PathBuf},
 };
 
-use gatepass_break_glass::{
-    kit::{Kit, Payload},
-    request::format_time,
-};
+use gatepass_break_glass::{kit::Kit, request::format_time};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -71,16 +68,12 @@ impl KitStore {
         if kits.len() > 1 {
             terminal.say("Several kits are stored on this machine:");
             for (kit, number) in kits.iter().zip(1..) {
-                let Payload {
-                    cluster,
-                    fleet,
-                    created,
-                    ..
-                } = kit.payload();
-                let kind = if *fleet { " (fleet)" } else { "" };
+                let payload = kit.payload();
+                let kind = if payload.fleet { " (fleet)" } else { "" };
                 let description = format!(
-                    "{cluster}{kind}, created {} UTC, CA ID {}",
-                    format_time(*created),
+                    "{}{kind}, created {} UTC, CA ID {}",
+                    payload.cluster,
+                    format_time(payload.created),
                     kit.ca_id()
                 );
                 terminal.print_table(&[(&format!("{number}"), description)]);

@@ -87,12 +87,9 @@ impl Routes {
                 true => Route::gateway(&server, &server_probe, &subject, kit_arg),
                 false => Route::api_server(&server, &server_probe, &subject, kit_arg),
             };
-        Self(
-            [server_route]
-                .into_iter()
-                .chain(gateways.into_iter().flatten())
-                .collect(),
-        )
+        let mut routes = vec![server_route];
+        routes.extend(gateways.into_iter().flatten());
+        Self(routes)
     }
 
     pub fn all(&self) -> &[Route] {

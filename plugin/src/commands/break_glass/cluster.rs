@@ -21,10 +21,8 @@ impl ClusterEntry {
     pub fn current(proxy_ca: Option<&str>) -> Result<Self, BreakGlassError> {
         let config = block_on(Config::current());
         let config = config.map_err(|error| BreakGlassError::Context(error.to_string()))?;
-        Self::from_config(
-            config.map_err(|error| BreakGlassError::Context(error.to_string()))?,
-            proxy_ca,
-        )
+        let config = config.map_err(|error| BreakGlassError::Context(error.to_string()))?;
+        Self::from_config(config, proxy_ca)
     }
 
     fn from_config(config: Config, proxy_ca: Option<&str>) -> Result<Self, BreakGlassError> {

@@ -70,13 +70,8 @@ impl Fleet {
                 }
                 Err(problem) => Err(problem),
             };
-            (
-                Cluster {
-                    context: context.name.clone(),
-                    gateway,
-                },
-                Instant::now(),
-            )
+            let context = context.name.clone();
+            (Cluster { context, gateway }, Instant::now())
         };
         let mut clusters = Vec::new();
         for (mut cluster, probed_at) in block_on(for_each_cluster(&contexts, probe))? {
@@ -130,8 +125,8 @@ impl Fleet {
         self.report(outcomes.collect(), terminal)
     }
 
-    /// Like [`Self::report_probes`], and also checks each cluster's bindings.
-    pub(super) fn report_drill(&self, terminal: &CeremonyTerminal) -> Result<usize, Error> {
+    /// Like [`Self::report_probes`], and also checks each cluster's bindings. Fails unless every cluster is ready.
+    pub(super) fn report_drill(&self, terminal: &CeremonyTerminal) -> Result<(), Error> {
         let check = async |cluster: &Cluster| match cluster.problem() {
             Some(problem) => Err(problem.clone()),
             None => Ok(format!(
@@ -144,22 +139,29 @@ impl Fleet {
             &self.clusters,
             check,
         ))?;
-        Ok(self.report(outcomes, terminal))
+        let total = self.len();
+        match self.report(outcomes, terminal) {
+            0 => Ok(()),
+            failed => Err(BreakGlassError::FleetNotReady { failed, total }.into()),
+        }
     }
 
-    /// Sends the evidence to each gateway, tries the certificate there, and prints the outcomes. Returns the number of clusters without
-    /// access.
+    /// Sends the evidence to each gateway, tries the certificate there, and prints the outcomes. Fails unless every cluster grants access.
     pub(super) fn send_evidence(
         &self,
         evidence: &Evidence<'_>,
         terminal: &CeremonyTerminal,
-    ) -> Result<usize, Error> {
+    ) -> Result<(), Error> {
         let send = async |cluster: &Cluster| {
             let gateway = cluster.gateway.as_ref().map_err(Clone::clone)?;
             let (access, record) = tokio::join!(evidence.check_access(gateway), evidence.send(gateway));
             outcome(&gateway.verdict, access, record)
         };
-        Ok(self.report(block_on(for_each_cluster(&self.clusters, send))?, terminal))
+        let total = self.len();
+        match self.report(block_on(for_each_cluster(&self.clusters, send))?, terminal) {
+            0 => Ok(()),
+            failed => Err(BreakGlassError::FleetIncomplete { failed, total }.into()),
+        }
     }
 
     fn report(&self, outcomes: Vec<Outcome>, terminal: &CeremonyTerminal) -> usize {

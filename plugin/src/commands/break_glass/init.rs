@@ -12,7 +12,6 @@ use gatepass_break_glass::{
     kit::{Holder, Kit, Server},
     log::Event,
     name::Name,
-    share::Share,
 };
 use rand_core::OsRng;
 
@@ -66,7 +65,12 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
     let prompter = Arc::clone(terminal) as Arc<dyn Prompter>;
     let mut files = vec![(args.out.join(file_name(&kit, "kit")), kit.file_contents())];
     for share in shares {
-        files.push((share_path(args, &share), encrypt_share(&share, &prompter)?));
+        let name = share.holder().clone();
+        let path = args.out.join(file_name(&kit, &format!("{name}.share")));
+        let text = share
+            .encrypt(&prompter)
+            .map_err(|source| BreakGlassError::Encrypt { name, source })?;
+        files.push((path, text));
     }
     write_all(&files)?;
     let path = kits.save(&kit)?;
@@ -85,20 +89,6 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
         ));
     }
     Ok(())
-}
-
-fn share_path(args: &InitArgs, share: &Share) -> PathBuf {
-    args.out
-        .join(file_name(share.kit(), &format!("{}.share", share.holder())))
-}
-
-fn encrypt_share(share: &Share, prompter: &Arc<dyn Prompter>) -> Result<String, BreakGlassError> {
-    share
-        .encrypt(prompter)
-        .map_err(|source| BreakGlassError::Encrypt {
-            name: share.holder().clone(),
-            source,
-        })
 }
 
 /// Writes all files. If one fails, removes those already written.

@@ -59,12 +59,8 @@ impl Targets {
         if kit.payload().fleet {
             return Fleet::probe(kit, &kit_arg, clusters, fleet_timeout, ctx).map(Self::Fleet);
         }
-        Ok(Self::Cluster(block_on(Routes::probe(
-            kit,
-            &kit_arg,
-            &ctx.settings,
-            ctx.paths,
-        ))?))
+        let routes = block_on(Routes::probe(kit, &kit_arg, &ctx.settings, ctx.paths))?;
+        Ok(Self::Cluster(routes))
     }
 
     pub(super) fn issuers(&self) -> Issuers {
@@ -114,14 +110,7 @@ impl Targets {
             Self::Cluster(routes) => routes,
             Self::Fleet(fleet) => {
                 ctx.terminal.say("\nClusters:");
-                return match fleet.send_evidence(evidence, &ctx.terminal)? {
-                    0 => Ok(()),
-                    failed => Err(BreakGlassError::FleetIncomplete {
-                        failed,
-                        total: fleet.len(),
-                    }
-                    .into()),
-                };
+                return fleet.send_evidence(evidence, &ctx.terminal);
             }
         };
         let gateways: Vec<_> = routes.all().iter().filter(|route| route.is_gateway).collect();
@@ -163,16 +152,7 @@ impl Targets {
     ) -> Result<(), Error> {
         let routes = match self {
             Self::Cluster(routes) => routes,
-            Self::Fleet(fleet) => {
-                return match fleet.report_drill(&ctx.terminal)? {
-                    0 => Ok(()),
-                    failed => Err(BreakGlassError::FleetNotReady {
-                        failed,
-                        total: fleet.len(),
-                    }
-                    .into()),
-                };
-            }
+            Self::Fleet(fleet) => return fleet.report_drill(&ctx.terminal),
         };
         let route_problem = routes.problem();
         if route_problem.is_none() {
