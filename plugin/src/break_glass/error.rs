@@ -49,12 +49,10 @@ pub enum BreakGlassError {
     Keygen(#[from] KeygenError),
     #[error("{path}: {source}", path = escape::path(path))]
     Share { path: PathBuf, source: ShareError },
-    /// An identity file cannot be used.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error("failed to encrypt the share file of {name}: {source}")]
     Encrypt { name: Name, source: ShareError },
-    /// A holder's public key is invalid.
     #[error("--holder {name}: {source}")]
     Holder { name: Name, source: RecipientError },
     #[error(transparent)]
@@ -70,7 +68,6 @@ pub enum BreakGlassError {
     Output(#[source] io::Error),
     #[error(transparent)]
     Ceremony(#[from] CeremonyError),
-    /// The certificate expired before the ceremony finished.
     #[error("the certificate expired before all responses arrived; start a new request")]
     CertificateExpired,
     #[error("the holders can sign, but the certificate would not grant access: {reason}")]

@@ -53,7 +53,6 @@ pub enum Severity {
 }
 
 impl Severity {
-    /// A one-word label for display.
     pub fn label(self) -> &'static str {
         match self {
             Self::Failed => "FAILS",

@@ -42,7 +42,6 @@ pub enum Verdict {
     Unknown(Problem),
 }
 
-/// A description of a problem, with its remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     pub reason: String,
@@ -100,7 +99,6 @@ impl Routes {
         &mut self.0
     }
 
-    /// The routes that accept the kit's certificates.
     pub fn accepting(&self) -> impl Iterator<Item = &Route> {
         self.0.iter().filter(|route| route.verdict == Verdict::Accepts)
     }

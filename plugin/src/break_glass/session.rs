@@ -99,7 +99,6 @@ const MAX_LIFETIME: Duration = Duration::HOUR;
 /// How long kubectl caches the credential, so that long-running clients notice a closed session.
 const MAX_CACHE_AGE: Duration = Duration::minutes(5);
 
-/// The state of an emergency session at a given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum State {

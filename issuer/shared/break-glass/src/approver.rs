@@ -73,7 +73,6 @@ pub enum ApprovalError {
     Frost(#[from] FrostError),
 }
 
-/// The result of approving a request.
 #[must_use]
 pub enum Approval {
     /// The holder completed the quorum and has signed.

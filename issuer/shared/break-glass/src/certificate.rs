@@ -104,7 +104,6 @@ pub struct VerifiedLeaf {
 /// Why a client certificate is not valid for a kit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeafError {
-    /// The kit's CA did not sign the certificate.
     #[error("the certificate was not signed by the CA of this break-glass kit")]
     Signature,
     /// The kit's CA signed the certificate, but its contents differ from those that an unmodified plugin produces.

@@ -42,7 +42,6 @@ pub enum RecipientError {
          not decrypt)"
     )]
     Unknown,
-    /// A passphrase was combined with another recipient.
     #[error("a share file can be encrypted to keys or with a passphrase, but not both")]
     PassphraseWithKeys,
 }

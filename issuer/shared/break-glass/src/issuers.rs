@@ -17,7 +17,6 @@ pub const MAX_ISSUERS: usize = 100;
 #[serde(try_from = "Vec<String>")]
 pub struct Issuers(BTreeSet<String>);
 
-/// An invalid list of issuers.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IssuersError {
     #[error(

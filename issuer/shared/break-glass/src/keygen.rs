@@ -28,7 +28,6 @@ pub struct KitSpec {
     pub holders: Vec<Holder>,
 }
 
-/// Errors when generating a kit.
 #[derive(Debug, thiserror::Error)]
 pub enum KeygenError {
     #[error(transparent)]

@@ -120,7 +120,6 @@ pub(crate) const VERSION: u8 = 2;
 /// It is long so that a kit does not expire while it sits unused.
 const CA_LIFETIME: Duration = Duration::days(20 * 365);
 
-/// Maximum number of holders in a kit.
 const MAX_HOLDERS: usize = 15;
 
 impl Kit {
@@ -415,7 +414,6 @@ pub(crate) fn check_quorum(threshold: usize, holders: &[Holder]) -> Result<(), K
 #[serde(try_from = "String", into = "String")]
 pub struct Hash(pub(crate) [u8; 32]);
 
-/// A string is not a valid hash.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a hash must be 64 lowercase hexadecimal digits")]
 pub struct HashError;

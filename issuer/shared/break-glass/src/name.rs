@@ -21,7 +21,6 @@ pub struct Name(String);
 #[serde(try_from = "String")]
 pub struct Reason(String);
 
-/// An invalid name or reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     #[error(

@@ -52,7 +52,6 @@ pub struct Terms {
     pub signers: Signers,
 }
 
-/// The kind of request: a certificate or a drill.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     rename_all = "camelCase",
@@ -88,7 +87,6 @@ impl Armored for Request {
 /// Reasons why a quorum must not sign a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// The request was made with another kit.
     #[error(
         "the request was created with a different kit than yours, so one of the kits is outdated or forged (verification words of the \
          request's kit: {requested}; of yours: {local}); run `kubectl gatepass break-glass verify` on both machines, and compare the \
@@ -100,7 +98,6 @@ pub enum RequestError {
         /// The verification words of the local kit.
         local: Words<12>,
     },
-    /// An unmodified plugin would not have made this request.
     #[error("{0}. An unmodified plugin never creates such a request, so it may have been tampered with")]
     Terms(&'static str),
 }

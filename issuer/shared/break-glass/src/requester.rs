@@ -33,7 +33,6 @@ pub struct Ceremony<'k> {
     is_round_two: bool,
 }
 
-/// The next action in a ceremony.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum NextStep {
@@ -72,7 +71,6 @@ pub enum CeremonyError {
     LocalHolder(Name),
     #[error("{0} has already sent a different response")]
     ConflictingResponse(Name),
-    /// The quorum is already complete without this holder.
     #[error("the quorum is already complete, so the approval of {0} is not needed")]
     NotNeeded(Name),
     #[error(

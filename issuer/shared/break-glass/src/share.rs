@@ -32,7 +32,6 @@ pub struct Share {
     key: KeyPackage,
 }
 
-/// Errors when encrypting or decrypting a share file.
 #[derive(Debug, thiserror::Error)]
 pub enum ShareError {
     #[error(transparent)]
@@ -74,7 +73,6 @@ struct Plaintext {
     key: Zeroizing<String>,
 }
 
-/// Upper bound on the plaintext size.
 const MAX_PLAINTEXT_SIZE: usize = 4096;
 
 /// The scrypt work factor (2^18 takes about a second). By default, age calibrates the factor to the machine that encrypts, and a slower or

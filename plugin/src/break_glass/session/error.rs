@@ -4,7 +4,6 @@ use std::{io, path::PathBuf};
 
 use crate::{error::CommandError, os::paths::PathsError, store::StoreError, text::escape};
 
-/// Errors when storing or serving an emergency session.
 #[derive(Debug, thiserror::Error)]
 pub enum EmergencySessionError {
     /// The input is not PEM that starts with an X.509 certificate.
