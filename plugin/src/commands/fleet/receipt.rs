@@ -199,6 +199,20 @@ pub(super) struct Results<T> {
     pub(super) skipped: Vec<String>,
 }
 
+/// Groups the names of the clusters by a text in their replies.
+pub(super) fn clusters_by<T>(
+    rows: &[Row<T>],
+    text_of: fn(&Reply<T>) -> Option<&str>,
+) -> BTreeMap<&str, Vec<&str>> {
+    let mut clusters = BTreeMap::<_, Vec<_>>::new();
+    for Row { cluster, reply, .. } in rows {
+        if let Some(text) = text_of(reply) {
+            clusters.entry(text).or_default().push(cluster.as_str());
+        }
+    }
+    clusters
+}
+
 /// Prints one line for each cluster.
 pub(super) fn print_outcomes<'a, T: 'a>(
     rows: impl IntoIterator<Item = &'a Row<T>>,
@@ -317,16 +331,7 @@ impl<T: Serialize> Receipt<T> {
         print_text: impl FnOnce(&[Row<T>], &mut W) -> io::Result<()>,
     ) -> Result<(), Error> {
         print(self.output, self, out, |out| print_text(&self.clusters, out))?;
-        let mut clusters_by_hint = BTreeMap::<_, Vec<_>>::new();
-        for row in &self.clusters {
-            if let Some(hint) = &row.reply.next {
-                clusters_by_hint
-                    .entry(hint)
-                    .or_default()
-                    .push(row.cluster.as_str());
-            }
-        }
-        for (hint, clusters) in clusters_by_hint {
+        for (hint, clusters) in clusters_by(&self.clusters, |reply| reply.next.as_deref()) {
             ui.say(&format!("next, for {}: {hint}", Escaped(clusters.join(", "))));
         }
         if self.complete {

@@ -2,7 +2,7 @@
 
 mod accounts;
 
-use std::{collections::BTreeMap, io::Write, time::Duration};
+use std::{io::Write, time::Duration};
 
 use gatepass_api::revocation::{
     Revocation, Target, UNKNOWN_NAME,
@@ -19,7 +19,7 @@ use super::{
     Fleet,
     api::{Api, ApiError, revocations_path},
     list::List,
-    receipt::{Outcome, Receipt, Reply, Row, output_format, print_outcomes},
+    receipt::{Outcome, Receipt, Reply, Row, clusters_by, output_format, print_outcomes},
 };
 use crate::{
     cli::{OutputFormat, RevokeArgs, UnrevokeArgs},
@@ -116,7 +116,13 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
     if is_unknown {
         fleet.ui.say(&format!("WARNING: {NOT_SEEN}"));
     }
-    warn_about_accounts(&receipt.clusters, fleet);
+    let warnings = clusters_by(&receipt.clusters, |reply| {
+        reply.details.as_ref()?.accounts_warning
+    });
+    for (warning, clusters) in warnings {
+        let clusters = Escaped(clusters.join(", "));
+        fleet.ui.say(&format!("WARNING, for {clusters}: {warning}"));
+    }
     let is_partial = result.is_err()
         && receipt
             .clusters
@@ -144,27 +150,6 @@ fn is_unknown_everywhere(rows: &[Row<AffectedRevocations>]) -> bool {
         .filter_map(|row| row.reply.details.as_ref())
         .peekable();
     enforced.peek().is_some() && enforced.all(|details| details.warning == Some(UNKNOWN_NAME))
-}
-
-/// Prints each warning once for all clusters that could not block the accounts.
-fn warn_about_accounts(rows: &[Row<AffectedRevocations>], fleet: &Fleet<'_>) {
-    let mut clusters_by_warning = BTreeMap::<_, Vec<_>>::new();
-    for Row { cluster, reply, .. } in rows {
-        if let Some(warning) = reply
-            .details
-            .as_ref()
-            .and_then(|details| details.accounts_warning)
-        {
-            clusters_by_warning
-                .entry(warning)
-                .or_default()
-                .push(cluster.as_str());
-        }
-    }
-    for (warning, clusters) in clusters_by_warning {
-        let clusters = Escaped(clusters.join(", "));
-        fleet.ui.say(&format!("WARNING, for {clusters}: {warning}"));
-    }
 }
 
 fn affected(revocations: &[Revocation]) -> AffectedRevocations {
