@@ -53,8 +53,7 @@ pub struct CheckResult {
     #[serde(rename = "says")]
     pub message: String,
     /// The suggested next step.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "next")]
+    #[serde(rename = "next", skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
 }
 
@@ -109,7 +108,9 @@ pub async fn doctor(
 ) -> Result<(), Error> {
     let now = clock.now();
     let config = Config::read().await;
-    let mut trusted = TrustedIssuersFile::new(paths.state_dir()).all();
+    let mut trusted = TrustedIssuersFile::new(paths.state_dir())
+        .all()
+        .map_err(Error::from);
     if let (Some(context), Ok(config), Ok(trusted)) = (&command.context, &config, &mut trusted) {
         retain_issuer_of(context, config, settings, trusted);
     }
@@ -126,12 +127,7 @@ pub async fn doctor(
             results.extend(report.results);
             gateways = report.gateways;
         }
-        Err(error) => results.push(CheckResult::new(
-            "issuer",
-            CheckStatus::Failed,
-            error.to_string(),
-            error.hint(),
-        )),
+        Err(error) => results.push(CheckResult::error("issuer", error)),
     }
     let trusted = trusted.as_deref().unwrap_or_default();
     if let Some(store) = &store {

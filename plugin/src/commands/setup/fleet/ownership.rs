@@ -73,8 +73,7 @@ impl<'a> Ownership<'a> {
                 user: user.into(),
             };
             let cluster_settings = ownership.settings.get(&(List::Clusters, cluster)).copied();
-            if let Some(settings) =
-                cluster_settings.filter(|settings| extension(settings, EXTENSION).is_null())
+            if let Some(settings) = cluster_settings.filter(|settings| !is_from_fleet(settings))
                 && let Some(issuer) = extension(settings, kubeconfig::EXTENSION)["issuer"].as_str()
             {
                 ownership
@@ -131,8 +130,7 @@ impl<'a> Ownership<'a> {
             let has_other_user = |other: &Names| other.cluster == names.cluster && other.user != names.user;
             let user = self.settings(List::Users, &names.user);
             let context = self.settings(List::Contexts, &names.context);
-            let is_in_fleet = |settings| !extension(settings, EXTENSION).is_null();
-            if contexts.iter().any(has_other_user) || is_in_fleet(user) || is_in_fleet(context) {
+            if contexts.iter().any(has_other_user) || is_from_fleet(user) || is_from_fleet(context) {
                 return None;
             }
             if is_user_entry_for_issuer(user, entry.url.as_str()) {

@@ -153,8 +153,9 @@ impl<'a> Planner<'a> {
             &trusted.map(Pins::from_issuer).unwrap_or_default(),
         ]);
 
-        let entries_for =
-            |names: &Names, profile| entries(names, &server, &issuer, &discovery, self.program, profile);
+        let entries_for = |names: &Names, profile: Option<&str>| {
+            entries(names, &server, &issuer, &discovery, self.program, profile)
+        };
         let has_current_cluster =
             |names: &Names| self.is_list_up_to_date(List::Clusters, &entries_for(names, None));
         // Without a record, the cluster entry shows what the user accepted.
@@ -170,14 +171,7 @@ impl<'a> Planner<'a> {
         });
         let names = existing_names.unwrap_or_else(|| self.ownership.reserve(&entry.name));
         let user = self.ownership.settings(List::Users, &names.user);
-        let mut update = entries(
-            &names,
-            &server,
-            &issuer,
-            &discovery,
-            self.program,
-            profile::argument(user),
-        );
+        let mut update = entries_for(&names, profile::argument(user));
         self.ownership.add_extension(&mut update, entry, &names);
         // Keep the user entry if the user has customized its command, for example with `--credential`.
         if is_known

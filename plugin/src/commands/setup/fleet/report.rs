@@ -30,7 +30,7 @@ pub(super) struct Report<'a> {
 }
 
 /// The planned action for one cluster.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub(super) struct Row {
     pub(super) name: String,
     /// The context's name. It differs from `name` if that name was already in use, or if the user renamed the context.
@@ -54,7 +54,7 @@ pub(super) struct Row {
     pub(super) next: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(into = "&str")]
 pub(super) enum Action {
     /// The cluster is new to this fleet or this kubeconfig.
@@ -66,6 +66,7 @@ pub(super) enum Action {
     Remove,
     Keep,
     /// The cluster cannot be set up, and its entries stay as they are.
+    #[default]
     Fail,
 }
 
@@ -86,16 +87,9 @@ impl Row {
     pub(super) fn new(name: &str, action: Action, labels: Labels) -> Self {
         Self {
             name: name.into(),
-            context: None,
-            url: None,
             labels,
             action,
-            adopted: false,
-            pins: None,
-            scopes: Vec::new(),
-            changes: Vec::new(),
-            error: None,
-            next: None,
+            ..Self::default()
         }
     }
 
