@@ -78,17 +78,10 @@ pub async fn lend(command: &LendArgs, gateway: &Gateway<'_>, env: &Environment) 
         .map(|(program, arguments)| Program::find(program, arguments, env))
         .transpose()?;
     let recipient = program.as_ref().map_or("a folder".into(), Program::name);
-    let until = gateway
-        .context
-        .clock
-        .now()
-        .saturating_add(command.delegation.time);
-    let (request, key) = (
-        command
-            .delegation
-            .to_request(&recipient, until, &gateway.context.pins),
-        CredentialKey::generate()?,
-    );
+    let ctx = &gateway.context;
+    let until = ctx.clock.now().saturating_add(command.delegation.time);
+    let request = command.delegation.to_request(&recipient, until, &ctx.pins);
+    let key = CredentialKey::generate()?;
     let issued = gateway.issue_token(&key, Scope::Delegated(&request)).await?;
     let until = until.min(gateway.local_time(&issued.session_end)?);
 
@@ -114,15 +107,15 @@ pub async fn lend(command: &LendArgs, gateway: &Gateway<'_>, env: &Environment) 
         tokio::select! {
             result = delegation.renew_until_expiry(issued) => result,
             // The token is renewed whether or not a request is open, so it only has to be presented.
-            never = gateway.lease.keep_open(&gateway.context, async || Ok(())) => match never {},
+            never = gateway.lease.keep_open(ctx, async || Ok(())) => match never {},
         }
     };
     let outcome = match program {
         Some(program) => {
-            let _lend_lock = ancestor::register(gateway.context.paths);
+            let _lend_lock = ancestor::register(ctx.paths);
             let renewal_loop = async {
                 if let Err(error) = renewal_loop.await {
-                    gateway.context.say(&format!(
+                    ctx.say(&format!(
                         "the delegated credential can no longer be renewed: {error}"
                     ));
                 }
@@ -148,10 +141,8 @@ impl ActiveDelegation<'_> {
             names => format!(" in namespaces {}", names.join(", ")),
         };
         let (recipient, end_time) = (&self.request.by, time_of_day(self.until));
-        let (cluster, credential_dir) = (
-            Escaped(&self.gateway.context.pins.cluster_name),
-            self.credential_dir.path().display(),
-        );
+        let cluster = Escaped(&self.gateway.context.pins.cluster_name);
+        let credential_dir = self.credential_dir.path().display();
         self.gateway.context.say(&match has_program {
             true => format!(
                 "{recipient} has read-only access as you{scope} on cluster {cluster} until {end_time}, or until it exits. It cannot read \

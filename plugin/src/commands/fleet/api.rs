@@ -165,16 +165,11 @@ fn parse_sudo_roles(headers: &HeaderMap) -> Option<Vec<String>> {
         .iter()
         .filter_map(|value| value.to_str().ok());
     let (_, flags) = warnings.find_map(|warning| warning.split_once(SUDO_COMMAND))?;
-    let roles = flags
-        .strip_prefix("--role ")
-        .and_then(|rest| rest.split(' ').next());
-    Some(
-        roles
-            .into_iter()
-            .flat_map(|roles| roles.split('|'))
-            .map(str::to_owned)
-            .collect(),
-    )
+    let Some(arguments) = flags.strip_prefix("--role ") else {
+        return Some(Vec::new());
+    };
+    let roles = arguments.split(' ').next()?;
+    Some(roles.split('|').map(str::to_owned).collect())
 }
 
 #[cfg(test)]

@@ -55,13 +55,8 @@ pub(super) async fn revoke_everywhere(
     });
     let results = with_signing_queue(calls).await;
     let mut revoked_clusters = Vec::new();
-    for (
-        SessionUse {
-            trusted, credential, ..
-        },
-        result,
-    ) in session_uses.iter().zip(results)
-    {
+    for (usage, result) in session_uses.iter().zip(results) {
+        let trusted = &usage.trusted;
         let reason = match result {
             Ok(Ok(())) => {
                 revoked_clusters.push(trusted.cluster_name.as_str());
@@ -78,11 +73,10 @@ pub(super) async fn revoke_everywhere(
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("it did not respond within {} s", request_timeout.as_secs()),
         };
-        let remaining_seconds = credential
-            .as_ref()
-            .map(|cached| cached.remaining(ctx.clock.now()).whole_seconds());
+        let credential = usage.credential.as_ref();
+        let remaining_seconds = credential.map(|cached| cached.remaining(ctx.clock.now()).whole_seconds());
         let minutes = remaining_seconds.map_or(MAX_LIFETIME_MINUTES, |seconds| (seconds.max(0) + 59) / 60);
-        let session_id = credential.as_ref().map(|cached| &cached.session);
+        let session_id = credential.map(|cached| &cached.session);
         let target_flag = match session_id.filter(|session_id| is_session_id(session_id)) {
             Some(session_id) => format!("--session {session_id}"),
             None => "--user NAME".into(),

@@ -390,16 +390,13 @@ impl Forwarder<'_> {
     }
 
     fn auth_context<'a>(&'a self, allowed: &'a AllowedIssuer) -> Result<AuthContext<'a>, Error> {
-        let Self {
-            paths, store, clock, ..
-        } = self;
         let settings = &allowed.settings;
         Ok(AuthContext::new(
             settings.issuer()?,
             settings,
-            paths,
-            store,
-            *clock,
+            self.paths,
+            &self.store,
+            self.clock,
             &NO_PROMPTS,
         ))
     }
@@ -479,11 +476,9 @@ impl Forwarder<'_> {
         // With `--read`, the revocable credential is the token. The certificate only proves possession of a key.
         let token = response.pass.as_ref().filter(|_| self.read_scope.is_some());
         let token = token.and_then(|token| BASE64URL_NOPAD.decode(token.as_bytes()).ok());
-        let (host, user, id) = (
-            Escaped(&self.host),
-            Escaped(&response.username),
-            Escaped(token.map_or_else(|| response.credential_id.clone(), |der| credential_id(&der))),
-        );
+        let host = Escaped(&self.host);
+        let user = Escaped(&response.username);
+        let id = Escaped(token.map_or_else(|| response.credential_id.clone(), |der| credential_id(&der)));
         let file = open_regular(&path, File::options().append(true).create(true));
         let line = format!("{time} {host} {cluster} {user} {id}\n");
         let written = file.and_then(|mut file| file.write_all(line.as_bytes()));

@@ -73,7 +73,7 @@ pub(super) async fn request_credential_in(
     };
     let mut last_refusal = None;
     for client in connect(sockets).await? {
-        let reason = match send_request(client.connection, &request, ctx, wait_timeout).await {
+        match send_request(client.connection, &request, ctx, wait_timeout).await {
             Ok(Ok(issued)) => {
                 let previous = previous.filter(|previous| previous.session == issued.response.session);
                 let origin = Origin::SshClient(&client_id(&client.socket));
@@ -87,23 +87,16 @@ pub(super) async fn request_credential_in(
                 });
                 return Ok(Some(credential));
             }
-            Ok(Err(refusal)) => {
-                last_refusal = Some(refusal);
-                continue;
-            }
+            Ok(Err(refusal)) => last_refusal = Some(refusal),
             Err(error) if matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::InvalidData) => {
-                format!("no valid response ({error})")
+                if fallback.is_none() {
+                    ctx.say(&format!(
+                        "cannot get a credential from your local machine: no valid response ({error})"
+                    ));
+                }
             }
             // The socket is stale: `kubectl gatepass ssh` has exited, but a shared ssh connection (ControlMaster) still forwards it.
-            Err(_) => {
-                let _ = fs::remove_file(client.socket);
-                continue;
-            }
-        };
-        if fallback.is_none() {
-            ctx.say(&format!(
-                "cannot get a credential from your local machine: {reason}"
-            ));
+            Err(_) => drop(fs::remove_file(client.socket)),
         }
     }
     match last_refusal.filter(|_| fallback.is_none() && !has_session(ctx)) {
