@@ -21,7 +21,6 @@ pub use setup::{FleetArgs, SetupArgs, parse_ca_hash};
 #[derive(Debug, Parser)]
 #[command(name = "kubectl-gatepass", bin_name = "kubectl gatepass", version, max_term_width = 100, after_long_help = GETTING_STARTED)]
 pub struct Cli {
-    /// The subcommand to run.
     #[command(subcommand)]
     pub command: Command,
 }
@@ -57,7 +56,6 @@ pub fn parse_get_credential(arguments: &[OsString]) -> Option<GetCredentialArgs>
     GetCredentialArgs::from_arg_matches(&command.try_get_matches_from(arguments).ok()?).ok()
 }
 
-/// The commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Set up kubectl for a cluster or a fleet (start here)
@@ -120,7 +118,6 @@ pub enum Command {
     /// For outages: get an emergency certificate, signed by a quorum of key holders and valid for up to an hour
     #[command(name = "break-glass")]
     BreakGlass {
-        /// The subcommand to run.
         #[command(subcommand)]
         command: break_glass::BreakGlassCommand,
     },
@@ -180,7 +177,6 @@ pub struct TargetArgs {
     pub profile: Option<String>,
 }
 
-/// Arguments of `get-credential`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct GetCredentialArgs {
     #[command(flatten)]
@@ -205,7 +201,6 @@ pub enum CredentialForm {
     Token,
 }
 
-/// Arguments of `login`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct LoginArgs {
     /// URL of the cluster's issuer [default: the only trusted issuer, or else the current context's issuer]
@@ -256,7 +251,6 @@ pub enum LoginFlow {
     Device,
 }
 
-/// Arguments of `logout`.
 #[derive(Clone, Debug, Args)]
 pub struct LogoutArgs {
     /// URL of a cluster's issuer; you are also logged out of all other clusters that use the same session
@@ -281,7 +275,6 @@ impl LogoutArgs {
     }
 }
 
-/// Arguments of `ssh`.
 #[derive(Clone, Debug, Args)]
 pub struct SshArgs {
     /// Restrict the remote host to this issuer's cluster; can be repeated [default: all clusters that you allow]
@@ -309,7 +302,6 @@ pub struct SshArgs {
     pub arguments: Vec<OsString>,
 }
 
-/// Arguments of `doctor`.
 #[derive(Clone, Debug, Args)]
 pub struct DoctorArgs {
     /// Check only this kubeconfig context and its issuer [default: all contexts]
@@ -327,7 +319,6 @@ pub struct FormatArgs {
     pub output: OutputFormat,
 }
 
-/// Output formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum OutputFormat {
     /// Human-readable text

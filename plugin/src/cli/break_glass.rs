@@ -92,7 +92,6 @@ pub struct CeremonyArgs {
     pub by: Option<String>,
 }
 
-/// Arguments of `break-glass open`.
 #[derive(Clone, Debug, Args)]
 pub struct OpenArgs {
     /// Options shared with `drill`.
@@ -109,7 +108,6 @@ pub struct OpenArgs {
     pub clusters: ClusterArgs,
 }
 
-/// Arguments of `break-glass drill`.
 #[derive(Clone, Debug, Args)]
 pub struct DrillArgs {
     /// Options shared with `open`.
@@ -132,13 +130,11 @@ pub struct ClusterArgs {
 }
 
 impl ClusterArgs {
-    /// Whether any of the flags is set.
     pub fn is_set(&self) -> bool {
         self.context.is_some() || self.selection.is_set()
     }
 }
 
-/// Arguments of `break-glass approve`.
 #[derive(Clone, Debug, Args)]
 pub struct ApproveArgs {
     /// Your share file [default: the one that you last used]
@@ -149,7 +145,6 @@ pub struct ApproveArgs {
     pub identities: Vec<PathBuf>,
 }
 
-/// Arguments of `break-glass init`.
 #[derive(Clone, Debug, Args)]
 pub struct InitArgs {
     /// A holder and the public key that encrypts their share file; repeat for each holder, and for each additional key of a holder
@@ -182,7 +177,6 @@ pub struct InitArgs {
     pub out: PathBuf,
 }
 
-/// Arguments of `break-glass status`.
 #[derive(Clone, Debug, Args)]
 pub struct StatusArgs {
     /// Output format
@@ -190,7 +184,6 @@ pub struct StatusArgs {
     pub output: OutputFormat,
 }
 
-/// Arguments of `break-glass report`.
 #[derive(Clone, Debug, Args)]
 pub struct ReportArgs {
     /// Log files from other machines to include
@@ -201,7 +194,6 @@ pub struct ReportArgs {
     pub kits: Vec<PathBuf>,
 }
 
-/// Arguments of `break-glass verify`.
 #[derive(Clone, Debug, Args)]
 pub struct VerifyArgs {
     /// Kit or share file [default: the only kit stored on this machine]

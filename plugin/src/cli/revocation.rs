@@ -18,14 +18,12 @@ const TARGET_ARGS: [&str; 7] = [
     "certificate",
 ];
 
-/// Arguments of `revoke`.
 #[derive(Clone, Debug, Args)]
 #[command(
     group = ArgGroup::new("target").args(TARGET_ARGS).required(true).multiple(false),
     after_long_help = REVOKE_HELP
 )]
 pub struct RevokeArgs {
-    /// The target to revoke.
     #[command(flatten)]
     pub target: RevocationTargetArgs,
     /// Also block new logins until the revocation expires or is undone
@@ -55,10 +53,8 @@ pub struct RevokeArgs {
     /// for each cluster
     #[arg(short, long, value_name = "FORMAT")]
     pub output: Option<String>,
-    /// The contexts to run in, if there are several.
     #[command(flatten)]
     pub selection: SelectionArgs,
-    /// kubectl's connection options.
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
@@ -85,7 +81,6 @@ Service account tokens are not affected. In gateway mode, open connections are c
 mode, watches continue for up to an hour, and exec and port-forward until they are closed.
 To undo a revocation: kubectl gatepass unrevoke NAME";
 
-/// Arguments of `unrevoke`.
 #[derive(Clone, Debug, Args)]
 #[command(group = ArgGroup::new("target").args(TARGET_ARGS).arg("names").required(true).multiple(false))]
 pub struct UnrevokeArgs {
@@ -104,38 +99,30 @@ pub struct UnrevokeArgs {
         conflicts_with = "context"
     )]
     pub output: Option<super::OutputFormat>,
-    /// The contexts to run in, if there are several.
     #[command(flatten)]
     pub selection: SelectionArgs,
-    /// kubectl's connection options.
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
 
-/// Arguments of `who`.
 #[derive(Clone, Debug, Args)]
 pub struct WhoArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value_t = super::OutputFormat::Text)]
     pub output: super::OutputFormat,
-    /// The contexts to run in, if there are several.
     #[command(flatten)]
     pub selection: SelectionArgs,
-    /// kubectl's connection options.
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
 
-/// Arguments of `revocations`.
 #[derive(Clone, Debug, Args)]
 pub struct RevocationsArgs {
     /// kubectl output format, such as wide, json, yaml or name; with several contexts, wide, json or yaml
     #[arg(short, long, value_name = "FORMAT", default_value = "wide")]
     pub output: String,
-    /// The contexts to run in, if there are several.
     #[command(flatten)]
     pub selection: SelectionArgs,
-    /// kubectl's connection options.
     #[command(flatten)]
     pub connection: ConnectionArgs,
 }
@@ -187,7 +174,6 @@ pub struct SelectionArgs {
 }
 
 impl SelectionArgs {
-    /// Whether any of the flags is set.
     pub fn is_set(&self) -> bool {
         self.all_contexts || self.selector.is_some() || !self.contexts.is_empty()
     }

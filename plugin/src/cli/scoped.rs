@@ -29,7 +29,6 @@ pub struct DelegationArgs {
     pub time: time::Duration,
 }
 
-/// Arguments of `lend`.
 #[derive(Clone, Debug, Args)]
 #[command(mut_arg("namespace", |namespace| namespace.short('n')))] // Only `lend` has -n, because ssh has its own -n option.
 pub struct LendArgs {
@@ -42,7 +41,6 @@ pub struct LendArgs {
     pub program: Vec<OsString>,
 }
 
-/// Arguments of `sudo`.
 #[derive(Clone, Debug, Args)]
 pub struct SudoArgs {
     /// Reason for the request, such as a ticket number; it is shown to approvers and recorded in the audit log
@@ -61,7 +59,6 @@ pub struct SudoArgs {
     pub program: Vec<OsString>,
 }
 
-/// Arguments of `approve`.
 #[derive(Clone, Debug, Args)]
 pub struct ApproveArgs {
     /// Request ID, from the requester or from `kubectl gatepass requests`
@@ -74,7 +71,6 @@ pub struct ApproveArgs {
     pub cluster: ContextArgs,
 }
 
-/// Arguments of `requests`.
 #[derive(Clone, Debug, Args)]
 pub struct RequestsArgs {
     /// Output format

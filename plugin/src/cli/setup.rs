@@ -6,7 +6,6 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 use super::{OutputFormat, TargetArgs};
 use crate::text::selector::{Labels, Selector};
 
-/// Arguments of `setup`.
 #[derive(Clone, Debug, Default, Args)]
 pub struct SetupArgs {
     /// URL of the cluster's issuer

@@ -138,7 +138,6 @@ impl LogoutContext<'_> {
             .locks
             .acquire(&entry, LockKind::Refresh, LOCK_TIMEOUT)
             .await?;
-        // The Gatepass issuers that use this session's identity provider and client ID.
         let matching_issuers = self.issuers.iter().filter(|trusted| {
             let idp = &trusted.identity_provider;
             idp.issuer == name.idp && idp.client_id == name.client_id

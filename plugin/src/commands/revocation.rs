@@ -60,7 +60,6 @@ pub enum RevocationError {
     NothingMatches,
     #[error("{path} contains no client certificate in PEM format", path = .0.display())]
     NoCertificate(PathBuf),
-    /// A `lend` or `sudo` certificate was given without its token.
     #[error(
         "nothing was revoked: {path} is a `lend` or `sudo` certificate, and revoking it requires the matching `token` file in the same \
          directory",

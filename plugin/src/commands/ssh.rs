@@ -21,7 +21,6 @@ pub use host::request_credential;
 
 const VERSION: u8 = 1;
 
-/// Maximum message size in bytes.
 const MAX_MESSAGE_BYTES: u64 = 1024 * 1024;
 
 /// A request from the host. Each connection carries one request.

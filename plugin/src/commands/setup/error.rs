@@ -14,7 +14,6 @@ pub enum SetupError {
     UnknownCa(IssuerUrl),
     #[error("the certificate of {0} is not signed by the CA that you trusted before; nothing was written")]
     CaChanged(IssuerUrl),
-    /// The server's CA does not match the given hash.
     #[error("the CA of {0} does not match --ca-hash; nothing was written")]
     CaHashMismatch(IssuerUrl),
     /// The issuer's configuration lacks the API server's address.
@@ -28,13 +27,11 @@ pub enum SetupError {
     /// There is no terminal, and `--yes` is missing.
     #[error("setup needs confirmation, but there is no terminal; nothing was written")]
     NoTerminal,
-    /// The user declined the prompt.
     #[error("setup was canceled; nothing was written")]
     Declined,
     /// The kubeconfig or kuberc cannot be used.
     #[error("cannot use {path}: {source}; nothing was written", path = path.display())]
     File { path: PathBuf, source: io::Error },
-    /// A file could not be written after the issuer was already trusted.
     #[error("the issuer is now trusted, but {path} cannot be written: {source}", path = path.display())]
     WriteFailed { path: PathBuf, source: io::Error },
 }
