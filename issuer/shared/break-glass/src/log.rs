@@ -223,7 +223,11 @@ impl fmt::Display for Report {
 fn describe_event(event: &Event) -> String {
     match event {
         Event::Made { kit, cluster } => {
-            format!("kit {:.8} was created for {}", kit.to_string(), Escaped::new(cluster))
+            format!(
+                "kit {:.8} was created for {}",
+                kit.to_string(),
+                Escaped::new(cluster)
+            )
         }
         Event::Asked(request) => format!("requested {}", describe_request(request)),
         Event::Declined(request) => format!("a holder declined {}", describe_request(request)),
