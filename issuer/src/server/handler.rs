@@ -5,7 +5,7 @@ use std::future::pending;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use axum::Router;
 use axum::http::header::{CACHE_CONTROL, CONNECTION, COOKIE, DATE};
@@ -13,6 +13,7 @@ use axum::http::{HeaderValue, Request, StatusCode, Version};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use gatepass_core::timestamp::Timestamp;
 use hyper::body::Incoming;
 use hyper::rt::{Sleep, Timer};
 use hyper::service::service_fn;
@@ -34,6 +35,7 @@ use super::tls::{ClientCertificate, common_name};
 use super::{
     ClientName, Limits, ListenerConfig, RemoteAddr, SharedListenerConfig, proxy_protocol, wait_for_stop,
 };
+use crate::clock;
 
 /// Maximum total size of a request's headers. The largest header is a gateway token, which contains up to [`gatepass_api::limit::NAMES`]
 /// bytes of group names, encoded in base64.
@@ -159,7 +161,7 @@ async fn handshake(
 fn finish(mut response: Response) -> Response {
     // Break-glass reads this clock. hyper would repeat its last `Date` until a clock that was set back has caught up.
     response.headers_mut().entry(DATE).or_insert_with(|| {
-        let date = httpdate::fmt_http_date(SystemTime::now());
+        let date = httpdate::fmt_http_date(UNIX_EPOCH + clock::now().since(Timestamp::from_unix(0)));
         date.try_into().expect("a date is ASCII")
     });
     // kubectl stores any response to a discovery request, and replays it while its own clock is behind the `Date`.
