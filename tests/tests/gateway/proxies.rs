@@ -182,8 +182,8 @@ fn assert_revocation_spares_other_user(name: &'static str, proxy: IngressConfig<
         .map(|token| http.open(&watch_url, &[("authorization", token)]));
     let connections = connections_to(world.issuer.direct_port());
     assert_eq!(connections == 1, is_multiplexed, "{connections} connections");
-    // The large events fill all buffers between the gateway and the unread watch. On a multiplexed connection, HAProxy would then stop
-    // reading for both users, so send small events there. The issuer's unit tests cover full buffers on such a connection.
+    // The large events fill the buffers between the gateway and the unread watch, unless the kernel has enlarged them. On a multiplexed
+    // connection, HAProxy would then stop reading for both users, so send small events there. The issuer's unit tests cover full buffers.
     let size = if is_multiplexed { 100 } else { 1_000_000 };
     for number in 0..16 {
         update(format!("{} event-{number}.", "x".repeat(size)));
@@ -202,12 +202,7 @@ fn assert_revocation_spares_other_user(name: &'static str, proxy: IngressConfig<
     );
     update("after the revocation".into());
     assert!(read_until(&mut other_watch, "after the revocation"));
-    let never_sent = if is_multiplexed {
-        "after the revocation"
-    } else {
-        "event-15."
-    };
-    assert!(!read_until(&mut unread_watch, never_sent));
+    assert!(!read_until(&mut unread_watch, "after the revocation"));
     assert!(whoami(&[JSON, ("authorization", &tokens[0])]).is_null());
 
     // The proxy either appends the real address to the forged `X-Forwarded-For` header or replaces the header.
