@@ -28,6 +28,9 @@ const CREATE_SCRIPT: &str = r#"
   install -d -m 700 -o $USER_ID -g $USER_ID ".$USER_HOME" ".$USER_HOME"/.config{,/gatepass}
   install -D -t usr/local/bin "$KUBECTL"
   [ ! -e bin/busybox ] || chroot . /bin/busybox --install -s /usr/bin
+  # conda-forge's kubectl needs no library, but it needs the loader.
+  loader=$(ldd /bin/sh | grep -o '/[^ ]*/ld-linux[^ ]*' | head -n 1)
+  [ ! -e bin/busybox ] || install -D "$loader" ".$loader"
   echo '127.0.0.1 localhost' >etc/hosts
   echo "nameserver $NAME_SERVER" >etc/resolv.conf
   echo "$PUBLIC_CA" >etc/ssl/certs/ca-certificates.crt
