@@ -190,7 +190,7 @@ async fn requests_and_streams_have_separate_dedicated_connections() {
     let watch = fixture
         .start_request(Request::get("/api/v1/pods?watch=1"), &[])
         .await;
-    assert_eq!(free(), [63, 31]);
+    assert_eq!((watch.status(), free()), (StatusCode::OK, [63, 31]));
     list.into_body().collect().await.unwrap();
     drop(watch);
     assert_eq!(free(), [64, 32]);
