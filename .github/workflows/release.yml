@@ -36,12 +36,14 @@ jobs:
         cargo build --locked --profile plugin --target ${{ matrix.target }} -p kubectl-gatepass
         mkdir target/dist
         mv target/${{ matrix.target }}/plugin/kubectl-gatepass${{ matrix.suffix }} target/dist/
+        python deploy/release/notices ${{ matrix.target }} target/dist
     - name: Generate SBOMs
       if: matrix.platform == 'linux-amd64'
       run: |
         cargo install --locked cargo-cyclonedx@0.5.9
         cargo cyclonedx --format json --target all
         mv plugin/kubectl-gatepass.cdx.json issuer/gatepass-issuer.cdx.json target/dist/
+        deploy/release/notices x86_64-unknown-linux-gnu target/dist # adds the libraries that are not crates
     - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
       with: {name: '${{ matrix.platform }}', path: target/dist}
 

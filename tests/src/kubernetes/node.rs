@@ -106,7 +106,9 @@ impl Node {
         let image = Image::read(&root().join("deploy/Containerfile"));
         image.unpack(&rootfs, |file| match file {
             "ca-certificates.crt" => ca_bundle.to_owned(),
-            _ => issuer_binary.to_owned(),
+            "gatepass-issuer" => issuer_binary.to_owned(),
+            // No pod reads the licenses.
+            _ => root().join("LICENSE"),
         });
         self.load_image(name, &rootfs, &image.config);
     }

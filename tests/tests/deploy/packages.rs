@@ -6,6 +6,7 @@ use std::process::Command;
 use e2e::system::paths::{binary, control_plane, krew, root};
 use e2e::system::process::{ManagedProcess, StopSignal, combined_output, until};
 use e2e::system::test_dirs::TestDirs;
+use serde_json::Value;
 
 static DIRS: TestDirs = TestDirs::new("packages");
 
@@ -13,7 +14,10 @@ const SCRIPT: &str = r#"
   host_platform=linux-$(dpkg --print-architecture)
   # The plugin for this machine is the real one, without its debug information. The other files are placeholders.
   mkdir -p bin site/releases/download built/{linux-{amd64,arm64},darwin-{amd64,arm64},windows-amd64}
-  for platform in $(ls built); do echo "for $platform" >built/$platform/kubectl-gatepass; done
+  for platform in $(ls built); do
+    echo "for $platform" >built/$platform/kubectl-gatepass
+    echo "notices for $platform" >built/$platform/THIRD-PARTY-NOTICES.txt
+  done
   mv built/windows-amd64/kubectl-gatepass{,.exe}
   echo placeholder | tee built/linux-amd64/gatepass-issuer{,.cdx.json}
   strip -o built/$host_platform/kubectl-gatepass "$PLUGIN"
@@ -23,6 +27,7 @@ const SCRIPT: &str = r#"
 
   # Check the issuer's archive and SBOM, and that every file has a checksum.
   tar -xzOf "$release/gatepass-issuer-linux-amd64.tar.gz" gatepass-issuer | cmp - built/linux-amd64/gatepass-issuer
+  tar -xzOf "$release/gatepass-issuer-linux-amd64.tar.gz" THIRD-PARTY-NOTICES.txt | grep 'notices for linux-amd64'
   cmp "$release/gatepass-issuer.cdx.json" built/linux-amd64/gatepass-issuer.cdx.json
   (cd "$release" && sha256sum --check --strict checksums.txt)
   [ $(wc -l <"$release/checksums.txt") = $(ls --ignore=checksums.txt "$release" | wc -l) ]
@@ -33,13 +38,15 @@ const SCRIPT: &str = r#"
     TMPDIR=$PWD KREW_ROOT=$PWD/krew/$platform KREW_OS=${platform%-*} KREW_ARCH=${platform#*-} \
       kubectl krew install --no-update-index --manifest-url="$REPOSITORY/releases/download/v$VERSION/gatepass.yaml"
     cmp krew/$platform/bin/* built/$platform/kubectl-gatepass*
+    cmp {krew/$platform/store/gatepass/v$VERSION,built/$platform}/THIRD-PARTY-NOTICES.txt
   done
   [ "$(PATH=$PWD/krew/$host_platform/bin:$PATH kubectl gatepass version)" = "kubectl-gatepass $VERSION" ]
 
   # Install with dpkg into a separate root directory.
   mkdir -p debian/var/lib/dpkg/{info,updates}
   touch debian/var/lib/dpkg/status
-  dpkg --root=debian --force-not-root --install "$release/kubectl-gatepass-$host_platform.deb"
+  dpkg --root=debian --force-not-root --path-include='/usr/share/doc/*' --install "$release/kubectl-gatepass-$host_platform.deb"
+  cmp {debian/usr/share/doc/kubectl-gatepass,built/$host_platform}/THIRD-PARTY-NOTICES.txt
   [ "$(debian/usr/bin/kubectl-gatepass version)" = "kubectl-gatepass $VERSION" ]
 
   # Check shell completion with the Debian package, the archive, and the symlink that the documentation describes for krew.
@@ -104,4 +111,32 @@ fn release_packages_install() {
     bash.env("PLUGIN", binary("kubectl-gatepass")).env("KREW", krew());
     let output = bash.output().expect("bash runs");
     assert!(output.status.success(), "{}", combined_output(&output));
+}
+
+#[test]
+#[ignore = "extended: needs glibc's license files"]
+fn notices_cover_crates_and_c_libraries() {
+    let dir = DIRS.dir("notices");
+    let sbom = dir.join("kubectl-gatepass.cdx.json");
+    fs::write(dir.join("kubectl-gatepass"), "").expect("the test directory is writable");
+    fs::write(&sbom, r#"{"components": [{"name": "rustls"}]}"#).expect("the test directory is writable");
+
+    // A second run must not add anything twice.
+    for _ in 0..2 {
+        let mut script = Command::new(root().join("deploy/release/notices"));
+        script.arg("x86_64-unknown-linux-gnu").arg(&dir);
+        let output = script.output().expect("the script runs");
+        assert!(output.status.success(), "{}", combined_output(&output));
+    }
+
+    let notices = fs::read_to_string(dir.join("THIRD-PARTY-NOTICES.txt")).expect("the notices exist");
+    for text in ["\nrustls ", "GNU LESSER GENERAL PUBLIC", "Academic Free License"] {
+        assert!(notices.contains(text), "{text} is missing");
+    }
+    assert!(!notices.contains("\nproptest "), "only tests use proptest");
+
+    let sbom: Value = serde_json::from_slice(&fs::read(sbom).expect("the SBOM exists")).expect("JSON");
+    let components = sbom["components"].as_array().expect("a list");
+    let names: Vec<_> = components.iter().map(|component| &component["name"]).collect();
+    assert_eq!(names, ["rustls", "rust-std", "glibc", "dbus"]);
 }

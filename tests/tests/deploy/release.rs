@@ -131,13 +131,15 @@ pub(super) fn start_registry(mut server: Command, dir: &Path, port: u16) -> Mana
 /// Publishes the issuer of this build and a placeholder for the other architecture, then copies the image index out of the registry.
 const PUBLISH_SCRIPT: &str = r#"
   mkdir -p built/linux-{amd64,arm64}
-  echo placeholder | tee built/linux-{amd64,arm64}/gatepass-issuer >/dev/null
+  echo placeholder | tee built/linux-{amd64,arm64}/{gatepass-issuer,THIRD-PARTY-NOTICES.txt} >/dev/null
   strip -o built/linux-$(dpkg --print-architecture)/gatepass-issuer "$ISSUER"
   # Imitate GitHub Actions artifacts, which lose their executable bit.
   chmod 644 built/*/gatepass-issuer
   "$ROOT/tests/unprivileged" deploy/release/publish built localhost:5000/Example >outputs
   digest=$(sed -n 's/^image-digest=sha256://p' outputs)
   cp registry/docker/registry/v2/blobs/sha256/*/$digest/data index.json
+  for blob in registry/docker/registry/v2/blobs/sha256/*/*/data; do tar -tzf $blob 2>/dev/null || :; done >image-files
+  [ $(grep -c licenses/THIRD-PARTY-NOTICES.txt image-files) = 2 ]
 "#;
 
 #[test]
