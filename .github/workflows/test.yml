@@ -1,4 +1,5 @@
-# The steps of .ci/run as parallel jobs, and the plugin's unit tests on macOS and Windows.
+# The steps of .ci/run as parallel jobs, the README's two commands on plain runners, and the
+# plugin's unit tests on macOS and Windows.
 name: test
 on:
   push: {branches: [main]}
@@ -17,13 +18,14 @@ jobs:
       matrix:
         include: # test-extended needs the full git history (depth 0) to build earlier releases
         - {step: lint, minutes: 30, depth: 1}
-        - {step: test, minutes: 40, depth: 1}
+        - {step: e2e, minutes: 40, depth: 1}
         - {step: test-extended, minutes: 90, depth: 0}
     timeout-minutes: ${{ matrix.minutes }}
     runs-on: ubuntu-24.04
     container: # the tests need Debian and root; it is privileged because test-extended starts a Kubernetes node
       image: rust:1.95-bookworm
       options: --privileged --cgroupns=host
+    env: {GATEPASS_NO_SKIP: 1}
     steps:
     - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       with: {persist-credentials: false, fetch-depth: '${{ matrix.depth }}'}
@@ -35,16 +37,15 @@ jobs:
       with:
         path: |
           /usr/local/cargo/registry
-          ~/.local/share/kubebuilder-envtest
           target/*
           !target/e2e
           !target/test-logs
-        key: ${{ matrix.step }}-1.95-${{ hashFiles('Cargo.lock', 'tests/setup', 'tests/*/go.sum', 'tests/*/package-lock.json', 'tests/*/requirements.txt') }}
+        key: ${{ matrix.step }}-1.95-${{ hashFiles('Cargo.lock', 'tests/setup', 'tests/install/*', 'tests/*/go.sum', 'tests/*/package-lock.json', 'tests/*/requirements.txt') }}
         restore-keys: ${{ matrix.step }}-1.95-
     - if: matrix.step == 'lint'
       run: rustup component add clippy rustfmt && apt-get update && apt-get install -y --no-install-recommends python3-pip
-    - if: matrix.step != 'lint'
-      run: go install sigs.k8s.io/controller-runtime/tools/setup-envtest@release-0.22
+    - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
+      with: {init-shell: none}
     - run: make ${{ matrix.step }}
     - if: failure() && matrix.step != 'lint'
       uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
@@ -53,6 +54,18 @@ jobs:
         path: |
           target/test-logs
           target/e2e/**/*.log
+
+  first-run: # without root, a cache or any preparation
+    strategy:
+      fail-fast: false
+      matrix: {system: [ubuntu-24.04, macos-latest]}
+    timeout-minutes: 40
+    runs-on: ${{ matrix.system }}
+    steps:
+    - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      with: {persist-credentials: false}
+    - run: make demo
+    - run: make test
 
   plugin:
     strategy:
