@@ -4,7 +4,7 @@ apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 apiServer:
   extraArgs:
-  # The cluster's CA, followed by Gatepass's and the break-glass kit's. If you replace the cluster's CA, also replace its copy here.
+  # The cluster's CA, followed by Gatepass's and the break-glass kit's. If you replace the cluster's CA, rebuild this bundle.
   - {name: client-ca-file, value: /etc/kubernetes/gatepass/client-ca.crt}
   # With this flag, kubeadm omits its default --authorization-mode.
   - {name: authorization-config, value: /etc/kubernetes/gatepass/authorization.yaml}

@@ -136,7 +136,7 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{- end }}
 {{- end }}
 {{- if and .Values.breakGlass .Values.apiServer }}
-{{- fail "breakGlass needs the gateway, but apiServer selects direct mode: remove breakGlass, and add the break-glass CA certificate to the API server's --client-ca-file instead. See docs/break-glass.md#cover-an-outage-of-the-issuer" }}
+{{- fail "breakGlass needs the gateway, but apiServer selects direct mode: remove breakGlass, and make the API servers trust the kit instead. See docs/direct-mode.md#4-set-up-break-glass" }}
 {{- end }}
 {{- range $position, $entry := .Values.breakGlass }}
 {{- if not (contains "BEGIN GATEPASS KIT" $entry.kit) }}

@@ -7,6 +7,10 @@ metadata:
   name: {{ .Release.Name }}-webhooks
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "gatepass.labels" . | nindent 4 }}
+  annotations:
+    # A new Service would get another address, and revocations would have no effect after a reinstall.
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Delete=false
 spec:
   selector: {{- include "gatepass.selector" . | nindent 4 }}
   ports:

@@ -185,7 +185,7 @@ impl Impersonation {
         if status == StatusCode::FORBIDDEN {
             return Err(Rejection::forbidden(
                 "Gatepass: the issuer is not allowed to create SubjectAccessReviews, so it cannot check a service account's permissions. \
-                 Your platform team can grant this permission with `helm upgrade`, or with `gatepass-issuer init --gateway`",
+                 Your platform team can grant this permission with `helm upgrade` or `init`: see docs/upgrades.md#upgrade-the-issuer",
             ));
         }
         if status.is_success() {

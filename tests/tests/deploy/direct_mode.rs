@@ -20,6 +20,7 @@ use e2e::system::terminal::{Terminal, TerminalOutput};
 use e2e::system::test_dirs::TestDirs;
 use serde_json::Value;
 
+use super::manual::block_with;
 use control_plane::ControlPlane;
 
 const PAGE: &str = "docs/direct-mode.md";
@@ -165,7 +166,8 @@ impl Walkthrough<'_> {
     /// Runs each code block of a section on the host that its opening comment names. Returns their output.
     fn run_section(&mut self, document: &str, heading: &str) -> String {
         let blocks = section_blocks(document, heading);
-        blocks.iter().map(|block| self.run_step(block)).collect()
+        let commands = blocks.iter().filter(|block| !block.starts_with("yaml"));
+        commands.map(|block| self.run_step(block)).collect()
     }
 
     fn run_step(&mut self, block: &str) -> String {
@@ -197,6 +199,10 @@ impl Walkthrough<'_> {
             .split_ascii_whitespace()
             .find(|word| word.starts_with("sha256:"));
         let text = text.replace("sha256:…", hash.unwrap_or("sha256:…"));
+        let mut words = self.transcript.split([' ', '/', '\r', '\n']);
+        let kit = words.find_map(|word| word.strip_suffix(".kit"));
+        let text = text.replace("prod-1a2b3c4d", kit.unwrap_or_default());
+
         if text.contains("break-glass drill") {
             // The API server reloads its CAs in the background, and then publishes them: the cluster's, Gatepass's and the kit's.
             let get_cas = "kubectl -n kube-system get configmap extension-apiserver-authentication -o 'jsonpath={.data.client-ca-file}'";
@@ -251,8 +257,10 @@ fn documented_steps_work_from_install_to_removal() {
         .expect_ok();
     // The hosts have no SSH server.
     let node_root = api_server.path("").display().to_string();
-    issuer.install_command("scp", &format!(r#"cp -R "$2" "{node_root}${{3#*:}}""#));
-    alice.install_command("ssh", &format!(r#"exec /usr/sbin/chroot {node_root} sh -c "$2""#));
+    let scp = format!(r#"exec bash -c 'to=${{!#}}; cp "${{@:1:$#-1}}" "{node_root}${{to#*:}}"' scp "$@""#);
+    issuer.install_command("scp", &scp);
+    alice.install_command("scp", &scp);
+    issuer.install_command("ssh", &format!(r#"exec /usr/sbin/chroot {node_root} sh -c "$2""#));
     let mut walkthrough = Walkthrough {
         issuer,
         alice,
@@ -272,6 +280,17 @@ fn documented_steps_work_from_install_to_removal() {
             .run_block("kubeadm upgrade diff 2>/dev/null | grep '^[-+]' || true"),
         ""
     );
+
+    let output = walkthrough.run_section(PAGE, "Check that revocation works");
+    assert_eq!(output.matches("Gatepass: ").count(), 2, "{output}");
+
+    // Copying the files again keeps the kit.
+    let mut repeat = |text| walkthrough.run_step(&format!("sh\n{}", block_with(PAGE, text)));
+    repeat("scp /etc/gatepass");
+    repeat("client-ca.new");
+    let output = repeat("check --online");
+    assert!(output.contains("trusts these kits: prod-"), "{output}");
+
     let output = walkthrough.run_section("docs/quick-start.md", "Onboard users");
     assert!(output.contains(no_pods), "{output}");
     let whoami = "kubectl auth whoami -o 'jsonpath={.status.userInfo.username} {.status.userInfo.groups[0]}'";
@@ -321,6 +340,9 @@ fn documented_steps_work_from_install_to_removal() {
     assert!(output.contains("as break-glass:alice"), "{output}");
 
     walkthrough.control_plane.remove_gatepass();
+    let published = walkthrough.run_section(PAGE, "Remove a CA");
+    assert_eq!(published.matches("subject=").count(), 1, "{published}");
+
     walkthrough.run_section("docs/uninstalling.md", "Remove Gatepass");
     let contexts = walkthrough
         .alice

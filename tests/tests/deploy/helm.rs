@@ -278,10 +278,18 @@ fn renders_optional_objects_only_on_request() {
 fn direct_mode_notes_configure_revocation_webhook() {
     let url = &Node::shared().url;
     let release = prepare("direct", 30_445);
+    let values = DIRS.dir("direct-values").join("values.yaml");
+    let blocks = e2e::system::paths::code_blocks("docs/direct-mode.md", "yaml");
+    fs::write(&values, &blocks[0]).expect("the test directory is writable");
     let command = block_with("docs/direct-mode.md", "helm install")
         .replace("--namespace gatepass", "--namespace direct")
-        .replace("idp-ca.crt", &release.idp.ca_file.display().to_string());
-    let notes = release.shell(&format!("{command} {} --set apiServer={url}", release.values()));
+        .replace("gatepass-values.yaml", &values.display().to_string());
+    let install = format!(
+        "{command} {} --set apiServer={url} --set-file idp.ca={}",
+        release.values(),
+        release.idp.ca_file.display()
+    );
+    let notes = release.shell(&install);
     let dir = DIRS.dir("apiserver");
     let (_, commands) = notes
         .split_once("control plane node:\n")
@@ -290,12 +298,24 @@ fn direct_mode_notes_configure_revocation_webhook() {
     let commands = commands.replace("/etc/kubernetes/gatepass", &dir.display().to_string());
     let ca = dir.join("ca.crt");
     fs::write(&ca, &release.node.ca).expect("the test directory is writable");
-    release.shell(&commands.replace("/etc/kubernetes/pki/ca.crt", &ca.display().to_string()));
+    let commands = commands.replace("/etc/kubernetes/pki/ca.crt", &ca.display().to_string());
+    release.shell(&commands);
     let read =
         |name: &str| fs::read_to_string(dir.join(name)).expect("the commands in the notes write this file");
     assert_eq!(read("client-ca.crt").matches("BEGIN CERTIFICATE").count(), 2);
     assert!(read("authorization.yaml").contains("\nkind: AuthorizationConfiguration\n"));
     assert!(read("audit-policy.yaml").contains("\nkind: Policy\n"));
+
+    // Repeating the commands keeps what the operator has added.
+    fs::copy(&ca, dir.join("gatepass-kit.crt")).expect("the test directory is writable");
+    fs::write(dir.join("authorization.yaml"), "edited").expect("the test directory is writable");
+    release.shell(&commands);
+    assert_eq!(read("client-ca.crt").matches("BEGIN CERTIFICATE").count(), 3);
+    assert_eq!(read("authorization.yaml"), "edited");
+
+    // The files stay valid after a reinstall.
+    release.shell("helm uninstall gatepass --namespace direct --cascade foreground --wait");
+    release.shell(&install);
 
     // The Service's cluster IP is not reachable from the test, so forward a local port to it.
     let address = release.kubectl("get service gatepass-webhooks -o 'jsonpath={.spec.clusterIP}'");

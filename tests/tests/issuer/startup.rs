@@ -137,7 +137,7 @@ fn init_creates_least_privilege_account_and_copies_no_client_ca() {
         let output = String::from_utf8_lossy(&result.stdout);
         for expected in [
             "gatepass-issuer serve --config ",
-            "cat gatepass-ca.crt >>client-ca.crt\n",
+            "gatepass-*.crt >client-ca.new && mv client-ca.new client-ca.crt\n",
             "--client-ca-file=/etc/kubernetes/gatepass/client-ca.crt\n",
             "has an audit policy or an audit webhook, omit the flag",
             "kubectl gatepass setup https://localhost:8443 --ca-hash sha256:",

@@ -253,10 +253,10 @@ pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line
         None => "   (before Kubernetes 1.34: authorization-1.32.yaml)",
     };
     let api_server_step = format!(
-        "2. Copy {dir}/apiserver to {apiserver_dir} on each control plane machine. With kubeadm, follow\n   \
+        "2. Copy the files in {dir}/apiserver to {apiserver_dir} on each control plane machine. With kubeadm, follow\n   \
             docs/direct-mode.md. On each machine, combine the current --client-ca-file with Gatepass's CA:\n     \
               cd {apiserver_dir_arg}\n     \
-              cp /etc/kubernetes/pki/ca.crt client-ca.crt && cat gatepass-ca.crt >>client-ca.crt\n   \
+              cat /etc/kubernetes/pki/ca.crt gatepass-*.crt >client-ca.new && mv client-ca.new client-ca.crt\n   \
             Then set these kube-apiserver flags, and remove --authorization-mode:\n     \
               --client-ca-file={apiserver_dir}/client-ca.crt\n     \
               --authorization-config={apiserver_dir}/authorization.yaml{version_note}\n     \

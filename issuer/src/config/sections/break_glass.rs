@@ -61,8 +61,8 @@ pub(in crate::config) fn verify_kits(
     if !entries.is_empty() && !has_gateway {
         return Err(InvalidSetting::new(
             "breakGlass",
-            "requires `gateway`. Without the gateway, remove this key and append the output of `kubectl gatepass break-glass verify --ca` \
-             to the API server's --client-ca-file",
+            "requires `gateway`. Without the gateway, remove this key and make the API servers trust the kit: see \
+             docs/direct-mode.md#4-set-up-break-glass",
         ));
     }
     let verify = |(position, entry): (usize, &BreakGlassKit)| {

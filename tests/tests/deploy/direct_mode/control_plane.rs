@@ -80,9 +80,34 @@ impl<'a> ControlPlane<'a> {
 
     /// Runs commands as root, and then restarts the API server if they changed its manifest. Returns their output.
     pub(super) fn run_block(&mut self, commands: &str) -> String {
+        if commands.contains("kube-apiserver.stopped") {
+            self.run_restart(commands);
+            return String::new();
+        }
+
         let output = self.shell(commands);
         self.follow_manifest();
         output
+    }
+
+    /// Runs commands that remove the API server's manifest and wait for it to stop, and then undo that.
+    fn run_restart(&mut self, commands: &str) {
+        let manifest = self.host.path("/etc/kubernetes/manifests/kube-apiserver.yaml");
+        let log = self.host.dir.join("restart.log");
+        let mut shell = ManagedProcess::spawn(
+            "the restart",
+            &self.command(commands),
+            &log,
+            None,
+            StopSignal::Kill,
+        );
+
+        until("the manifest is removed", || (!manifest.exists()).then_some(()));
+        self.api_server = None;
+
+        until("the manifest is back", || manifest.exists().then_some(()));
+        self.follow_manifest();
+        assert!(until("the commands return", || shell.exit_status()).success());
     }
 
     /// Repeats the documented configuration of the API server without Gatepass's entries, and deletes Gatepass's files.
