@@ -15,6 +15,13 @@ groups:
     annotations:
       summary: An issuer's revocation cache is stale
       description: The issuer cannot read revocations from the API server and may miss new ones. Check its log for the cause.
+  - alert: GatepassRevocationsNotEnforced
+    expr: increase(gatepass_webhook_probes_total{outcome="failed"}[3m]) > 0
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: An API server does not call the authorization webhook, so revoked users may still have access
+      description: The issuer's log and `gatepass-issuer check --online` name the cause. See docs/direct-mode.md#check-that-revocation-works.
   - alert: GatepassAuditRefused
     expr: increase(gatepass_certificates_total{outcome="audit_unavailable"}[10m]) > 0
     labels: {severity: critical}

@@ -8,6 +8,11 @@ issuer:
 - apiGroups: [gatepass.dev]
   resources: [revocations/status]
   verbs: [patch]
+# In direct mode, to test that the API server calls the webhook. The gateway needs it for
+# `kubectl auth can-i --as=system:serviceaccount:…`, because it does not impersonate service accounts.
+- apiGroups: [authorization.k8s.io]
+  resources: [subjectaccessreviews]
+  verbs: [create]
 
 # Replicas race to create an Event when a break-glass certificate is first used, and only the winner sends the notification. The chart
 # grants this in the release's namespace, and only with `notifications`. `init --kubeconfig` always grants it, in all namespaces, because
@@ -24,10 +29,6 @@ gateway:
   apiGroups: [gatepass.dev]
   resources: [sudorequests]
   verbs: [get, list, watch, create, update, delete]
-- &reviews # for `kubectl auth can-i --as=system:serviceaccount:…`, because the gateway does not impersonate service accounts
-  apiGroups: [authorization.k8s.io]
-  resources: [subjectaccessreviews]
-  verbs: [create]
 - apiGroups: [authentication.k8s.io]
   resources: &names
   - users
@@ -61,7 +62,6 @@ gateway:
   - impersonate-on:user-info:options
 gatewayBefore136:
 - *requests
-- *reviews
 - apiGroups: ["", authentication.k8s.io]
   resources: *names
   verbs: [impersonate]

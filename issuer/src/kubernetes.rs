@@ -2,6 +2,8 @@
 //!
 //! - `api_server` manages the connections that the gateway and the issuer's own clients use.
 //! - [`store`] reads, watches and writes the custom resources `Revocation` and `SudoRequest`.
+//! - `webhook_probe` tests whether the API server calls the authorization webhook.
 
 pub(crate) mod api_server;
 pub mod store;
+pub(crate) mod webhook_probe;

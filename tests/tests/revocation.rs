@@ -3,6 +3,7 @@
 mod names;
 mod partition;
 mod pipeline;
+mod probe;
 pub(crate) mod store;
 mod targets;
 mod webhook;

@@ -1,5 +1,6 @@
 //! The `check --online` command: probes the services that logins and kubectl depend on, and reports what would fail.
 
+mod direct;
 mod extra;
 mod provider;
 mod proxy;
@@ -8,21 +9,16 @@ use std::error::Error;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::join_all;
-use gatepass_api::{ApiServer, ClusterInfo, Token, path};
+use gatepass_api::{ClusterInfo, Token, path};
 use gatepass_core::cluster::Cluster;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::revocation::{Mode, RevocationCache};
 use gatepass_core::timestamp::Timestamp;
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview};
 use kube::api::{Api, PostParams};
-use tokio_rustls::rustls::client::ResolvesClientCert;
-use tokio_rustls::rustls::sign::CertifiedKey;
-use tokio_rustls::rustls::{self, SignatureScheme};
-use x509_cert::Certificate;
-use x509_cert::der::Encode as _;
+use tokio_rustls::rustls;
 
 use crate::ca::signer::Signer;
 use crate::clock::Clock;
@@ -95,8 +91,8 @@ pub async fn online(configuration: &Configuration, config: &RuntimeConfig, clock
         },
         async {
             match configuration.gateway {
-                Some(_) => check_gateway(configuration).await,
-                None => check_api_server(configuration, cluster).await,
+                Some(_) => vec![check_gateway(configuration).await],
+                None => direct::check(configuration, cluster).await,
             }
         },
         extra::check(configuration, cluster),
@@ -104,7 +100,7 @@ pub async fn online(configuration: &Configuration, config: &RuntimeConfig, clock
     );
     let other_results = issuer
         .into_iter()
-        .chain([api_server])
+        .chain(api_server)
         .chain(extra)
         .chain(store)
         .chain(signer)
@@ -169,68 +165,6 @@ async fn check_issuer(cluster: &Cluster) -> CheckResult {
     ))
 }
 
-async fn check_api_server(configuration: &Configuration, cluster: &Cluster) -> CheckResult {
-    let Some(server) = &cluster.api_server else {
-        return Warning(
-            "API server: cluster.apiServer is not set. `kubectl gatepass setup` needs it to write users' kubeconfigs".into(),
-        );
-    };
-    let (path, pems, signing_index) = configuration.signer.certificates();
-    let outcome = match trusts_client_ca(server, &pems[signing_index]).await {
-        Ok(true) => Ok("it accepts the certificates that this issuer signs"),
-        Ok(false) => Err(format!(
-            "it does not accept the certificates that this issuer signs. Add {} to kube-apiserver's --client-ca-file",
-            path.display()
-        )),
-        Err(error) => Err(format!(
-            "{}. Check cluster.apiServer: `url` must also be reachable from users' machines, and `certificateAuthority` must be the API \
-             server's CA",
-            root_cause(&*error)
-        )),
-    };
-    check_result(format!("API server {}", server.url), outcome.map_err(Into::into))
-}
-
-/// Whether the API server trusts this CA for client certificates, according to the CA names that it sends in the TLS handshake.
-async fn trusts_client_ca(server: &ApiServer, ca_pem: &str) -> Result<bool, Box<dyn Error>> {
-    let chain = Certificate::load_pem_chain(ca_pem.as_bytes())?;
-    // Match each certificate's X.509 issuer as well as its subject, because the API server may trust a parent CA instead of this CA.
-    let names = chain.iter().map(Certificate::tbs_certificate);
-    let names = names.flat_map(|certificate| [certificate.subject().to_der(), certificate.issuer().to_der()]);
-    let ca_probe = Arc::new(CaProbe {
-        names: names.collect::<Result<_, _>>()?,
-        is_accepted: AtomicBool::new(false),
-    });
-    let config = api_server::anonymous_config(&server.url, server.certificate_authority.as_deref())?;
-    let mut tls = api_server::tls_config(&config)?;
-    tls.client_auth_cert_resolver = Arc::clone(&ca_probe) as _;
-    let http = https::client_builder().tls_backend_preconfigured(tls).build()?;
-    http.get(&server.url).send().await?;
-    Ok(ca_probe.is_accepted.load(Ordering::Relaxed))
-}
-
-/// Presents no client certificate, but records whether the server lists the issuer's CA as acceptable.
-#[derive(Debug)]
-struct CaProbe {
-    names: Vec<Vec<u8>>,
-    is_accepted: AtomicBool,
-}
-
-impl ResolvesClientCert for CaProbe {
-    fn resolve(&self, acceptable_cas: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let is_accepted = self
-            .names
-            .iter()
-            .any(|name| acceptable_cas.contains(&name.as_slice()));
-        self.is_accepted.store(is_accepted, Ordering::Relaxed);
-        None
-    }
-
-    fn has_certs(&self) -> bool {
-        false
-    }
-}
-
 /// Sends an impersonated request, and checks that the issuer's permissions suit the API server: constrained impersonation if the API
 /// server supports it, and unrestricted impersonation otherwise.
 async fn check_gateway(configuration: &Configuration) -> CheckResult {
@@ -255,21 +189,21 @@ async fn check_gateway(configuration: &Configuration) -> CheckResult {
     match api_server::minor_version(&impersonating_client).await {
         Err(kube::Error::Api(status)) if status.code == 403 && is_allowed(&own_client, constrained_permission).await => Failed(
             "gateway: the issuer's service account has only constrained impersonation permissions, but the API server does not honor \
-             them. The API server is older than 1.36, emulates an older version, or has the ConstrainedImpersonation feature gate off. Run \
-             `helm upgrade` with `--set constrainedImpersonation=false`. If you do not use Helm, run `gatepass-issuer init --gateway` \
-             again with a new `--dir` and `--constrained-impersonation=false`"
+             them. The API server is older than 1.36, emulates an older version, or has the ConstrainedImpersonation feature gate off. Add \
+             `constrainedImpersonation: false` to your Helm values, or `--constrained-impersonation=false` to `init`, and follow \
+             docs/upgrades.md#upgrade-the-issuer"
                 .into(),
         ),
         Err(error) => Failed(format!(
             "gateway: an impersonated request to the API server failed ({}). To grant the issuer's service account the required \
-             permissions, run `helm upgrade`. If you do not use Helm, run `gatepass-issuer init --gateway` again with a new `--dir`",
+             permissions, follow docs/upgrades.md#upgrade-the-issuer",
             error_chain(&error)
         )),
         Ok(36..) if is_allowed(&own_client, masters_permission).await => Warning(
             "gateway: the issuer's service account may impersonate system:masters. On Kubernetes 1.36 and later, it needs this \
              permission only if the feature gate ConstrainedImpersonation is off. The permission can be left over from a cluster upgrade \
-             or `helm rollback`. To remove it, run `helm upgrade` without `constrainedImpersonation=false`. If you do not use Helm, run \
-             `gatepass-issuer init --gateway` again with a new `--dir`"
+             or `helm rollback`. To remove it, follow docs/upgrades.md#upgrade-the-issuer, without setting \
+             constrainedImpersonation to false"
                 .into(),
         ),
         Ok(_) => Passed("gateway: the issuer's service account can impersonate users".into()),

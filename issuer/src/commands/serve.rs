@@ -127,7 +127,6 @@ impl Replica {
             Arc::clone(&clock),
         )?;
         let store = Arc::new(store);
-        tasks.spawn(Arc::clone(&store).watch_forever());
         if let Some(ca) = config.pod_ca.take() {
             let signer = PodSigner {
                 ca,
@@ -141,6 +140,13 @@ impl Replica {
 
         let targets = ReloadTargets::new(configuration, config, jwks, Arc::clone(&clock));
         let (app, outbox) = App::new(Arc::clone(&targets.config), revocations, store, audit, clock);
+        if targets.startup.gateway.is_none() {
+            let metrics = Arc::clone(&app.metrics);
+            app.store
+                .enable_probes(move |result| metrics.webhook_probed(result.label()));
+        }
+        tasks.spawn(Arc::clone(&app.store).watch_forever());
+
         let sinks = Sinks {
             audit_writer,
             delivery: tokio::spawn(outbox.run(Arc::clone(&app.store), Arc::clone(&app.clock))),

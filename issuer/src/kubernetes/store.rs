@@ -13,6 +13,7 @@
 mod claim;
 #[cfg(test)]
 pub(crate) mod fake;
+mod probing;
 mod report;
 mod resource;
 mod revocation_object;
@@ -43,6 +44,7 @@ use crate::clock::Clock;
 use crate::https::error_chain;
 use crate::kubernetes::api_server;
 use crate::sync::lock;
+use probing::Probes;
 use report::{Observations, STATUS_QUEUE_SIZE, StatusQueue};
 use revocation_object::RevocationObject;
 use sudo_requests::SudoRequests;
@@ -83,6 +85,7 @@ pub struct Store {
     revocations: Arc<RevocationCache>,
     clock: Clock,
     observations: Observations,
+    probes: Probes,
     /// Revocations that this replica writes during a relist. `None` at other times.
     pending_writes: Mutex<Option<Vec<RevocationObject>>>,
     /// A logout holds one of these locks while it checks the limit and writes. All logouts of one user take the same lock.
@@ -145,6 +148,7 @@ impl Store {
             sudo_requests: SudoRequests::new(client),
             revocations,
             observations: Observations::new(clock()),
+            probes: Probes::default(),
             clock,
             pending_writes: Mutex::default(),
             logout_locks: Default::default(),
@@ -377,10 +381,10 @@ fn remedy(error: &kube::Error) -> &'static str {
         401 => {
             "the API server rejected the issuer's credentials: check the service account or the kubeconfig"
         }
-        403 => {
-            "bind the issuer's account to the ClusterRole gatepass-issuer; its rules are in deploy/chart/rules.yaml"
+        403 => "restore the issuer's ClusterRole and its binding: see docs/upgrades.md#upgrade-the-issuer",
+        404 => {
+            "install the Revocation CRD: kubectl apply --server-side --force-conflicts -f deploy/chart/crds"
         }
-        404 => "install the Revocation CRD: kubectl apply -f deploy/chart/crds",
         _ => "check that the API server and etcd are running, and that the issuer can reach the API server",
     }
 }

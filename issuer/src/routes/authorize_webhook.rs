@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 use super::body;
 use super::problem::{Problem, RequestId};
 use crate::app::App;
+use crate::kubernetes::webhook_probe::is_probe;
 use crate::server::ClientName;
 
 /// Maximum size of a SubjectAccessReview, in bytes. A user can exceed it with long selectors in a URL. The webhook denies an oversized
@@ -63,10 +64,11 @@ pub(super) async fn authorize(
     request: Request,
 ) -> Result<Json<ReviewResponse>, Problem> {
     let outcome = decide_review(&app, request).await;
-    app.metrics.webhook_decision(outcome.as_ref().ok());
-    outcome.map(|decision| Json(ReviewResponse::from(&decision)))
+    let decision = outcome.inspect_err(|_| app.metrics.webhook_decision(None))?;
+    Ok(Json(ReviewResponse::from(&decision)))
 }
 
+/// Makes the decision, and counts and logs it unless the review is a probe.
 async fn decide_review(app: &App, request: Request) -> Result<Decision, Problem> {
     let (parts, body) = request.into_parts();
     let permit = LONG_REVIEWS.try_acquire();
@@ -80,7 +82,11 @@ async fn decide_review(app: &App, request: Request) -> Result<Decision, Problem>
         timeout: BODY_TIMEOUT,
     };
     let bytes = match body::read(&parts.headers, body, limits).await {
-        Err(body::Error::TooLarge(_)) => return Ok(Decision::Deny(DenyReason::TooLong)),
+        Err(body::Error::TooLarge(_)) => {
+            let decision = Decision::Deny(DenyReason::TooLong);
+            app.metrics.webhook_decision(Some(&decision));
+            return Ok(decision);
+        }
         bytes => bytes?,
     };
     let review =
@@ -96,6 +102,11 @@ async fn decide_review(app: &App, request: Request) -> Result<Decision, Problem>
         })
         // On an error, the API server applies its `failurePolicy`.
         .map_err(|stale| Problem::new(Code::RevocationViewStale, stale))?;
+    if is_probe(&user_info) {
+        return Ok(decision);
+    }
+
+    app.metrics.webhook_decision(Some(&decision));
     if let Decision::Deny(why) = &decision
         && app.may_log("revoked")
     {

@@ -60,6 +60,7 @@ pub struct Metrics {
     certificates: Counters,
     missing_claims: Counters,
     decisions: Counters,
+    webhook_probes: Counters,
     findings: Counters,
     requests: Counters,
     closed_requests: Counters,
@@ -82,6 +83,7 @@ impl Default for Metrics {
             certificates: Counters::new("outcome", Code::ALL.iter().map(Code::as_str).chain(["issued"])),
             missing_claims: Counters::new("claim", NameKind::ALL.map(NameKind::key)),
             decisions: Counters::new("decision", ["deny", "no_opinion", "error"]),
+            webhook_probes: Counters::new("outcome", ["passed", "failed", "not_tested"]),
             findings: Counters::new("finding", Finding::ALL.map(Finding::name)),
             requests: Counters::new("outcome", ["answered", "refused", "failed"]),
             closed_requests: Counters::new("reason", AccessDenied::LABELS),
@@ -133,6 +135,11 @@ impl Metrics {
             Some(Decision::NoOpinion) => "no_opinion",
             None => "error",
         });
+    }
+
+    /// `outcome` is `passed`, `failed` or `not_tested`.
+    pub fn webhook_probed(&self, outcome: &'static str) {
+        self.webhook_probes.increment(outcome);
     }
 
     /// Adjusts the gateway's in-flight gauge.
@@ -211,6 +218,8 @@ impl Metrics {
         registry.register("missing_claims", help, self.missing_claims.family.clone());
         let help = "Authorization webhook requests by decision";
         registry.register("authorize", help, self.decisions.family.clone());
+        let help = "Direct mode: tests of whether the API server calls the authorization webhook, by outcome";
+        registry.register("webhook_probes", help, self.webhook_probes.family.clone());
         let help = "Suspicious certificate uses by finding, counted once a day per certificate and user";
         registry.register("findings", help, self.findings.family.clone());
         let help =

@@ -159,14 +159,15 @@ fn check_suggests_override_if_feature_gate_is_off() {
     let fixture = Fixture::new("gate-off", &["--feature-gates=ConstrainedImpersonation=false"]);
     let (chart_setup, init_setup) = (fixture.install(""), fixture.init());
     let admin_kubeconfig = fixture.cluster.admin_kubeconfig();
-    let (helm_flag, init_flag) = (
-        "--set constrainedImpersonation=false",
+    let (helm_value, init_flag) = (
+        "constrainedImpersonation: false",
         "--constrained-impersonation=false",
     );
-    wait_for_check_line(&chart_setup, &["FAILED   gateway", helm_flag]);
+    wait_for_check_line(&chart_setup, &["FAILED   gateway", helm_value]);
     wait_for_check_line(&init_setup, &["FAILED   gateway", init_flag]);
 
-    helm(&admin_kubeconfig, "upgrade", helm_flag);
+    let helm_flag = format!("--set {}", helm_value.replace(": ", "="));
+    helm(&admin_kubeconfig, "upgrade", &helm_flag);
     let mut init = Command::new(binary("gatepass-issuer"));
     init.args(["init", "--gateway", init_flag, "--kubeconfig"])
         .arg(admin_kubeconfig);

@@ -55,13 +55,16 @@ fn assert_line(output: &str, prefix: &str, phrases: &[&str]) {
 
 #[test]
 fn online_check_reports_failures_with_fixes() {
-    let world = World::with_setup(&DIRS, "online", |issuer| {
-        issuer.advertise_cluster(DIRS.shared_cluster())
-    });
+    let world = World::with_webhooks(&DIRS, "online", |_| {});
+    let api_server = json!({"url": world.cluster.url, "certificateAuthority": world.cluster.ca_file()});
+    world
+        .issuer
+        .edit(|config| config["cluster"]["apiServer"] = api_server);
     let dir = world.issuer.dir();
     let (ok, output) = check(dir, |_| {});
-    assert!(ok && !output.contains("WARNING"), "{output}");
-    assert_eq!(output.matches("\nok ").count(), 5, "{output}");
+    assert!(ok && output.matches("WARNING").count() == 1, "{output}");
+    assert_line(&output, "WARNING  break-glass", &["no kit"]);
+    assert_eq!(output.matches("\nok ").count(), 6, "{output}");
 
     let (ok, output) = check(dir, |config| {
         config["authentication"]["jwt"][0]["claimValidationRules"] = json!([{"claim": "sub"}]);
@@ -119,7 +122,11 @@ fn online_check_reports_failures_with_fixes() {
     assert_line(&output, "FAILED   login", &unknown_client_advice);
     assert_line(&output, "WARNING  claim group", &["`groups`"]);
     assert_line(&output, "WARNING  issuer", &["not running yet"]);
-    assert_line(&output, "FAILED   API server", &["--client-ca-file"]);
+    assert_line(
+        &output,
+        "FAILED   API server",
+        &["--client-ca-file", "#trust-a-ca"],
+    );
 }
 
 #[test]

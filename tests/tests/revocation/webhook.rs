@@ -329,12 +329,10 @@ fn logout_revokes_stolen_certificates() {
 }
 
 #[test]
-fn revoke_fails_until_an_api_server_calls_the_webhook() {
+fn revoke_is_confirmed_before_the_first_request() {
     let world = World::with_webhooks(&DIRS, "unknown", |_| {});
     let operator = Operator::new(&world);
-    operator
-        .run(&["revoke", "--user", "bob"])
-        .expect_refused(&["No API server has called this issuer"]);
+    operator.run(&["revoke", "--user", "bob"]).expect_ok();
     assert_eq!(world.machine("alice").whoami()["username"], "alice");
     // This second replica also watches revocations, but has seen no usernames and no webhook calls.
     let _other_replica = world.issuer.replica("other");

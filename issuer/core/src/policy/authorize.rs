@@ -24,7 +24,7 @@ pub const EXTRA_CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-i
 /// carry the marker as a group.
 pub const EXTRA_SESSION: &str = "gatepass.dev/session";
 /// The group that the API server adds to every authenticated user.
-pub(crate) const AUTHENTICATED_GROUP: &str = "system:authenticated";
+pub const AUTHENTICATED_GROUP: &str = "system:authenticated";
 /// The tolerated clock skew between this replica and the API server.
 pub(crate) const LEEWAY: Duration = Duration::from_secs(30);
 /// The maximum number of bytes of a revocation's reason that the user is shown.

@@ -50,6 +50,8 @@ pub(crate) struct FakeState {
     pub(crate) slow: bool,
     /// While a test holds this lock, objects are created but the responses are delayed.
     pub(crate) create_gate: Arc<tokio::sync::Mutex<()>>,
+    /// The status of every SubjectAccessReview.
+    pub(crate) review_status: Value,
     /// Ends watches with an error.
     pub(crate) interrupts_watches: bool,
     /// The replica's clock, if responses should have a `Date` header. It is `clock_skew` seconds ahead of the API server's clock.
@@ -132,6 +134,9 @@ impl FakeState {
                     .filter(|object| object["kind"] == "Pod")
                     .collect();
                 (200, json!({"metadata": {}, "items": items}))
+            }
+            ("POST", _) if name == "subjectaccessreviews" => {
+                (201, json!({"spec": body["spec"], "status": self.review_status}))
             }
             ("POST", _) => {
                 let name = body["metadata"]["name"].as_str().unwrap().to_owned();

@@ -35,9 +35,9 @@ pub(super) struct Observations {
     seen: Mutex<Seen>,
     is_enforcing: AtomicBool,
     is_direct: AtomicBool,
-    /// The names of blocks for whose username this replica has seen a new account.
-    outdated_blocks: Mutex<BTreeSet<String>>,
-    has_outdated_blocks: Notify,
+    /// The names of unchanged revocations about which this replica has learned something.
+    outdated: Mutex<BTreeSet<String>>,
+    has_outdated: Notify,
     is_error_logged: AtomicBool,
 }
 
@@ -69,11 +69,15 @@ impl Store {
     /// Remembers a user. If their username is blocked, the block is extended to their account.
     fn record_user(&self, sighting: &Sighting<'_>, cluster: &Cluster) {
         if self.observations.seen().add(sighting, cluster.prefixes()) {
-            let blocks = self.blocks_of(sighting.username);
-            if !blocks.is_empty() {
-                lock(&self.observations.outdated_blocks).extend(blocks);
-                self.observations.has_outdated_blocks.notify_one();
-            }
+            self.mark_outdated(self.blocks_of(sighting.username));
+        }
+    }
+
+    /// Has the status of these revocations checked again.
+    pub(super) fn mark_outdated(&self, names: impl IntoIterator<Item = String>) {
+        for name in names {
+            lock(&self.observations.outdated).insert(name);
+            self.observations.has_outdated.notify_one();
         }
     }
 
@@ -147,16 +151,18 @@ impl Store {
             || can_gain && self.observations.seen().contains(&revocation.spec().target)
     }
 
-    /// Updates the status of each queued revocation, and of each block for which this replica has seen a new account.
+    /// Updates the status of each queued revocation, and of each that is marked as outdated.
     pub(super) async fn write_statuses(&self, mut queue: mpsc::Receiver<(Instant, RevocationObject)>) {
         // Delayed updates have their own queue, so that they do not hold up an update that a client is waiting for.
         let (delayed_sender, mut delayed) = mpsc::channel(STATUS_QUEUE_SIZE);
+        let (probe_sender, awaiting_probe) = mpsc::channel(STATUS_QUEUE_SIZE);
+
         let write_prompt = async {
             while let Some((read_at, object)) = queue.recv().await {
-                match self.status_update(&object) {
-                    Some(update) if update.delay.is_zero() => self.patch_status(&object, update.patch).await,
-                    Some(update) => drop(delayed_sender.try_send((read_at + update.delay, object))),
-                    None => {}
+                if self.probes.are_needed_for(&object) {
+                    let _full = probe_sender.try_send((read_at, object));
+                } else {
+                    self.write_or_delay(read_at, object, &delayed_sender).await;
                 }
             }
         };
@@ -166,16 +172,40 @@ impl Store {
                 self.write_status(&object).await;
             }
         };
-        tokio::join!(write_prompt, write_delayed, self.extend_blocks());
+
+        tokio::join!(
+            write_prompt,
+            write_delayed,
+            self.probe_forever(awaiting_probe, &delayed_sender),
+            self.write_outdated(&probe_sender)
+        );
     }
 
-    async fn extend_blocks(&self) {
+    pub(super) async fn write_or_delay(
+        &self,
+        read_at: Instant,
+        object: RevocationObject,
+        delayed: &StatusQueue,
+    ) {
+        match self.status_update(&object) {
+            Some(update) if update.delay.is_zero() => self.patch_status(&object, update.patch).await,
+            Some(update) => drop(delayed.try_send((read_at + update.delay, object))),
+            None => {}
+        }
+    }
+
+    async fn write_outdated(&self, awaiting_probe: &StatusQueue) {
         loop {
-            self.observations.has_outdated_blocks.notified().await;
-            let names = std::mem::take(&mut *lock(&self.observations.outdated_blocks));
+            self.observations.has_outdated.notified().await;
+            let names = std::mem::take(&mut *lock(&self.observations.outdated));
+
             for name in names {
-                match self.resource.api.get_opt(&name).await {
-                    Ok(Some(object)) => self.write_status(&RevocationObject::new(object)).await,
+                let response = self.resource.api.get_opt(&name).await;
+                match response.map(|object| object.map(RevocationObject::new)) {
+                    Ok(Some(object)) if self.probes.are_needed_for(&object) => {
+                        let _full = awaiting_probe.try_send((Instant::now(), object));
+                    }
+                    Ok(Some(object)) => self.write_status(&object).await,
                     Ok(None) => {}
                     Err(error) => self.log_status_error(&error),
                 }
@@ -188,6 +218,7 @@ impl Store {
             seen: &self.observations.seen(),
             is_enforcing: self.observations.is_enforcing.load(Ordering::Relaxed),
             is_direct: self.observations.is_direct.load(Ordering::Relaxed),
+            probe: self.probes.latest(),
             revocations: &self.revocations,
             now: (self.clock)(),
         };

@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 
 use super::revocation_object::RevocationObject;
 use super::seen::{NamedAccount, Seen};
+use crate::kubernetes::webhook_probe::{ProbeResult, REMEDY};
 
 /// How long a replica that knows nothing about the target waits before it writes the first status. One that does not enforce revocations
 /// waits twice as long. This keeps clients that read only the first status from showing a warning that another replica would withdraw.
@@ -30,6 +31,8 @@ pub(super) struct Replica<'a> {
     pub(super) is_enforcing: bool,
     /// Whether an API server has called the webhook, so that requests can avoid the gateway.
     pub(super) is_direct: bool,
+    /// The latest probe of the webhook. A gateway has none.
+    pub(super) probe: Option<ProbeResult>,
     pub(super) revocations: &'a RevocationCache,
     pub(super) now: Timestamp,
 }
@@ -82,17 +85,32 @@ impl Replica<'_> {
         })
     }
 
+    /// Why this replica cannot confirm that revocations are enforced.
+    fn enforcement_problem(&self) -> Option<String> {
+        if let Some(ProbeResult::Failed(failure)) = &self.probe {
+            return Some(format!(
+                "This revocation may have no effect yet, because {failure}. {REMEDY}"
+            ));
+        }
+        if self.is_enforcing {
+            return None;
+        }
+
+        Some(format!(
+            "No API server has called this issuer's authorization webhook since {}, so this revocation may have no effect. Check the \
+             API server's --authorization-config flag and its log.",
+            self.seen.started_at().to_rfc3339()
+        ))
+    }
+
     /// Sets the `Accepted` condition, and returns how long to let other replicas write first.
     fn accept(&self, draft: &mut Draft<'_>, target: &Target) -> Duration {
         let old = &draft.object.status;
         let mut delay = Duration::ZERO;
-        let (reason, message) = if !self.is_enforcing && !old.is_enforced() {
+        let (reason, message) = if !old.is_enforced()
+            && let Some(message) = self.enforcement_problem()
+        {
             delay = 2 * STAGGER;
-            let message = format!(
-                "No API server has called this issuer's authorization webhook since {}, so this revocation may have no effect. Check the \
-                 API server's --authorization-config flag and its log.",
-                self.seen.started_at().to_rfc3339()
-            );
             (NOT_ASKED, message)
         } else if old.reason() == CHECKED || self.seen.contains(target) {
             let message = "The revocation is enforced until it expires or is deleted.";
@@ -110,8 +128,13 @@ impl Replica<'_> {
         draft.set(ACCEPTED, true, reason, message);
         // Add this condition only to a status that is written anyway.
         if self.is_direct && draft.is_changed {
-            let message = "Watches and shells that are open at the API server are not closed (direct mode).";
-            draft.set(STREAMS_CLOSED, false, "DirectMode", message.into());
+            let mut message =
+                "Watches and shells that are open at the API server are not closed (direct mode).".to_owned();
+            // `revoke` prints this message when it succeeds.
+            if self.probe == Some(ProbeResult::NotTested) {
+                message += " The authorization webhook was not tested: run `gatepass-issuer check --online`.";
+            }
+            draft.set(STREAMS_CLOSED, false, "DirectMode", message);
         }
         if old.condition(ACCEPTED).is_some() {
             return Duration::ZERO;

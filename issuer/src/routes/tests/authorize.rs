@@ -220,3 +220,23 @@ async fn denies_reviews_above_size_limits() {
         tokio::join!(biased; join_all([&*long_body; 33].map(&is_denied)), is_denied(&short_body));
     assert!(long_denials.contains(&true) && !is_short_denied);
 }
+
+#[tokio::test]
+async fn certificate_with_a_probes_name_counts_as_denied() {
+    let issuer = TestIssuer::new();
+    let mut certificate = review();
+    certificate["spec"]["user"] = "gatepass:probe:1".into();
+    certificate["spec"]["groups"] = json!(["gatepass:probe"]);
+    let mut probe = certificate.clone();
+    probe["spec"]["extra"].take();
+
+    for (review, count) in [(probe, 0), (certificate, 1)] {
+        assert_eq!(post_review(&issuer, &review).await.body["status"]["denied"], true);
+
+        let metrics = issuer.app.metrics.render(&issuer.app.revocations, NOW);
+        assert!(
+            metrics.contains(&format!(r#"{{decision="deny"}} {count}"#)),
+            "{metrics}"
+        );
+    }
+}

@@ -85,6 +85,7 @@ impl Fixture {
             seen: &self.replicas[replica],
             is_enforcing: self.is_enforcing[replica],
             is_direct: self.is_direct,
+            probe: None,
             revocations: &self.revocations,
             now: NOW,
         };
