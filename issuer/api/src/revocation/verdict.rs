@@ -25,6 +25,8 @@ pub struct Report {
     pub verdict: Verdict,
     /// The accounts that the revocation extends to.
     pub accounts: Vec<Account>,
+    /// Whether an account from another cluster is not blocked, and has access under another name.
+    pub has_skipped_account: bool,
     /// What to tell the operator about the accounts.
     pub account_report: AccountReport,
     /// Why open watches and shells outlast the revocation, if they do.
@@ -41,17 +43,25 @@ impl Report {
     ) -> Self {
         let no_status = Status::default();
         let status = |index: usize| statuses.get(index).unwrap_or(&no_status);
+        let last = status(revocations.len() - 1);
+
+        // The issuer lists a skipped account's name among the spellings until that is blocked too.
+        // `--exact` must not hide it.
+        let lacks_account = reported.iter().any(|account| !account.is_among(&last.accounts));
+        let has_skipped_account = lacks_account && !last.other_spellings().is_empty();
+        let is_exact = is_exact && !has_skipped_account;
+
         let verdicts = revocations
             .iter()
             .enumerate()
             .map(|(index, revocation)| Verdict::new(&revocation.spec.target, status(index), is_exact));
-        let last = status(revocations.len() - 1);
         let open_streams = statuses
             .iter()
             .find_map(|status| status.condition(STREAMS_CLOSED));
         Self {
             verdict: verdicts.reduce(Verdict::and).expect("a command has a target"),
             accounts: last.accounts.clone(),
+            has_skipped_account,
             // Only `--certificate` has several targets, and it cannot block.
             account_report: AccountReport::new(&revocations[0].spec, last).with_reported(reported, last),
             open_streams: open_streams.map(|condition| condition.message.clone()),
@@ -124,10 +134,14 @@ impl Verdict {
     /// Combines the verdicts on revocations that together revoke one credential. A failure takes precedence, and the credential was seen
     /// if any of the targets was.
     pub fn and(self, other: Self) -> Self {
-        if other.severity() > self.severity() {
-            other
-        } else {
-            self
+        match (self, other) {
+            (Self::ProbablyMissed(mut names), Self::ProbablyMissed(mut more)) => {
+                more.retain(|name| !names.contains(name));
+                names.append(&mut more);
+                Self::ProbablyMissed(names)
+            }
+            (first, second) if second.severity() > first.severity() => second,
+            (first, _) => first,
         }
     }
 
@@ -291,4 +305,27 @@ mod tests {
         assert_eq!(Verdict::Revoked.and(unconfirmed()), unconfirmed());
         assert_eq!(unconfirmed().and(not_seen()), unconfirmed());
     }
+
+#[test]
+fn exact_does_not_hide_a_skipped_account() {
+    let spec = json!({"target": {"user": "bob"}, "blockIssuance": true});
+    let block = [Revocation::new("r".into(), serde_json::from_value(spec).unwrap())];
+    let reported: [ReportedAccount; 1] = ["s,https://i,u".parse().unwrap()];
+    let verdict = |status| Report::new(&block, &[status], &reported, true).verdict;
+    let checked = ("Accepted", "True", "Checked", "");
+    let other_name = ("OtherSpellings", "True", "NotRevoked", r#"[{"user":"rob"}]"#);
+
+    let mut skipped = status(&[checked, other_name]);
+    assert_eq!(verdict(skipped.clone()), Verdict::ProbablyMissed(vec![user("rob")]));
+
+    skipped.accounts.push(reported[0].account().clone());
+    assert_eq!(verdict(skipped), Verdict::Revoked, "the account is blocked");
+    assert_eq!(verdict(status(&[checked])), Verdict::Revoked, "its other name is blocked");
+}
+
+#[test]
+fn combined_verdict_keeps_every_missed_name() {
+    let both = Verdict::ProbablyMissed(vec![user("Bob"), user("rob")]);
+    assert_eq!(Verdict::ProbablyMissed(vec![user("Bob")]).and(both.clone()), both);
+}
 }
