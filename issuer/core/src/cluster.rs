@@ -85,6 +85,11 @@ impl Cluster {
         self.authenticators.iter().map(|authenticator| &authenticator.idp)
     }
 
+    /// The OIDC issuer URLs of the trusted identity providers.
+    pub fn providers(&self) -> impl Iterator<Item = &str> + Clone {
+        self.authenticators.iter().map(|authenticator| authenticator.idp.issuer.as_str())
+    }
+
     /// The configured prefixes of usernames and groups.
     pub fn prefixes(&self) -> impl Iterator<Item = &str> {
         let mappings = self

@@ -300,8 +300,15 @@ impl RevocationView {
     /// The denial for this principal's credential, if any. This does not check the credential ID, so also call
     /// [`RevocationView::denies_credential`].
     pub fn denies(&self, principal: &Principal<'_>, now: Timestamp) -> Option<Denial> {
+        self.denies_at_providers(principal, |_| true, now)
+    }
+
+    /// Like [`Self::denies`], for a principal that may be from any provider that `is_trusted`. The
+    /// UID of an account at another provider says nothing about this cluster's users.
+    pub fn denies_at_providers(&self, principal: &Principal<'_>, is_trusted: impl Fn(&str) -> bool, now: Timestamp) -> Option<Denial> {
         let login_time = principal.login.map(|login| login.time);
         self.rules_targeting(principal, now)
+            .filter(|(_, rule)| rule.provider.as_deref().is_none_or(&is_trusted))
             .find(|(_, rule)| rule.denies(login_time))
             .map(|(kind, rule)| denial(kind, rule))
     }
