@@ -336,6 +336,23 @@ pub struct Delegation {
     pub namespaces: Vec<String>,
 }
 
+impl Delegation {
+    /// The maximum number of namespaces. They are in the token, which is sent with every request.
+    pub const MAX_NAMESPACES: usize = 32;
+}
+
+/// Checks the name of a namespace. The error quotes it, with invisible characters escaped.
+pub fn parse_namespace(name: &str) -> Result<String, String> {
+    let is_name_byte = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    if !(1..=63).contains(&name.len()) || !name.bytes().all(is_name_byte) {
+        return Err(format!(
+            "\"{}\" is not a namespace name: use 1 to 63 of the characters a-z 0-9 -",
+            name.escape_default()
+        ));
+    }
+    Ok(name.to_owned())
+}
+
 /// The former name of [`Delegation`].
 pub type Loan = Delegation;
 

@@ -4,7 +4,8 @@
 //! - `json_scanner` tracks the structure of JSON that is too large to buffer.
 //! - [`escape`] makes untrusted strings safe to display.
 
-pub mod escape;
 pub(crate) mod json_scanner;
 pub mod request_body;
 pub mod strict_json;
+
+pub use gatepass_escape as escape;

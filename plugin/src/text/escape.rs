@@ -3,42 +3,13 @@
 use std::{io, path::Path};
 
 use gatepass_escape::classify_chars;
-pub use gatepass_escape::{Escaped, argument};
+pub use gatepass_escape::{Escaped, argument, json, message};
 use serde::Serialize;
-
-/// Makes a whole message safe for a terminal, and keeps its line breaks. Call it just before printing, as a safeguard in case an
-/// untrusted value in the message was not escaped.
-pub fn message(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for (c, is_safe) in classify_chars(text) {
-        if c != '\n' && !is_safe {
-            escaped.extend(c.escape_unicode())
-        } else {
-            escaped.push(c)
-        }
-    }
-    escaped
-}
 
 /// Makes a path safe for one line on a terminal. An attacker could put line breaks into a file's name to forge additional
 /// lines of the plugin's output.
 pub fn path(path: &Path) -> String {
     message(&path.to_string_lossy()).replace('\n', "\\u{a}")
-}
-
-/// Makes JSON safe for a terminal. Unsafe characters become JSON escapes, so the value stays the same.
-pub fn json(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for (c, is_safe) in classify_chars(text) {
-        if c != '\n' && !is_safe {
-            for unit in c.encode_utf16(&mut [0; 2]) {
-                escaped.push_str(&format!("\\u{unit:04x}"));
-            }
-        } else {
-            escaped.push(c)
-        }
-    }
-    escaped
 }
 
 /// Serializes a value as YAML that is safe for a terminal. If any character needs an escape, returns JSON, which is also valid YAML.

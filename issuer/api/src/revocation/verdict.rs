@@ -306,26 +306,33 @@ mod tests {
         assert_eq!(unconfirmed().and(not_seen()), unconfirmed());
     }
 
-#[test]
-fn exact_does_not_hide_a_skipped_account() {
-    let spec = json!({"target": {"user": "bob"}, "blockIssuance": true});
-    let block = [Revocation::new("r".into(), serde_json::from_value(spec).unwrap())];
-    let reported: [ReportedAccount; 1] = ["s,https://i,u".parse().unwrap()];
-    let verdict = |status| Report::new(&block, &[status], &reported, true).verdict;
-    let checked = ("Accepted", "True", "Checked", "");
-    let other_name = ("OtherSpellings", "True", "NotRevoked", r#"[{"user":"rob"}]"#);
+    #[test]
+    fn exact_does_not_hide_a_skipped_account() {
+        let spec = json!({"target": {"user": "bob"}, "blockIssuance": true});
+        let block = [Revocation::new("r".into(), serde_json::from_value(spec).unwrap())];
+        let reported: [ReportedAccount; 1] = ["s,https://i,u".parse().unwrap()];
+        let verdict = |status| Report::new(&block, &[status], &reported, true).verdict;
+        let checked = ("Accepted", "True", "Checked", "");
+        let other_name = ("OtherSpellings", "True", "NotRevoked", r#"[{"user":"rob"}]"#);
 
-    let mut skipped = status(&[checked, other_name]);
-    assert_eq!(verdict(skipped.clone()), Verdict::ProbablyMissed(vec![user("rob")]));
+        let mut skipped = status(&[checked, other_name]);
+        assert_eq!(
+            verdict(skipped.clone()),
+            Verdict::ProbablyMissed(vec![user("rob")])
+        );
 
-    skipped.accounts.push(reported[0].account().clone());
-    assert_eq!(verdict(skipped), Verdict::Revoked, "the account is blocked");
-    assert_eq!(verdict(status(&[checked])), Verdict::Revoked, "its other name is blocked");
-}
+        skipped.accounts.push(reported[0].account().clone());
+        assert_eq!(verdict(skipped), Verdict::Revoked, "the account is blocked");
+        assert_eq!(
+            verdict(status(&[checked])),
+            Verdict::Revoked,
+            "its other name is blocked"
+        );
+    }
 
-#[test]
-fn combined_verdict_keeps_every_missed_name() {
-    let both = Verdict::ProbablyMissed(vec![user("Bob"), user("rob")]);
-    assert_eq!(Verdict::ProbablyMissed(vec![user("Bob")]).and(both.clone()), both);
-}
+    #[test]
+    fn combined_verdict_keeps_every_missed_name() {
+        let both = Verdict::ProbablyMissed(vec![user("Bob"), user("rob")]);
+        assert_eq!(Verdict::ProbablyMissed(vec![user("Bob")]).and(both.clone()), both);
+    }
 }

@@ -3,7 +3,7 @@
 //! This is an allowlist, because a GET can also open a shell in a pod or reach a kubelet. The API server still checks the user's own
 //! permissions.
 
-use gatepass_api::Delegation;
+use gatepass_api::{Delegation, parse_namespace};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
@@ -12,8 +12,6 @@ use crate::timestamp::Timestamp;
 
 /// The maximum length of the name of the program that receives the token, in bytes.
 const MAX_DELEGATE_BYTES: usize = 64;
-/// The maximum number of namespaces in a delegation. They are listed in the token, which is sent with every request.
-const MAX_NAMESPACES: usize = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -32,20 +30,19 @@ pub enum Error {
 pub fn validate(delegation: &Delegation, now: Timestamp) -> Result<(), Error> {
     let is_valid_delegate =
         sanitize(&delegation.by, MAX_DELEGATE_BYTES) == delegation.by && !delegation.by.trim().is_empty();
-    let is_namespace = |name: &String| {
-        let is_name_byte = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-        (1..=63).contains(&name.len()) && name.bytes().all(is_name_byte)
-    };
-    match delegation {
-        _ if !is_valid_delegate => Err(Error::InvalidDelegate),
-        _ if delegation.until <= now.to_unix() => Err(Error::Expired),
-        _ if delegation.namespaces.len() > MAX_NAMESPACES
-            || !delegation.namespaces.iter().all(is_namespace) =>
-        {
-            Err(Error::Namespaces)
-        }
-        _ => Ok(()),
+    if !is_valid_delegate {
+        return Err(Error::InvalidDelegate);
     }
+    if delegation.until <= now.to_unix() {
+        return Err(Error::Expired);
+    }
+
+    let namespaces = &delegation.namespaces;
+    let has_invalid_name = namespaces.iter().any(|name| parse_namespace(name).is_err());
+    if has_invalid_name || namespaces.len() > Delegation::MAX_NAMESPACES {
+        return Err(Error::Namespaces);
+    }
+    Ok(())
 }
 
 /// Whether a request may be forwarded to the API server.

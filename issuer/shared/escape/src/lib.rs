@@ -1,5 +1,7 @@
 //! Detects deceptive characters and escapes untrusted strings for terminal output. Shared by the plugin and the issuer.
 
+mod sanitize;
+mod typed;
 pub mod yaml;
 
 use std::fmt;
@@ -9,6 +11,9 @@ use icu_properties::{
     props::{DefaultIgnorableCodePoint, Emoji, GeneralCategory, NoncharacterCodePoint},
 };
 use unicode_width::UnicodeWidthStr as _;
+
+pub use sanitize::sanitize;
+pub use typed::check_typed_name;
 
 /// Displays an untrusted string. Control, format and invisible characters, such as bidi overrides, appear as `\u{…}`, so that a claim or an
 /// error description cannot move the cursor, reorder a line or hide text. Runs of spaces are collapsed, and long strings are truncated.
@@ -41,6 +46,35 @@ impl<T: AsRef<str>> fmt::Display for Escaped<T> {
         }
         Ok(())
     }
+}
+
+/// Makes a whole message safe for a terminal, and keeps its line breaks. Call it just before printing, as a safeguard in case an
+/// untrusted value in the message was not escaped.
+pub fn message(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for (c, is_safe) in classify_chars(text) {
+        if c != '\n' && !is_safe {
+            escaped.extend(c.escape_unicode())
+        } else {
+            escaped.push(c)
+        }
+    }
+    escaped
+}
+
+/// Makes JSON safe for a terminal. Unsafe characters become JSON escapes, so the value stays the same.
+pub fn json(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for (c, is_safe) in classify_chars(text) {
+        if c != '\n' && !is_safe {
+            for unit in c.encode_utf16(&mut [0; 2]) {
+                escaped.push_str(&format!("\\u{unit:04x}"));
+            }
+        } else {
+            escaped.push(c)
+        }
+    }
+    escaped
 }
 
 /// Quotes a value where needed, for a command that users paste into a shell. Prefers double quotes, which work in sh, PowerShell and cmd,

@@ -193,24 +193,9 @@ fn push_escaped(output: &mut String, c: char) {
     }
 }
 
-/// Serializes JSON that is safe to display: it also escapes the control and format characters above U+001F, which serde_json leaves as is.
+/// Serializes JSON that is safe to display.
 pub(super) fn json(value: &impl Serialize) -> String {
-    let mut json = String::new();
-    for c in serde_json::to_string(value)
-        .expect("recordings are valid JSON")
-        .chars()
-    {
-        if is_control(c) {
-            json.extend(
-                c.encode_utf16(&mut [0; 2])
-                    .iter()
-                    .map(|unit| format!("\\u{unit:04x}")),
-            );
-        } else {
-            json.push(c);
-        }
-    }
-    json
+    gatepass_escape::json(&serde_json::to_string(value).expect("recordings are valid JSON"))
 }
 
 #[cfg(test)]
