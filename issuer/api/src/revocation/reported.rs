@@ -32,6 +32,14 @@ impl ReportedAccount {
         &self.0
     }
 
+    /// The same account, identified only by its subject ID.
+    pub fn without_uid(&self) -> Self {
+        Self(Account {
+            uid: self.0.subject_id.clone(),
+            ..self.0.clone()
+        })
+    }
+
     /// The form that [`FromStr`] reads.
     pub fn to_argument(&self) -> String {
         format!("{},{},{}", self.0.subject_id, self.0.provider, self.0.uid)
