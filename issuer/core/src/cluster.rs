@@ -87,7 +87,9 @@ impl Cluster {
 
     /// The OIDC issuer URLs of the trusted identity providers.
     pub fn providers(&self) -> impl Iterator<Item = &str> + Clone {
-        self.authenticators.iter().map(|authenticator| authenticator.idp.issuer.as_str())
+        self.authenticators
+            .iter()
+            .map(|authenticator| authenticator.idp.issuer.as_str())
     }
 
     /// The configured prefixes of usernames and groups.

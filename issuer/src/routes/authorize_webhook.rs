@@ -98,7 +98,14 @@ async fn decide_review(app: &App, request: Request) -> Result<Decision, Problem>
     let decision = app
         .revocations
         .query(now, |view| {
-            decide(&user_info, &cluster.id, &cluster.hmac_keys, view, now)
+            decide(
+                &user_info,
+                &cluster.id,
+                &cluster.hmac_keys,
+                cluster.providers(),
+                view,
+                now,
+            )
         })
         // On an error, the API server applies its `failurePolicy`.
         .map_err(|stale| Problem::new(Code::RevocationViewStale, stale))?;

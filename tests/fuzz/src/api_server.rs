@@ -54,7 +54,16 @@ pub(crate) const REVIEWS: Target = Target {
             return;
         };
         let (subject, cluster) = (review.user_info(), &FIXTURE.cluster);
-        let check_access = |view: &_| authorize::decide(&subject, &cluster.id, &cluster.hmac_keys, view, NOW);
+        let check_access = |view: &_| {
+            authorize::decide(
+                &subject,
+                &cluster.id,
+                &cluster.hmac_keys,
+                cluster.providers(),
+                view,
+                NOW,
+            )
+        };
         match FIXTURE
             .revocations
             .query(NOW, check_access)

@@ -134,10 +134,12 @@ impl<'a> UserInfo<'a> {
     }
 }
 
-pub fn decide(
+/// `providers` are the OIDC issuer URLs of the cluster's identity providers.
+pub fn decide<'a>(
     user_info: &UserInfo<'_>,
     cluster_id: &str,
     keys: &MarkerKeys,
+    providers: impl Iterator<Item = &'a str> + Clone,
     view: &RevocationView,
     now: Timestamp,
 ) -> Decision {
@@ -173,7 +175,8 @@ pub fn decide(
             groups: &user_info.groups,
             login,
         };
-        view.denies(&principal, now)
+        let is_trusted = |provider: &str| providers.clone().any(|trusted| trusted == provider);
+        view.denies_at_providers(&principal, is_trusted, now)
     });
     match denial {
         Some(denial) => Decision::Deny(DenyReason::Revoked {

@@ -1,3 +1,4 @@
+use gatepass_api::revocation::status::Account;
 use gatepass_api::revocation::{RevocationSpec, Target};
 
 use super::*;
@@ -5,6 +6,7 @@ use crate::policy::revocation::ValidRevocation;
 use crate::token::marker::MarkerKey;
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
+const PROVIDER: &str = "https://idp.test";
 const SESSION: &str = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
 const CREDENTIAL_ID: &str = "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
@@ -45,7 +47,7 @@ fn decision(user: &str, groups: &[&str], view: &RevocationView, now: Timestamp) 
         groups: groups.to_vec(),
         credential_ids: vec![CREDENTIAL_ID],
     };
-    decide(&user_info, "c1", &keys(), view, now)
+    decide(&user_info, "c1", &keys(), [PROVIDER].into_iter(), view, now)
 }
 
 fn denied_as_revoked(target: &'static str) -> Decision {
@@ -180,4 +182,34 @@ fn ignores_role_group_only_in_gateway_requests() {
         parsed_groups(serde_json::json!({super::EXTRA_SESSION: ["marker"]})),
         "marker"
     );
+}
+
+#[test]
+fn uid_at_untrusted_provider_denies_no_local_user() {
+    let spec = serde_json::json!({"target": {"user": "leaver"}, "blockIssuance": true});
+    let spec = serde_json::from_value(spec).unwrap();
+    let (own_subject_id, _) = SESSION.split_once('-').unwrap();
+
+    for (provider, subject_id, is_denied) in [
+        ("https://other.test", "other", false),
+        (PROVIDER, "other", true),
+        ("https://other.test", own_subject_id, true),
+    ] {
+        let accounts = [Account {
+            provider: provider.into(),
+            subject_id: subject_id.into(),
+            uid: "u1".into(),
+            ..Account::default()
+        }];
+        let block = ValidRevocation::new(&spec, Some(NOW)).unwrap();
+        let mut view = RevocationView::default();
+        view.insert("r", &block.with_accounts(&accounts));
+
+        let decision = decision("alice", &["dev", "sre", &marker()], &view, NOW);
+        assert_eq!(
+            decision != Decision::NoOpinion,
+            is_denied,
+            "{provider} {subject_id}"
+        );
+    }
 }

@@ -305,7 +305,12 @@ impl RevocationView {
 
     /// Like [`Self::denies`], for a principal that may be from any provider that `is_trusted`. The
     /// UID of an account at another provider says nothing about this cluster's users.
-    pub fn denies_at_providers(&self, principal: &Principal<'_>, is_trusted: impl Fn(&str) -> bool, now: Timestamp) -> Option<Denial> {
+    pub fn denies_at_providers(
+        &self,
+        principal: &Principal<'_>,
+        is_trusted: impl Fn(&str) -> bool,
+        now: Timestamp,
+    ) -> Option<Denial> {
         let login_time = principal.login.map(|login| login.time);
         self.rules_targeting(principal, now)
             .filter(|(_, rule)| rule.provider.as_deref().is_none_or(&is_trusted))
