@@ -252,9 +252,7 @@ impl ActiveConnection {
         if self.peer.is_terminating_proxy || !self.connection.cancel_handle().is_authenticated() {
             self.connection.cancel_handle().mark_used();
         }
-        // HTTP/2 does not limit the number of headers, and each one uses more memory than its size on the wire.
-        let cookie_count = request.headers().get_all(COOKIE).iter().take(MAX_COOKIES).count();
-        if request.headers().len() > MAX_HEADER_COUNT + cookie_count {
+        if exceeds_header_limits(&request) {
             return Ok(finish(
                 StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE.into_response(),
             ));
@@ -352,4 +350,17 @@ fn enable_tcp_keepalive(stream: &TcpStream) -> rustix::io::Result<()> {
     sockopt::set_tcp_keepidle(stream, KEEP_ALIVE_INTERVAL)?;
     sockopt::set_tcp_keepintvl(stream, KEEP_ALIVE_INTERVAL)?;
     sockopt::set_socket_keepalive(stream, true)
+}
+
+/// Enforces the limits that hyper does not. HTTP/2 allows any number of headers, each of which uses
+/// more memory than its size on the wire. The HTTP/1.1 buffer can grow to twice its maximum size.
+fn exceeds_header_limits(request: &Request<Incoming>) -> bool {
+    let headers = request.headers();
+    let cookie_count = headers.get_all(COOKIE).iter().take(MAX_COOKIES).count();
+    let size: usize = headers
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len())
+        .sum();
+
+    headers.len() > MAX_HEADER_COUNT + cookie_count || size > MAX_HEADER_BYTES
 }

@@ -86,6 +86,7 @@ async fn closes_connection_on_header_timeout() {
     }
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn enables_tcp_keepalive() {
     let server = start_server(hello_router(), limits(), None).await;
@@ -133,6 +134,23 @@ async fn rejects_oversized_header() {
     let request = format!("GET / HTTP/1.1\r\nHost: h\r\nX: {}\r\n\r\n", "a".repeat(200_000));
     let response = send(&mut stream, &request).await;
     assert!(response.starts_with("HTTP/1.1 4"), "{response}");
+}
+
+#[tokio::test]
+async fn limits_http1_headers_to_80_kib() {
+    let server = start_server(hello_router(), limits(), None).await;
+    for (kib, status) in [(79, b"HTTP/1.1 200"), (81, b"HTTP/1.1 431")] {
+        let mut stream = TcpStream::connect(server.address).await.unwrap();
+        let request = format!(
+            "GET / HTTP/1.1\r\nHost: h\r\nX: {}\r\n\r\n",
+            "x".repeat(kib * 1024)
+        );
+        stream.write_all(request.as_bytes()).await.unwrap();
+
+        let mut response = [0; 12];
+        stream.read_exact(&mut response).await.unwrap();
+        assert_eq!(&response, status, "{kib} KiB");
+    }
 }
 
 #[tokio::test]
