@@ -205,7 +205,7 @@ fn fails_if_no_issuer_confirms_revocation() {
         for expected in [
             "timed out waiting",
             "the user may still have access: no issuer has confirmed the revocation",
-            "next: check its status: kubectl describe revocations.gatepass.dev user-",
+            "next: the revocation is stored; check its status: kubectl describe revocations.gatepass.dev user-",
         ] {
             assert!(run.stderr.contains(expected), "{expected}: {}", run.stderr);
         }
@@ -309,4 +309,71 @@ fn unrevoke_deletes_by_name_or_target() {
         run.stderr
     );
     assert_eq!(home.kubectl_calls().pop().unwrap()[0], "get");
+}
+
+const SUBJECT_ID: &str = "wgpt3ylysjjcwdof44ls52t7nq";
+
+#[test]
+fn mistyped_target_needs_exact() {
+    for (flags, cause) in [
+        (
+            &["--user=lena\r"][..],
+            r#""lena\u{d}" contains an invisible character (U+000D"#,
+        ),
+        (&["--group=\u{feff}dev"], "U+FEFF"),
+        (&["--uid=7 "], "ends with a space"),
+        (&["--subject=s\u{200b}", "--subject-issuer=https://i"], "U+200B"),
+        (&["--subject=s", "--subject-issuer=https://i\r"], "U+000D"),
+        (
+            &["--subject=s", "--subject-issuer=idp.test"],
+            "starts with https://",
+        ),
+    ] {
+        let home = OperatorHome::new();
+        for command in ["revoke", "unrevoke"] {
+            let run = home.run(&[&[command], flags].concat());
+            assert!(
+                run.code == Some(1) && run.stderr.contains(cause),
+                "{}",
+                run.stderr
+            );
+        }
+        assert_eq!(home.read("document"), "");
+
+        assert_eq!(
+            home.run(&[&["revoke", "--exact", "--dry-run"], flags].concat())
+                .code,
+            Some(0)
+        );
+        let (_, value) = flags[0].split_once('=').unwrap();
+        assert!(home.read("document").contains(&json!(value).to_string()));
+    }
+}
+
+#[test]
+fn refuses_account_that_would_block_nobody() {
+    for (account, count, cause) in [
+        ("00u1,https://i,00u1".into(), 1, "not a subject ID"),
+        (
+            format!("{},https://i,u", SUBJECT_ID.to_uppercase()),
+            1,
+            "not a subject ID",
+        ),
+        (format!("{SUBJECT_ID},u,https://i"), 1, "not an OIDC issuer URL"),
+        (format!("{SUBJECT_ID},https://i,u\r"), 1, "U+000D"),
+        (format!("{SUBJECT_ID},https://i,"), 1, "a UID must be"),
+        (format!("{SUBJECT_ID},https://i,u"), 11, "at most 10"),
+    ] {
+        let home = OperatorHome::new();
+        let mut args = vec!["revoke", "--user=ida", "--block", "--exact"];
+        args.extend(["--account", &account].repeat(count));
+
+        let run = home.run(&args);
+        assert!(
+            run.code == Some(1) && run.stderr.contains(cause),
+            "{}",
+            run.stderr
+        );
+        assert!(home.kubectl_calls().is_empty());
+    }
 }

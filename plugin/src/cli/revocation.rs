@@ -40,7 +40,7 @@ pub struct RevokeArgs {
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
     /// Succeed even if the issuer has seen the name in another case, with another prefix, or with or without @domain, because that is
-    /// another user
+    /// another user; also accept a name with invisible characters, or with spaces or quotes around it
     #[arg(long)]
     pub exact: bool,
     /// Fail if no selected cluster has seen the target; the revocation is still created

@@ -6,6 +6,7 @@
 mod certificate;
 pub mod own_session;
 pub mod report;
+pub mod typed;
 
 use std::{
     io::{self, Write},
@@ -58,8 +59,12 @@ pub enum RevocationError {
     /// No revocation has the given target.
     #[error("nothing was deleted: there is no such revocation")]
     NothingMatches,
+    #[error("nothing was deleted: {0}")]
+    MistypedTarget(String),
     #[error("{path} contains no client certificate in PEM format", path = .0.display())]
     NoCertificate(PathBuf),
+    #[error("certificate {number} in {path} is damaged or incomplete; copy it again", path = path.display())]
+    DamagedCertificate { path: PathBuf, number: usize },
     #[error(
         "nothing was revoked: {path} is a `lend` or `sudo` certificate, and revoking it requires the matching `token` file in the same \
          directory",
@@ -77,21 +82,22 @@ impl CommandError for RevocationError {
         Some(match self {
             Self::NoKubectl(_) => "install kubectl in a directory of PATH".into(),
             Self::Unconfirmed { names, .. } => format!(
-                "check its status: kubectl describe {RESOURCE} {names}; if the status is empty, check that the cluster's issuer is running"
+                "the revocation is stored; check its status: kubectl describe {RESOURCE} {names}; if the status is empty, check that the cluster's issuer is running"
             ),
             Self::ProbablyMissed { hint, .. } => hint.clone(),
             Self::NotSeen { names, .. } => {
                 format!("if the target is wrong, revoke the right one; then undo this revocation: kubectl gatepass unrevoke {names}")
             }
-            Self::NothingMatches => "list the revocations: kubectl gatepass revocations".into(),
+            Self::NothingMatches | Self::MistypedTarget(_) => "list the revocations: kubectl gatepass revocations".into(),
             Self::NoToken(_) => {
                 "use --user NAME or --session ID instead; the ID is in the audit log and in `kubectl gatepass requests -o json`".into()
             }
-            Self::Irrevocable => "remove the CA that signed it from the API server's --client-ca-file".into(),
+            Self::Irrevocable => "only removing its CA from the API servers ends its access: see docs/direct-mode.md#remove-a-ca. \
+                 If that is the cluster's own CA, rotate it instead, because the control plane depends on it".into(),
             Self::Kubectl => {
                 "if you lack permission, ask your platform team for the ClusterRole whose name ends in -revoker".into()
             }
-            Self::Refused(_) | Self::NoCertificate(_) | Self::File { .. } => return None,
+            Self::Refused(_) | Self::NoCertificate(_) | Self::DamagedCertificate { .. } | Self::File { .. } => return None,
         })
     }
 }
@@ -105,7 +111,7 @@ pub fn revoke(
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let targets = targets(&command.target)?;
-    if let Some(why) = report::refusal(&targets) {
+    if let Some(why) = typed::refusal(command, &targets) {
         return Err(RevocationError::Refused(why).into());
     }
     let revocations = targets
@@ -130,9 +136,10 @@ pub fn revoke(
             names: names.clone(),
         }),
         Verdict::ProbablyMissed(others) => {
-            let message = report::missed_message(&others);
-            let hint =
-                report::missed_hint(command, &others, |line| line.with_connection(&command.connection));
+            let message = report::missed_message(&others, report.has_skipped_account);
+            let hint = report::missed_hint(command, &others, report.has_skipped_account, |line| {
+                line.with_connection(&command.connection)
+            });
             return Err(RevocationError::ProbablyMissed { message, hint }.into());
         }
         Verdict::Unconfirmed(_)
@@ -231,16 +238,18 @@ fn find_revocation_names(
     let mut list = kubectl(connection, &["get", RESOURCE, "--output=json"]);
     let list = run_kubectl(list.stdout(Stdio::piped()))?;
     let list: Value = serde_json::from_slice(&list).unwrap_or_default();
-    let targets: Vec<_> = targets.iter().map(|target| json!(target)).collect();
+    let wanted: Vec<_> = targets.iter().map(|target| json!(target)).collect();
     let items = list["items"].as_array().into_iter().flatten();
     let names: Vec<_> = items
-        .filter(|item| targets.contains(&item["spec"]["target"]))
+        .filter(|item| wanted.contains(&item["spec"]["target"]))
         .filter_map(|item| item["metadata"]["name"].as_str().map(str::to_owned))
         .collect();
-    match names.is_empty() {
-        true => Err(RevocationError::NothingMatches),
-        false => Ok(names),
+
+    if names.is_empty() {
+        typed::check_targets(targets).map_err(RevocationError::MistypedTarget)?;
+        return Err(RevocationError::NothingMatches);
     }
+    Ok(names)
 }
 
 pub fn revocations(command: &RevocationsArgs) -> Result<(), Error> {
@@ -251,18 +260,33 @@ pub fn revocations(command: &RevocationsArgs) -> Result<(), Error> {
 
 /// The targets given on the command line. `--certificate` can yield several: the certificates and their sessions.
 pub fn targets(args: &RevocationTargetArgs) -> Result<Vec<Target>, RevocationError> {
-    if let Some(path) = &args.certificate {
-        return certificate::targets(path);
+    // Every field is named, so that a new flag does not compile until it is handled here.
+    let RevocationTargetArgs {
+        user,
+        subject,
+        subject_issuer,
+        uid,
+        group,
+        session,
+        credential_id,
+        certificate,
+    } = args.clone();
+    if let Some(path) = certificate {
+        return certificate::targets(&path);
     }
-    let args = args.clone();
-    let subject = args.subject.zip(args.subject_issuer);
-    let target = (args.user.map(Target::User))
-        .or(subject.map(|(subject, issuer)| Target::Subject(Subject { issuer, subject })))
-        .or(args.uid.map(Target::Uid))
-        .or(args.group.map(Target::Group))
-        .or(args.session.map(Target::Session))
-        .or(args.credential_id.map(Target::CredentialId));
-    Ok(target.into_iter().collect())
+
+    let subject = subject
+        .zip(subject_issuer)
+        .map(|(subject, issuer)| Subject { issuer, subject });
+    let targets = [
+        user.map(Target::User),
+        subject.map(Target::Subject),
+        uid.map(Target::Uid),
+        group.map(Target::Group),
+        session.map(Target::Session),
+        credential_id.map(Target::CredentialId),
+    ];
+    Ok(targets.into_iter().flatten().collect())
 }
 
 pub fn build_revocation(

@@ -195,7 +195,28 @@ fn fleet_block_follows_the_account_where_it_was_never_seen() {
     let in_south = ["revoke", "--user=gina", "--block", "--context=south", &account];
     bob.gatepass(&in_south)
         .expect_refused(&["--user=gina-renamed --block --exact"]);
+    let exact = [
+        "revoke",
+        "--user=gina",
+        "--block",
+        "--exact",
+        "--contexts=south",
+        "-o=json",
+        &account,
+    ];
+    let skipped = bob.gatepass(&exact);
+    assert!(!skipped.ok && skipped.json()["complete"] == false);
     gina.gatepass(&login_in_south).expect_ok();
+
+    // The printed command blocks the account, and the original one then succeeds.
+    let next = skipped.json()["clusters"][0]["next"]
+        .as_str()
+        .expect("a hint")
+        .to_owned();
+    let (_, next) = next.split_once("run: ").expect("a command");
+    bob.run(bob.command("sh").args(["-c", next])).expect_ok();
+    gina.gatepass(&login_in_south).expect_refused(&["revoked"]);
+    bob.gatepass(&exact).expect_ok();
 }
 
 #[test]
@@ -219,7 +240,7 @@ fn blocks_work_across_releases() {
         "revoke",
         "--user=hana",
         "--block",
-        "--account=subject,https://idp.example.com,uid",
+        "--account=wgpt3ylysjjcwdof44ls52t7nq,https://idp.example.com,uid",
     ];
     let revoked = Operator::new(&world).run(&revoke).expect_ok();
     assert!(

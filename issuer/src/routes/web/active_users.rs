@@ -15,7 +15,7 @@ use axum::response::{IntoResponse as _, Response};
 use gatepass_api::page::text;
 use gatepass_api::revocation::verdict::{AccountReport, Verdict};
 use gatepass_api::revocation::{API_VERSION, KIND, RevocationSpec, Target};
-use gatepass_escape::argument;
+use gatepass_escape::{argument, check_typed_name};
 use serde_json::{Value, json};
 
 use super::browser_request::{BrowserRequest, EarlyResponse};
@@ -75,6 +75,11 @@ pub(super) async fn revoke(mut browser: BrowserRequest, body: Body) -> Result<Re
     if user == operator.identity.username {
         let why = "you cannot revoke your own access on this page. To do so, run `kubectl gatepass revoke`";
         return Err(refuse(why.to_owned()));
+    }
+    if is_typed && let Err(problem) = check_typed_name(user) {
+        return Err(refuse(format!(
+            "{problem}. Correct it, or run `kubectl gatepass revoke --exact`"
+        )));
     }
     if let Some(why) = Verdict::refusal(&spec.target) {
         return Err(refuse(why));

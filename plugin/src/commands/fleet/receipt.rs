@@ -35,7 +35,7 @@ pub(super) enum Outcome {
     Listed,
     /// The revocation exists, but no issuer has confirmed it.
     Unconfirmed,
-    /// The revocation is in effect, but another spelling of its target still has access.
+    /// The revocation is in effect, but another spelling or a reported account still has access.
     ProbablyMissed,
     /// With `--require-known`: the revocation is in effect, but no selected cluster has seen its target.
     NotSeen,
@@ -169,7 +169,7 @@ impl<T> From<ApiError> for Reply<T> {
 pub(super) struct Row<T> {
     /// The name of the context.
     pub(super) cluster: String,
-    issuer: Option<String>,
+    pub(super) issuer: Option<String>,
     /// The time at which the command finished in this cluster, by the local clock.
     time: String,
     #[serde(flatten)]

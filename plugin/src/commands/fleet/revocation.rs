@@ -26,9 +26,9 @@ use crate::{
     commands::{
         command_line::CommandLine,
         revocation::{
-            build_revocation, own_session,
+            RevocationError, build_revocation, own_session,
             report::{self, NOT_SEEN, with_accounts, with_target_flags},
-            targets,
+            targets, typed,
         },
     },
     error::Error,
@@ -56,6 +56,19 @@ struct AffectedRevocations {
     accounts_warning: Option<&'static str>,
     #[serde(skip)]
     report: Option<Report>,
+    /// The operator's own IDs that were reported, and not blocked.
+    #[serde(skip)]
+    own_ids: Vec<Target>,
+}
+
+impl AffectedRevocations {
+    fn has_skipped_account(&self) -> bool {
+        !self.own_ids.is_empty()
+            || self
+                .report
+                .as_ref()
+                .is_some_and(|report| report.has_skipped_account)
+    }
 }
 
 /// Creates the same revocations, with the same names, in every cluster.
@@ -67,7 +80,7 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
         .map(|target| build_revocation(command, target, fleet.clock.now()));
     let revocations: Vec<_> = revocations.collect::<Result<_, _>>()?;
     let mut results = fleet.run(&command.selection, &command.connection, async |api: &Api| {
-        if let Some(why) = report::refusal(&targets) {
+        if let Some(why) = typed::refusal(command, &targets) {
             return Ok(Reply::failure(Outcome::Refused, why, None));
         }
         create(api, &revocations, &[], command.dry_run).await?;
@@ -95,7 +108,8 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
             let select_context = |line: CommandLine| line.for_contexts(&[cluster], &command.connection);
             reply.next = Some(report::missed_hint(
                 command,
-                &details.other_spellings,
+                &[&*details.other_spellings, &details.own_ids].concat(),
+                details.has_skipped_account(),
                 select_context,
             ));
         }
@@ -226,7 +240,7 @@ fn reply(revocations: &[Revocation], report: Report) -> Reply<AffectedRevocation
             (Outcome::Revoked, [vec![note], notes].concat())
         }
         Verdict::ProbablyMissed(others) => {
-            let message = report::missed_message(&others);
+            let message = report::missed_message(&others, report.has_skipped_account);
             details.other_spellings = others;
             (Outcome::ProbablyMissed, vec![message])
         }
@@ -280,13 +294,11 @@ async fn read_statuses(api: &Api, revocations: &[Revocation]) -> Result<Vec<Stat
 /// Deletes the named revocations, or all revocations of one target. A cluster without a matching revocation is reported as a success, so
 /// that the command is safe to repeat.
 pub fn unrevoke(command: &UnrevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result<(), Error> {
-    let targets: Vec<_> = targets(&command.target)?
-        .iter()
-        .map(|target| json!(target))
-        .collect();
+    let targets = targets(&command.target)?;
+    let wanted: Vec<_> = targets.iter().map(|target| json!(target)).collect();
     let matches = |name: &String, item: &Value| {
         let is_named = |given: &String| given == name || companion_name(given) == *name;
-        command.names.iter().any(is_named) || targets.contains(&item["spec"]["target"])
+        command.names.iter().any(is_named) || wanted.contains(&item["spec"]["target"])
     };
     let results = fleet.run(&command.selection, &command.connection, async |api: &Api| {
         delete(api, matches).await
@@ -296,6 +308,7 @@ pub fn unrevoke(command: &UnrevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write)
         .iter()
         .all(|row| row.reply.outcome == Outcome::NotFound)
     {
+        typed::check_targets(&targets).map_err(RevocationError::MistypedTarget)?;
         fleet
             .ui
             .say("WARNING: nothing was deleted, because no cluster has a matching revocation");

@@ -1,11 +1,12 @@
 //! Reads the targets of a revocation from a certificate file.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::{Marker, gateway::BEARER_TOKEN_PREFIX, revocation::Target};
+use gatepass_text::Reader;
 use serde_json::Value;
-use x509_parser::{certificate::X509Certificate, parse_x509_certificate, pem::Pem};
+use x509_parser::{certificate::X509Certificate, parse_x509_certificate};
 
 use super::RevocationError;
 use crate::{auth::certificate::credential_id, commands::scoped::credential_dir::TOKEN_FILE};
@@ -13,35 +14,48 @@ use crate::{auth::certificate::credential_id, commands::scoped::credential_dir::
 /// The common name of `lend` and `sudo` certificates. These certificates only prove possession of a key; the user's identity is in the
 /// accompanying token.
 const SCOPED_COMMON_NAME: &str = "gatepass:lent";
+const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 
 /// Returns revocation targets for each client certificate in a PEM file, and for its session. Keys and CA certificates are skipped, and
 /// signatures are not verified.
 pub(super) fn targets(path: &Path) -> Result<Vec<Target>, RevocationError> {
-    let text = fs::read(path).map_err(|source| RevocationError::File {
-        path: path.into(),
-        source,
-    })?;
-    let no_certificate = || RevocationError::NoCertificate(path.into());
+    let text = Reader::SMALL
+        .lossy()
+        .read(path)
+        .map_err(|source| RevocationError::File {
+            path: path.into(),
+            source,
+        })?;
+
     let mut targets = Vec::new();
-    let blocks = Pem::iter_from_buffer(&text).flatten();
-    for block in blocks.filter(|block| block.label == "CERTIFICATE") {
-        let certificate = block.parse_x509().map_err(|_| no_certificate())?;
+    // Parse each block separately, so that a damaged one is reported instead of skipped.
+    for (number, rest) in text.split(BEGIN).enumerate().skip(1) {
+        let damaged = || RevocationError::DamagedCertificate {
+            path: path.into(),
+            number,
+        };
+        let block = pem::parse(format!("{BEGIN}{rest}")).map_err(|_| damaged())?;
+        let (_, certificate) = parse_x509_certificate(block.contents()).map_err(|_| damaged())?;
+
         let mut names = certificate.subject().iter_common_name();
         if names.any(|name| name.as_str() == Ok(SCOPED_COMMON_NAME)) {
-            let token = fs::read_to_string(path.with_file_name(TOKEN_FILE)).unwrap_or_default();
+            let token = Reader::SMALL
+                .read(&path.with_file_name(TOKEN_FILE))
+                .unwrap_or_default();
             let session = session_of_token(token.trim(), &certificate);
             targets.push(session.ok_or_else(|| RevocationError::NoToken(path.into()))?);
         } else if groups(&certificate).any(|group| group == "system:masters") {
             return Err(RevocationError::Irrevocable);
         } else if !certificate.is_ca() {
-            targets.push(Target::CredentialId(credential_id(&block.contents)));
+            targets.push(Target::CredentialId(credential_id(block.contents())));
             targets.extend(groups(&certificate).filter_map(session_target));
         }
     }
-    match targets.is_empty() {
-        true => Err(no_certificate()),
-        false => Ok(targets),
+
+    if targets.is_empty() {
+        return Err(RevocationError::NoCertificate(path.into()));
     }
+    Ok(targets)
 }
 
 /// The session of a `lend` or `sudo` token. Returns `None` if the token is malformed, or is a gateway token for another key.
@@ -69,6 +83,8 @@ fn session_target(session_marker: &str) -> Option<Target> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 
     use super::*;
@@ -209,5 +225,45 @@ mod tests {
             missing_file_error.contains("/nonexistent"),
             "{missing_file_error}"
         );
+    }
+
+    fn leaf_pem() -> String {
+        pem::encode(&pem::Pem::new("CERTIFICATE", leaf_der(&["dev"]))).replace('\r', "")
+    }
+
+    fn targets_from(contents: impl AsRef<[u8]>) -> Result<Vec<Target>, RevocationError> {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("tls.pem");
+        fs::write(&path, contents).unwrap();
+        targets(&path)
+    }
+
+    #[test]
+    fn reads_saved_forms() {
+        let bundle = leaf_pem() + &leaf_pem();
+        let expected = targets_from(&bundle).unwrap();
+        assert_eq!(expected.len(), 2);
+
+        let mut forms = gatepass_text::saved_forms::of(&bundle);
+        forms.extend([
+            ("joined on one line", bundle.replace("-\n-", "--").into()),
+            ("indented", bundle.replace('\n', " \n  ").into()),
+            ("Latin-1 note", [b"F\xfcr Jo\n", bundle.as_bytes()].concat()),
+        ]);
+        for (form, bytes) in forms {
+            assert_eq!(targets_from(bytes).expect(form), expected, "{form}");
+        }
+    }
+
+    #[test]
+    fn damaged_certificate_is_not_skipped() {
+        let pem = leaf_pem();
+        for damaged in [&pem[..200], &pem.replacen("MI", "M…", 1)] {
+            let result = targets_from(format!("{pem}{damaged}\n{pem}"));
+            assert!(matches!(
+                result,
+                Err(RevocationError::DamagedCertificate { number: 2, .. })
+            ));
+        }
     }
 }

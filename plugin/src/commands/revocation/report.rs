@@ -1,6 +1,6 @@
 //! Tells the operator what `revoke` achieved in a cluster, and what to do next. One context and many share this wording.
 
-use gatepass_api::revocation::{Target, spread::ReportedAccount, verdict::Verdict};
+use gatepass_api::revocation::{Target, spread::ReportedAccount};
 
 use crate::{
     cli::{RevocationTargetArgs, RevokeArgs},
@@ -10,37 +10,43 @@ use crate::{
 /// The warning or, with `--require-known`, the error if no selected cluster has seen the target.
 pub const NOT_SEEN: &str = "no issuer has seen the target, so check its spelling";
 
-/// Why these targets must not be revoked, if that is so.
-pub fn refusal(targets: &[Target]) -> Option<String> {
-    targets.iter().find_map(Verdict::refusal)
-}
-
-/// Describes [`Verdict::ProbablyMissed`]. The result is not escaped.
-pub fn missed_message(others: &[Target]) -> String {
+/// Describes a probable miss. The result is not escaped.
+pub fn missed_message(others: &[Target], has_skipped_account: bool) -> String {
     let names = others.iter().map(|other| match other {
         Target::Subject(subject) => format!("{} at {}", subject.subject, subject.issuer),
         _ => other.value().to_owned(),
     });
+    let cause = if has_skipped_account {
+        "a reported account is not blocked here, and "
+    } else {
+        ""
+    };
     format!(
-        "the user may still have access: the issuer has also seen {}, which is not revoked as strictly",
+        "the user may still have access: {cause}the issuer has also seen {}, which is not revoked as strictly",
         names.collect::<Vec<_>>().join(", ")
     )
 }
 
-/// The next step after [`Verdict::ProbablyMissed`]. `select_context` adds the flags that select the cluster.
+/// The next step after a probable miss. `select_context` adds the flags that select the cluster.
 pub fn missed_hint(
     command: &RevokeArgs,
     others: &[Target],
+    has_skipped_account: bool,
     select_context: impl Fn(CommandLine) -> CommandLine,
 ) -> String {
     let commands = others.iter().map(|other| {
         let line = command_line(command, &target_args(other)).flag("exact", true);
         select_context(line).to_string()
     });
-    format!(
-        "if that is another user, repeat your command with --exact. Otherwise run: {}",
-        commands.collect::<Vec<_>>().join(" && ")
-    )
+    let commands = commands.collect::<Vec<_>>().join(" && ");
+
+    if has_skipped_account {
+        return format!(
+            "if that is another user, the cluster that reported the account may be compromised. \
+             Otherwise run: {commands}"
+        );
+    }
+    format!("if that is another user, repeat your command with --exact. Otherwise run: {commands}")
 }
 
 /// The `revoke` command for `target`, as strict as `command`.
@@ -58,16 +64,27 @@ pub fn with_accounts(line: CommandLine, accounts: &[ReportedAccount]) -> Command
 }
 
 pub fn with_target_flags(line: CommandLine, target: &RevocationTargetArgs) -> CommandLine {
-    line.option("user", target.user.as_ref())
-        .option("subject", target.subject.as_ref())
-        .option("subject-issuer", target.subject_issuer.as_ref())
-        .option("uid", target.uid.as_ref())
-        .option("group", target.group.as_ref())
-        .option("session", target.session.as_ref())
-        .option("credential-id", target.credential_id.as_ref())
+    let RevocationTargetArgs {
+        user,
+        subject,
+        subject_issuer,
+        uid,
+        group,
+        session,
+        credential_id,
+        certificate,
+    } = target;
+
+    line.option("user", user.as_ref())
+        .option("subject", subject.as_ref())
+        .option("subject-issuer", subject_issuer.as_ref())
+        .option("uid", uid.as_ref())
+        .option("group", group.as_ref())
+        .option("session", session.as_ref())
+        .option("credential-id", credential_id.as_ref())
         .option(
             "certificate",
-            target.certificate.as_ref().map(|path| path.to_string_lossy()),
+            certificate.as_ref().map(|path| path.to_string_lossy()),
         )
 }
 

@@ -95,6 +95,7 @@ async fn escapes_names_on_the_page() {
     activity.record_refusal("\"><i>", [203, 0, 113, 7].into(), "<i>", NOW);
     for page in [
         carol.open("/v1/people?filter=%22%3E%3Ci%3E").await,
+        carol.block("a\"><i>b", "same-origin").await.1,
         carol.block("\"><i>", "same-origin").await.1,
     ] {
         assert!(
@@ -227,4 +228,14 @@ async fn denied_revocation_is_not_reported_as_success() {
     assert_eq!(listed_users(&auditor.open("/v1/people").await), ["idp:auditor"]);
     let (status, page) = auditor.block("idp:alice", "same-origin").await;
     assert!(status == 403 && page.contains("Access was not revoked"), "{page}");
+}
+
+#[tokio::test]
+async fn refuses_typed_name_with_invisible_character() {
+    let issuer = issuer();
+    let (url, _) = start_api_server(&issuer).await;
+    let mut carol = Browser::visit(&issuer, &url, "carol").await;
+
+    let (status, page) = carol.block("idp:lena\u{200b}", "same-origin").await;
+    assert!(status == 400 && page.contains("U+200B"), "{page}");
 }

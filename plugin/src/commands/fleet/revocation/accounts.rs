@@ -1,9 +1,14 @@
 //! Blocks the accounts that any selected cluster has seen with a username in the other clusters too.
+//!
+//! A compromised cluster could report the operator's own account to lock them out. That account is
+//! skipped, and the command fails.
+
+use std::collections::BTreeMap;
 
 use gatepass_api::{
     Marker,
     revocation::{
-        Revocation,
+        Revocation, Target,
         spread::{ReportedAccount, Spread, companion},
         verdict::{CONFIRMATION_TIMEOUT, Report},
     },
@@ -17,8 +22,9 @@ use crate::{
     commands::fleet::{
         Fleet,
         api::{Api, ApiError},
-        receipt::{Reply, Row},
+        receipt::{Outcome, Reply, Row},
     },
+    config::trusted_issuers::TrustedIssuersFile,
     error::Error,
     text::escape::Escaped,
 };
@@ -37,8 +43,10 @@ pub(super) fn spread(
         .iter()
         .filter_map(|row| Some((row.cluster.as_str(), report_of(row)?)));
     let spread = Spread::new(&block.spec, &command.accounts, reports);
-    let mut selection = SelectionArgs::default();
-    let mut receivers = Vec::new();
+
+    // The clusters that lack an account, by the provider at which the operator logs in to them.
+    let mut receivers = BTreeMap::<_, Vec<_>>::new();
+    let trusted = TrustedIssuersFile::new(fleet.paths.state_dir()).all()?;
     for row in rows {
         let Some(mut report) = report_of(row).cloned() else {
             continue;
@@ -46,8 +54,11 @@ pub(super) fn spread(
         match spread.is_needed(&report) {
             Ok(false) => {}
             Ok(true) => {
-                selection.contexts.push(row.cluster.clone());
-                receivers.push(row);
+                let pins = trusted
+                    .iter()
+                    .find(|issuer| row.issuer.as_deref() == Some(issuer.url.as_str()));
+                let own_provider = pins.map(|pins| pins.identity_provider.issuer.as_str());
+                receivers.entry(own_provider).or_default().push(row);
             }
             Err(verdict) => {
                 report.verdict = verdict;
@@ -55,6 +66,7 @@ pub(super) fn spread(
             }
         }
     }
+
     let accounts = spread.accounts();
     if receivers.is_empty() {
         return Ok(accounts);
@@ -63,13 +75,20 @@ pub(super) fn spread(
         let line = format!("Account from {source}: {}", account.account());
         fleet.ui.say(&Escaped(line).to_string());
     }
-    let results = fleet.run(&selection, &command.connection, async |api: &Api| {
-        block_accounts(api, block, &accounts, command.exact).await
-    })?;
-    // Both lists are sorted by the name of the context.
-    for (row, mut new_row) in receivers.into_iter().zip(results.rows) {
-        new_row.reply.details = new_row.reply.details.or(row.reply.details.take());
-        *row = new_row;
+
+    for (own_provider, receivers) in receivers {
+        let selection = SelectionArgs {
+            contexts: receivers.iter().map(|row| row.cluster.clone()).collect(),
+            ..SelectionArgs::default()
+        };
+        let results = fleet.run(&selection, &command.connection, async |api: &Api| {
+            block_accounts(api, block, &accounts, own_provider, command.exact).await
+        })?;
+        // Both lists are sorted by the name of the context.
+        for (row, mut new_row) in receivers.into_iter().zip(results.rows) {
+            new_row.reply.details = new_row.reply.details.or(row.reply.details.take());
+            *row = new_row;
+        }
     }
     Ok(accounts)
 }
@@ -78,24 +97,49 @@ fn report_of(row: &Row<AffectedRevocations>) -> Option<&Report> {
     row.reply.details.as_ref()?.report.as_ref()
 }
 
-/// Blocks all accounts except the operator's, which a compromised cluster could report to lock them out.
+/// Blocks all accounts except the operator's. An unknown `own_provider` may be any provider.
 async fn block_accounts(
     api: &Api,
     block: &Revocation,
     accounts: &[ReportedAccount],
+    own_provider: Option<&str>,
     is_exact: bool,
 ) -> Result<Reply<AffectedRevocations>, ApiError> {
     let own_ids = own_ids(api).await?;
-    let (own, others): (Vec<_>, Vec<_>) = accounts
-        .iter()
-        .cloned()
-        .partition(|reported| own_ids.iter().any(|id| reported.account().has_id(id)));
+    let (mut skipped, mut others) = (Vec::new(), Vec::new());
+    for reported in accounts {
+        let account = reported.account();
+        let is_other_provider = own_provider.is_some_and(|own| own != account.provider);
+        if own_ids.contains(&account.subject_id) {
+            skipped.push(Target::Uid(account.subject_id.clone()));
+        } else if !own_ids.contains(&account.uid) {
+            others.push(reported.clone());
+        } else if is_other_provider {
+            // This is another user, but a webhook cannot tell their UID from the operator's.
+            others.push(reported.without_uid());
+        } else {
+            skipped.push(Target::Uid(account.uid.clone()));
+        }
+    }
+
     let revocations = [block.clone(), companion(block)];
     create(api, &revocations[1..], &others, false).await?;
     let report = confirm(api, &revocations, &others, is_exact, CONFIRMATION_TIMEOUT).await;
     let mut reply = reply(&revocations, report);
-    if let Some(details) = reply.details.as_mut().filter(|_| !own.is_empty()) {
+    if skipped.is_empty() {
+        return Ok(reply);
+    }
+
+    if reply.outcome == Outcome::Revoked {
+        reply.outcome = Outcome::ProbablyMissed;
+        reply.message = Some(
+            "a reported account is your own, so it is not blocked here. Blocking it would lock you out"
+                .into(),
+        );
+    }
+    if let Some(details) = &mut reply.details {
         details.accounts_warning = Some(OWN_ACCOUNT_WARNING);
+        details.own_ids = skipped;
     }
     Ok(reply)
 }
@@ -134,7 +178,9 @@ mod tests {
         ] {
             let review = (201, json!({"status": {"userInfo": user}}));
             let (api, fake) = fake_api(vec![review, (201, json!({})), (403, json!({}))]);
-            let reply = block_accounts(&api, &block, &accounts, false).await.unwrap();
+            let reply = block_accounts(&api, &block, &accounts, None, false)
+                .await
+                .unwrap();
             assert_eq!(reply.details.unwrap().accounts_warning, Some(OWN_ACCOUNT_WARNING));
             fake.next();
             let created: Value = serde_json::from_slice(&fake.next().body).unwrap();
@@ -142,6 +188,39 @@ mod tests {
                 created["metadata"]["annotations"][ANNOTATION],
                 r#"["leaver,p,8"]"#
             );
+        }
+    }
+
+    #[tokio::test]
+    async fn own_uid_fails_only_at_the_own_provider() {
+        let spec = json!({"target": {"user": "alice"}, "blockIssuance": true});
+        let conditions = json!([{"type": "Accepted", "reason": "Checked"}]);
+        let stored = (200, json!({"spec": spec, "status": {"conditions": conditions}}));
+        let block = Revocation::new("r".into(), serde_json::from_value(spec).unwrap());
+        let accounts = ["x,p,7".parse().unwrap()];
+
+        for (own_provider, outcome, annotation, skipped) in [
+            (
+                "p",
+                Outcome::ProbablyMissed,
+                Value::Null,
+                vec![Target::Uid("7".into())],
+            ),
+            ("other", Outcome::Revoked, json!(r#"["x,p,x"]"#), vec![]),
+        ] {
+            let review = (201, json!({"status": {"userInfo": {"uid": "7"}}}));
+            let (api, fake) = fake_api([vec![review], vec![stored.clone(); 5]].concat());
+            let reply = block_accounts(&api, &block, &accounts, Some(own_provider), true)
+                .await
+                .unwrap();
+            assert_eq!(
+                (reply.outcome, reply.details.unwrap().own_ids),
+                (outcome, skipped)
+            );
+
+            fake.next();
+            let created: Value = serde_json::from_slice(&fake.next().body).unwrap();
+            assert_eq!(created["metadata"]["annotations"][ANNOTATION], annotation);
         }
     }
 }

@@ -1,0 +1,74 @@
+//! Checks the values that an operator gives to `revoke`. They are compared exactly, so a mistyped
+//! one would revoke nobody.
+
+use data_encoding::BASE32_NOPAD;
+use gatepass_api::revocation::{Target, spread::MAX_SPREAD, status::Account, verdict::Verdict};
+use gatepass_escape::{Escaped, check_typed_name};
+
+use crate::cli::RevokeArgs;
+
+const SUBJECT_ID_BYTES: usize = 16;
+
+/// Why the command must not create its revocations, if that is so.
+pub fn refusal(command: &RevokeArgs, targets: &[Target]) -> Option<String> {
+    if !command.exact
+        && let Err(problem) = check_targets(targets)
+    {
+        return Some(format!(
+            "{problem}. Correct it, or add --exact if that is really its spelling"
+        ));
+    }
+
+    if command.accounts.len() > MAX_SPREAD {
+        return Some(format!("--account can be given at most {MAX_SPREAD} times"));
+    }
+    for reported in &command.accounts {
+        if let Err(problem) = check_account(reported.account()) {
+            return Some(format!(
+                "--account: {problem}. Copy the value from a retry command. To block an account by its \
+                 `sub` claim, use --subject SUB --subject-issuer URL --block"
+            ));
+        }
+    }
+
+    targets.iter().find_map(Verdict::refusal)
+}
+
+pub fn check_targets(targets: &[Target]) -> Result<(), String> {
+    for target in targets {
+        check_typed_name(target.value())?;
+        if let Target::Subject(subject) = target {
+            check_provider(&subject.issuer)?;
+        }
+    }
+    Ok(())
+}
+
+fn check_account(account: &Account) -> Result<(), String> {
+    let id = &account.subject_id;
+    let hash = BASE32_NOPAD
+        .decode(id.to_ascii_uppercase().as_bytes())
+        .unwrap_or_default();
+    if hash.len() != SUBJECT_ID_BYTES || id.contains(char::is_uppercase) {
+        return Err(format!(
+            "\"{}\" is not a subject ID, which is the first half of a session ID",
+            Escaped(id)
+        ));
+    }
+
+    check_provider(&account.provider)?;
+    check_typed_name(&account.uid)?;
+    Target::Uid(account.uid.clone())
+        .check()
+        .map_err(|error| error.to_string())
+}
+
+fn check_provider(url: &str) -> Result<(), String> {
+    check_typed_name(url)?;
+    if !url.starts_with("https://") {
+        return Err(format!(
+            "\"{url}\" is not an OIDC issuer URL, which starts with https://"
+        ));
+    }
+    Ok(())
+}
