@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Args;
+use gatepass_api::parse_namespace;
 
 use super::{OutputFormat, SelectionArgs};
 use crate::text::duration;
@@ -21,8 +22,8 @@ pub struct DelegationArgs {
     /// Grant read-only access, excluding Secrets
     #[arg(long)]
     pub read: bool,
-    /// Restrict access to this namespace; can be repeated [default: all namespaces and cluster-scoped resources]
-    #[arg(long, value_name = "NAME", requires = "read")]
+    /// Restrict access to these namespaces, separated by commas; can be repeated [default: all namespaces and cluster-scoped resources]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = parse_namespace, requires = "read")]
     pub namespace: Vec<String>,
     /// How long access lasts, such as 30m or 2h; it never outlives your session
     #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse, default_value = "1h", requires = "read")]

@@ -39,7 +39,24 @@ impl CommandError for MissingScope {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("--namespace can name at most {} namespaces", Delegation::MAX_NAMESPACES)]
+struct TooManyNamespaces;
+
+impl CommandError for TooManyNamespaces {
+    fn hint(&self) -> Option<String> {
+        Some("name fewer, or omit --namespace to allow all of them".into())
+    }
+}
+
 impl DelegationArgs {
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        if self.namespace.len() > Delegation::MAX_NAMESPACES {
+            return Err(TooManyNamespaces.into());
+        }
+        Ok(())
+    }
+
     /// Builds the delegation request for the issuer. `recipient` is a display name, and `until` is the expiry time by the local clock.
     pub(crate) fn to_request(
         &self,
@@ -73,6 +90,8 @@ pub async fn lend(command: &LendArgs, gateway: &Gateway<'_>, env: &Environment) 
     if !command.delegation.read {
         return Err(MissingScope.into());
     }
+    command.delegation.check()?;
+
     let program = command.program.split_first();
     let program = program
         .map(|(program, arguments)| Program::find(program, arguments, env))
@@ -192,5 +211,41 @@ impl ActiveDelegation<'_> {
             .await?;
         self.credential_dir.renew(current, &new)?;
         Ok(new)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use crate::cli::{Cli, Command};
+
+    fn namespaces(value: &str) -> Result<Vec<String>, String> {
+        let cli = Cli::try_parse_from(["kubectl-gatepass", "lend", "--read", "-n", value]);
+        let Command::Lend(lend) = cli.map_err(|error| error.to_string())?.command else {
+            panic!("not a lend command")
+        };
+        lend.delegation.check().map_err(|error| error.to_string())?;
+        Ok(lend.delegation.namespace)
+    }
+
+    #[test]
+    fn splits_namespaces_at_commas() {
+        assert_eq!(namespaces("shop,blog").unwrap(), ["shop", "blog"]);
+    }
+
+    #[test]
+    fn names_the_invalid_namespace() {
+        for (value, cause) in [
+            // An unset shell variable must not select all namespaces.
+            ("", r#""" is not"#),
+            (",", r#""" is not"#),
+            ("shop,Blog", r#""Blog" is not"#),
+            ("shop\r", r#""shop\r" is not"#),
+            (&["a"; 33].join(","), "at most 32"),
+        ] {
+            let error = namespaces(value).unwrap_err();
+            assert!(error.contains(cause), "{error}");
+        }
     }
 }

@@ -147,6 +147,7 @@ pub fn ssh(command: &SshArgs, env: &Environment, paths: &Paths, clock: &dyn Cloc
                 ..AllowedIssuer::default()
             })
         });
+        command.delegation.check()?;
         let mut namespaces = command.delegation.namespace.clone();
         namespaces.sort();
         let forwarder = Forwarder {
