@@ -1,9 +1,11 @@
-//! The only place that reads the clock. Everything else is given a [`Clock`], or `now`.
+//! Time and durations. Only this module reads the clock.
+//! Everything else is given a [`Clock`], or `now`.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use gatepass_core::timestamp::Timestamp;
+use jiff::{SignedDuration, Span, SpanRelativeTo};
 
 /// Returns the current time.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
@@ -16,4 +18,10 @@ pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 pub fn now() -> Timestamp {
     // A clock before 1970 makes every token "not yet valid".
     Timestamp::from_unix(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// Parses a duration such as `90s` or `1d12h`. A day is 24 hours.
+pub(crate) fn parse_duration(text: &str) -> Option<SignedDuration> {
+    let span: Span = text.parse().ok()?;
+    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
 }

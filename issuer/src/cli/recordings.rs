@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use gatepass_api::parse_namespace;
+use gatepass_escape::check_typed_name;
 
 use crate::recordings::storage::{Location, RecordingId};
 
@@ -69,13 +71,13 @@ pub struct Source {
 #[derive(Debug, Default, Args)]
 pub struct Filter {
     /// Select the sessions of this user, including those in which another user impersonated them with `kubectl --as`.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = parse_user)]
     pub user: Option<String>,
     /// Select the sessions in this namespace.
-    #[arg(short, long, value_name = "NAME")]
+    #[arg(short, long, value_name = "NAME", value_parser = parse_namespace)]
     pub namespace: Option<String>,
     /// Select the sessions in this pod, as NAME or NAMESPACE/NAME. A final `*` matches any suffix.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = parse_pod)]
     pub pod: Option<String>,
     /// Select the sessions that were open at or after this time: a date in UTC, an RFC 3339 time, or a duration such as 12h or 7d,
     /// which counts back from now.
@@ -84,6 +86,29 @@ pub struct Filter {
     /// Select the sessions that began at or before this time. A date includes that whole day.
     #[arg(long, value_name = "TIME")]
     pub until: Option<String>,
+}
+
+fn parse_user(name: &str) -> Result<String, String> {
+    check_typed_name(name)?;
+    Ok(name.to_owned())
+}
+
+fn parse_pod(pattern: &str) -> Result<String, String> {
+    let mut name = pattern.strip_suffix('*').unwrap_or(pattern);
+    if let Some((namespace, rest)) = name.split_once('/') {
+        parse_namespace(namespace)?;
+        name = rest;
+    }
+
+    if !name
+        .chars()
+        .all(|c| matches!(c, 'a'..='z' | '0'..='9' | '-' | '.'))
+    {
+        return Err(format!(
+            "{name:?} is not a pod name: use a-z 0-9 - . and an optional final *"
+        ));
+    }
+    Ok(pattern.to_owned())
 }
 
 /// The session to play or export.

@@ -50,9 +50,11 @@ pub enum RecordingsError {
     #[error("cannot read the recordings from --storage: {}", sanitize(&.0.to_string(), 2000))]
     Storage(#[from] StorageError),
     #[error(
-        "{0} must be a date such as 2026-03-17, a time such as 2026-03-17T09:15:00Z, or a duration such as 12h"
+        "{0} must be a date such as 2026-03-17, a time such as 2026-03-17T09:15:00Z, or a duration such as 12h, but it is {1:?}"
     )]
-    Time(&'static str),
+    Time(&'static str, String),
+    #[error("--since is later than --until; a duration counts back from now")]
+    EmptyRange,
     #[error("there is no such recording; `recordings list` shows the available ones")]
     NotFound,
     #[error("{0} recordings match; choose an ID from `recordings list`")]

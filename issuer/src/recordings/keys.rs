@@ -6,7 +6,7 @@ use std::path::Path;
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile, ssh, x25519};
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::HEXLOWER;
-use zeroize::Zeroizing;
+use gatepass_text::Reader;
 
 /// A public key that recordings are encrypted to.
 #[derive(Debug)]
@@ -16,8 +16,31 @@ pub(crate) enum Recipient {
 }
 
 impl Recipient {
+    /// Parses entries with one key on each line, such as pasted `.pub` files.
+    pub(crate) fn parse_all(entries: &[String]) -> Option<Vec<Self>> {
+        let mut recipients = Vec::new();
+        for entry in entries {
+            let text = Reader::SMALL.decode(entry.as_bytes()).ok()?;
+            let lines = text.lines().map(str::trim);
+            let mut keys = lines
+                .filter(|line| !line.is_empty() && !line.starts_with('#'))
+                .peekable();
+            // An entry without a key may be an auditor whom a template has left out.
+            keys.peek()?;
+            for key in keys {
+                recipients.push(Self::parse(key)?);
+            }
+        }
+        Some(recipients)
+    }
+
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let text = text.trim();
+        // An SSH key's comment would swallow a second key. The data of every SSH key starts so.
+        let is_key = |word: &&str| word.starts_with("AAAA") || word.parse::<x25519::Recipient>().is_ok();
+        if text.split([' ', '\t', ',', ';']).filter(is_key).count() > 1 {
+            return None;
+        }
+
         let age = text.parse().map(Self::Age).ok();
         age.or_else(|| text.parse().map(Self::Ssh).ok())
     }
@@ -54,12 +77,13 @@ pub(crate) struct Identities(Vec<Box<dyn age::Identity>>);
 impl Identities {
     /// Adds the keys from an age identity file or an SSH private key file. Errors never include the file's contents.
     pub(crate) fn add_file(&mut self, path: &Path) -> io::Result<()> {
-        let contents = Zeroizing::new(std::fs::read(path)?);
-        if let Ok(key @ ssh::Identity::Unencrypted(_)) = ssh::Identity::from_buffer(&contents[..], None) {
+        let contents = Reader::SMALL.lossy().read(path)?;
+        if let Ok(key @ ssh::Identity::Unencrypted(_)) = ssh::Identity::from_buffer(contents.as_bytes(), None)
+        {
             self.0.push(Box::new(key));
             return Ok(());
         }
-        let keys = IdentityFile::from_buffer(&contents[..]).ok();
+        let keys = IdentityFile::from_buffer(contents.as_bytes()).ok();
         let keys = keys.and_then(|file| file.into_identities().ok());
         let keys = keys.filter(|keys| !keys.is_empty()).ok_or_else(|| {
             io::Error::other(
@@ -76,5 +100,24 @@ impl Identities {
         let mut plaintext = Vec::new();
         reader.read_to_end(&mut plaintext)?;
         Ok(plaintext)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SSH_KEY: &str =
+        "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOvI/uDQjvPZsRdEi4iUK8kkYS9YVAviX70OxPuE7BAw auditor";
+
+    #[test]
+    fn second_key_in_an_entry_is_never_dropped() {
+        let count = |entry: String| Recipient::parse_all(&[entry]).map(|keys| keys.len());
+        for second in [SSH_KEY, &x25519::Identity::generate().to_public().to_string()] {
+            assert_eq!(count(format!("{SSH_KEY}\r\n# spare\n\n{second}\n")), Some(2));
+            assert_eq!(count(format!("{SSH_KEY} {second}")), None);
+            assert_eq!(count(format!("{SSH_KEY},{second}")), None);
+        }
+        assert_eq!(count(String::new()), None);
     }
 }

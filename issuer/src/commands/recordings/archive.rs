@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader};
+use std::io;
 use std::path::Path;
 
 use gatepass_core::encoding::escape::sanitize;
@@ -136,11 +136,9 @@ impl Archive {
 /// record, such as the prefix that `kubectl logs --prefix` adds.
 pub(super) fn read_audited_hashes(path: &Path, id: &RecordingId) -> io::Result<Hashes> {
     let mut hashes = Hashes::new();
-    for line in BufReader::new(File::open(path)?).split(b'\n') {
-        let line = line?;
-        let line = String::from_utf8_lossy(&line);
+    gatepass_text::lines(File::open(path)?, |line| {
         let Some(start) = line.find('{').filter(|_| line.contains(id.as_str())) else {
-            continue;
+            return;
         };
         let record: Value = serde_json::from_str(&line[start..]).unwrap_or_default();
         let segment = &record["segment"];
@@ -153,7 +151,7 @@ pub(super) fn read_audited_hashes(path: &Path, id: &RecordingId) -> io::Result<H
         {
             hashes.entry(number).or_insert_with(|| sha256.to_owned());
         }
-    }
+    })?;
     Ok(hashes)
 }
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use gatepass_core::timestamp::Timestamp;
-use jiff::{Span, SpanRelativeTo};
 
 use super::RecordingsError;
 use crate::cli::recordings::Filter;
+use crate::clock::parse_duration;
 use crate::recordings::cast::Metadata;
 
 const DAY: Duration = Duration::from_hours(24);
@@ -22,14 +22,18 @@ pub(super) struct Conditions {
 impl Conditions {
     pub(super) fn new(filter: Filter, now: Timestamp) -> Result<Self, RecordingsError> {
         let parse_bound = |flag, text: &Option<String>, time_of_day, default| match text {
-            Some(text) => parse_time(text, time_of_day, now).ok_or(RecordingsError::Time(flag)),
+            Some(text) => {
+                parse_time(text, time_of_day, now).ok_or_else(|| RecordingsError::Time(flag, text.clone()))
+            }
             None => Ok(default),
         };
-        Ok(Self {
-            since: parse_bound("--since", &filter.since, "00:00:00", Timestamp::MIN)?,
-            until: parse_bound("--until", &filter.until, "23:59:59", Timestamp::MAX)?,
-            filter,
-        })
+        let since = parse_bound("--since", &filter.since, "00:00:00", Timestamp::MIN)?;
+        let until = parse_bound("--until", &filter.until, "23:59:59", Timestamp::MAX)?;
+
+        if since > until {
+            return Err(RecordingsError::EmptyRange);
+        }
+        Ok(Self { filter, since, until })
     }
 
     /// Whether a session that began on this day could match. `day` is the start of the day.
@@ -72,15 +76,14 @@ impl Conditions {
 }
 
 fn parse_time(text: &str, time_of_day: &str, now: Timestamp) -> Option<Timestamp> {
-    let parse_relative = || {
-        let duration = text
-            .parse::<Span>()
-            .ok()?
-            .to_duration(SpanRelativeTo::days_are_24_hours());
-        Some(now - duration.ok()?.unsigned_abs())
-    };
     let parse_date = || Timestamp::parse_rfc3339(&format!("{text}T{time_of_day}Z"));
-    Timestamp::parse_rfc3339(text)
-        .or_else(parse_date)
-        .or_else(parse_relative)
+    if let Some(time) = Timestamp::parse_rfc3339(text).or_else(parse_date) {
+        return Some(time);
+    }
+
+    // These parse as durations, but `08:00:00` means a time of day, and `+1h` the future.
+    if text.contains([':', '+']) {
+        return None;
+    }
+    Some(now - parse_duration(text)?.unsigned_abs())
 }

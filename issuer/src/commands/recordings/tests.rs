@@ -160,7 +160,7 @@ async fn filters_by_user_pod_and_time() {
     ));
     assert!(matches!(
         result_of("list --since Tuesday").await,
-        Err(RecordingsError::Time(_))
+        Err(RecordingsError::Time(..))
     ));
 }
 
@@ -513,4 +513,49 @@ async fn reads_stored_sample_with_binary_data() {
     let (result, output, err) = run_recordings(&sample, "export -o raw-output").await;
     assert_eq!(output, [b"warning\n", &bytes[..], b"caf\xe9\n"].concat());
     assert!(result.is_ok() && err.contains("standard error mixed"), "{err}");
+}
+
+#[tokio::test]
+async fn refuses_times_that_would_be_misread() {
+    let fixture = Fixture::new();
+    for (flags, cause) in [
+        ("--since 08:00:00", r#"it is "08:00:00""#),
+        ("--until 17:30:00", "--until must be"),
+        ("--until +1h", "--until must be"),
+        ("--since 2025-03-18T08:00:00", "--since must be"),
+        ("--since 12h\r", r#""12h\r""#),
+        ("--since 1d --until 7d", "later than --until"),
+    ] {
+        let (result, ..) = run_recordings(fixture.dir.path(), &format!("list {flags}")).await;
+        let error = result.unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn refuses_filters_that_cannot_match() {
+    for (flag, cause) in [
+        ("--user=ann\r", "U+000D"),
+        ("--namespace=shop,bank", "not a namespace name"),
+        ("--pod=*/web", "not a namespace name"),
+        ("--pod=*web*", "not a pod name"),
+    ] {
+        let words = ["gatepass-issuer", "recordings", "list", flag];
+        let error = Cli::try_parse_from(words).unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn reads_saved_forms_of_identity_and_audit_log() {
+    let fixture = Fixture::new();
+    fixture.add_finished("ab");
+    for name in ["key", "audit"] {
+        let path = fixture.dir.path().join(name);
+        for (form, bytes) in gatepass_text::saved_forms::of(&std::fs::read_to_string(&path).unwrap()) {
+            std::fs::write(&path, bytes).unwrap();
+            let (is_ok, output, _) = fixture.run("play --audit-log DIR/audit").await;
+            assert_eq!((is_ok, &*output), (true, "ab"), "{name}: {form}");
+        }
+    }
 }

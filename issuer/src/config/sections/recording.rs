@@ -104,12 +104,12 @@ impl RecordingSection {
         if let Some(only) = &self.only {
             only.validate()?;
         }
-        let recipients: Option<Vec<_>> = self.recipients.iter().map(|key| Recipient::parse(key)).collect();
+        let recipients = Recipient::parse_all(&self.recipients);
         // The message must not quote the value, which may be a private key.
         let recipients = recipients.filter(|keys| !keys.is_empty()).ok_or_else(|| {
             InvalidSetting::new(
                 "recording.recipients",
-                "must list one or more public keys: `age1…` as printed by age-keygen, `ssh-ed25519 …` or `ssh-rsa …`",
+                "must list one or more public keys: `age1…` as printed by age-keygen, `ssh-ed25519 …` or `ssh-rsa …`, each on its own line",
             )
         })?;
         let max_size = parse_size(self.max_size.as_deref().unwrap_or("256Mi")).ok_or_else(|| {
