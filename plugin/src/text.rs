@@ -1,6 +1,6 @@
 //! Parses text that users write, and prepares text that is shown to them.
 //!
-//! [`document`] decodes text and YAML files, `duration` parses durations, and `selector` parses label selectors. `escape` makes
+//! [`document`] reads YAML files, `duration` parses durations, and `selector` parses label selectors. `escape` makes
 //! untrusted text safe for a terminal, and `hints` suggests the next step for each error code of the issuer.
 
 pub mod document;

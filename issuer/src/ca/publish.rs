@@ -4,10 +4,11 @@
 //! issuer's keys either: its `ca.crt` is the CA for user certificates, and access to that Secret would expose the private keys.
 
 use std::fmt::Debug;
+use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
-use std::{fs, io};
 
+use gatepass_text::Reader;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::api::{Api, PostParams};
@@ -79,7 +80,8 @@ impl CaPublisher {
     /// different CA in those objects is left in place, so that old replicas do not overwrite a new replica's CA during a rollout.
     async fn publish(&mut self) -> Result<(), PublishError> {
         // The file may also contain the CA's private key.
-        let pem = pki::extract_certificates(&fs::read(&self.file)?).ok_or(PublishError::NoCertificate)?;
+        let text = Reader::SMALL.lossy().read(&self.file)?;
+        let pem = pki::extract_certificates(text.as_bytes()).ok_or(PublishError::NoCertificate)?;
         let is_pem_new = pem != self.published_pem;
         update(&self.secrets, &self.name, |secret| {
             let data = secret.data.get_or_insert_default();
@@ -165,7 +167,7 @@ mod tests {
     /// Writes a new CA's certificate and private key to the file, and returns the certificate.
     fn write_ca(file: &NamedTempFile) -> String {
         let ca = pki::generate_ca("serving", &[], Timestamp::from_unix(1_790_000_000)).unwrap();
-        fs::write(file, ca.pem() + &ca.key().serialize_pem()).unwrap();
+        std::fs::write(file, ca.pem() + &ca.key().serialize_pem()).unwrap();
         ca.pem()
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use aws_lc_rs::rand::SystemRandom;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_text::Reader;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use tower::BoxError;
 
@@ -65,12 +66,12 @@ async fn new_signer_ca(
     };
     let (header, path) = (key_header(&name), configuration.directory().join(path));
     let text = if path.exists() {
-        fs::read_to_string(&path)?
+        Reader::SMALL.lossy().read(&path)?.to_string()
     } else {
         String::new()
     };
     let certificates = |text: &str| pki::extract_certificates(text.as_bytes()).unwrap_or_default();
-    if let Some((_, after_header)) = text.replace('\r', "").rsplit_once(&format!("{header}\n")) {
+    if let Some((_, after_header)) = text.rsplit_once(&format!("{header}\n")) {
         // Start even if the key service is unreachable. But fail if the key does not match its certificate, so that a rollout does not
         // replace a working replica with one that cannot sign.
         return match matches_certificate(&*service, &certificates(after_header), now).await {

@@ -3,7 +3,6 @@
 mod login;
 
 use std::fmt::Write as _;
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -11,6 +10,7 @@ use gatepass_core::cluster::JwtAuthenticator;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::mapping;
 use gatepass_core::token::id_token::{self, unverified_claims};
+use gatepass_text::Reader;
 use serde_json::{Map, Value};
 
 pub(crate) use login::log_in;
@@ -36,17 +36,18 @@ pub enum WhoisError {
 
 /// Reads claims from a file that contains a JSON object or an ID token. The token is not verified.
 pub(crate) fn read_claims(file: &Path) -> Result<Map<String, Value>, WhoisError> {
-    let text = match file == "-" {
-        true => io::read_to_string(io::stdin()),
-        false => fs::read_to_string(file),
+    let text = if file == "-" {
+        Reader::SMALL.read_from(io::stdin())
+    } else {
+        Reader::SMALL.read(file)
     };
     let text = text.map_err(|error| WhoisError::File(file.to_owned(), error))?;
-    // Files written on Windows may start with a byte order mark.
-    let text = text.trim_start_matches('\u{feff}').trim();
-    match text.starts_with('{') {
-        true => Ok(serde_json::from_str(text)?),
-        false => Ok(unverified_claims(text)?),
+
+    let text = text.trim();
+    if text.starts_with('{') {
+        return Ok(serde_json::from_str(text)?);
     }
+    Ok(unverified_claims(text)?)
 }
 
 /// Finds the authenticator for an OIDC issuer URL. Without a URL, returns the authenticator if there is exactly one.
@@ -94,4 +95,18 @@ pub(crate) fn whois(
         add_line("warning", warning);
     }
     Ok((report, Ok(())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_saved_forms_of_claims() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (form, bytes) in gatepass_text::saved_forms::of("{\n\"sub\": \"Zoë\"\n}\n") {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(read_claims(file.path()).expect(form)["sub"], "Zoë", "{form}");
+        }
+    }
 }

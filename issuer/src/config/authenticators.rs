@@ -1,7 +1,6 @@
 //! Builds an authenticator for each identity provider: its OAuth clients and claim mappings.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 
 use gatepass_api::{Binding, Flow, is_entra};
@@ -10,6 +9,7 @@ use gatepass_core::policy::mapping::{
     Condition, Expression, Mapping, NameSource, PrefixedClaim, RequiredClaim, Rule,
 };
 use gatepass_core::token::idp::{self, IdentityProvider};
+use gatepass_text::Reader;
 
 use super::file::{self, Client, Configuration, Names, redact_pem};
 use super::values::{CLAIMS, CelExpression};
@@ -30,7 +30,7 @@ impl Configuration {
     /// have the private keys.
     pub fn read_authenticators(file: &Path) -> Result<Vec<JwtAuthenticator>, ConfigError> {
         let load = || {
-            let text = fs::read_to_string(file).map_err(InvalidSetting::without_key)?;
+            let text = Reader::SMALL.read(file).map_err(InvalidSetting::without_key)?;
             build_authenticators(&Self::parse_without_files(&text)?.authentication.jwt)
         };
         load().map_err(|problem| ConfigError::new(file, redact_pem(problem)))

@@ -97,6 +97,26 @@ fn loads_init_output() {
 }
 
 #[test]
+fn loads_saved_forms_of_every_file() {
+    let fixture = Fixture::new();
+    let config = fixture.dir.path().join("issuer.yaml");
+    let trust = || RuntimeConfig::load(&config, NOW).map(|config| config.cluster.trust.ca_keys.clone());
+    let expected = trust().unwrap();
+
+    let paths = std::fs::read_dir(&fixture.dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    for path in paths.filter(|path| path.is_file()) {
+        for (form, bytes) in gatepass_text::saved_forms::of(&std::fs::read_to_string(&path).unwrap()) {
+            std::fs::write(&path, bytes).unwrap();
+            assert_eq!(trust().expect(form), expected, "{path:?}: {form}");
+            assert!(Configuration::read_without_files(&config).is_some(), "{form}");
+            Configuration::read_authenticators(&config).expect(form);
+        }
+    }
+}
+
+#[test]
 fn loads_first_release_configs() {
     let fixture = Fixture::new();
     let first_release_yaml = include_str!("tests/first.yaml");

@@ -11,7 +11,8 @@ use std::time::Duration;
 use gatepass_api::{LOGIN_PARAMETERS, is_login_parameter};
 use gatepass_core::encoding::escape::is_control;
 use gatepass_core::policy::mapping::{Expression, reserved_prefix};
-use jiff::{SignedDuration, Span, SpanRelativeTo};
+use gatepass_text::Reader;
+use jiff::SignedDuration;
 use serde::de::{DeserializeOwned, Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -19,9 +20,8 @@ use url::Url;
 use zeroize::Zeroizing;
 
 use crate::ca::pki;
+use crate::clock::parse_duration;
 
-/// The maximum file size in bytes, far above any realistic file.
-const MAX_FILE_LEN: u64 = 1024 * 1024;
 /// The maximum number of bytes of an invalid value that an error message quotes.
 const MAX_QUOTED_LEN: usize = 120;
 
@@ -69,9 +69,7 @@ impl<'de, const MIN: i64, const MAX: i64> Deserialize<'de> for BoundedDuration<M
         let (min, max) = (range.start(), range.end());
         let expected = format!("a duration such as 90s, 10m or 1h30m, from {min:#} to {max:#}");
         parse_string(deserializer, &expected, |text| {
-            let span: Span = text.parse().ok()?;
-            let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-            let duration = Some(duration).filter(|duration| range.contains(duration))?;
+            let duration = parse_duration(text).filter(|duration| range.contains(duration))?;
             Duration::try_from(duration).ok().map(Self)
         })
     }
@@ -331,8 +329,6 @@ pub(super) struct FileError {
 enum FileErrorKind {
     #[error("cannot be read: {0}")]
     Io(std::io::Error),
-    #[error("is larger than 1 MiB")]
-    TooLarge,
     #[error("is world-accessible: run `chmod o=` on it")]
     WorldAccessible,
 }
@@ -353,23 +349,22 @@ impl File {
         };
         let io_error = |cause| error(FileErrorKind::Io(cause));
         let metadata = fs::metadata(&self.path).map_err(io_error)?;
-        if metadata.len() > MAX_FILE_LEN {
-            return Err(error(FileErrorKind::TooLarge));
-        }
         if file_kind == FileKind::Secret && metadata.permissions().mode() & 0o007 != 0 {
             return Err(error(FileErrorKind::WorldAccessible));
         }
+
+        let reader = match file_kind {
+            FileKind::Certificates | FileKind::SignerCertificates => Reader::SMALL.lossy(),
+            FileKind::Text | FileKind::Secret => Reader::SMALL,
+        };
+        let text = reader.read(&self.path).map_err(io_error)?;
+
         let certificates = match file_kind {
-            FileKind::Certificates => pki::extract_certificates(&fs::read(&self.path).map_err(io_error)?),
-            FileKind::SignerCertificates => {
-                pki::extract_with_key_headers(&fs::read(&self.path).map_err(io_error)?)
-            }
+            FileKind::Certificates => pki::extract_certificates(text.as_bytes()),
+            FileKind::SignerCertificates => pki::extract_with_key_headers(text.as_bytes()),
             FileKind::Text | FileKind::Secret => None,
         };
-        self.text = match certificates {
-            Some(certificates) => certificates.into(),
-            None => fs::read_to_string(&self.path).map_err(io_error)?.into(),
-        };
+        self.text = certificates.map_or(text, Zeroizing::new);
         Ok(())
     }
 }

@@ -15,6 +15,7 @@ use std::{
 };
 
 use data_encoding::BASE64;
+use gatepass_text::Reader;
 use serde::Deserialize;
 use serde_json::Value;
 use tracing::level_filters::LevelFilter;
@@ -24,10 +25,7 @@ use crate::{
     http::Trust,
     os::paths::{Paths, is_remote},
     store::{self, Store, StoreError},
-    text::{
-        document::{self, expand_tilde},
-        hints::SETUP_HINT,
-    },
+    text::{document::expand_tilde, hints::SETUP_HINT},
 };
 
 pub use file::{ConfigFile, IssuerSettings};
@@ -412,7 +410,6 @@ fn has_desktop(env: &Environment) -> bool {
 
 /// Reads a text file whose path may come from an untrusted kubeconfig.
 pub fn read_text(path: &Path) -> Result<String, SettingsError> {
-    const MAX_FILE_BYTES: u64 = 1024 * 1024;
     let read = || {
         if is_remote(path) {
             return Err(io::Error::other(
@@ -420,16 +417,15 @@ pub fn read_text(path: &Path) -> Result<String, SettingsError> {
             ));
         }
         let path = &expand_tilde(path);
-        let metadata = fs::metadata(path)?;
-        // Reading a pipe could block forever, and a device could produce endless data.
-        if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES {
+        // Reading a pipe could block forever.
+        if !fs::metadata(path)?.is_file() {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "it must be a regular file no larger than 1 MiB",
+                "it must be a regular file",
             ));
         }
-        // Fall back to lossy UTF-8, because a PEM file may contain comments in any encoding.
-        document::read(path).or_else(|_| Ok(String::from_utf8_lossy(&fs::read(path)?).into_owned()))
+
+        Ok(Reader::SMALL.lossy().read(path)?.to_string())
     };
     read().map_err(|source| SettingsError::Unreadable {
         path: path.to_owned(),
@@ -447,7 +443,8 @@ pub fn read_pem(path: PathBuf) -> Result<String, SettingsError> {
 
 fn decode_pem(data: &str) -> Result<String, SettingsError> {
     let pem = BASE64.decode(data.as_bytes()).unwrap_or_default();
-    normalize_certificates(&String::from_utf8_lossy(&pem)).ok_or_else(|| SettingsError::InvalidValue {
+    let pem = Reader::SMALL.lossy().decode(&pem).unwrap_or_default();
+    normalize_certificates(&pem).ok_or_else(|| SettingsError::InvalidValue {
         name: "certificateAuthorityData in the kubeconfig's exec extension".into(),
         problem: "must be base64-encoded PEM certificates, as in a kubeconfig".into(),
     })

@@ -1,45 +1,24 @@
-//! Reads user-edited text files in the encodings that editors and shells produce, and parses and serializes YAML.
+//! Reads, parses and serializes the YAML files that users edit.
 
 use std::{
     env::home_dir,
-    fs, io,
+    io,
     path::{Path, PathBuf},
 };
 
 use gatepass_escape::yaml::quote_go_strings;
+use gatepass_text::Reader;
 use serde::{Deserialize, Deserializer, de::DeserializeOwned};
 use serde_json::Value;
 use serde_saphyr::UserMessageFormatter;
 
-/// Reads a file in UTF-8 or UTF-16. PowerShell's `>` writes the latter.
-pub fn read(path: &Path) -> io::Result<String> {
-    decode(fs::read(path)?)
-        .ok_or_else(|| io::Error::other("it is not valid UTF-8 or UTF-16; save it as UTF-8"))
-}
-
-/// Like `read`, but returns `None` if the file does not exist.
+/// Reads a kubeconfig or a settings file. Returns `None` if it does not exist.
 pub fn read_if_exists(path: &Path) -> io::Result<Option<String>> {
-    match read(path) {
+    match Reader::LARGE.read(path) {
+        Ok(text) => Ok(Some(text.to_string())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        text => text.map(Some),
+        Err(error) => Err(error),
     }
-}
-
-/// Decodes UTF-8 or UTF-16. Without a byte order mark, UTF-16 is detected by the zero byte in its first character, assumed to be ASCII.
-pub fn decode(bytes: Vec<u8>) -> Option<String> {
-    let decode_unit: fn([u8; 2]) -> u16 = match bytes[..] {
-        [0xff, 0xfe, ..] | [_, 0, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] | [0, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8(bytes).ok().map(strip_bom),
-    };
-    let (units, rest) = bytes.as_chunks();
-    let units: Vec<_> = units.iter().copied().map(decode_unit).collect();
-    let text = String::from_utf16(&units).ok().map(strip_bom);
-    text.filter(|_| rest.is_empty())
-}
-
-fn strip_bom(text: String) -> String {
-    text.trim_start_matches('\u{feff}').to_owned()
 }
 
 /// Replaces a leading `~/` with the home directory, as a shell would.
@@ -109,30 +88,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-
-    #[test]
-    fn decodes_utf8_or_utf16() {
-        const TEXT: &str = "issuer: https://ä\r\n";
-        let utf16 = |to_bytes: fn(u16) -> [u8; 2]| TEXT.encode_utf16().flat_map(to_bytes).collect::<Vec<_>>();
-        let (little_endian, big_endian) = (utf16(u16::to_le_bytes), utf16(u16::to_be_bytes));
-        for (bom, bytes) in [
-            (&[][..], TEXT.as_bytes()),
-            (&[0xef, 0xbb, 0xbf], TEXT.as_bytes()),
-            (&[], &little_endian),
-            (&[0xff, 0xfe], &little_endian),
-            (&[], &big_endian),
-            (&[0xfe, 0xff], &big_endian),
-        ] {
-            assert_eq!(decode([bom, bytes].concat()).as_deref(), Some(TEXT), "{bom:?}");
-        }
-        assert_eq!(decode(b"\xe4\r\n".into()), None, "the encoding is unknown");
-        assert_eq!(
-            decode(little_endian[1..].into()),
-            None,
-            "a UTF-16 code unit is incomplete"
-        );
-        assert_eq!(decode(vec![]).as_deref(), Some(""));
-    }
 
     #[test]
     fn expands_only_leading_tilde() {

@@ -47,7 +47,7 @@ pub(crate) const KUBECONFIGS: Target = Target {
         vec![KUBECONFIG.into(), utf16, exec_info.to_string().into()]
     },
     run: |input| {
-        let Some(text) = document::decode(input.into()) else {
+        let Ok(text) = gatepass_text::Reader::LARGE.decode(input) else {
             return;
         };
         let _ = ExecInfo::parse(&text);
@@ -55,10 +55,7 @@ pub(crate) const KUBECONFIGS: Target = Target {
             return;
         };
         if let Some(Ok(config)) = documents.first().cloned().map(from_value::<Kubeconfig>) {
-            let _ = (
-                config.only_issuer(),
-                config.uses_plugin_for("api.test:6443", Some(URL)),
-            );
+            let _ = config.only_issuer();
         }
         // Empty documents may be dropped.
         documents.retain(|document| !document.is_null());

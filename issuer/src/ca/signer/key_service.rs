@@ -11,6 +11,7 @@ use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_http::CONNECT_TIMEOUT;
+use gatepass_text::Reader;
 use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use reqwest::{RequestBuilder, StatusCode};
 use tokio::runtime::Handle;
@@ -189,9 +190,10 @@ pub(super) async fn response_body(request: RequestBuilder) -> Result<Zeroizing<S
 
 /// Reads a token file. Call this for every login instead of caching the result, because the kubelet rotates the token.
 pub(super) fn read_token(file: &Path) -> Result<Zeroizing<String>, String> {
-    let text =
-        std::fs::read_to_string(file).map_err(|error| format!("failed to read the token file: {error}"))?;
-    Ok(Zeroizing::new(text).trim().to_owned().into())
+    let text = Reader::SMALL
+        .read(file)
+        .map_err(|error| format!("failed to read the token file: {error}"))?;
+    Ok(text.trim().to_owned().into())
 }
 
 pub(super) fn json_string(response: &str, pointer: &str) -> Result<String, BoxError> {

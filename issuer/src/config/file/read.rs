@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use gatepass_text::Reader;
 use serde_saphyr::UserMessageFormatter;
 
 use super::{Configuration, Webhooks};
@@ -63,7 +64,7 @@ impl Configuration {
 
     /// Reads `file` but not the files that it refers to, so that the caller can create the missing ones. Returns `None` on any error.
     pub(crate) fn read_without_files(file: &Path) -> Option<Self> {
-        let configuration = Self::parse_without_files(&std::fs::read_to_string(file).ok()?).ok()?;
+        let configuration = Self::parse_without_files(&Reader::SMALL.read(file).ok()?).ok()?;
         Some(Self {
             file: file.to_owned(),
             ..configuration

@@ -100,9 +100,7 @@ fn read_trimmed(setting: &str, file: &File) -> Result<Token, InvalidSetting> {
     let mut file = file.clone();
     file.read(Path::new(""), FileKind::Secret)
         .map_err(at_key(setting))?;
-    Ok(Token::new(
-        file.text.trim_start_matches('\u{feff}').trim().to_owned(),
-    ))
+    Ok(Token::new(file.text.trim().to_owned()))
 }
 
 fn read_signing_key(file: &File) -> Result<hmac::Key, InvalidSetting> {

@@ -71,7 +71,7 @@ impl WebSection {
         let secret = self
             .client_secret_file
             .as_ref()
-            .map(|file| file.text.trim_start_matches('\u{feff}').trim().to_owned());
+            .map(|file| file.text.trim().to_owned());
         let client_secret = secret.or(client.public_secret.take()).map(Token::new);
         authenticator.idp.clients = vec![client];
         let headlamp = self.headlamp.as_ref().map(|path| {

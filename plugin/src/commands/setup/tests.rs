@@ -514,18 +514,16 @@ fn finds_kubeconfig_in_home_directory() {
 #[test]
 fn accepts_every_format_kubectl_reads() {
     const CONFIG: &str = "kind: Config\nclusters:\n- name: a\n  cluster: {server: 'https://a', insecure-skip-tls-verify: yes}\n";
-    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+    let saved_forms = gatepass_text::saved_forms::of(CONFIG)
+        .into_iter()
+        .map(|(_, bytes)| bytes);
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("config");
-    for content in [
-        CONFIG.into(),
-        [&[0xff, 0xfe], &*utf16(CONFIG)].concat(),
-        utf16(CONFIG),
-        CONFIG.replace('\n', "\r\n").into(),
+    for content in saved_forms.chain([
         CONFIG.replace(": ", ":\t").into(),
         format!("clusters: []\n{CONFIG}").into(),
         format!("# mine\n---\n{CONFIG}---\nkind: other\n").into(),
-    ] {
+    ]) {
         fs::write(&path, &content).unwrap();
         let mut kubeconfig = Kubeconfig::read(Some(&path), &Environment::default()).unwrap();
         kubeconfig.merge(&json!({"clusters": [{"name": "b", "cluster": {}}]}));
@@ -546,7 +544,7 @@ async fn rejects_invalid_kubeconfig_before_trusting() {
         (b"apiVersion: apps/v1\nkind: Deployment\n", "is not Config"),
         (b"clusters: {a: b}\n", "is not Config"),
         (b"clusters: [\n", "line 1"),
-        (b"# \xe4\n", "save it as UTF-8"),
+        (b"# \xe4\n", "save the file as UTF-8"),
     ] {
         let (issuer, command) = issuer_and_args(1, |_| {});
         let machine = Machine::new(&issuer);

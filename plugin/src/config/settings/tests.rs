@@ -1,3 +1,4 @@
+use gatepass_text::saved_forms;
 use serde_json::json;
 
 use super::*;
@@ -235,4 +236,39 @@ fn detects_only_local_displays() {
     ] {
         assert_eq!(has_desktop(&env(&[(name, value)])), expected, "{name}={value}");
     }
+}
+
+/// Asserts that `read` returns `expected` for a file with each saved form of `text`.
+fn assert_saved_forms(text: &str, expected: &str, read: impl Fn(&Path) -> String) {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("file");
+    for (form, bytes) in saved_forms::of(text) {
+        fs::write(&path, bytes).unwrap();
+        assert_eq!(read(&path), expected, "{form}");
+    }
+}
+
+#[test]
+fn reads_saved_forms_of_settings() {
+    assert_saved_forms("store: file\nidTokenCommand: [ünï]\n", "ünï", |path| {
+        ConfigFile::read(path).unwrap().id_token_command.unwrap().concat()
+    });
+}
+
+#[test]
+fn reads_saved_forms_of_ca() {
+    let pem = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
+    let pem = normalize_certificates(&pem).unwrap();
+    assert_saved_forms(&pem, &pem, |path| read_pem(path.into()).unwrap());
+}
+
+#[test]
+fn reads_saved_forms_of_id_token() {
+    assert_saved_forms("a.b.c", "a.b.c", |path| {
+        let env = env(&[("GATEPASS_ID_TOKEN_FILE", path.to_str().unwrap())]);
+        let Ok(Some(TokenSource::Static(token))) = TokenSource::find(&env, &ConfigFile::default()) else {
+            panic!("no token was read")
+        };
+        token.expose().into()
+    });
 }

@@ -2,13 +2,12 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    fmt,
-    fs::File,
-    io::Read as _,
+    fmt, io,
     path::{self, Path},
 };
 
 use gatepass_api::fleet::{check_label_key, check_label_value, check_name};
+use gatepass_text::Reader;
 use serde::{
     Deserialize, Deserializer,
     de::{self, SeqAccess, Visitor},
@@ -29,6 +28,9 @@ const MAX_CLUSTERS: usize = 5000;
 const MAX_LABELS: usize = 32;
 const MAX_FILE_MIB: usize = 4;
 const MAX_FILE_BYTES: usize = MAX_FILE_MIB * 1024 * 1024;
+/// Valid keys and values are ASCII, so a file in a legacy encoding is either read correctly or
+/// fails at the offending line.
+const READER: Reader = Reader::up_to_mib(MAX_FILE_MIB as u64).lossy();
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Entry {
@@ -89,14 +91,27 @@ impl Source {
     }
 
     pub(super) async fn read(&self, settings: &Settings) -> Result<Vec<Entry>, FleetError> {
-        let bytes = match self {
-            Self::Url { url, .. } => download(url, settings.trust(None)).await,
-            Self::Path(path) => read_file(path),
+        let text = match self {
+            Self::Url { url, .. } => {
+                let bytes = download(url, settings.trust(None)).await;
+                bytes
+                    .map_err(io::Error::other)
+                    .and_then(|bytes| READER.decode(&bytes))
+            }
+            Self::Path(path) => READER.read(Path::new(path)),
         };
+
         let file = self.as_str().to_owned();
-        match bytes {
-            Ok(bytes) => parse(bytes).map_err(|problem| FleetError::Invalid { file, problem }),
-            Err(problem) => Err(FleetError::Unreadable { file, problem }),
+        match text {
+            Ok(text) => parse(&text).map_err(|problem| FleetError::Invalid { file, problem }),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(FleetError::Invalid {
+                file,
+                problem: error.to_string(),
+            }),
+            Err(error) => Err(FleetError::Unreadable {
+                file,
+                problem: error.to_string(),
+            }),
         }
     }
 }
@@ -121,16 +136,6 @@ async fn download(url: &Url, trust: Trust<'_>) -> Result<Vec<u8>, String> {
             "the server responded with HTTP status {status}, but redirects are not followed"
         )),
         status => Err(format!("HTTP status {status}")),
-    }
-}
-
-fn read_file(path: &str) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    // Limit the read instead of checking the size first, because a pipe or a device has no size.
-    let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
-    match read.map_err(|error| error.to_string())? {
-        0..=MAX_FILE_BYTES => Ok(bytes),
-        _ => Err(too_large_message()),
     }
 }
 
@@ -180,17 +185,9 @@ impl<'de> Visitor<'de> for RawEntries {
 }
 
 /// Parses YAML or JSON. An error names the line.
-fn parse(bytes: Vec<u8>) -> Result<Vec<Entry>, String> {
-    // Valid keys and values are ASCII, so a file in a legacy encoding is either read correctly or fails at the offending line.
-    let text = document::decode(bytes.clone()).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into());
-    if let Some((text_before_nul, _)) = text.split_once('\0') {
-        let line = text_before_nul.split('\n').count();
-        return Err(format!(
-            "line {line} is not UTF-8 or UTF-16 text; save the file as UTF-8"
-        ));
-    }
+fn parse(text: &str) -> Result<Vec<Entry>, String> {
     // Remove `.value` from the key path in the error message, because it is a field of `Spanned` and does not appear in the file.
-    let document = document::from_yaml(&text).map_err(|problem| problem.replacen(".value: ", ": ", 1))?;
+    let document = document::from_yaml(text).map_err(|problem| problem.replacen(".value: ", ": ", 1))?;
     let Some(Document {
         clusters: Some(RawEntries(raw)),
     }) = document

@@ -13,6 +13,10 @@ clusters:
   url: https://dev.example.com/
 ";
 
+fn parse(bytes: Vec<u8>) -> Result<Vec<Entry>, String> {
+    super::parse(&READER.decode(&bytes).map_err(|error| error.to_string())?)
+}
+
 fn parse_error(text: &str) -> String {
     parse(text.into()).unwrap_err()
 }
@@ -40,22 +44,16 @@ fn reads_labels_as_written() {
 
 #[test]
 fn accepts_common_encodings_and_json() {
-    let utf16 = |to_bytes: fn(u16) -> [u8; 2]| {
-        format!("\u{feff}{VALID_FILE}")
-            .encode_utf16()
-            .flat_map(to_bytes)
-            .collect()
-    };
+    for (form, bytes) in gatepass_text::saved_forms::of(VALID_FILE) {
+        assert_eq!(parse(bytes), parse(VALID_FILE.into()), "{form}");
+    }
+
     let json = serde_json::json!({"clusters": [
         {"name": "prod", "url": "https://prod.example.com", "caHash": format!("sha256:{}", "07".repeat(32)),
          "labels": {"country": "no", "version": "1.30"}},
         {"name": "dev", "url": "https://dev.example.com", "caHash": null, "labels": null},
     ]});
     for encoded in [
-        format!("\u{feff}{VALID_FILE}").into(),
-        VALID_FILE.replace('\n', "\r\n").into(),
-        utf16(u16::to_le_bytes),
-        utf16(u16::to_be_bytes),
         [b"# Z\xfcrich, in Windows-1252\n", VALID_FILE.as_bytes()].concat(),
         format!("---\n{VALID_FILE}...\n").into(),
         json.to_string().into(),
@@ -127,7 +125,8 @@ fn limits_clusters_and_labels() {
 #[cfg(unix)]
 #[test]
 fn stops_reading_endless_file() {
-    assert_eq!(read_file("/dev/zero"), Err(too_large_message()));
+    let error = READER.read(Path::new("/dev/zero")).unwrap_err();
+    assert!(error.to_string().starts_with(&too_large_message()));
 }
 
 #[tokio::test]

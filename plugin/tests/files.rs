@@ -1,0 +1,41 @@
+//! Checks the size limits of the files that users supply.
+#![cfg(target_os = "linux")]
+
+use std::process::Command;
+
+#[test]
+fn refuses_4_gib_file_within_256_mib_of_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let sparse_file = std::fs::File::create(dir.path().join("huge")).unwrap();
+    sparse_file.set_len(4 << 30).unwrap();
+    let issuer = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+
+    for line in [
+        "run revoke --certificate huge",
+        "run revoke --user a --all-contexts --kubeconfig huge",
+        "run setup $ISSUER --kubeconfig huge",
+        "run setup --fleet huge",
+        "run login $ISSUER --certificate-authority huge",
+        "mkdir -p huge.d/gatepass; ln huge huge.d/gatepass/config.yaml; XDG_CONFIG_HOME=$HOME/huge.d run status",
+    ] {
+        let output = Command::new("sh")
+            .args([
+                "-c",
+                &format!(r#"ulimit -d 262144; run() {{ "$0" "$@"; }}; {line}"#),
+            ])
+            .arg(env!("CARGO_BIN_EXE_kubectl-gatepass"))
+            .current_dir(&dir)
+            .env_clear()
+            .env("HOME", dir.path())
+            .env("ISSUER", format!("https://{}", issuer.local_addr().unwrap()))
+            .output()
+            .unwrap();
+
+        let message = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(matches!(output.status.code(), Some(1 | 2)), "{line}: {message}");
+        assert!(
+            message.contains("huge") && message.contains("exceeds the limit"),
+            "{line}: {message}"
+        );
+    }
+}
