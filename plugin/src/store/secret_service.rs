@@ -272,6 +272,15 @@ mod tests {
     }
 
     #[test]
+    fn reads_encoded_entry_of_9b9d6cfb() {
+        let stored =
+            b"base64:eyJ2ZXJzaW9uIjoxLCJzdWJqZWN0IjoiWm/DqyA/Pz8+Pj4iLCJpZHBDYSI6ImxpbmVcbmxpbmVcbiJ9";
+        let session = r#"{"version":1,"subject":"Zoë ???>>>","idpCa":"line\nline\n"}"#.as_bytes();
+        assert_eq!(*decode(Zeroizing::new(stored.into())).unwrap(), session);
+        assert_eq!(*encode(session), stored, "that release reads today's entries");
+    }
+
+    #[test]
     fn maps_dbus_errors() {
         for (name, expected) in [
             ("org.freedesktop.Secret.Error.IsLocked", StoreError::Locked),
