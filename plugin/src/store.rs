@@ -258,21 +258,49 @@ impl Store {
 
     /// Lists the sessions of this home directory.
     pub fn sessions(&self) -> Result<Vec<SessionName>, StoreError> {
-        let mut names = Vec::new();
         // `Entry::Probe` selects the same backends as a session.
-        for (backend, falls_back) in self.backends(&Entry::Probe) {
-            match backend.keys() {
-                Err(error) if falls_back(&error) => {}
-                keys => names.extend(
-                    keys?
-                        .iter()
-                        .filter_map(|key| entry::parse_session_name(key, &self.state_dir)),
-                ),
-            }
-        }
+        let keys = self.keys_beside(&Entry::Probe)?;
+        let names = keys
+            .iter()
+            .filter_map(|key| entry::parse_session_name(key, &self.state_dir));
+
+        let mut names: Vec<_> = names.collect();
         names.sort();
         names.dedup();
         Ok(names)
+    }
+
+    /// Deletes the tokens that `ssh` obtained from these issuers, for all hosts.
+    pub fn delete_host_leases(&self, issuers: &[&str], profile: &str) -> Result<(), StoreError> {
+        let any_lease = Entry::HostLease {
+            issuer: "",
+            profile,
+            host: "",
+        };
+        for key in self.keys_beside(&any_lease)? {
+            if let Some([issuer, _, host]) = &entry::parse_parts(&key, entry::HOST_LEASE)
+                && issuers.contains(&issuer.as_str())
+            {
+                self.delete(&Entry::HostLease {
+                    issuer,
+                    profile,
+                    host,
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The names of all secrets in the backends that may hold `entry`.
+    fn keys_beside(&self, entry: &Entry<'_>) -> Result<Vec<String>, StoreError> {
+        let mut all = Vec::new();
+        for (backend, falls_back) in self.backends(entry) {
+            match backend.keys() {
+                Err(error) if falls_back(&error) => {}
+                keys => all.extend(keys?),
+            }
+        }
+        Ok(all)
     }
 
     /// The backends for an entry, in order of preference. Each comes with a predicate for the errors that allow falling back to the

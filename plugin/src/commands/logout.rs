@@ -138,12 +138,14 @@ impl LogoutContext<'_> {
             .locks
             .acquire(&entry, LockKind::Refresh, LOCK_TIMEOUT)
             .await?;
+
         let matching_issuers = self.issuers.iter().filter(|trusted| {
             let idp = &trusted.identity_provider;
             idp.issuer == name.idp && idp.client_id == name.client_id
         });
         let matching_issuers: Vec<_> = matching_issuers.collect();
         Attempts::new(&self.store.metadata_dir(), &entry, self.clock.now()).record_session_ended();
+
         // Revoke at the issuers first, which cuts off cluster access for a stolen copy of the session, and then at the identity
         // provider. Delete local state last, because both steps need the stored key and token.
         let stored_items = self.store.all(&entry);
@@ -156,11 +158,18 @@ impl LogoutContext<'_> {
             issuers::revoke_everywhere(self, session, &matching_issuers, &name.profile).await;
             message_suffix = self.revoke_refresh_token(name, &matching_issuers, session).await;
         }
+
         // Delete the credentials before the session, so that the user can log out again if the keyring fails in between.
         let deletions = matching_issuers
             .iter()
             .map(|trusted| self.store.delete(&trusted.credential_entry(&name.profile)));
-        let errors: Vec<_> = deletions.filter_map(Result::err).collect();
+        let mut errors: Vec<_> = deletions.filter_map(Result::err).collect();
+        let urls: Vec<_> = matching_issuers
+            .iter()
+            .map(|trusted| trusted.url.as_str())
+            .collect();
+        errors.extend(self.store.delete_host_leases(&urls, &name.profile).err());
+
         // Keep a session that the keyring cannot read right now, so that the next logout can still revoke its token.
         let deleted = stored_items.and_then(|_| self.store.delete(&entry));
         let has_recorded_login = matching_issuers.iter().any(|trusted| {
@@ -172,6 +181,7 @@ impl LogoutContext<'_> {
             Err(error) if error.is_unavailable() && !has_recorded_login => Ok(false),
             deleted => deleted,
         };
+
         match deleted {
             Ok(deleted) => {
                 let fingerprints: Vec<_> = sessions.iter().map(Session::fingerprint).collect();

@@ -82,7 +82,7 @@ impl Entry<'_> {
                 issuer,
                 profile,
                 host,
-            } => ("host-lease", &[issuer, profile, host]),
+            } => (HOST_LEASE, &[issuer, profile, host]),
             Self::Probe => ("trial", &[]),
         };
         let mut key = kind.to_owned();
@@ -98,21 +98,29 @@ impl Entry<'_> {
 /// Parses an entry's name as a session name. Returns `None` for other kinds of entries, for sessions of other home directories, and for
 /// names that Gatepass did not create.
 pub(crate) fn parse_session_name(key: &str, state_dir: &Path) -> Option<SessionName> {
-    let mut parts = key.split(':');
-    if parts.next() != Some(SESSION) {
-        return None;
-    }
-    let mut next_part = || Some(percent_decode_str(parts.next()?).decode_utf8().ok()?.into_owned());
+    let [idp, client_id, profile] = parse_parts(key, SESSION)?;
     let name = SessionName {
-        idp: next_part()?,
-        client_id: next_part()?,
-        profile: next_part()?,
+        idp,
+        client_id,
+        profile,
     };
     // Re-encode and compare. This checks the home directory, and rejects extra parts and non-canonical encodings.
     (name.entry().key(state_dir) == key).then_some(name)
 }
 
+/// The first three parts of an entry's name, if the entry is of this kind.
+pub(super) fn parse_parts(key: &str, kind: &str) -> Option<[String; 3]> {
+    let mut parts = key.split(':');
+    if parts.next() != Some(kind) {
+        return None;
+    }
+
+    let mut next_part = || Some(percent_decode_str(parts.next()?).decode_utf8().ok()?.into_owned());
+    Some([next_part()?, next_part()?, next_part()?])
+}
+
 pub(super) const SESSION: &str = "session";
+pub(super) const HOST_LEASE: &str = "host-lease";
 
 /// Slashes are not escaped, so that URLs and paths stay readable. The separator is a colon.
 const ESCAPED_CHARS: &AsciiSet = &NON_ALPHANUMERIC

@@ -373,3 +373,34 @@ fn writes_trusted_issuers_once() {
     }
     assert_eq!(writes, 1);
 }
+
+#[test]
+fn deletes_ssh_leases_of_session() {
+    let home = Home::new();
+    let issuer = fake_server(vec![(204, Value::Null)]);
+    home.trust(
+        "prod",
+        &issuer.url,
+        Some(&issuer.ca),
+        Some(home.session.fingerprint()),
+    );
+    let store = &home.machine.store;
+    let leases = [
+        (issuer.url.as_str(), "default", "alice@bastion read=false "),
+        (issuer.url.as_str(), "default", "alice@vm:2222 read=true dev"),
+        (issuer.url.as_str(), "work", "alice@bastion read=false "),
+        ("https://other.test", "default", "alice@bastion read=false "),
+    ]
+    .map(|(issuer, profile, host)| Entry::HostLease {
+        issuer,
+        profile,
+        host,
+    });
+    for lease in &leases {
+        store.save(lease, b"token", None).unwrap();
+    }
+
+    home.logout().0.unwrap();
+    let remains = leases.map(|lease| store.load(&lease).unwrap().is_some());
+    assert_eq!(remains, [false, false, true, true]);
+}
