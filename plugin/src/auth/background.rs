@@ -1,7 +1,13 @@
-//! Starts the background process that keeps the stored session's streams open, and records what it does. There is at most one for each issuer
-//! and profile. The process itself is [`crate::commands::renew_streams`].
+//! The newest renewal process tries first, and an older one renews if it fails or exits. A command
+//! starts one with each new credential, and with a cached credential only if none works.
+//!
+//! There are several because each has the environment of the command that started it, which may
+//! name yesterday's proxy or end with a container. The [`roster`] orders and limits them, and the
+//! process itself is [`crate::commands::renew_streams`].
 
-use std::{collections::BTreeMap, ops::ControlFlow, time::Duration};
+pub mod roster;
+
+use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
@@ -15,16 +21,15 @@ use crate::{
         streams::{Lease, Progress, needs_user},
     },
     config::{settings::IssuerUrl, trusted_issuers::TrustedIssuer},
-    os::{files::LockGuard, parallel::MAX_CONCURRENCY, platform::spawn_detached, state_file::StateFile},
+    os::{parallel::MAX_CONCURRENCY, platform::spawn_detached, state_file::StateFile},
     store::{
         Entry, Store,
         lock::{LockKind, Locks},
     },
     text::escape::Escaped,
 };
+use roster::Roster;
 
-/// How long a new process waits for its predecessor, which may be about to exit.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a login waits for an issuer to report open requests.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -39,20 +44,24 @@ pub struct Record {
     pub progress: Progress,
 }
 
-fn records(store: &Store) -> StateFile<BTreeMap<String, Record>> {
-    StateFile::new(store.metadata_dir().join("renewals.json"))
-}
-
-fn read_record(store: &Store, entry: &Entry<'_>) -> Option<Record> {
-    records(store)
-        .read()
-        .ok()?
-        .remove(&entry.key(&store.metadata_dir()))
-}
-
-/// The state of the process for this credential. `None` if none has run, or none is needed any more.
+/// The state of the process that tries first. `None` if none has run, or none is needed any more.
 pub fn state(store: &Store, entry: &Entry<'_>) -> Option<Record> {
-    let mut record = read_record(store, entry)?;
+    let roster = Roster::new(store, *entry);
+    let exited = || {
+        let failure = roster.newest()?.progress.failure;
+        Some(Record {
+            pid: None,
+            progress: Progress {
+                open_requests: 0,
+                failure,
+            },
+        })
+    };
+    let record = roster
+        .first()
+        .or_else(|| legacy_state(store, entry))
+        .or_else(exited)?;
+
     let credential = store
         .load(entry)
         .ok()
@@ -61,83 +70,20 @@ pub fn state(store: &Store, entry: &Entry<'_>) -> Option<Record> {
     if credential.is_some_and(|credential| !credential.requires_renewal()) {
         return None;
     }
-    // A process that was killed has not updated its record, but has released its lock.
-    let locks = Locks::new(store.metadata_dir().join("locks"));
-    if [LockKind::Background, LockKind::Retry]
-        .iter()
-        .all(|kind| locks.try_acquire(entry, *kind).is_some())
-    {
-        (record.pid, record.progress.open_requests) = (None, 0);
-    }
     Some(record)
 }
 
-/// The current process's role as the background process.
-///
-/// A failing process may have an outdated environment, such as yesterday's proxy. It keeps trying, but gives up its lock, so that the next
-/// command starts a successor. Nothing signals it: its PID may be from another container, and a kill could lose a rotated refresh token.
-pub struct Role<'a> {
-    ctx: &'a AuthContext<'a>,
-    lock: Option<(LockKind, LockGuard)>,
-    /// Until this process has written the record, as on a full disk, another PID in it is a predecessor's.
-    has_recorded: bool,
+/// A working process of release 9b9d6cfb or earlier, which renews without regard to the roster.
+fn legacy_state(store: &Store, entry: &Entry<'_>) -> Option<Record> {
+    let dir = store.metadata_dir();
+    let file = StateFile::<BTreeMap<String, Record>>::new(dir.join("renewals.json"));
+    let record = file.read().ok()?.remove(&entry.key(&dir))?;
+
+    let is_running = Locks::new(dir.join("locks")).is_held(entry, LockKind::Background)?;
+    is_running.then_some(record)
 }
 
-impl<'a> Role<'a> {
-    /// Returns `None` if a working background process exists.
-    pub async fn claim(ctx: &'a AuthContext<'a>) -> Option<Self> {
-        let kind = LockKind::Background;
-        let guard = ctx
-            .locks()
-            .acquire(&ctx.credential_entry(), kind, HANDOVER_TIMEOUT)
-            .await
-            .ok()?;
-        Some(Self {
-            ctx,
-            lock: Some((kind, guard)),
-            has_recorded: false,
-        })
-    }
-
-    /// Records the result of a round, unless a successor has taken over.
-    pub fn report(&mut self, progress: &Progress) -> ControlFlow<()> {
-        let store = self.ctx.store;
-        let entry = self.ctx.credential_entry();
-        let record = Record {
-            pid: Some(std::process::id()),
-            progress: progress.clone(),
-        };
-        let recorded = read_record(store, &entry);
-        let held = self.lock.as_ref().map(|(kind, _)| *kind);
-        if self.has_recorded
-            && held != Some(LockKind::Background)
-            && recorded.as_ref().is_some_and(|other| other.pid != record.pid)
-        {
-            return ControlFlow::Break(());
-        }
-        // The lock changes first, so that a command that follows a reported failure always starts a successor.
-        let kind = if progress.failure.is_some() {
-            LockKind::Retry
-        } else {
-            LockKind::Background
-        };
-        if held != Some(kind) {
-            let guard = self.ctx.locks().try_acquire(&entry, kind);
-            self.lock = guard.map(|guard| (kind, guard));
-        }
-        if recorded.as_ref() != Some(&record)
-            && let Err(error) =
-                records(store).update(|records| records.insert(entry.key(&store.metadata_dir()), record))
-        {
-            tracing::info!(%error, "cannot record the state of the background renewal");
-        } else {
-            self.has_recorded = true;
-        }
-        ControlFlow::Continue(())
-    }
-}
-
-/// Starts the background process, unless this is that process.
+/// Starts a renewal process, unless this is one.
 pub fn start(ctx: &AuthContext<'_>) {
     let arguments = [
         "renew-streams".into(),
@@ -153,19 +99,14 @@ pub fn start(ctx: &AuthContext<'_>) {
     }
 }
 
-/// Starts the background process if a cached credential needs one, and it is failing or gone, as after a reboot.
+/// Starts a renewal process if a cached credential needs one and none works, as after a reboot.
 pub fn restart_if_needed(ctx: &AuthContext<'_>, cached: &Cached) {
     let (Cached::Fresh(credential) | Cached::RenewalDue(credential)) = cached else {
         return;
     };
-    let is_vacant = || {
-        let lock = ctx
-            .locks()
-            .try_acquire(&ctx.credential_entry(), LockKind::Background);
-        // Where locks do not work, every command would start another process.
-        lock.is_some_and(|guard| guard.0.is_some())
-    };
-    if credential.requires_renewal() && !credential.is_forwarded() && is_vacant() {
+
+    let needs_process = credential.requires_renewal() && !credential.is_forwarded();
+    if needs_process && !Roster::new(ctx.store, ctx.credential_entry()).any_works() {
         start(ctx);
     }
 }

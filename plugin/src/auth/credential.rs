@@ -238,14 +238,28 @@ impl Credential {
 
     /// Classifies the credential at `now`, which is by the local clock.
     pub fn freshness(&self, now: OffsetDateTime) -> Freshness {
-        // If the local clock was set back since issuance, the stored offset is wrong.
-        if self.obtained - now > Duration::MINUTE || self.remaining(now) < MIN_REMAINING {
+        if self.was_clock_set_back(now) || self.remaining(now) < MIN_REMAINING {
             Freshness::Expired
         } else if self.issuer_time(now) < self.renew_at {
             Freshness::Fresh
         } else {
             Freshness::RenewalDue
         }
+    }
+
+    /// When the credential stops being fresh, by the local clock.
+    pub fn renewal_time(&self, now: OffsetDateTime) -> OffsetDateTime {
+        if self.was_clock_set_back(now) {
+            return OffsetDateTime::UNIX_EPOCH;
+        }
+
+        let unusable_from = self.not_after.saturating_sub(MIN_REMAINING - Duration::SECOND);
+        self.renew_at.min(unusable_from).saturating_sub(self.offset)
+    }
+
+    /// If so, the stored offset is wrong.
+    fn was_clock_set_back(&self, now: OffsetDateTime) -> bool {
+        self.obtained - now > Duration::MINUTE
     }
 
     /// Delays the next renewal briefly after a failed one.
@@ -426,6 +440,17 @@ pub(crate) mod tests {
             freshness_after(&credential.postpone_renewal(NOW + Duration::seconds(585)), 591),
             Freshness::Expired
         );
+    }
+
+    #[test]
+    fn renewal_time_agrees_with_freshness() {
+        let postponed = credential(-600, 0).postpone_renewal(NOW + Duration::seconds(585));
+        for credential in [credential(600, 0), postponed] {
+            for now in (-100..700).map(|seconds| NOW + Duration::seconds(seconds)) {
+                let is_fresh = credential.freshness(now) == Freshness::Fresh;
+                assert_eq!(now < credential.renewal_time(now), is_fresh, "{now}");
+            }
+        }
     }
 
     #[test]

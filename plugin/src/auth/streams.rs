@@ -3,7 +3,7 @@
 //! No Kubernetes client runs the plugin while a stream is open, so something else must renew: the [`background`](super::background) process
 //! for the stored credential, and `lend` and `ssh` for the tokens that they hand out.
 
-use std::{cell::RefCell, convert::Infallible, ops::ControlFlow};
+use std::{cell::RefCell, convert::Infallible};
 
 use gatepass_api::{
     Code, Token,
@@ -17,10 +17,7 @@ use time::{Duration, OffsetDateTime};
 use tokio::sync::Notify;
 
 use crate::{
-    auth::{
-        context::AuthContext,
-        credential::{Credential, Freshness},
-    },
+    auth::{context::AuthContext, credential::Credential},
     error::Error,
     http::Route,
     os::clock::{from_rfc3339, sleep},
@@ -31,6 +28,8 @@ const DEFAULT_GRACE: Duration = Duration::minutes(2);
 const MAX_INTERVAL: Duration = Duration::minutes(1);
 /// The interval after a failure. It leaves room for several attempts within the shortest grace period.
 const RETRY_INTERVAL: Duration = Duration::seconds(5);
+/// How long each renewal process leaves to the one before it.
+const TURN_INTERVAL: Duration = Duration::seconds(5);
 
 /// A gateway token that keeps requests open. Times are by the local clock.
 #[derive(Clone, Serialize, Deserialize)]
@@ -51,13 +50,16 @@ impl Lease {
         Some(Self {
             token: Token::new(token.to_owned()),
             route: credential.route.clone(),
-            renew_at: if credential.freshness(now) == Freshness::Fresh {
-                expires
-            } else {
-                now
-            },
+            renew_at: credential.renewal_time(now),
             expires,
         })
+    }
+
+    /// Delays the renewal, so that `rank` other processes can try first.
+    pub fn after_turns(mut self, rank: usize) -> Self {
+        let turns = u8::try_from(rank).unwrap_or(u8::MAX);
+        self.renew_at = self.renew_at.saturating_add(TURN_INTERVAL * turns);
+        self
     }
 
     fn from_response(ctx: &AuthContext<'_>, issued: &Issued) -> Option<Self> {
@@ -91,6 +93,15 @@ pub struct Progress {
     pub failure: Option<Failure>,
 }
 
+impl Progress {
+    /// Whether the round failed in a way that a process with another environment might avoid.
+    pub fn has_own_failure(&self) -> bool {
+        self.failure
+            .as_ref()
+            .is_some_and(|failure| *failure != Failure::missing_replicas())
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     pub message: String,
@@ -98,6 +109,13 @@ pub struct Failure {
 }
 
 impl Failure {
+    pub(super) fn missing_replicas() -> Self {
+        Self::new(
+            "the issuer cannot reach all of its replicas",
+            "if this persists, ask your platform team to check the issuer's log and `listen.replicas`",
+        )
+    }
+
     fn new(message: &str, hint: &str) -> Self {
         Self {
             message: message.into(),
@@ -115,13 +133,14 @@ impl From<&Error> for Failure {
     }
 }
 
-/// Presents the `latest` token regularly, and calls `renew` when that token is due and a request is open. Returns when there is no token,
-/// when it has expired and no request is open, when it cannot be renewed without a login, or when `report` says so.
+/// Presents the `latest` token regularly, and calls `renew` when that token is due and a request is
+/// open. Returns when there is no token, when it has expired and no request is open, or when it
+/// cannot be renewed without a login.
 pub async fn keep_open(
     ctx: &AuthContext<'_>,
     latest: impl Fn() -> Option<Lease>,
     renew: impl AsyncFn() -> Result<(), Error>,
-    mut report: impl FnMut(&Progress) -> ControlFlow<()>,
+    mut report: impl FnMut(&Progress),
 ) {
     let mut progress = Progress::default();
     let mut grace = DEFAULT_GRACE;
@@ -132,6 +151,7 @@ pub async fn keep_open(
     let is_finished = |lease: &Lease, finished: &Option<Token>| {
         finished.as_ref().map(Token::expose) == Some(lease.token.expose())
     };
+
     while let Some(mut lease) = latest().filter(|lease| !is_finished(lease, &finished)) {
         let mut outcome = lease.present(ctx).await;
         // Only the gateway can tell sleep from a forward step of this machine's clock.
@@ -142,11 +162,12 @@ pub async fn keep_open(
                     "this machine was asleep for longer than the credential was valid",
                     "open your shells again",
                 ));
-                let _ = report(&progress);
+                report(&progress);
             }
             finished = Some(lease.token);
             continue;
         }
+
         let open_requests = match &outcome {
             Ok(response) => {
                 acknowledged = lease.expires;
@@ -156,6 +177,7 @@ pub async fn keep_open(
             Err(_) if ctx.clock.now() <= acknowledged.saturating_add(grace) => progress.open_requests,
             Err(_) => 0,
         };
+
         if open_requests > 0 && ctx.clock.now() >= lease.renew_at {
             outcome = match renew().await {
                 Ok(()) => {
@@ -168,25 +190,29 @@ pub async fn keep_open(
                 }
             };
         }
+
         progress = Progress {
             open_requests,
             failure: failure(&outcome),
         };
         // The loop goes on with the old count, because one replica's refusal may be due to a rollout.
         let is_refused = outcome.as_ref().is_err_and(needs_user);
-        let next = report(&Progress {
+        report(&Progress {
             open_requests: if is_refused { 0 } else { open_requests },
             ..progress.clone()
         });
-        if next.is_break() {
-            return;
-        }
-        let remaining = lease.expires - ctx.clock.now();
+
+        let now = ctx.clock.now();
+        let remaining = lease.expires - now;
         if progress == Progress::default() && !remaining.is_positive() {
             finished = Some(lease.token.clone());
         }
         if !is_finished(&lease, &finished) {
-            sleep(ctx.clock, delay(&progress, grace, remaining)).await;
+            sleep(
+                ctx.clock,
+                delay(&progress, grace, lease.renew_at - now, remaining),
+            )
+            .await;
         }
     }
 }
@@ -194,10 +220,7 @@ pub async fn keep_open(
 fn failure(outcome: &Result<RenewalResponse, Error>) -> Option<Failure> {
     match outcome {
         Ok(response) if response.missing_replicas == 0 => None,
-        Ok(_) => Some(Failure::new(
-            "the issuer cannot reach all of its replicas",
-            "if this persists, ask your platform team to check the issuer's log and `listen.replicas`",
-        )),
+        Ok(_) => Some(Failure::missing_replicas()),
         // The gateway no longer requires renewals.
         Err(Error::Issuer(error)) if error.code() == Some(&Code::NotFound) => None,
         Err(error) => Some(error.into()),
@@ -215,11 +238,17 @@ pub fn needs_user(error: &Error) -> bool {
 
 /// The time until the next round. A request that was opened with an older token just after this round must see the next one within the
 /// grace period.
-fn delay(progress: &Progress, grace: Duration, remaining: Duration) -> Duration {
-    if progress.failure.is_some() {
-        return RETRY_INTERVAL;
+fn delay(progress: &Progress, grace: Duration, until_due: Duration, remaining: Duration) -> Duration {
+    let interval = match progress.failure {
+        Some(_) => RETRY_INTERVAL,
+        None => (grace / 2_i32).min(remaining).clamp(RETRY_INTERVAL, MAX_INTERVAL),
+    };
+
+    // Wake when the renewal is due, so that the processes try in their order.
+    if until_due.is_positive() {
+        return until_due.clamp(Duration::SECOND, interval);
     }
-    (grace / 2_i32).min(remaining).clamp(RETRY_INTERVAL, MAX_INTERVAL)
+    interval
 }
 
 /// The newest token that a running command has handed out.
@@ -263,13 +292,7 @@ impl HeldLease {
     ) -> Infallible {
         loop {
             self.changed.notified().await;
-            keep_open(
-                ctx,
-                || self.lease.borrow().clone(),
-                &renew,
-                |_| ControlFlow::Continue(()),
-            )
-            .await;
+            keep_open(ctx, || self.lease.borrow().clone(), &renew, |_| {}).await;
         }
     }
 }

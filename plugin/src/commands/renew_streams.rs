@@ -4,10 +4,12 @@
 use std::cell::RefCell;
 
 use time::Duration;
+use tokio::sync::Mutex;
 
 use crate::{
     auth::{
-        background::Role,
+        background::roster::Roster,
+        cache,
         context::{AuthContext, Purpose, TrustedContext},
         credential::Credential,
         renewal::renew,
@@ -40,6 +42,8 @@ pub fn renew_streams(
         purpose: Purpose::Background,
         ..AuthContext::new(settings.issuer()?, &settings, paths, &store, clock, ui)
     };
+    let trusted = context.pinned()?;
+
     let last_read = RefCell::new(None);
     let credential = || {
         // If the keyring is locked, continue with the last credential, because it may be unlocked again in time.
@@ -48,59 +52,104 @@ pub fn renew_streams(
         }
         last_read.borrow().clone()
     };
-    let latest = || Lease::from_credential(&credential()?, clock.now());
-    let renew = async || {
+
+    let credential_id = credential().map(|credential| credential.credential_id);
+    let Some(mut member) = Roster::new(&store, context.credential_entry()).join(credential_id.as_deref())
+    else {
+        return Ok(());
+    };
+    // Tell `doctor`, as when the macOS keychain does not know this version of the plugin.
+    if let Err(error) = store.load(&context.credential_entry()) {
+        let failure = Some((&Error::from(error)).into());
+        member.report(&Progress {
+            open_requests: 0,
+            failure,
+        });
+    }
+    let member = RefCell::new(member);
+
+    // Do not keep a directory busy, or a volume mounted.
+    let _ = std::env::set_current_dir(paths.state_dir());
+
+    let latest = || {
+        let lease = Lease::from_credential(&credential()?, clock.now())?;
+        Some(lease.after_turns(member.borrow().rank()))
+    };
+    let renew_by_last_route = async |lock| {
         let route = credential().and_then(|credential| credential.route);
         let context = AuthContext {
             settings: &load_settings()?,
             route: route.as_ref(),
             ..context
         };
-        last_read.replace(Some(renew(&context.pinned()?, None).await?));
+        renew(&context.pinned()?, Some(lock)).await
+    };
+
+    let renewing = Mutex::new(());
+    let take_turn = async || {
+        let lock = context.lock_credential().await?;
+        // Another process's renewal says nothing about this one's environment.
+        if cache::load(&context).fresh().is_some() {
+            return Ok(());
+        }
+
+        let _renewing = renewing.lock().await;
+        let renewed = renew_by_last_route(lock).await;
+        member.borrow_mut().report_renewal(renewed.is_ok());
+        last_read.replace(Some(renewed?));
         Ok(())
     };
-    let trusted = context.pinned()?;
-    block_on(async {
-        let Some(mut role) = Role::claim(&context).await else {
-            return;
-        };
-        // Tell `doctor` if the store cannot be read at all, as when the macOS keychain does not know this version of the plugin.
-        let failure = store
-            .load(&context.credential_entry())
-            .err()
-            .map(|error| (&Error::from(error)).into());
-        let _ = role.report(&Progress {
-            open_requests: 0,
-            failure,
-        });
-        // Do not keep a directory busy, or a volume mounted.
-        let _ = std::env::set_current_dir(paths.state_dir());
+    let should_exit = || is_logged_out(&trusted) || member.borrow().is_surplus();
+
+    Ok(block_on(async {
         tokio::select! {
-            () = keep_open(&context, latest, renew, |progress| role.report(progress)) => {}
-            () = until_logout(&trusted) => {}
+            () = keep_open(&context, latest, take_turn, |progress| member.borrow_mut().report(progress)) => {}
+            () = until_exit(clock, &renewing, should_exit) => {}
         }
-    })?;
-    Ok(())
+    })?)
 }
 
-/// Waits until a logout has deleted the session. Queries the keyring only just after a logout has begun.
-async fn until_logout(context: &TrustedContext<'_>) {
+/// Never returns during a renewal, because that could lose a rotated refresh token.
+async fn until_exit(clock: &dyn Clock, renewing: &Mutex<()>, should_exit: impl Fn() -> bool) {
     loop {
-        sleep(context.clock, Duration::SECOND).await;
-        let since_logout = context.session_attempts().since_session_ended();
-        if since_logout.is_some_and(|time| time < Duration::MINUTE) && matches!(context.session(), Ok(None)) {
+        sleep(clock, Duration::SECOND).await;
+        let _idle = renewing.lock().await;
+        if should_exit() {
             return;
         }
     }
+}
+
+/// Queries the keyring only just after a logout has begun.
+fn is_logged_out(context: &TrustedContext<'_>) -> bool {
+    let since_logout = context.session_attempts().since_session_ended();
+    since_logout.is_some_and(|time| time < Duration::MINUTE) && matches!(context.session(), Ok(None))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::{
+        os::clock::SystemClock,
         session::test_session,
         tests::fake_home::{FakeHome, UNREACHABLE_URL},
     };
+
+    #[tokio::test(start_paused = true)]
+    async fn exits_only_between_renewals() {
+        let renewing = Mutex::new(());
+        let exits = async |should_exit| {
+            let exit = until_exit(&SystemClock, &renewing, || should_exit);
+            tokio::time::timeout(Duration::MINUTE.unsigned_abs(), exit)
+                .await
+                .is_ok()
+        };
+        assert!(exits(true).await);
+        assert!(!exits(false).await);
+
+        let _renewing = renewing.lock().await;
+        assert!(!exits(true).await);
+    }
 
     #[tokio::test]
     async fn failure_does_not_fail_waiting_commands() {

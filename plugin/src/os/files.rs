@@ -38,9 +38,17 @@ fn ensure_regular(metadata: fs::Metadata) -> io::Result<()> {
     }
 }
 
-/// Opens or creates an empty lock file. Windows can lock it only if it is open for writing.
+/// Opens or creates an empty lock file. Windows can lock it only if it is open for writing, and a
+/// shared lock on NFS needs it open for reading.
 pub fn open_lock(path: &Path) -> io::Result<File> {
-    open_regular(path, OpenOptions::new().write(true).create(true).truncate(false))
+    open_regular(
+        path,
+        OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false),
+    )
 }
 
 /// Holds a lock until dropped. Contains `None` if locking is unavailable.

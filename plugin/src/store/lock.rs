@@ -41,10 +41,10 @@ pub enum LockKind {
     Login,
     /// Asking the SSH agent for a signature. No other lock is taken while this one is held.
     Sign,
-    /// Being the background process that renews a credential. Held unless that process is failing, and taken before any other lock.
+    /// Being one of the processes that renew a credential. Taken before any other lock.
+    Slot(u8),
+    /// Being the working renewal process of release 9b9d6cfb or earlier.
     Background,
-    /// Held in place of `Background` by a failing process, only to show that it is running.
-    Retry,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -72,7 +72,16 @@ impl Locks {
     }
 
     pub fn try_acquire(&self, entry: &Entry<'_>, kind: LockKind) -> Option<LockGuard> {
-        self.try_acquire_or_open(entry, kind).ok()
+        self.try_acquire_or_open(entry, kind, File::try_lock).ok()
+    }
+
+    /// Whether a process holds the lock. `None` if locking is unavailable.
+    pub fn is_held(&self, entry: &Entry<'_>, kind: LockKind) -> Option<bool> {
+        // With a shared lock, two processes that check at once do not see each other.
+        match self.try_acquire_or_open(entry, kind, File::try_lock_shared) {
+            Ok(LockGuard(None)) => None,
+            attempt => Some(attempt.is_err()),
+        }
     }
 
     /// Takes a lock as soon as it is free, waiting at most for `timeout`.
@@ -82,7 +91,7 @@ impl Locks {
         kind: LockKind,
         timeout: Duration,
     ) -> Result<LockGuard, LockError> {
-        let (path, file) = match self.try_acquire_or_open(entry, kind) {
+        let (path, file) = match self.try_acquire_or_open(entry, kind, File::try_lock) {
             Ok(guard) => return Ok(guard),
             Err(busy_lock) => busy_lock,
         };
@@ -109,14 +118,19 @@ impl Locks {
     }
 
     /// Returns the lock, or the file to wait on if another process holds it.
-    fn try_acquire_or_open(&self, entry: &Entry<'_>, kind: LockKind) -> Result<LockGuard, (PathBuf, File)> {
+    fn try_acquire_or_open(
+        &self,
+        entry: &Entry<'_>,
+        kind: LockKind,
+        try_lock: fn(&File) -> Result<(), TryLockError>,
+    ) -> Result<LockGuard, (PathBuf, File)> {
         let kind = match kind {
             LockKind::Refresh => "refresh",
             LockKind::Issue => "issue",
             LockKind::Login => "login",
             LockKind::Sign => "sign",
             LockKind::Background => "background",
-            LockKind::Retry => "retry",
+            LockKind::Slot(slot) => &format!("slot{slot}"),
         };
         // Hash the entry name, because it contains URLs and can exceed the file name limit.
         let name = sha256_hex(entry.key(&self.dir).as_bytes());
@@ -124,7 +138,7 @@ impl Locks {
             create_private_dir(dir).map_err(io::Error::other)?;
             let path = dir.join(format!("{name}.{kind}"));
             let file = open_lock(&path)?;
-            match file.try_lock() {
+            match try_lock(&file) {
                 Ok(()) => Ok(Ok(LockGuard(Some(file)))),
                 Err(TryLockError::WouldBlock) => Ok(Err((path, file))),
                 Err(TryLockError::Error(error)) => Err(error),

@@ -45,12 +45,22 @@ pub(crate) fn is_running(pid: u64) -> bool {
     fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|command_line| !command_line.is_empty())
 }
 
-pub(crate) fn kill(pid: u64) {
+fn kill(pid: u64) {
     let status = Command::new("sh")
         .args(["-c", &format!("kill -KILL {pid}")])
         .status();
     assert!(status.expect("sh runs").success());
     until("the process has exited", || (!is_running(pid)).then_some(()));
+}
+
+/// Kills all of the user's background processes, of which there must be at least one.
+pub(crate) fn kill_background_processes(user: &Machine) {
+    kill(background_process(user));
+    while let Some(pid) = renewal_status(user)["pid"].as_u64() {
+        if is_running(pid) {
+            kill(pid);
+        }
+    }
 }
 
 /// Waits until the gateway has closed one of the user's requests, and returns the reason. Fails if that happens more than [`BOUND`] after
@@ -152,7 +162,7 @@ fn background_process_outlives_the_terminal() {
 }
 
 #[test]
-fn next_command_replaces_failing_process() {
+fn next_command_starts_process_if_none_works() {
     let mut world = World::with_setup(&DIRS, "handover", |setup| {
         setup.edit(|config| {
             config["gateway"] = json!({"streams": {"requireRenewal": true, "renewalGrace": "30s"}})
@@ -168,14 +178,79 @@ fn next_command_replaces_failing_process() {
     });
 
     alice.kubectl(&["get", "--raw=/api"]).expect_refused(&[]);
-    until("the failing process has exited", || {
-        (!is_running(first)).then_some(())
+    until("a successor has started", || {
+        (background_process(&alice) != first).then_some(())
     });
     world.issuer.start_again();
     until("its successor works", || {
         let status = renewal_status(&alice);
         (status["pid"].is_u64() && status["failure"].is_null()).then_some(())
     });
+}
+
+#[test]
+fn older_process_renews_beside_broken_newer_one() {
+    let mut world = World::with_clock(&DIRS, "broken-newer", 0);
+    world.issuer.shut_down();
+    world
+        .issuer
+        .edit(|config| config["gateway"] = json!({"streams": {"requireRenewal": true}}));
+    world.issuer.start_again();
+    let clock = world.clock.as_ref().expect("the world has a clock");
+    let skip_to_renewal = |number: i64| clock.set(number * 520);
+
+    world.idp.set_user("olga", &json!({}));
+    allow_watches(&world.cluster, "olga");
+    let olga = world.machine_via_gateway("olga");
+    olga.whoami();
+    let older = background_process(&olga);
+
+    // The next credential comes with a newer process, whose own configuration then breaks.
+    skip_to_renewal(1);
+    let config_home = olga.dir.join("other-config");
+    let config = config_home.join("gatepass/config.yaml");
+    fs::create_dir_all(config_home.join("gatepass")).expect("the test directory is writable");
+    fs::copy(olga.dir.join("config/gatepass/config.yaml"), &config).expect("the configuration exists");
+    let mut kubectl = olga.command("kubectl");
+    olga.run(
+        kubectl
+            .args(["get", "--raw=/api"])
+            .env("XDG_CONFIG_HOME", config_home),
+    )
+    .expect_ok();
+    let newer = until("the newer process is first", || {
+        Some(background_process(&olga)).filter(|pid| *pid != older)
+    });
+    fs::write(config, "{").expect("the test owns the file");
+
+    let mut watch = olga.start_kubectl(&WATCH);
+    until("the watch is open", || {
+        world
+            .issuer
+            .audit()
+            .into_iter()
+            .find(|record| record["event"] == "gateway.opened")
+    });
+    let credential_id =
+        || olga.gatepass(&["status", "-o", "json"]).json()[0]["credential"]["credentialId"].take();
+    let due = credential_id();
+    skip_to_renewal(2);
+    until("the older process has stored a new credential", || {
+        (credential_id() != due).then_some(())
+    });
+    assert!(is_running(older) && is_running(newer));
+
+    // Once only the broken process is left, a command starts another.
+    kill(older);
+    skip_to_renewal(3);
+    until("the newer process fails", || {
+        renewal_status(&olga)["failure"].as_object().map(drop)
+    });
+    olga.whoami();
+    until("a successor is first", || {
+        (background_process(&olga) != newer).then_some(())
+    });
+    assert!(watch.exit_status().is_none());
 }
 
 #[test]

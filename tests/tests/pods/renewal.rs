@@ -18,7 +18,8 @@ use serde_json::json;
 
 use crate::clients::libraries::set_up;
 use crate::gateway::renewal::{
-    WATCH, allow_watches, background_process, close_reason, is_running, kill, require_renewal,
+    WATCH, allow_watches, background_process, close_reason, is_running, kill_background_processes,
+    require_renewal,
 };
 
 static DIRS: TestDirs = TestDirs::new("pod_renewal");
@@ -108,7 +109,7 @@ fn streams_last_while_their_session_renews() {
     issuer.forward_only_to(other.port);
     idp.revoke("disabled");
     idp.set_user("demoted", &json!({"groups": ["dev"]}));
-    kill(background_process(&killer));
+    kill_background_processes(&killer);
     let since = unix_time();
     assert_eq!(close_reason(&issuer, "demoted", since), "permissions-changed");
     demoted_shell.wait_for("Gatepass closed this shell: your groups or username have changed");

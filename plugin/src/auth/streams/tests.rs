@@ -88,7 +88,6 @@ async fn run_with_step(
         reports.borrow_mut().push(progress.clone());
         // The loop reads the clock once more, and `sleep` once before it starts to wait.
         clock.readings_until_step.store(3, Ordering::Relaxed);
-        ControlFlow::Continue(())
     };
     keep_open(&context, latest, renew, report).await;
     let requests = gateway.requests.try_iter();
@@ -187,6 +186,40 @@ fn adopts_newer_lease_only_after_own_has_expired() {
 
 #[test]
 fn presents_twice_in_each_grace_period() {
-    let delay = |grace| delay(&Progress::default(), Duration::seconds(grace), Duration::HOUR).whole_seconds();
+    let delay = |grace| {
+        delay(
+            &Progress::default(),
+            Duration::seconds(grace),
+            Duration::HOUR,
+            Duration::HOUR,
+        )
+        .whole_seconds()
+    };
     assert_eq!([0, 30, 120, 3600].map(delay), [5, 15, 60, 60]);
+}
+
+#[test]
+fn wakes_when_renewal_is_due() {
+    let delay = |due| {
+        delay(
+            &Progress::default(),
+            DEFAULT_GRACE,
+            Duration::seconds(due),
+            Duration::HOUR,
+        )
+    };
+    assert_eq!([-1, 0, 2, 90].map(delay), [60, 60, 2, 60].map(Duration::seconds));
+}
+
+#[test]
+fn older_processes_wait_for_their_turn() {
+    let due = OffsetDateTime::UNIX_EPOCH;
+    let lease = Lease {
+        token: Token::new("token".into()),
+        route: None,
+        renew_at: due,
+        expires: due,
+    };
+    let waits = [0, 1, 2].map(|rank| lease.clone().after_turns(rank).renew_at - due);
+    assert_eq!(waits, [0, 5, 10].map(Duration::seconds));
 }
