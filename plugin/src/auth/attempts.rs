@@ -70,8 +70,10 @@ struct Attempt {
     login: Option<LastLogin>,
     /// When the session was logged out or found revoked. The next login clears it.
     ended: Option<OffsetDateTime>,
-    /// When a process last tried to replace a credential that the cluster may have rejected.
+    /// When a process last tried to replace a credential that the cluster rejected.
     recovery: Option<OffsetDateTime>,
+    /// When a process last asked the cluster whether it rejects the credential.
+    probe: Option<OffsetDateTime>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -259,15 +261,27 @@ impl Attempts {
         Some(self.now - self.last().ended?)
     }
 
-    /// Whether this process may try to replace a rejected credential. One process a minute may, and none if that cannot be recorded.
+    /// Whether this process may ask the cluster if it rejects the credential.
+    pub fn claim_probe(&self) -> bool {
+        self.claim(Duration::seconds(10), |attempt| &mut attempt.probe)
+    }
+
+    /// Whether this process may try to replace a rejected credential.
     pub fn claim_recovery(&self) -> bool {
-        let is_due =
-            |at: Option<OffsetDateTime>| at.is_none_or(|at| (self.now - at).abs() >= Duration::MINUTE);
+        self.claim(Duration::MINUTE, |attempt| &mut attempt.recovery)
+    }
+
+    /// Succeeds for one process in each `interval`, and for none if that cannot be recorded.
+    fn claim(&self, interval: Duration, last_claim: fn(&mut Attempt) -> &mut Option<OffsetDateTime>) -> bool {
+        let is_due = |at: Option<OffsetDateTime>| at.is_none_or(|at| (self.now - at).abs() >= interval);
+        if !is_due(*last_claim(&mut self.last())) {
+            return false;
+        }
+
         // Check again under the lock, because concurrent commands are rejected together.
-        let mut previous = self.last().recovery;
-        is_due(previous)
-            && self.update(|attempt| previous = attempt.recovery.replace(self.now))
-            && is_due(previous)
+        let mut previous = None;
+        let is_recorded = self.update(|attempt| previous = last_claim(attempt).replace(self.now));
+        is_recorded && is_due(previous)
     }
 
     /// Clears the last failure and the rejected login.

@@ -47,6 +47,7 @@ pub enum ServerKind {
     Unknown,
 }
 
+#[derive(PartialEq, Eq)]
 pub struct ExecCredential {
     /// `None` with a bearer token.
     pub identity: Option<ClientIdentity>,
@@ -57,6 +58,7 @@ pub struct ExecCredential {
     pub expires: OffsetDateTime,
 }
 
+#[derive(Clone, PartialEq, Eq)]
 pub struct ClientIdentity {
     /// PEM, leaf first.
     pub certificate: String,
@@ -98,8 +100,7 @@ struct Input {
 struct Spec {
     #[serde(default)]
     interactive: bool,
-    // The cluster's TLS settings never affect how the plugin verifies the issuer. `insecure-skip-tls-verify` is ignored, and the CA is
-    // used only to distinguish servers, never as a trust anchor.
+    // The cluster's TLS settings never affect how the plugin verifies the issuer.
     cluster: Option<Cluster>,
 }
 
@@ -111,6 +112,7 @@ pub struct Cluster {
     /// The name in the server's certificate, if it differs from the URL's host.
     pub tls_server_name: Option<String>,
     pub proxy_url: Option<String>,
+    pub insecure_skip_tls_verify: Option<bool>,
     certificate_authority_data: Option<String>,
     /// The cluster's extension `client.authentication.k8s.io/exec`.
     pub config: Option<Value>,
@@ -147,7 +149,7 @@ impl ExecInfo {
         Some(sha256_base64url(ca.as_bytes()))
     }
 
-    /// The server's CA as PEM. It is used only to distinguish servers, never as a trust anchor.
+    /// The server's CA as PEM. It never verifies a request that carries the session.
     pub fn server_ca(&self) -> Option<String> {
         let ca = self.cluster.certificate_authority_data.as_ref()?;
         Some(String::from_utf8_lossy(&BASE64.decode(ca.as_bytes()).ok()?).into_owned())

@@ -71,12 +71,11 @@ impl Fleet<'_> {
         connection: &ConnectionArgs,
         task: impl Task<T>,
     ) -> Result<Results<T>, Error> {
-        let connect_and_run = async |context: &Context, services: Services<'_>, batch: &Batch| match context
-            .connect(services, batch)
-            .await
-        {
-            Ok(api) => task(&api).await.unwrap_or_else(Reply::from),
-            Err(reply) => reply,
+        let connect_and_run = async |context: &Context, services: Services<'_>, batch: &Batch| {
+            context
+                .run(services, batch, &task)
+                .await
+                .unwrap_or_else(|failure| failure)
         };
         self.run_task(selection, connection, connect_and_run)
     }

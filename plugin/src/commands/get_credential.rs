@@ -5,7 +5,7 @@
 
 pub mod invocation;
 mod recipient;
-mod recovery;
+pub mod recovery;
 mod refresh;
 mod stderr;
 
@@ -17,9 +17,6 @@ use crate::{
         background,
         cache::{self, Cached},
         context::AuthContext,
-        exchange,
-        login::{self, LoggedIn},
-        store,
     },
     break_glass::emergency::{self, Emergency},
     cli::GetCredentialArgs,
@@ -40,7 +37,6 @@ use crate::{
 };
 use invocation::{Invocation, Services};
 use recovery::replace_if_rejected;
-use refresh::Refreshed;
 
 /// Writes a credential to `out`.
 ///
@@ -92,55 +88,42 @@ pub fn get_credential(
     info.write(out, &credential).map_err(Error::Output)
 }
 
-/// Returns the credential from the first step that has one: an [`emergency`] session, the [`cache`], a [`refresh`] of the session, or a
-/// [`login`]. The last two [`exchange`] the session's ID token for a certificate, and [`store`] it.
+/// Returns the credential from the first step that has one: an [`emergency`] session, the
+/// [`cache`], a [`refresh`] of the session, or a login.
 ///
-/// Every kubectl command waits for this, so a cached credential is returned without threads or network access, except after a 401.
+/// Every kubectl command waits for this, so a cached credential is returned without threads or
+/// network access, unless the same process asks for it twice.
 fn run_steps(
     invocation: &Invocation,
     services: Services<'_>,
     caller: &Caller<'_>,
 ) -> Result<ExecCredential, Error> {
     let has_just_failed = || caller.was_reported(&invocation.entry());
+
     match emergency::credential(&invocation.emergency_request(services)) {
-        Emergency::Open(credential) => return Ok(credential),
+        Emergency::Open(emergency) => return Ok(emergency),
         Emergency::NotAccepted(warning) if !has_just_failed() => services.ui.say(&warning),
         Emergency::NotAccepted(_) | Emergency::None => {}
     }
 
-    let ctx = invocation.auth_context(services)?;
+    let mut ctx = invocation.auth_context(services)?;
     let cached = cache::load(&ctx);
     background::restart_if_needed(&ctx, &cached);
-    let fallback = match cached {
-        Cached::Fresh(credential) => {
-            let client_go = invocation.info.is_client_go.then(|| caller.id()).flatten();
-            return invocation.select(replace_if_rejected(&ctx, client_go, credential)?);
-        }
-        _ if has_just_failed() => return Err(Error::AlreadyReported),
-        cached => cached.valid(),
-    };
+    if let Cached::Fresh(cached) = cached {
+        return replace_if_rejected(invocation, &ctx, caller.id(), cached);
+    }
+
+    if has_just_failed() {
+        return Err(Error::AlreadyReported);
+    }
 
     // Shell completion must not start a login.
-    let ui = if is_completing() {
-        &Terminal::NON_INTERACTIVE
-    } else {
-        ctx.ui
-    };
-    let ctx = &AuthContext { ui, ..ctx };
-    let credential = block_on(async {
-        let need = match refresh::credential(ctx, fallback).await? {
-            Refreshed::Credential(credential) => return Ok(credential),
-            Refreshed::LoginNeeded(need) => need,
-        };
-        let login = match login::once(need).await? {
-            LoggedIn::Credential(credential) => return Ok(*credential),
-            LoggedIn::Session(login) => login,
-        };
-        let issued = exchange::credential(&login.ctx, &login.session).await;
-        let stored = issued.inspect(|credential| store::credential(ctx, credential));
-        login.finish(stored).await
-    })??;
-    invocation.select(credential)
+    if is_completing() {
+        ctx.ui = &Terminal::NON_INTERACTIVE;
+    }
+
+    let issued = block_on(refresh::renew_or_log_in(&ctx, cached.valid()))??;
+    invocation.select(issued)
 }
 
 /// Placeholder entry for errors that occur before the settings, and therefore the issuer, are known.

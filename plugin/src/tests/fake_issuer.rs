@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 /// A request that the fake server received.
 pub(crate) struct RecordedRequest {
     pub(crate) path: String,
+    pub(crate) authorization: Option<String>,
     pub(crate) proof: Value,
     pub(crate) body: Vec<u8>,
 }
@@ -96,6 +97,7 @@ fn read_request(stream: &mut impl std::io::Read) -> RecordedRequest {
         if bytes.len() - head_end - 4 == length {
             return RecordedRequest {
                 path: head.split(' ').nth(1).unwrap().into(),
+                authorization: header("authorization"),
                 proof: header("dpop").map_or(Value::Null, |proof| decode_claims(&proof)),
                 body: bytes.split_off(head_end + 4),
             };

@@ -7,6 +7,7 @@ use e2e::world::World;
 use serde_json::json;
 
 use crate::gateway::open_requests;
+use crate::gateway::renewal::allow_watches;
 
 static DIRS: TestDirs = TestDirs::new("credentials");
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -44,6 +45,28 @@ fn certificate_alone_authenticates_until_it_is_revoked() {
         user["extra"],
         "the session gets another certificate"
     );
+}
+
+/// kubectl runs the plugin twice for a manifest on standard input, as it does after a 401.
+#[test]
+fn piped_manifest_issues_no_certificate() {
+    let world = World::behind_gateway(&DIRS, "piped");
+    world.idp.set_user("piper", &json!({}));
+    allow_watches(&world.cluster, "piper");
+    let piper = world.machine_via_gateway("piper");
+    piper.whoami();
+
+    let manifest = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "piped"}});
+    let script = format!("echo '{manifest}' | kubectl apply -f -");
+    let stderr = piper
+        .run(piper.command("sh").args(["-c", &script]))
+        .expect_ok()
+        .stderr;
+    assert!(stderr.contains("checked whether the cluster rejects"), "{stderr}");
+
+    let records = world.issuer.audit().into_iter();
+    let issued = records.filter(|record| record["event"] == "certificate.issued");
+    assert_eq!(issued.count(), 1);
 }
 
 #[test]

@@ -3,13 +3,17 @@
 use std::{collections::HashMap, path::Path};
 
 use data_encoding::BASE64;
-use reqwest::header::{HeaderMap, HeaderValue};
+use reqwest::{
+    StatusCode,
+    header::{HeaderMap, HeaderValue},
+};
 use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::{
+    Task,
     api::{Api, Server},
-    receipt::Reply,
+    receipt::{Outcome, Reply},
     recognition::{is_gatepass, unwrapped_exec},
 };
 use crate::{
@@ -21,7 +25,10 @@ use crate::{
         kubeconfig::{same_url, server_url},
     },
     commands::{
-        get_credential::invocation::{Invocation, Services},
+        get_credential::{
+            invocation::{Invocation, Services},
+            recovery,
+        },
         setup::{
             fleet::ownership::labels,
             kubeconfig::{Kubeconfig, List},
@@ -269,7 +276,11 @@ fn impersonation_headers(user: &Value, connection: &ConnectionArgs) -> Option<He
 
 impl Context {
     pub fn invocation(&self) -> Option<&Invocation> {
-        Some(&self.target.as_ref().ok()?.invocation)
+        self.try_invocation().ok()
+    }
+
+    pub(super) fn try_invocation(&self) -> Result<&Invocation, &Error> {
+        Ok(&self.target.as_ref()?.invocation)
     }
 
     pub(super) fn issuer(&self) -> Option<&IssuerUrl> {
@@ -282,14 +293,45 @@ impl Context {
         Ok(self.issuer().map(|issuer| (issuer, target.server.endpoint())))
     }
 
-    /// Gets a credential and builds a client with it. On failure, returns the reply to record in the receipt for this cluster.
-    pub(super) async fn connect<T>(&self, services: Services<'_>, batch: &Batch) -> Result<Api, Reply<T>> {
+    /// Runs `task` with this context's credential, and after a 401 once more with a renewed one.
+    pub(super) async fn run<T>(
+        &self,
+        services: Services<'_>,
+        batch: &Batch,
+        task: &impl Task<T>,
+    ) -> Result<Reply<T>, Reply<T>> {
         let target = self.target.as_ref()?;
         let invocation = &target.invocation;
-        let credential = match &target.emergency_credential {
-            Some(credential) => credential,
-            None => &(invocation.credential(services, batch).await).map_err(|error| Reply::from(&error))?,
+        let run_with = async |credential: &ExecCredential| {
+            task(&Api::new(&target.server, credential, invocation.is_direct())?).await
         };
-        Ok(Api::new(&target.server, credential, invocation.is_direct())?)
+
+        // The login's credential never replaces an emergency session.
+        if let Some(emergency) = &target.emergency_credential {
+            return Ok(run_with(emergency).await?);
+        }
+
+        let credential = invocation.credential(services, batch).await;
+        let credential = credential.map_err(|error| Reply::from(&error))?;
+        let rejection = match run_with(&credential).await {
+            Err(error) if error.has_status(StatusCode::UNAUTHORIZED) => error,
+            result => return Ok(result?),
+        };
+
+        let ctx = invocation
+            .auth_context(services)
+            .map_err(|error| Reply::from(&error))?;
+        match recovery::renew_rejected(invocation, &ctx, &credential).await {
+            Ok(Some(renewed)) => Ok(run_with(&renewed).await?),
+            Ok(None) => Err(rejection.into()),
+            // Never `Outcome::LoginRequired`, which would open a browser.
+            Err(error) => {
+                let message = format!("{rejection}; the credential could not be renewed: {error}");
+                Err(Reply::failure(Outcome::Failed, message, error.hint().as_deref()))
+            }
+        }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -41,13 +41,11 @@ pub fn requests(command: &RequestsArgs, fleet: &Fleet<'_>, out: &mut impl Write)
 }
 
 async fn list_in_context(context: &Context, services: Services<'_>, batch: &Batch) -> Reply<Requests> {
-    let Some(invocation) = context.invocation() else {
-        return context
-            .connect(services, batch)
-            .await
-            .err()
-            .expect("a context without an invocation has an error");
+    let invocation = match context.try_invocation() {
+        Ok(invocation) => invocation,
+        Err(error) => return Reply::from(error),
     };
+
     let fetch = async { list::fetch(&invocation.auth_context(services)?, batch).await };
     match fetch.await {
         Ok(requests) => Reply::new(Outcome::Listed, Requests { requests }),

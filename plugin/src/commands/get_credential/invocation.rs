@@ -5,17 +5,13 @@ use std::ffi::OsString;
 use gatepass_api::kubeconfig::{EXTENSION, GATEWAY_VARIABLE};
 use serde_json::{Value, json};
 
-use super::{
-    recipient::Recipient,
-    refresh::{self, Refreshed},
-};
+use super::{recipient::Recipient, refresh};
 use crate::{
     auth::{
         batch::Batch,
         cache::{self, Cached},
         context::AuthContext,
         credential::Credential,
-        login,
     },
     break_glass::emergency::{self, CredentialRequest, Emergency},
     cli::{GetCredentialArgs, parse_get_credential},
@@ -178,9 +174,6 @@ impl Invocation {
     /// Gets a credential from the stored session, or else by a login.
     pub async fn refresh_or_log_in(&self, services: Services<'_>) -> Result<Credential, Error> {
         let ctx = &self.auth_context(services)?;
-        match refresh::credential(ctx, cache::load(ctx).valid()).await? {
-            Refreshed::Credential(credential) => Ok(credential),
-            Refreshed::LoginNeeded(need) => login::once(need).await?.credential().await,
-        }
+        refresh::renew_or_log_in(ctx, cache::load(ctx).valid()).await
     }
 }

@@ -1,6 +1,9 @@
-//! Replaces a cached credential that the cluster has rejected, because the local clock stood still during sleep or the keys were rotated.
+//! A fresh credential is renewed only after the plugin has seen the cluster reject it with a 401.
+//! That renewal never involves the user, and replaces only a login's own credential.
 //!
-//! client-go reports a 401 only by running the plugin again. That can also have other reasons, so recovery never involves the user.
+//! A cluster rejects one if its keys were rotated, or if the local clock stood still during sleep.
+
+mod probe;
 
 use std::{
     fs::File,
@@ -10,6 +13,7 @@ use std::{
 
 use aws_lc_rs::digest::{SHA256, digest};
 
+use super::invocation::Invocation;
 use crate::{
     auth::{
         cache,
@@ -18,49 +22,83 @@ use crate::{
         login::check_settings,
         renewal::replace,
     },
+    clients::exec_credential::ExecCredential,
     commands::lend::ancestor,
     error::{Error, with_hint},
     os::{files::open_regular, memory_dir::fallback_for, paths::create_private_dir, runtime::block_on},
-    store::lock::LockKind,
-    text::hints::login_command,
 };
 
-/// Returns `cached`, unless this client-go process has received it before and it can be renewed. Fails only if it was revoked.
+/// Returns the caller's parts of `cached`, or of its replacement if the cluster rejects it.
+///
+/// client-go reports a 401 only by running the plugin again. It also does so for a piped manifest
+/// and for a pod's own 401, so a repeated call is just a reason to [`probe`].
 pub(super) fn replace_if_rejected(
+    invocation: &Invocation,
     ctx: &AuthContext<'_>,
     caller: Option<String>,
     cached: Credential,
-) -> Result<Credential, Error> {
+) -> Result<ExecCredential, Error> {
     let has_received = |caller| is_repeated(ctx, &format!("{caller} {}", cached.credential_id));
-    // Renewing a forwarded credential could prompt the user at the SSH client.
-    let is_own = matches!(cached.origin(), Origin::Login(_));
-    if !(is_own && caller.is_some_and(has_received) && ctx.attempts().claim_recovery()) {
+    let may_be_rejected =
+        invocation.info.is_client_go && is_from_login(&cached) && caller.is_some_and(has_received);
+    let cached = invocation.select(cached)?;
+    if !may_be_rejected || !ctx.attempts().claim_probe() {
         return Ok(cached);
     }
-    let renewed = renew_silently(ctx);
-    // The renewal may have replaced or deleted the credential. After a concurrent logout, its result is not stored and must not be used.
-    let Some(current) = cache::load(ctx).valid() else {
-        return renewed.map(|()| cached);
-    };
-    if let Err(error) = renewed {
-        let problem = "the cluster may have rejected the credential, which could not be renewed";
-        ctx.say(&with_hint(format!("{problem}: {error}"), error.hint()));
+
+    let is_rejected = block_on(probe::is_rejected(ctx, &invocation.info, &cached)).unwrap_or(false);
+    if !is_rejected || !ctx.attempts().claim_recovery() {
+        return Ok(cached);
     }
-    Ok(current)
+
+    match block_on(renew_rejected(invocation, ctx, &cached))? {
+        Ok(renewed) => Ok(renewed.unwrap_or(cached)),
+        // The renewal deletes the credential of a revoked session.
+        Err(error) if ctx.credential().is_none() => Err(error),
+        Err(error) => {
+            let problem = "the cluster rejected the credential, which could not be renewed";
+            ctx.say(&with_hint(format!("{problem}: {error}"), error.hint()));
+            Ok(cached)
+        }
+    }
 }
 
-fn renew_silently(ctx: &AuthContext<'_>) -> Result<(), Error> {
+/// Replaces a credential that got a 401. Returns `None` unless a login's credential is cached.
+pub async fn renew_rejected(
+    invocation: &Invocation,
+    ctx: &AuthContext<'_>,
+    rejected: &ExecCredential,
+) -> Result<Option<ExecCredential>, Error> {
+    let load_cached = || {
+        let cached = cache::load(ctx).fresh().filter(is_from_login);
+        cached.map(|cached| invocation.select(cached)).transpose()
+    };
     ancestor::refuse_descendant()?;
+
+    // Another command, or another context of this one, may have replaced it already.
+    let lock = ctx.lock_credential().await?;
+    let cached = load_cached()?;
+    if cached.as_ref() != Some(rejected) {
+        return Ok(cached);
+    }
+
     let ctx = &ctx.pinned()?;
     check_settings(ctx, &ctx.pins)?;
-    // A hardware key may need a touch for each signature.
-    if ctx.settings.file.session_key.is_some() || ctx.session_attempts().since_session_ended().is_some() {
-        let login = login_command(ctx.issuer.as_str(), &ctx.settings.profile);
-        ctx.say(&format!("if the cluster rejects your credential, run: {login}"));
-    } else if let Some(lock) = ctx.locks().try_acquire(&ctx.credential_entry(), LockKind::Issue) {
-        block_on(replace(ctx, ctx.clock.now(), lock))??;
+    if ctx.settings.file.session_key.is_some() {
+        return Err(ctx.login_required("your hardware key may need a touch".into()));
     }
-    Ok(())
+    if ctx.session_attempts().since_session_ended().is_some() {
+        return Err(ctx.login_required("your session was logged out or revoked".into()));
+    }
+
+    // After a concurrent logout, the new credential is not stored and must not be used.
+    replace(ctx, ctx.clock.now(), lock).await?;
+    load_cached()
+}
+
+/// A job has no session, and renewing a forwarded credential could prompt at the SSH client.
+fn is_from_login(credential: &Credential) -> bool {
+    matches!(credential.origin(), Origin::Login(_))
 }
 
 /// Records a delivery, and returns whether it was recorded before.
@@ -87,4 +125,4 @@ fn is_repeated(ctx: &AuthContext<'_>, delivery: &str) -> bool {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -1,4 +1,4 @@
-//! Obtains a new credential without a login, or decides that the user must log in.
+//! Obtains a new credential from the session, or else by a login.
 
 use crate::{
     auth::{
@@ -14,22 +14,31 @@ use crate::{
 };
 
 #[must_use]
-pub(super) enum Refreshed<'a> {
+enum Refreshed<'a> {
     /// A new credential, or the cached one if the renewal failed.
     Credential(Credential),
     LoginNeeded(LoginNeed<'a>),
 }
 
-/// On first use, this also asks the user to trust the issuer. `fallback` is the cached credential, if it is still valid.
-pub(super) async fn credential<'a>(
-    ctx: &AuthContext<'a>,
+/// On first use, this also asks the user to trust the issuer. `fallback` is the cached credential,
+/// if it is still valid.
+pub(super) async fn renew_or_log_in(
+    ctx: &AuthContext<'_>,
     fallback: Option<Credential>,
-) -> Result<Refreshed<'a>, Error> {
+) -> Result<Credential, Error> {
+    match try_renew(ctx, fallback).await? {
+        Refreshed::Credential(renewed) => Ok(renewed),
+        Refreshed::LoginNeeded(need) => login::once(need).await?.credential().await,
+    }
+}
+
+async fn try_renew<'a>(ctx: &AuthContext<'a>, fallback: Option<Credential>) -> Result<Refreshed<'a>, Error> {
     // The earlier `refuse_descendant_fast` misses a parent `lend` process if `XDG_STATE_HOME` was not inherited, so run the full check.
     ancestor::refuse_descendant()?;
     if let Some(credential) = without_session(ctx, fallback.as_ref()).await? {
         return Ok(Refreshed::Credential(credential));
     }
+
     let ctx = login::ensure_trusted(ctx).await?;
     let started = ctx.clock.now();
     let issue_lock = ctx.locks().try_acquire(&ctx.credential_entry(), LockKind::Issue);
@@ -44,15 +53,18 @@ pub(super) async fn credential<'a>(
             return outcome.map(Refreshed::Credential);
         }
     }
+
     let old_fingerprint = login::stored_fingerprint(&ctx);
     let error = match renew(&ctx, issue_lock).await {
         Ok(credential) => return Ok(Refreshed::Credential(credential)),
         Err(error) => error,
     };
+
     // Do not start a login while the cached credential is still valid.
     if let Some(cached) = fall_back_to_cached(&ctx, &error) {
         return Ok(Refreshed::Credential(cached));
     }
+
     let reason = match error {
         // In CI, report the missing workload token, because a hint about the keyring or a browser would be misleading.
         Error::LoginRequired { .. } | Error::Store(_) if ctx.settings.in_ci && !ctx.ui.interactive() => {

@@ -1,0 +1,86 @@
+//! Asks the cluster whether it rejects a credential.
+
+use std::time::Duration;
+
+use reqwest::StatusCode;
+use tokio::{task::spawn_blocking, time::timeout};
+
+use crate::{
+    auth::context::AuthContext,
+    break_glass::probe::Endpoint,
+    clients::{
+        exec_credential::{ExecCredential, ExecInfo},
+        kubeconfig::server_url,
+    },
+    http::{self, Trust},
+};
+
+/// kubectl waits for the probe, which is usually needless.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Whether the server responds to a request for `/api` with a 401. A failure is no rejection.
+pub(super) async fn is_rejected(ctx: &AuthContext<'_>, info: &ExecInfo, credential: &ExecCredential) -> bool {
+    let request = async {
+        let server = match kubectl_server(info) {
+            Some(server) => server,
+            None => published_server(ctx).await?,
+        };
+        request_api(server, ctx.settings.proxy_ca.clone(), credential).await
+    };
+
+    let status = timeout(TIMEOUT, request).await.ok().flatten();
+    tracing::debug!(?status, "checked whether the cluster rejects the credential");
+    status == Some(StatusCode::UNAUTHORIZED)
+}
+
+/// The server that kubectl names, if it can be verified. The kubeconfig's CA is good enough for
+/// this request, because kubectl sends the same credential to the same server.
+fn kubectl_server(info: &ExecInfo) -> Option<Endpoint> {
+    let cluster = &info.cluster;
+    if cluster.insecure_skip_tls_verify == Some(true) {
+        return None;
+    }
+
+    Some(Endpoint::from_kubeconfig(
+        &server_url(cluster.server.as_ref()?)?,
+        info.server_ca(),
+        cluster.tls_server_name.as_deref(),
+        cluster.proxy_url.clone(),
+    ))
+}
+
+async fn published_server(ctx: &AuthContext<'_>) -> Option<Endpoint> {
+    let ctx = ctx.pinned().ok()?;
+    let (cluster, _) = ctx.client().ok()?.cluster().await.ok()?;
+    let server = cluster.api_server?;
+    Some(Endpoint::new(
+        &server.url,
+        server.certificate_authority.as_deref(),
+    ))
+}
+
+async fn request_api(
+    server: Endpoint,
+    proxy_ca: Option<String>,
+    credential: &ExecCredential,
+) -> Option<StatusCode> {
+    let identity = credential.identity.clone();
+    let build_client = move || {
+        let trust = Trust {
+            ca: server.ca.as_deref(),
+            proxy_ca: proxy_ca.as_deref(),
+        };
+        let identity = identity
+            .as_ref()
+            .map(|identity| (identity.certificate.as_str(), identity.key.as_str()));
+        http::client_with_identity(&server.url, server.route.as_ref(), trust, identity).ok()
+    };
+    // A tunnel's name is resolved by a blocking call, which the timeout could not interrupt.
+    let (client, base) = spawn_blocking(build_client).await.ok()??;
+
+    let mut request = client.get(format!("{base}/api"));
+    if let Some(token) = &credential.token {
+        request = request.bearer_auth(token);
+    }
+    Some(request.send().await.ok()?.status())
+}
