@@ -59,20 +59,37 @@ pub fn total_timeout(settings: &Settings) -> Duration {
 /// Tolerated clock skew between the issuer, the identity provider and this machine.
 const LEEWAY: time::Duration = time::Duration::seconds(30);
 
-/// The flows that [`FlowInput::tokens`] implements.
-const FLOWS: [Flow; 2] = [Flow::Browser, Flow::Device];
+/// A flow that the plugin implements. The protocol's [`Flow`] cannot be matched exhaustively.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SupportedFlow {
+    Browser,
+    Device,
+}
+
+impl SupportedFlow {
+    const ALL: [Self; 2] = [Self::Browser, Self::Device];
+
+    fn is_in(self, offered: &[Flow]) -> bool {
+        let flow = match self {
+            Self::Browser => Flow::Browser,
+            Self::Device => Flow::Device,
+        };
+        offered.contains(&flow)
+    }
+}
 
 /// Selects one of the flows that the issuer offers. Without a local browser the device flow is preferred, because typing a code
 /// is easier than pasting the redirect URL.
-fn choose_flow(ctx: &AuthContext<'_>, args: &LoginArgs, offered: &[Flow]) -> Option<Flow> {
-    let preference_order: &[Flow] = match args.flow {
-        Some(LoginFlow::Device) => &[Flow::Device],
-        Some(LoginFlow::Browser | LoginFlow::Paste) => &[Flow::Browser],
-        None if opens_browser(ctx, args) => &[Flow::Browser, Flow::Device],
-        None => &[Flow::Device, Flow::Browser],
+fn choose_flow(ctx: &AuthContext<'_>, args: &LoginArgs, offered: &[Flow]) -> Option<SupportedFlow> {
+    use SupportedFlow::{Browser, Device};
+
+    let preference_order: &[SupportedFlow] = match args.flow {
+        Some(LoginFlow::Device) => &[Device],
+        Some(LoginFlow::Browser | LoginFlow::Paste) => &[Browser],
+        None if opens_browser(ctx, args) => &[Browser, Device],
+        None => &[Device, Browser],
     };
-    let chosen = preference_order.iter().find(|flow| offered.contains(flow));
-    chosen.cloned()
+    preference_order.iter().copied().find(|flow| flow.is_in(offered))
 }
 
 fn opens_browser(ctx: &AuthContext<'_>, args: &LoginArgs) -> bool {
@@ -100,11 +117,11 @@ struct FlowInput<'a> {
 impl FlowInput<'_> {
     /// Obtains tokens that carry the nonce. The browser flow also returns the response to the browser's redirect, which is held back until
     /// the result of the login is known.
-    async fn tokens(&self, flow: &Flow) -> Result<(Tokens, Option<PendingResponse>), Error> {
-        if *flow == Flow::Device {
-            return Ok((device::get_tokens(self).await?, None));
+    async fn tokens(&self, flow: SupportedFlow) -> Result<(Tokens, Option<PendingResponse>), Error> {
+        match flow {
+            SupportedFlow::Browser => browser::get_tokens(self).await,
+            SupportedFlow::Device => Ok((device::get_tokens(self).await?, None)),
         }
-        browser::get_tokens(self).await
     }
 
     /// The start of the login prompt.
@@ -177,7 +194,7 @@ pub async fn log_in<'a>(
             stage: &stage,
             pending: Some(&pending),
         };
-        Ok((input.tokens(&flow).await?, commitment))
+        Ok((input.tokens(flow).await?, commitment))
     };
     let authenticated = authenticate.await;
     pending.clear();
@@ -378,12 +395,12 @@ mod tests {
     fn selects_requested_or_best_available_flow() {
         let both = [Flow::Browser, Flow::Device];
         for (requested_flow, has_browser, offered, expected) in [
-            (None, true, &both[..], Some(Flow::Browser)),
-            (None, false, &both, Some(Flow::Device)),
-            (None, false, &both[..1], Some(Flow::Browser)),
-            (None, true, &both[1..], Some(Flow::Device)),
-            (Some(LoginFlow::Paste), false, &both, Some(Flow::Browser)),
-            (Some(LoginFlow::Device), true, &both, Some(Flow::Device)),
+            (None, true, &both[..], Some(SupportedFlow::Browser)),
+            (None, false, &both, Some(SupportedFlow::Device)),
+            (None, false, &both[..1], Some(SupportedFlow::Browser)),
+            (None, true, &both[1..], Some(SupportedFlow::Device)),
+            (Some(LoginFlow::Paste), false, &both, Some(SupportedFlow::Browser)),
+            (Some(LoginFlow::Device), true, &both, Some(SupportedFlow::Device)),
             (Some(LoginFlow::Device), true, &both[..1], None),
             (None, true, &[], None),
         ] {

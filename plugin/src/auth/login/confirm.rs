@@ -2,9 +2,9 @@
 
 use std::{cell::Cell, collections::BTreeMap};
 
-use gatepass_api::{Flow, Token, asks_for_refresh_token};
+use gatepass_api::{Token, asks_for_refresh_token};
 
-use super::{FlowInput, browser, discover, lock_login, trust};
+use super::{FlowInput, SupportedFlow, browser, discover, lock_login, trust};
 use crate::{
     auth::{attempts::Stage, context::TrustedContext},
     cli::LoginArgs,
@@ -45,10 +45,10 @@ pub async fn confirm<T>(
         pending: None,
     };
     // Prefer the browser flow, because the device flow cannot send the required authorization parameters.
-    if idp.flows.contains(&Flow::Browser) {
-        flow = Flow::Browser;
+    if SupportedFlow::Browser.is_in(&idp.flows) {
+        flow = SupportedFlow::Browser;
     }
-    let login_result = input.tokens(&flow).await;
+    let login_result = input.tokens(flow).await;
     // Clear the record of the browser launch. This login only confirmed an action, so it must not stop clients such as k9s from opening a
     // browser when they need a login.
     ctx.attempts().forget_browser_opened();

@@ -24,7 +24,10 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<Tokens, Error> {
         let reason = "there is no terminal to show a device code on";
         return Err(input.context.login_required(reason.into()));
     }
-    let code = input.provider.device_code(input.nonce, input.idp).await?;
+
+    let authorization = input.provider.authorize_device(input.nonce, input.idp).await?;
+    let code = &authorization.code;
+
     // Some providers never report that the user declined, so the wait needs a timeout.
     let limit = code.expires_in().min(input.context.settings.login_timeout());
     let qr = code.verification_uri_complete();
@@ -39,7 +42,8 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<Tokens, Error> {
         qr.unwrap_or_default(),
         limit.as_secs(),
     ));
-    let polling = input.provider.poll_for_tokens(&code, input.nonce, input.idp);
+
+    let polling = input.provider.poll_for_tokens(&authorization, input.nonce, input.idp);
     let tokens = wait_with_countdown(limit, polling).await;
     Ok(tokens.map_err(|_| Error::LoginTimeout(limit.as_secs()))??)
 }

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use gatepass_api::{Binding, ClusterInfo, Flow, IdentityProvider, gateway::Discovery};
+use gatepass_api::{Binding, ClusterInfo, IdentityProvider, gateway::Discovery};
 use time::Duration;
 
-use super::{FLOWS, choose_flow};
+use super::{SupportedFlow, choose_flow};
 use crate::{
     auth::context::{AuthContext, TrustedContext},
     cli::LoginArgs,
@@ -104,7 +104,7 @@ fn apply_login_args(
 pub(super) async fn refresh_pins<'a>(
     ctx: &TrustedContext<'a>,
     args: &LoginArgs,
-) -> Result<(TrustedContext<'a>, IdentityProvider, Flow), Error> {
+) -> Result<(TrustedContext<'a>, IdentityProvider, SupportedFlow), Error> {
     let (mut discovery, offset) = ctx.client()?.discovery().await?;
     ctx.pins.identity_provider.correct_guessed_scopes(&mut discovery);
     let offered = trusted_issuers::check_pins(&ctx.pins, ctx.issuer, &discovery.cluster)?;
@@ -215,7 +215,7 @@ fn pins_from_discovery(
         )));
     }
     usable.retain(|offered| {
-        let has_supported_flow = FLOWS.iter().any(|flow| offered.flows.contains(flow));
+        let has_supported_flow = SupportedFlow::ALL.iter().any(|flow| flow.is_in(&offered.flows));
         has_supported_flow && offered.binding == Binding::Required
     });
     // If one provider has several clients, take the first: the issuer lists the preferred one first.

@@ -7,7 +7,7 @@ use gatepass_api::IdentityProvider;
 use gatepass_http::oauth::{self, Client, TokenResponse};
 use oauth2::{
     AsyncHttpClient, DeviceAuthorizationUrl, DeviceCodeErrorResponse, EndpointSet, HttpResponse,
-    RequestTokenError, StandardDeviceAuthorizationResponse as DeviceCode, http::StatusCode,
+    PkceCodeChallenge, PkceCodeVerifier, RequestTokenError, StandardDeviceAuthorizationResponse as DeviceCode, http::StatusCode,
 };
 use serde_json::Value;
 use url::Url;
@@ -18,12 +18,49 @@ use super::{
 };
 use crate::session::Tokens;
 
+/// A device authorization in progress.
+pub struct DeviceAuthorization {
+    pub code: DeviceCode,
+    /// `None` if the provider rejected PKCE.
+    verifier: Option<PkceCodeVerifier>,
+}
+
 impl Provider {
     /// Requests a code for the user to enter on another device. `requested` supplies the scopes.
-    pub async fn device_code(
+    ///
+    /// RFC 8628 does not define PKCE. Keycloak can require it, and other providers may reject it.
+    pub async fn authorize_device(
         &self,
         nonce: &str,
         requested: &IdentityProvider,
+    ) -> Result<DeviceAuthorization, OidcError> {
+        let transport = Transport::new(&self.idp, &self.http, "device authorization response");
+        let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
+        let mut verifier = Some(verifier);
+        let mut result = self.request_code(&transport, nonce, requested, Some(&challenge)).await;
+
+        // A gateway in front of the provider may reject unknown parameters without an OAuth error.
+        let is_rejected = result.as_ref().is_err_and(|error| {
+            error.kind == ErrorKind::Refused || matches!(transport.status.get(), 400 | 422)
+        });
+        if is_rejected {
+            verifier = None;
+            // If both fail, keep the first error: the second may only say that PKCE is missing.
+            result = self.request_code(&transport, nonce, requested, None).await.or(result);
+        }
+
+        // The user has not logged in yet, so a refusal concerns the scopes or the flow.
+        let code = result.map_err(|error| error.for_login(&requested.scopes, ErrorKind::Device))?;
+        self.check_verification_urls(&code)?;
+        Ok(DeviceAuthorization { code, verifier })
+    }
+
+    async fn request_code(
+        &self,
+        transport: &Transport<'_>,
+        nonce: &str,
+        requested: &IdentityProvider,
+        challenge: Option<&PkceCodeChallenge>,
     ) -> Result<DeviceCode, OidcError> {
         let endpoint = self.metadata.device_authorization_endpoint.clone();
         let endpoint = endpoint.and_then(|url| DeviceAuthorizationUrl::new(url).ok());
@@ -34,21 +71,27 @@ impl Provider {
                 "its discovery document has no valid device authorization endpoint",
             )
         })?;
+
         let client = self.client.clone().set_device_authorization_url(endpoint);
-        let transport = Transport::new(&self.idp, &self.http, "device authorization response");
-        let send = |request| async { transport.send(request).await.map(normalize) };
-        let code: DeviceCode = client
+        let mut request = client
             .exchange_device_code()
             .add_scopes(oauth::scopes(&requested.scopes))
-            // RFC 8628 does not define a nonce. Keycloak copies it into the ID token; most other providers ignore it.
-            .add_extra_param("nonce", nonce)
-            .request_async(&send)
-            .await
-            .map_err(|error| transport.classify_error(error))
-            // The user has not logged in yet, so a refusal concerns the scopes or the flow.
-            .map_err(|error| error.for_login(&requested.scopes, ErrorKind::Device))?;
-        // Accept only verification URLs on the provider's own host. A malicious provider could otherwise relay another provider's device
-        // code, and be logged in there as the user once the user approves it.
+            // RFC 8628 has no nonce. Keycloak copies it into the ID token; most others ignore it.
+            .add_extra_param("nonce", nonce);
+        if let Some(challenge) = challenge {
+            request = request
+                .add_extra_param("code_challenge", challenge.as_str())
+                .add_extra_param("code_challenge_method", challenge.method().as_str());
+        }
+
+        let send = |request| async { transport.send(request).await.map(normalize) };
+        let response = request.request_async(&send).await;
+        response.map_err(|error| transport.classify_error(error))
+    }
+
+    /// Accepts only URLs on the provider's own host. A malicious provider could otherwise relay
+    /// another provider's device code, and be logged in there as the user who approves it.
+    fn check_verification_urls(&self, code: &DeviceCode) -> Result<(), OidcError> {
         let provider_url = Url::parse(&self.idp.issuer).ok();
         let is_on_provider_host =
             |url: &Url| url.scheme() == "https" && url.host() == provider_url.as_ref().and_then(Url::host);
@@ -57,25 +100,23 @@ impl Provider {
         let complete_uri = code.verification_uri_complete();
         let is_complete_uri_valid = complete_uri
             .is_none_or(|url| Url::parse(url.secret()).is_ok_and(|url| is_on_provider_host(&url)));
-        match is_complete_uri_valid && is_on_provider_host(code.verification_uri().url()) {
-            true => Ok(code),
-            false => Err(OidcError::new(
-                &self.idp,
-                ErrorKind::Device,
-                "its verification URL is not an https URL on its own host",
-            )),
+        if is_complete_uri_valid && is_on_provider_host(code.verification_uri().url()) {
+            return Ok(());
         }
+
+        let problem = "its verification URL is not an https URL on its own host";
+        Err(OidcError::new(&self.idp, ErrorKind::Device, problem))
     }
 
     /// Polls until the user approves the login. The caller must apply a timeout.
     pub async fn poll_for_tokens(
         &self,
-        code: &DeviceCode,
+        authorization: &DeviceAuthorization,
         nonce: &str,
         requested: &IdentityProvider,
     ) -> Result<Tokens, OidcError> {
         let transport = Transport::new(&self.idp, &self.http, TOKEN_RESPONSE);
-        let response = poll(&self.client, code, &|request| transport.send(request)).await;
+        let response = poll(&self.client, authorization, &|request| transport.send(request)).await;
         let response = response.map_err(|error| transport.classify_error(error))?;
         self.validate_tokens(&response, nonce, requested.scopes.clone(), ErrorKind::Device)
     }
@@ -106,7 +147,7 @@ fn normalize(mut response: HttpResponse) -> HttpResponse {
 /// most other responses, so [`or_keep_polling`] hides transient failures from it.
 async fn poll<'c, C: AsyncHttpClient<'c>>(
     client: &'c Client<EndpointSet>,
-    code: &'c DeviceCode,
+    authorization: &'c DeviceAuthorization,
     http: &'c C,
 ) -> Result<TokenResponse, RequestTokenError<C::Error, DeviceCodeErrorResponse>> {
     // An interval of 0 would cause a busy loop.
@@ -115,8 +156,12 @@ async fn poll<'c, C: AsyncHttpClient<'c>>(
         let response = http.call(request);
         async { Ok::<_, C::Error>(or_keep_polling(response.await)) }
     };
-    client
-        .exchange_device_access_token(code)
+
+    let mut request = client.exchange_device_access_token(&authorization.code);
+    if let Some(verifier) = &authorization.verifier {
+        request = request.add_extra_param("code_verifier", verifier.secret());
+    }
+    request
         // Freeze oauth2's clock: the caller applies the timeout, and a change of the system time must not end the wait.
         .set_time_fn(|| DateTime::UNIX_EPOCH)
         .request_async(&http, sleep, None)
@@ -153,14 +198,14 @@ fn or_keep_polling<E>(response: Result<HttpResponse, E>) -> HttpResponse {
 
 #[cfg(test)]
 mod tests {
-    use std::{cell::RefCell, io};
+    use std::{cell::RefCell, collections::BTreeMap, io};
 
     use oauth2::{HttpRequest, http::Response};
     use serde_json::json;
     use tokio::time::Instant;
 
     use super::*;
-    use crate::clients::oidc::tests::{idp, provider};
+    use crate::{clients::oidc::tests::{idp, provider}, config::trusted_issuers::{PinnedIdp, tests::idp as requested_idp}, http::Trust, keys::sha256_base64url, tests::fake_issuer::{OWN_URL, fake_server}};
 
     const CONNECTION_ERROR: (u16, &str) = (0, "");
 
@@ -176,9 +221,9 @@ mod tests {
             let response = Response::builder().status(status).body(body.into());
             async move { response.map_err(io::Error::other) }
         };
-        let code = serde_json::from_value(code).unwrap();
+        let authorization = DeviceAuthorization { code: serde_json::from_value(code).unwrap(), verifier: None };
         let provider = provider(idp(), false);
-        let outcome = poll(&provider.client, &code, &http).await;
+        let outcome = poll(&provider.client, &authorization, &http).await;
         let outcome = outcome.map(drop).map_err(|error| format!("{error:?}"));
         (request_times.take(), outcome)
     }
@@ -202,6 +247,67 @@ mod tests {
             let code: DeviceCode = serde_json::from_slice(response.body()).unwrap();
             let seconds = (code.expires_in().as_secs(), code.interval().as_secs());
             assert_eq!(seconds, (600, interval), "{body}");
+        }
+    }
+
+    /// Runs the flow at a provider that sends `failures`, then a code, and then denies the login.
+    /// Returns the form of each request, and the final error.
+    async fn run_flow(failures: &[(u16, Value)]) -> (Vec<BTreeMap<String, String>>, String) {
+        let metadata = json!({
+            "issuer": OWN_URL, "authorization_endpoint": OWN_URL, "token_endpoint": OWN_URL,
+            "device_authorization_endpoint": OWN_URL,
+        });
+        let mut code = device_code_json();
+        code["verification_uri"] = OWN_URL.into();
+        let mut responses = vec![(200, metadata)];
+        responses.extend_from_slice(failures);
+        responses.extend([(200, code), (400, json!({"error": "access_denied"}))]);
+        let server = fake_server(responses);
+
+        let idp = PinnedIdp { issuer: server.url.clone(), ..idp() };
+        let requested = requested_idp(&server.url);
+        let flow = async {
+            let provider = Provider::discover(&idp, Trust::only(Some(&server.ca))).await?;
+            let authorization = provider.authorize_device("n", &requested).await?;
+            provider.poll_for_tokens(&authorization, "n", &requested).await
+        };
+        let error = flow.await.err().unwrap().to_string();
+
+        let requests = server.requests.try_iter().skip(1);
+        let forms = requests.map(|request| url::form_urlencoded::parse(&request.body).into_owned().collect());
+        (forms.collect(), error)
+    }
+
+    #[tokio::test]
+    async fn sends_pkce_challenge_and_verifier() {
+        let (forms, _) = run_flow(&[]).await;
+        assert_eq!(forms[0]["code_challenge_method"], "S256");
+        assert_eq!(forms[0]["code_challenge"], sha256_base64url(forms[1]["code_verifier"].as_bytes()));
+    }
+
+    #[tokio::test]
+    async fn retries_rejected_request_without_pkce() {
+        for rejection in [(401, json!({"error": "invalid_request"})), (400, json!("unknown parameter"))] {
+            let (forms, error) = run_flow(&[rejection]).await;
+            assert!(error.contains("access_denied"), "{error}");
+            assert_eq!(forms[1]["nonce"], "n");
+            assert!(!forms[1].contains_key("code_challenge") && !forms[2].contains_key("code_verifier"));
+        }
+    }
+
+    #[tokio::test]
+    async fn reports_first_error_if_retry_fails() {
+        let failures = ["invalid_scope", "invalid_request"].map(|code| (400, json!({"error": code})));
+        let (forms, error) = run_flow(&failures).await;
+        assert_eq!(forms.len(), 2);
+        assert!(error.contains("refused the scopes"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn outage_does_not_turn_off_pkce() {
+        for status in [429, 503] {
+            let (forms, _) = run_flow(&[(status, json!({"error": "busy"}))]).await;
+            assert_eq!(forms.len(), 1);
         }
     }
 
