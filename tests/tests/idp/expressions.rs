@@ -20,7 +20,7 @@ use crate::idp::pipelines::merge;
 static DIRS: TestDirs = TestDirs::new("expressions");
 
 /// Username expressions, based on the structured authentication documentation of Kubernetes, OpenShift, AKS and Talos.
-const USERNAMES: [&str; 18] = [
+const USERNAMES: [&str; 22] = [
     "claims.sub",
     "claims.username + ':external-user'",
     "'aks:jwt:github:' + claims.sub",
@@ -34,6 +34,10 @@ const USERNAMES: [&str; 18] = [
     "claims.sub.replace('ali', 'ala')",
     "claims.sub.matches('^[a-z]+$') ? claims.sub : 'other:' + claims.sub",
     "string(claims.id)",
+    "string(int(claims.id))",
+    "'%s:%s'.format([claims.email.find('^[^@]+'), claims.sub.split(':', 2)[0].replace('a', 'b', 1)])",
+    "'in:' + claims.groups.join('+')",
+    "'upn' in claims ? claims.?upn.value() : claims.sub",
     "claims.email_verified == true ? claims.email : claims.sub",
     "dyn(claims.amr).exists(a, a == 'mfa') ? 'strong:' + claims.sub : claims.sub",
     "claims.sub.upperAscii().trim()",
@@ -41,8 +45,11 @@ const USERNAMES: [&str; 18] = [
     "claims.hd == 'example.com' && claims.level >= 2 ? 'staff:' + claims.sub : 'guest:' + claims.sub",
 ];
 
-const GROUPS: [&str; 18] = [
+const GROUPS: [&str; 21] = [
     "claims.groups",
+    "type(claims.groups) == list ? claims.groups : [string(type(claims.groups) == string)]",
+    "[claims.groups, claims.amr].flatten().distinct().sort().slice(0, 2)",
+    "claims.resource_access.kube__dash__cluster.roles",
     "claims.roles.split(',').map(r, r)",
     "claims.roles.split(',').map(r, 'role:' + r.trim())",
     "claims.realm_access.roles",
@@ -63,12 +70,16 @@ const GROUPS: [&str; 18] = [
 ];
 
 /// Expressions for `claimValidationRules`.
-const RULES: [&str; 12] = [
+const RULES: [&str; 16] = [
     "claims.hd == 'example.com'",
     "claims.exp - claims.iat <= 86400",
     "claims.?email_verified.orValue(true) == true",
     "has(claims.email) && claims.email.endsWith('@example.com')",
     "claims.level > 1",
+    "bool(claims.email_verified) && double(claims.level) * 3.0 / 2.0 > 2.0 && int(claims.level) % 2 == 0",
+    "sets.contains(claims.groups, ['dev', 'ops'])",
+    "sets.equivalent(claims.groups, ['ops', 'dev'])",
+    "sets.intersects(claims.groups, ['dev', 'admins'])",
     "'mfa' in claims.amr",
     "dyn(claims.amr).all(a, a in ['mfa', 'pwd'])",
     "claims.tenant in ['one', 'two']",

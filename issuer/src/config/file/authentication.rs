@@ -14,7 +14,7 @@ use crate::config::values::{self, BoundedDuration, CLAIMS, CelExpression, USER};
 #[serde(deny_unknown_fields)]
 pub struct Authentication {
     /// The identity providers, in the format of `jwt` in the API server's AuthenticationConfiguration. `discoveryURL`, `egressSelectorType`
-    /// and CEL functions for times, URLs and sets are not supported. If the list is empty, no user can log in. With several providers, each
+    /// and CEL functions for times and URLs are not supported. If the list is empty, no user can log in. With several providers, each
     /// needs its own username and group prefixes, and one provider cannot issue names that begin with another's prefix.
     #[serde(default)]
     pub jwt: Vec<IdentityProvider>,

@@ -6,7 +6,9 @@
 
 mod case;
 mod compile;
+mod field_name;
 mod functions;
+mod lists;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -137,6 +139,8 @@ static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
     env.set_error_on_duplicate_map_keys(false);
     let result = env.add_extension(cel::extensions::strings);
     result
+        .and_then(|()| env.add_extension(cel::extensions::lists))
+        .and_then(|()| lists::register(&mut env))
         .and_then(|()| functions::register(&mut env))
         .expect("the function names are unique");
     Arc::new(env)

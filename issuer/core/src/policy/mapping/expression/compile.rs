@@ -6,24 +6,24 @@ use std::collections::BTreeSet;
 use cel::common::ast::{CallExpr, EntryExpr, Expr, IdedExpr, LiteralValue, operators as op};
 
 use super::functions::{self, compile_pattern};
-use super::{ENV, MAX_SOURCE_LEN};
+use super::{ENV, MAX_SOURCE_LEN, field_name, lists};
 
 /// The maximum nesting depth. Each level uses stack during evaluation.
 const MAX_DEPTH: usize = 64;
 
 /// The functions that behave as they do in the API server, grouped by number of arguments. A method's receiver is its first argument.
-const FUNCTIONS: [&[&str]; 3] = [
+const FUNCTIONS: [&[&str]; 4] = [
     &[
         op::LOGICAL_NOT,
         op::NEGATE,
         op::NOT_STRICTLY_FALSE,
-        "dyn",
-        "hasValue",
+        "bool","distinct","double","dyn","flatten",
+        "hasValue","int","join",
         "lowerAscii",
-        "size",
+        "size","sort",
         "string",
         "trim",
-        "upperAscii",
+        "type","upperAscii","value",
     ],
     &[
         op::LOGICAL_AND,
@@ -36,24 +36,28 @@ const FUNCTIONS: [&[&str]; 3] = [
         op::GREATER_EQUALS,
         op::IN,
         op::ADD,
-        op::SUBSTRACT,
+        op::SUBSTRACT,op::MULTIPLY,op::DIVIDE,op::MODULO,
         op::INDEX,
         op::OPT_INDEX,
         op::OPT_SELECT,
         "charAt",
         "contains",
         "endsWith",
-        "indexOf",
+        "find","format","indexOf","join",
         "lastIndexOf",
         "matches",
         "or",
         "orValue",
-        "split",
+        "sets.contains","sets.equivalent","sets.intersects","split",
         "startsWith",
         "substring",
     ],
-    &[op::CONDITIONAL, "replace", "substring"],
+    &[op::CONDITIONAL, "replace", "slice", "split", "substring"],
+    &["replace"],
 ];
+/// The names that the result of `type` can be compared with.
+const TYPES: [&str; 7] = ["bool", "double", "int", "list", "map", "null_type", "string"];
+const MEMBER_OPERATORS: [&str; 3] = [op::INDEX, op::OPT_INDEX, op::OPT_SELECT];
 /// These operators only test booleans or pass a value through, so their arguments are not charged to the evaluation's cost budget.
 const LOGIC_OPERATORS: [&str; 4] = [op::CONDITIONAL, op::LOGICAL_AND, op::LOGICAL_OR, op::LOGICAL_NOT];
 
@@ -74,14 +78,16 @@ pub enum CompileError {
     UnsupportedLiteral,
     #[error("unknown variable `{name}`; use `{variable}.NAME`, where NAME is a field")]
     UnknownVariable { name: String, variable: &'static str },
-    #[error("`{0}` contains `__`, which the API server treats as an escape sequence")]
+    #[error("`{0}` contains an escape sequence that is not supported here; use the form `['a.b']`")]
     EscapedName(String),
     #[error("the function `{name}` with {count} arguments (including a method's receiver) is not supported")]
     UnsupportedFunction { name: String, count: usize },
     #[error("`{name}` requires an optional value, such as `{variable}.?name`")]
     NotOptional { name: String, variable: &'static str },
-    #[error("the pattern of `matches` must be a string literal")]
+    #[error("the pattern of `matches` or `find` must be a string literal")]
     DynamicPattern,
+    #[error("`format` must be called on a string literal whose only placeholder is `%s`")]
+    UnsupportedFormat,
     #[error("{0}")]
     InvalidPattern(String),
     #[error("failed to start the parser thread: {0}")]
@@ -146,7 +152,7 @@ impl Rewriter {
             | Expr::Unspecified => {
                 return Err(CompileError::UnsupportedLiteral);
             }
-            Expr::Ident(name) if !self.locals.contains(&name) => {
+            Expr::Ident(name) if !self.locals.contains(&name) && !TYPES.contains(&name.as_str()) => {
                 let variable = self.variable;
                 return Err(CompileError::UnknownVariable { name, variable });
             }
@@ -198,16 +204,10 @@ impl Rewriter {
         operand: IdedExpr,
         key: IdedExpr,
     ) -> Result<Expr, CompileError> {
-        let name = match &key.expr {
-            Expr::Literal(LiteralValue::String(name)) => Some(name.inner().to_owned()),
-            _ => None,
-        };
-        // The API server reads `a__dot__b` as `a.b`.
-        if let Some(name) = name.as_ref().filter(|name| name.contains("__")) {
-            return Err(CompileError::EscapedName(name.clone()));
-        }
-        let is_variable = matches!(&operand.expr, Expr::Ident(name) if *name == self.variable && !self.locals.contains(name));
-        let operand = if is_variable {
+        let name = as_string_literal(&key).map(|name| self.field_name(&operand, name)).transpose()?;
+        let key = name.clone().map_or(key, string_literal);
+
+        let operand = if self.is_variable(&operand) {
             self.claims.extend(name.clone());
             operand
         } else {
@@ -224,7 +224,30 @@ impl Rewriter {
         Ok(call_expr(function, vec![operand, self.rewrite(key)?]))
     }
 
+    /// Resolves escape sequences. The API server does so only along a path from the variable, and
+    /// not in a map literal or in the element that a macro binds.
+    fn field_name(&self, operand: &IdedExpr, name: &str) -> Result<String, CompileError> {
+        match field_name::unescape(name) {
+            Some(unescaped) if unescaped == name || self.is_variable(path_root(operand)) => Ok(unescaped),
+            _ => Err(CompileError::EscapedName(name.to_owned())),
+        }
+    }
+
+    fn is_variable(&self, node: &IdedExpr) -> bool {
+        self.is_global(node, self.variable)
+    }
+
+    /// Whether the node is this identifier, and no macro has bound it.
+    fn is_global(&self, node: &IdedExpr, global: &str) -> bool {
+        matches!(&node.expr, Expr::Ident(name) if name == global && !self.locals.contains(name))
+    }
+
     fn rewrite_call(&mut self, mut call: CallExpr) -> Result<Expr, CompileError> {
+        // The parser reads `sets.contains(a, b)` as a method of a variable.
+        if call.target.take_if(|target| self.is_global(target, "sets")).is_some() {
+            call.func_name.insert_str(0, "sets.");
+        }
+
         let name = call.func_name.as_str();
         let count = call.args.len() + usize::from(call.target.is_some());
         let supported = count.checked_sub(1).and_then(|index| FUNCTIONS.get(index));
@@ -234,10 +257,16 @@ impl Rewriter {
                 count,
             });
         }
-        if [op::INDEX, op::OPT_INDEX, op::OPT_SELECT].contains(&name) {
+
+        if name == op::IN && as_string_literal(&call.args[0]).is_some() && self.is_variable(&call.args[1]) {
+            let variable = call.args.remove(1);
+            return self.rewrite_member(functions::HAS, variable, call.args.remove(0));
+        }
+        if MEMBER_OPERATORS.contains(&name) {
             let key = call.args.remove(1);
             return self.rewrite_member(name, call.args.remove(0), key);
         }
+
         // A call on an `@` variable was generated by a macro such as `map`. Its values were already charged to the cost budget.
         let is_generated = |arg: &IdedExpr| matches!(&arg.expr, Expr::Ident(name) if name.starts_with('@'));
         let is_free = LOGIC_OPERATORS.contains(&name) || call.args.iter().any(is_generated);
@@ -250,30 +279,85 @@ impl Rewriter {
         if let Some(target) = call.target.take() {
             call.target = Some(Box::new(charge_unless_free(self.rewrite(*target)?)));
         }
-        if ["hasValue", "or", "orValue"].contains(&name) && !call.target.as_deref().is_some_and(is_optional) {
+
+        if ["hasValue", "or", "orValue", "value"].contains(&name) && !call.target.as_deref().is_some_and(is_optional) {
             return Err(CompileError::NotOptional {
                 name: name.to_owned(),
                 variable: self.variable,
             });
         }
-        let function = match name {
-            op::ADD if !is_free => functions::ADD,
-            op::IN => functions::IN,
-            "replace" => functions::REPLACE,
-            "string" => functions::STRING,
-            "matches" => {
-                let Some(Expr::Literal(LiteralValue::String(regex))) = call.args.last().map(|arg| &arg.expr)
-                else {
-                    return Err(CompileError::DynamicPattern);
-                };
-                compile_pattern(regex).map_err(CompileError::InvalidPattern)?;
-                functions::MATCHES
-            }
-            _ => return Ok(Expr::Call(call)),
-        };
-        let target = call.target.map(|target| *target);
-        Ok(call_expr(function, target.into_iter().chain(call.args).collect()))
+
+        if is_free {
+            return Ok(Expr::Call(call));
+        }
+        adapt_call(call)
     }
+}
+
+/// Replaces or guards the crate's function if it differs from the API server's, or is expensive.
+fn adapt_call(mut call: CallExpr) -> Result<Expr, CompileError> {
+    let replacement = match call.func_name.as_str() {
+        op::ADD => functions::ADD,
+        op::IN => functions::IN,
+        "find" => check_pattern(&call).map(|()| functions::FIND)?,
+        "matches" => check_pattern(&call).map(|()| functions::MATCHES)?,
+        "join" if !call.args.is_empty() => lists::JOIN,
+        "replace" => functions::REPLACE,
+        "sets.contains" => lists::CONTAINS,
+        "sets.equivalent" => lists::EQUIVALENT,
+        "sets.intersects" => lists::INTERSECTS,
+        "string" => functions::STRING,
+        "double" | op::DIVIDE | op::MULTIPLY => {
+            let result = IdedExpr { id: 0, expr: Expr::Call(call) };
+            return Ok(call_expr(functions::FINITE, vec![result]));
+        }
+        "distinct" => {
+            call.target = call.target.map(|list| wrap(lists::SPEND_ON_PAIRS, *list).into());
+            return Ok(Expr::Call(call));
+        }
+        // The crate formats values other than strings differently.
+        "format" => {
+            let template = call.target.as_deref().and_then(as_string_literal);
+            if template.is_none_or(|template| template.replace("%s", "").contains('%')) {
+                return Err(CompileError::UnsupportedFormat);
+            }
+            call.args = vec![wrap(lists::ONLY_STRINGS, call.args.remove(0))];
+            return Ok(Expr::Call(call));
+        }
+        _ => return Ok(Expr::Call(call)),
+    };
+
+    let target = call.target.map(|target| *target);
+    Ok(call_expr(replacement, target.into_iter().chain(call.args).collect()))
+}
+
+fn check_pattern(call: &CallExpr) -> Result<(), CompileError> {
+    let pattern = call.args.last().and_then(as_string_literal);
+    let pattern = pattern.ok_or(CompileError::DynamicPattern)?;
+    compile_pattern(pattern).map(drop).map_err(CompileError::InvalidPattern)
+}
+
+/// The `a` of `a.b[0].?c`.
+fn path_root(mut node: &IdedExpr) -> &IdedExpr {
+    loop {
+        node = match &node.expr {
+            Expr::Select(select) => &select.operand,
+            Expr::Call(call) if MEMBER_OPERATORS.contains(&call.func_name.as_str()) => &call.args[0],
+            _ => return node,
+        };
+    }
+}
+
+fn as_string_literal(node: &IdedExpr) -> Option<&str> {
+    match &node.expr {
+        Expr::Literal(LiteralValue::String(text)) => Some(text.inner()),
+        _ => None,
+    }
+}
+
+/// Passes a subexpression's value through a function.
+fn wrap(function: &str, node: IdedExpr) -> IdedExpr {
+    IdedExpr { id: node.id, expr: call_expr(function, vec![node]) }
 }
 
 fn string_literal(text: String) -> IdedExpr {
@@ -295,10 +379,7 @@ fn call_expr(function: &str, args: Vec<IdedExpr>) -> Expr {
 fn charge_to_budget(node: IdedExpr) -> IdedExpr {
     match node.expr {
         Expr::Literal(_) => node,
-        _ => IdedExpr {
-            id: node.id,
-            expr: call_expr(functions::SPEND, vec![node]),
-        },
+        _ => wrap(functions::SPEND, node),
     }
 }
 

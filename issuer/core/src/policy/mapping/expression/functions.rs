@@ -1,8 +1,9 @@
 //! Replacements for the `cel` crate's functions that differ from the API server's, and the cost budget of an evaluation.
 
+use std::borrow::Cow;
 use std::cell::Cell;
 
-use cel::common::types::{CelBool, CelMapKey, CelOptional, CelString, DYN_TYPE, STRING_TYPE};
+use cel::common::types::{CelBool, CelDouble, CelInt, CelMapKey, CelOptional, CelString, DYN_TYPE, INT_TYPE, STRING_TYPE};
 use cel::common::value::{BuiltinRef, CowVal, Val};
 use cel::{DeclarationError, Env, ExecutionError, Value};
 use regex_lite::{Regex, RegexBuilder};
@@ -18,7 +19,11 @@ const MATCH_COST_PER_BYTE: usize = 100;
 /// The maximum size of a compiled pattern, in bytes.
 const MAX_PATTERN_SIZE: usize = 50_000;
 
+const CANNOT_IGNORE_CASE: &str = "case-insensitive matching is not supported for this pattern and non-ASCII text";
+
 pub(super) const ADD: &str = "@add";
+pub(super) const FIND: &str = "@find";
+pub(super) const FINITE: &str = "@finite";
 pub(super) const HAS: &str = "@has";
 pub(super) const IN: &str = "@is_in";
 pub(super) const MATCHES: &str = "@matches";
@@ -27,7 +32,7 @@ pub(super) const REPLACE: &str = "@replace";
 pub(super) const SPEND: &str = "@spend";
 pub(super) const STRING: &str = "@string";
 
-type Result<T> = std::result::Result<T, ExecutionError>;
+pub(super) type Result<T> = std::result::Result<T, ExecutionError>;
 
 /// Registers the replacement functions. Their names start with `@`, so an expression cannot call them directly.
 pub(super) fn register(env: &mut Env) -> std::result::Result<(), DeclarationError> {
@@ -37,6 +42,9 @@ pub(super) fn register(env: &mut Env) -> std::result::Result<(), DeclarationErro
     env.add_overload(IN, IN, vec![DYN_TYPE, DYN_TYPE], is_in)?;
     env.add_overload(HAS, HAS, vec![DYN_TYPE, STRING_TYPE], has)?;
     env.add_overload(OPTIONAL, OPTIONAL, vec![DYN_TYPE, STRING_TYPE], optional)?;
+    env.add_overload(FINITE, FINITE, vec![DYN_TYPE], finite)?;
+    env.add_overload(FIND, FIND, vec![STRING_TYPE, STRING_TYPE], find)?;
+    env.add_overload(REPLACE, "@replace_first", vec![STRING_TYPE, STRING_TYPE, STRING_TYPE, INT_TYPE], replace)?;
     env.add_overload(MATCHES, MATCHES, vec![STRING_TYPE, STRING_TYPE], matches)?;
     env.add_overload(
         REPLACE,
@@ -58,7 +66,7 @@ pub(super) fn within_budget<T>(evaluate: impl FnOnce() -> T) -> Option<T> {
     (REMAINING.get() > 0).then_some(value)
 }
 
-fn charge(cost: usize) -> Result<()> {
+pub(super) fn charge(cost: usize) -> Result<()> {
     REMAINING.set(REMAINING.get().saturating_sub(cost));
     match REMAINING.get() {
         0 => Err(error("the cost limit was exceeded")),
@@ -66,7 +74,7 @@ fn charge(cost: usize) -> Result<()> {
     }
 }
 
-fn error(problem: &str) -> ExecutionError {
+pub(super) fn error(problem: &str) -> ExecutionError {
     ExecutionError::function_error("expression", problem)
 }
 
@@ -91,6 +99,25 @@ fn charge_value(value: &dyn Val) -> Result<()> {
         BuiltinRef::Optional(optional) => optional.option().map_or(Ok(()), charge_value),
         _ => Ok(()),
     }
+}
+
+/// Charges for comparing `count` values with each element of `list`.
+pub(super) fn charge_comparisons(list: &dyn Val, count: usize) -> Result<()> {
+    let before = REMAINING.get();
+    charge_value(list)?;
+
+    // A comparison is much cheaper than a step of the interpreter.
+    let cost_of_search = (before - REMAINING.get()) / VALUE_COST;
+    charge(cost_of_search.saturating_mul(count))
+}
+
+/// Returns its argument, unless it is infinite or NaN, which Go parses and prints differently.
+fn finite<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
+    let number = args[0].downcast_ref::<CelDouble>();
+    if number.is_some_and(|number| !number.inner().is_finite()) {
+        return Err(error("the result is not a finite number"));
+    }
+    Ok(args.remove(0))
 }
 
 /// Looks up a member of a value. A lookup on a list is an error; on any other type, an unknown member is absent.
@@ -183,26 +210,44 @@ pub(super) fn compile_pattern(text: &str) -> std::result::Result<Regex, String> 
     regex.map_err(|error| format!("the pattern {text:?} is invalid: {error}"))
 }
 
-fn string_arg<'a>(arg: &'a CowVal<'_, '_>) -> &'a str {
+pub(super) fn string_arg<'a>(arg: &'a CowVal<'_, '_>) -> &'a str {
     arg.downcast_ref::<CelString>().map_or("", |text| text.inner())
 }
 
-/// `x.replace(from, to)`. The cost is charged before the replacement, because the result could be gigabytes long.
+/// `x.replace(from, to)`, with an optional count, which is unlimited if it is negative. The cost is
+/// charged first, because the result could be gigabytes long.
 fn replace<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
     let (input, from, to) = (string_arg(&args[0]), string_arg(&args[1]), string_arg(&args[2]));
     charge(input.len().saturating_mul(to.len()))?;
-    Ok(CowVal::owned(CelString::from(input.replace(from, to))))
+
+    let count = args.get(3).and_then(|count| count.downcast_ref::<CelInt>());
+    let count = count.and_then(|count| usize::try_from(*count.inner()).ok());
+    let replaced = input.replacen(from, to, count.unwrap_or(usize::MAX));
+    Ok(CowVal::owned(CelString::from(replaced)))
+}
+
+/// `x.find(pattern)`: the first match, or an empty string.
+fn find<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
+    let text = string_arg(&args[0]);
+    let (regex, folded) = prepare_search(text, string_arg(&args[1]))?;
+    if folded != text {
+        return Err(error(CANNOT_IGNORE_CASE));
+    }
+
+    let found = regex.find(text).map_or("", |found| found.as_str());
+    Ok(CowVal::owned(CelString::from(found.to_owned())))
 }
 
 fn matches<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
-    let (text, regex) = (string_arg(&args[0]), string_arg(&args[1]));
+    let (regex, text) = prepare_search(string_arg(&args[0]), string_arg(&args[1]))?;
+    Ok(CowVal::owned(CelBool::from(regex.is_match(&text))))
+}
+
+/// Charges for a search. Returns the pattern and the text, case-folded if necessary.
+fn prepare_search<'a>(text: &'a str, pattern: &'a str) -> Result<(Regex, Cow<'a, str>)> {
     charge(text.len().saturating_mul(MATCH_COST_PER_BYTE))?;
-    let (regex, text) = case::fold_like_go(regex, text).ok_or_else(|| {
-        error("case-insensitive matching is not supported for this pattern and non-ASCII text")
-    })?;
-    Ok(CowVal::owned(CelBool::from(
-        compile_pattern(&regex)
-            .map_err(|problem| error(&problem))?
-            .is_match(&text),
-    )))
+
+    let (pattern, text) = case::fold_like_go(pattern, text).ok_or_else(|| error(CANNOT_IGNORE_CASE))?;
+    let regex = compile_pattern(&pattern).map_err(|problem| error(&problem))?;
+    Ok((regex, text))
 }

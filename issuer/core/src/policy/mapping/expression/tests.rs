@@ -6,7 +6,7 @@ fn claims() -> Json {
     json!({
         "sub": "alice", "email": "alice@example.com", "email_verified": true, "groups": ["a", "b"], "roles": "dev, ops", "nothing": null,
         "realm_access": {"roles": ["dev"]}, "id": 1234567, "level": 3, "mixed": ["a", 7], "unicode": "Zoë",
-        "digit": "\u{663}", "exp": 1000, "iat": 100,
+        "digit": "\u{663}", "exp": 1000, "iat": 100, "a.io": {"b-c": "d"}, "tenant__c": "one",
     })
 }
 
@@ -70,6 +70,27 @@ fn evaluates_expressions_like_apiserver() {
         // The API server treats JSON numbers as floating-point.
         ("string(claims.level)", text("3")),
         ("string(claims.id)", text("1.234567e+06")),
+        ("string(int(claims.id))", text("1234567")),
+        ("int(claims.sub)", None),
+        ("double('1e999') > 1.0", None),
+        ("int(claims.level) * 4 / 2 % 4 == 2 && bool('true')", boolean(true)),
+        ("type(claims.sub) == string && type(claims.groups) == list", boolean(true)),
+        ("'sub' in claims && !('missing' in claims)", boolean(true)),
+        ("claims.a__dot__io.b__dash__c + claims.tenant__c", text("done")),
+        ("claims.?sub.value()", text("alice")),
+        ("sets.contains(claims.groups, ['a'])", boolean(true)),
+        ("sets.contains(claims.groups, ['a', 'c'])", boolean(false)),
+        ("sets.equivalent(claims.groups, ['b', 'a', 'a'])", boolean(true)),
+        ("sets.equivalent(claims.groups, ['a'])", boolean(false)),
+        ("sets.intersects(claims.mixed, [7])", boolean(true)),
+        ("sets.intersects(claims.groups, ['c'])", boolean(false)),
+        ("sets.intersects(claims.sub, ['alice'])", None),
+        ("claims.groups.join('-') + claims.groups.join()", text("a-bab")),
+        ("claims.mixed.join('-')", None),
+        ("[['c', 'a'], ['a', 'b']].flatten().distinct().sort().slice(1, 3)", list(&["b", "c"])),
+        ("'%s:%s'.format(['idp', claims.sub])", text("idp:alice")),
+        ("claims.email.find('^[^@]+') + claims.sub.find('x')", text("alice")),
+        ("'a:b:c'.split(':', 2)[1] + 'aaa'.replace('a', 'b', 2)", text("b:cbba")),
         ("string(0.00001)", text("1e-05")),
         ("claims.unicode.matches('^\\\\w+$')", boolean(false)),
         ("claims.digit.matches('^\\\\d$')", boolean(false)),
@@ -126,6 +147,13 @@ fn patterns_match_non_ascii_strings_as_in_go() {
 }
 
 #[test]
+fn fails_where_result_could_differ_from_go() {
+    for text in ["'%s'.format([claims.id])", "string(1.0 / 0.0)", "'ZOË'.find('(?i)ë')"] {
+        assert!(evaluate(text, &claims()).is_err(), "{text}");
+    }
+}
+
+#[test]
 fn rejects_incompatible_expressions() {
     use CompileError as E;
     let compile_error = |text: &str| Expression::new(text, "claims").unwrap_err();
@@ -141,8 +169,14 @@ fn rejects_incompatible_expressions() {
     for (text, expected) in [
         ("user.username", unknown_variable("user")),
         ("size(claims)", unknown_variable("claims")),
-        ("claims.a__dot__b", E::EscapedName("a__dot__b".into())),
-        ("claims.exp / 2", unsupported_function("_/_")),
+        ("claims.a__comma__b", E::EscapedName("a__comma__b".into())),
+        ("claims.list.map(m, m.a__dot__b)", E::EscapedName("a__dot__b".into())),
+        ("claims.sub in claims", unknown_variable("claims")),
+        ("'%d'.format([claims.id])", E::UnsupportedFormat),
+        ("claims.sub.format(['a'])", E::UnsupportedFormat),
+        ("claims.sub.find(claims.email)", E::DynamicPattern),
+        ("sets.union([], [])", unsupported_function("sets.union")),
+        ("claims.groups.sortBy(g, g)", unsupported_function("@sortByAssociatedKeys")),
         (
             "now()",
             E::UnsupportedFunction {
@@ -187,6 +221,10 @@ fn stops_expensive_expressions() {
         "claims.groups.exists(a, claims.groups.all(b, b != 'x') && false) || true",
         "claims.groups.map(g, claims.long + g)",
         "claims.long.replace('x', claims.long)",
+        "claims.long.replace('x', claims.long, -1)",
+        "claims.groups.join(claims.long)",
+        "(claims.groups + claims.groups).distinct()",
+        "sets.intersects(claims.groups + claims.groups, claims.groups)",
         "claims.groups.all(g, claims.all != {})",
         "[claims.?long].all(long, claims.groups.all(g, long != g))",
         "claims.groups.all(g, claims.long.matches('(x{9}){9}y') == false)",
