@@ -348,7 +348,7 @@ impl Provider {
         let checked = check_token_response(&self.idp, response, nonce);
         let id_token = checked
             .id_token
-            .ok_or_else(|| error(ErrorKind::Token, "the ID token is missing"))??;
+            .ok_or_else(|| error(ErrorKind::Token, "the ID token is missing; allow the `openid` scope for this client at the provider"))??;
         if !id_token.has_nonce {
             let problem = "the ID token lacks the nonce that the plugin sent, so the token is not bound to this machine's session key";
             return Err(error(missing_nonce_kind, problem));

@@ -35,10 +35,12 @@ pub enum Error {
     #[error("the identity provider's keys are currently unavailable")]
     KeysUnavailable,
     #[error(
-        "the token's `alg` must be RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, ES512 or EdDSA"
+        "the token's `alg` must be RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, ES512 or EdDSA, \
+         not HS256 or none; give this client an RSA or EC signing key at the identity provider"
     )]
     UnsupportedAlgorithm,
-    #[error("none of the identity provider's signing keys matches the token's `kid` and `alg`")]
+    #[error("none of the identity provider's signing keys matches the token's `kid` and `alg`; \
+         the key must be published, and an RSA key needs at least 2048 bits")]
     UnknownKey,
     #[error("the token's signature does not match the identity provider's signing key")]
     BadSignature,

@@ -9,6 +9,8 @@ use crate::encoding::strict_json;
 pub enum Error {
     #[error("it is not a JWT with three dot-separated parts")]
     Parts,
+    #[error("it is encrypted; turn off token encryption for this client at the identity provider")]
+    Encrypted,
     #[error("one of its parts is not unpadded base64url")]
     Base64,
     #[error("invalid header: {0}")]
@@ -51,6 +53,11 @@ pub(crate) struct UnverifiedJws<'a> {
 impl<'a> UnverifiedJws<'a> {
     /// Splits and decodes a JWS. The caller must limit the size of `text`.
     pub(crate) fn parse(text: &'a str) -> Result<Self, Error> {
+        // A compact JWE has five parts (RFC 7516 section 9).
+        if text.split('.').count() == 5 && !text.starts_with('.') {
+            return Err(Error::Encrypted);
+        }
+
         let (signing_input, signature) = text.rsplit_once('.').ok_or(Error::Parts)?;
         let (header, payload) = signing_input.split_once('.').ok_or(Error::Parts)?;
         if payload.contains('.') {

@@ -5,6 +5,7 @@ use std::error::Error;
 
 use gatepass_api::Flow;
 use gatepass_core::cluster::{BrowserAuth, JwtAuthenticator};
+use gatepass_core::token::id_token::{Algorithm, KeySetError};
 use gatepass_core::token::idp::Client;
 use reqwest::header::{CONTENT_TYPE, LOCATION};
 use serde_json::{Map, Value};
@@ -14,7 +15,7 @@ use url::form_urlencoded::{Serializer, byte_serialize};
 
 use super::CheckResult::{self, Failed, Passed, Warning};
 use super::{CheckOutcome, check_result};
-use crate::oidc::jwks::{Fetcher, supported_scopes};
+use crate::oidc::jwks::{FetchError, Fetcher, supported_scopes};
 
 /// The configuration key of the browser login.
 const WEB_KEY: &str = "web";
@@ -30,10 +31,9 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
     let fetched = async {
         let fetcher = Fetcher::new(&idp.issuer, idp.certificate_authority.as_deref())?;
         let metadata = fetcher.metadata().await?;
-        let keys = fetcher.keys(&metadata).await?;
-        Ok::<_, Box<dyn Error>>((metadata, keys, fetcher.client))
+        Ok::<_, Box<dyn Error>>((metadata, fetcher))
     };
-    let (metadata, keys, http) = match fetched.await {
+    let (metadata, fetcher) = match fetched.await {
         Ok(fetched) => fetched,
         Err(error) => {
             return vec![Failed(format!(
@@ -42,11 +42,8 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
             ))];
         }
     };
-    let keys_outcome = match keys.is_empty() {
-        true => Err("it publishes no signing key that the issuer can use".into()),
-        false => Ok("its metadata and signing keys can be read"),
-    };
-    let mut results = vec![check_result(name, keys_outcome)];
+
+    let mut results = vec![check_result(name, check_id_tokens(&idp.issuer, &metadata, &fetcher).await)];
     if authenticator.mapping.uses_unverified_email() {
         results.push(Failed(format!(
             "claim email: Entra ID does not verify email addresses, so all logins will be rejected. Set \
@@ -70,7 +67,7 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
             secret: client.public_secret.as_deref(),
             client,
             metadata: &metadata,
-            http: &http,
+            http: &fetcher.client,
         };
         results.push(check_result(
             format!("login with client ID {}", client.id),
@@ -87,6 +84,41 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
             .filter_map(|claim| check_claim(claim, supported_claims))
     }));
     results
+}
+
+/// Checks that the issuer could verify the provider's ID tokens.
+async fn check_id_tokens(issuer: &str, metadata: &Map<String, Value>, fetcher: &Fetcher) -> CheckOutcome {
+    const REMEDY: &str = "Give the client an RSA key of at least 2048 bits or an EC key at the provider \
+                          (in authentik: Signing Key)";
+
+    let advertised = |name: &str| -> Vec<&str> {
+        let values = metadata.get(name).and_then(Value::as_array);
+        values.into_iter().flatten().filter_map(Value::as_str).collect()
+    };
+
+    let algorithms = advertised("id_token_signing_alg_values_supported");
+    let has_supported_algorithm = algorithms.iter().any(|name| Algorithm::from_name(name).is_some());
+    if !algorithms.is_empty() && !has_supported_algorithm {
+        let names = algorithms.join(", ");
+        return Err(format!("it signs ID tokens only with {names:?}, which the issuer cannot verify. {REMEDY}").into());
+    }
+
+    // Other providers advertise encryption even if no client uses it.
+    let is_authentik = issuer.contains("/application/o/");
+    if is_authentik && !advertised("id_token_encryption_alg_values_supported").is_empty() {
+        return Err("it encrypts ID tokens. In authentik, clear the provider's Encryption Key".into());
+    }
+
+    match fetcher.keys(metadata).await {
+        Ok(keys) if !keys.is_empty() => Ok("its metadata and signing keys can be read"),
+        Ok(_) | Err(FetchError::Keys(KeySetError::NoKeys)) => {
+            Err(format!("it publishes no signing key that the issuer can use. {REMEDY}").into())
+        }
+        Err(error) => Err(format!(
+            "its metadata can be read, but not its signing keys: {error}. Check the `jwks_uri` that the \
+             provider publishes, and that the issuer can reach it"
+        ).into()),
+    }
 }
 
 /// Checks the browser login, which redirects to `redirect_uri`.

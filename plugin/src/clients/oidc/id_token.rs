@@ -18,6 +18,8 @@ use crate::{config::trusted_issuers::PinnedIdp, os::clock::from_unix, session::I
 pub(super) enum IdTokenError {
     #[error("the ID token is not a signed JWT")]
     NotJwt,
+    #[error("the ID token is encrypted; turn off ID token encryption for this client at the provider")]
+    Encrypted,
     #[error("the ID token is malformed: {0}")]
     Malformed(#[from] serde_json::Error),
     #[error("the identity provider's URL is invalid: {0}")]
@@ -57,9 +59,12 @@ pub(super) fn check(idp: &PinnedIdp, token: &Token, nonce: &str) -> Result<IdTok
 /// A copy of the token with only the claims that the plugin uses. `openidconnect` parses every standard claim strictly, so a malformed
 /// `updated_at` or `address` would otherwise prevent the login.
 fn without_unused_claims(token: &Token) -> Result<CoreIdToken, IdTokenError> {
-    let [header, payload, signature] = token.expose().split('.').collect::<Vec<_>>()[..] else {
-        return Err(IdTokenError::NotJwt);
+    let (header, payload, signature) = match token.expose().split('.').collect::<Vec<_>>()[..] {
+        [header, payload, signature] => (header, payload, signature),
+        [_header, _key, _iv, _ciphertext, _tag] => return Err(IdTokenError::Encrypted),
+        _ => return Err(IdTokenError::NotJwt),
     };
+
     let payload = BASE64URL_NOPAD.decode(payload.as_bytes());
     let mut claims: Map<String, Value> = serde_json::from_slice(&payload.map_err(|_| IdTokenError::NotJwt)?)?;
     claims.retain(|name, value| match name.as_str() {

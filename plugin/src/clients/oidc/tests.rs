@@ -256,3 +256,18 @@ async fn does_not_revoke_over_plain_http() {
     .await;
     assert_eq!(result.err().map(|error| error.kind), Some(ErrorKind::Metadata));
 }
+
+#[test]
+fn says_why_id_token_is_unusable() {
+    for (id_token, expected) in [
+        ("e30.a2V5.aXY.dGV4dA.dGFn", "turn off ID token encryption"),
+        ("e30..aXY.dGV4dA.dGFn", "turn off ID token encryption"),
+        ("opaque", "not a signed JWT"),
+        ("", "allow the `openid` scope"),
+    ] {
+        let response = serde_json::from_value(json!({"access_token": "a", "id_token": id_token})).unwrap();
+        let result = provider(idp(), false).validate_tokens(&response, "n", Vec::new(), ErrorKind::Token);
+        let error = result.err().unwrap().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}

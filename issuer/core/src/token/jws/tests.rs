@@ -31,6 +31,7 @@ fn parses_compact_jws() {
 fn reports_each_jws_error() {
     let valid_jws = jws(r#"{"alg":"x"}"#, "{}");
     assert_eq!(parse_error(&valid_jws), None);
+    assert_eq!(parse_error("e30..aXY.dGV4dA.dGFn"), Some(Error::Encrypted));
     for text in ["", "a", "a.b", "e30.e30.e30.e30", "...."] {
         assert_eq!(parse_error(text), Some(Error::Parts), "{text}");
     }
