@@ -71,7 +71,9 @@ fn partitioned_replica_does_not_delay_revocation() {
         "the connected replica denies at once: {response:?}"
     );
     assert!(
-        response.message.ends_with("access was revoked: stolen"),
+        response
+            .message
+            .ends_with("access was revoked: stolen; log in again: kubectl gatepass login"),
         "{response:?}"
     );
     request_credential(&world.issuer.direct_url())
@@ -107,7 +109,9 @@ fn partitioned_replica_does_not_delay_revocation() {
     for cluster in [&best_effort_api, &strict_api] {
         let (_, response) = alice.for_cluster(cluster).wait_for_status(403, reconnected_at);
         assert!(
-            response.message.ends_with("access was revoked: stolen"),
+            response
+                .message
+                .ends_with("access was revoked: stolen; log in again: kubectl gatepass login"),
             "{response:?}"
         );
         assert_eq!(renewed.for_cluster(cluster).list_pods().status, 403);

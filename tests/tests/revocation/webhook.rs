@@ -40,7 +40,9 @@ fn issuer_outage_blocks_users_only_in_strict_mode() {
     best_effort_api.revoke("bob", &spec);
     let (_, response) = bob.wait_for_status(403, Instant::now());
     assert!(
-        response.message.ends_with("Gatepass: access was revoked"),
+        response
+            .message
+            .ends_with("Gatepass: access was revoked; log in again: kubectl gatepass login"),
         "{response:?}"
     );
 
@@ -176,7 +178,8 @@ fn revoke_works_for_each_target_kind() {
             .expect_ok();
         let (latency, response) = alice.wait_for_status(403, Instant::now());
         max_latency = max_latency.max(latency);
-        let expected = format!("Gatepass: access was revoked: {reason}");
+        let expected =
+            format!("Gatepass: access was revoked: {reason}; log in again: kubectl gatepass login");
         assert!(
             response.message.ends_with(&expected),
             "{target_flags:?}: {response:?}"
@@ -310,7 +313,9 @@ fn logout_revokes_stolen_certificates() {
     let (latency, response) = attacker.wait_for_status(403, Instant::now());
     assert_no_long_delay("the first denial", latency);
     assert!(
-        response.message.ends_with("access was revoked: logged out"),
+        response
+            .message
+            .ends_with("access was revoked: logged out; log in again: kubectl gatepass login"),
         "{response:?}"
     );
     assert!(logout.stderr.contains(&world.issuer.url), "{}", logout.stderr);

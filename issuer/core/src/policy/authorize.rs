@@ -76,6 +76,8 @@ pub enum DenyReason {
         /// The kind of the revocation's target.
         target: &'static str,
         reason: Option<String>,
+        /// Whether `kubectl gatepass login` would restore access.
+        suggests_login: bool,
     },
 }
 
@@ -91,11 +93,19 @@ impl fmt::Display for DenyReason {
             Self::TooLong => {
                 f.write_str("this request is too large to authorize; use shorter label or field selectors")
             }
-            Self::Revoked { reason: None, .. } => f.write_str(REVOKED_MESSAGE),
             Self::Revoked {
-                reason: Some(reason), ..
+                reason,
+                suggests_login,
+                ..
             } => {
-                write!(f, "{REVOKED_MESSAGE}: {}", sanitize(reason, MAX_REASON_BYTES))
+                f.write_str(REVOKED_MESSAGE)?;
+                if let Some(reason) = reason {
+                    write!(f, ": {}", sanitize(reason, MAX_REASON_BYTES))?;
+                }
+                if *suggests_login {
+                    f.write_str("; log in again: kubectl gatepass login")?;
+                }
+                Ok(())
             }
         }
     }
@@ -160,6 +170,13 @@ pub fn decide<'a>(
         }
         Origin::BreakGlass | Origin::Foreign => None,
     };
+    let principal = Principal {
+        user: user_info.user,
+        uid: user_info.uid,
+        groups: &user_info.groups,
+        login,
+    };
+
     let credential_denial = user_info
         .credential_ids
         .iter()
@@ -169,22 +186,24 @@ pub fn decide<'a>(
         if origin == Origin::BreakGlass {
             return None;
         }
-        let principal = Principal {
-            user: user_info.user,
-            uid: user_info.uid,
-            groups: &user_info.groups,
-            login,
-        };
         let is_trusted = |provider: &str| providers.clone().any(|trusted| trusted == provider);
         view.denies_at_providers(&principal, is_trusted, now)
     });
+
     match denial {
         Some(denial) => Decision::Deny(DenyReason::Revoked {
             target: denial.kind,
             reason: denial.reason,
+            suggests_login: login.is_some() && allows_new_login(view, &principal, now),
         }),
         None => Decision::NoOpinion,
     }
+}
+
+/// Whether a new login can restore this principal's access, because nothing blocks it.
+pub(crate) fn allows_new_login(view: &RevocationView, principal: &Principal<'_>, now: Timestamp) -> bool {
+    let denial = view.denies_issuance(principal, now);
+    denial.is_none_or(|denial| denial.login_after.is_some())
 }
 
 #[cfg(test)]

@@ -39,8 +39,10 @@ pub enum Error {
          not HS256 or none; give this client an RSA or EC signing key at the identity provider"
     )]
     UnsupportedAlgorithm,
-    #[error("none of the identity provider's signing keys matches the token's `kid` and `alg`; \
-         the key must be published, and an RSA key needs at least 2048 bits")]
+    #[error(
+        "none of the identity provider's signing keys matches the token's `kid` and `alg`; \
+         the key must be published, and an RSA key needs at least 2048 bits"
+    )]
     UnknownKey,
     #[error("the token's signature does not match the identity provider's signing key")]
     BadSignature,

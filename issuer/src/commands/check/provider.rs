@@ -43,7 +43,10 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
         }
     };
 
-    let mut results = vec![check_result(name, check_id_tokens(&idp.issuer, &metadata, &fetcher).await)];
+    let mut results = vec![check_result(
+        name,
+        check_id_tokens(&idp.issuer, &metadata, &fetcher).await,
+    )];
     if authenticator.mapping.uses_unverified_email() {
         results.push(Failed(format!(
             "claim email: Entra ID does not verify email addresses, so all logins will be rejected. Set \
@@ -100,7 +103,10 @@ async fn check_id_tokens(issuer: &str, metadata: &Map<String, Value>, fetcher: &
     let has_supported_algorithm = algorithms.iter().any(|name| Algorithm::from_name(name).is_some());
     if !algorithms.is_empty() && !has_supported_algorithm {
         let names = algorithms.join(", ");
-        return Err(format!("it signs ID tokens only with {names:?}, which the issuer cannot verify. {REMEDY}").into());
+        return Err(format!(
+            "it signs ID tokens only with {names:?}, which the issuer cannot verify. {REMEDY}"
+        )
+        .into());
     }
 
     // Other providers advertise encryption even if no client uses it.
@@ -117,7 +123,8 @@ async fn check_id_tokens(issuer: &str, metadata: &Map<String, Value>, fetcher: &
         Err(error) => Err(format!(
             "its metadata can be read, but not its signing keys: {error}. Check the `jwks_uri` that the \
              provider publishes, and that the issuer can reach it"
-        ).into()),
+        )
+        .into()),
     }
 }
 

@@ -264,6 +264,7 @@ async fn records_input_without_terminal_until_revoked() {
     shell.server_sends(Channel::Stderr, b"not found\n").await;
     let revoked = AccessDenied::Revoked {
         reason: DenyReason::Revoked {
+            suggests_login: false,
             target: "user",
             reason: Some("stolen".into()),
         },

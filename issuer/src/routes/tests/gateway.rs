@@ -375,7 +375,10 @@ async fn denies_when_revoked_or_cache_is_stale() {
     let (status, body) = fixture.list_pods(&[]).await;
     assert_eq!(
         (status, &body["message"]),
-        (401, &json!("Gatepass: access was revoked: team closed"))
+        (
+            401,
+            &json!("Gatepass: access was revoked: team closed; log in again: kubectl gatepass login")
+        )
     );
     fixture
         .issuer

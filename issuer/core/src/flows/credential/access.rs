@@ -7,7 +7,7 @@ use gatepass_api::gateway::MESSAGE_PREFIX;
 
 use super::{BreakGlassError, CredentialError, GatewayCredential, Login, Origin, Proof};
 use crate::cluster::Cluster;
-use crate::policy::authorize::DenyReason;
+use crate::policy::authorize::{DenyReason, allows_new_login};
 use crate::policy::revocation::{Denial, LoginSession, Principal, RevocationCache, RevocationView};
 use crate::timestamp::Timestamp;
 
@@ -170,7 +170,11 @@ impl GatewayCredential {
         now: Timestamp,
     ) -> Result<(), AccessDenied> {
         let revoked = |Denial { kind, reason }, is_replaceable| AccessDenied::Revoked {
-            reason: DenyReason::Revoked { target: kind, reason },
+            reason: DenyReason::Revoked {
+                target: kind,
+                reason,
+                suggests_login: is_replaceable && !matches!(self.proof, Proof::Cookie),
+            },
             is_replaceable,
         };
         let mut ids = std::iter::once(&self.credential_id).chain(&self.alternate_id);
@@ -196,8 +200,7 @@ impl GatewayCredential {
         // A scoped credential is also denied if the login session that it came from is revoked.
         let denial = denial.or_else(|| view.denies(&principal(&login.scope.as_ref()?.session), now));
         let Some(denial) = denial else { return Ok(()) };
-        let issuance = view.denies_issuance(&principal(&login.session), now);
-        let may_log_in = issuance.is_none_or(|denial| denial.login_after.is_some());
+        let may_log_in = allows_new_login(view, &principal(&login.session), now);
         // The client of a scoped credential does not run the plugin.
         Err(revoked(denial, may_log_in && login.scope.is_none()))
     }

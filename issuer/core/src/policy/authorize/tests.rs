@@ -50,9 +50,10 @@ fn decision(user: &str, groups: &[&str], view: &RevocationView, now: Timestamp) 
     decide(&user_info, "c1", &keys(), [PROVIDER].into_iter(), view, now)
 }
 
-fn denied_as_revoked(target: &'static str) -> Decision {
+fn denied_as_revoked(target: &'static str, suggests_login: bool) -> Decision {
     Decision::Deny(DenyReason::Revoked {
         target,
+        suggests_login,
         reason: Some("stolen".into()),
     })
 }
@@ -138,7 +139,7 @@ fn denies_revoked_user_with_reason() {
         let kind = target.kind();
         assert_eq!(
             decision("alice", &groups, &view_revoking(&[target]), NOW),
-            denied_as_revoked(kind)
+            denied_as_revoked(kind, true)
         );
     }
     // Revocations also apply to credentials that Gatepass did not issue.
@@ -148,7 +149,30 @@ fn denies_revoked_user_with_reason() {
         &view_revoking(&[Target::Group("dev".into())]),
         NOW.add_seconds(9999),
     );
-    assert_eq!(foreign_decision, denied_as_revoked("group"));
+    assert_eq!(foreign_decision, denied_as_revoked("group", false));
+}
+
+#[test]
+fn suggests_login_unless_blocked() {
+    for (block_issuance, hint) in [(false, "; log in again: kubectl gatepass login"), (true, "")] {
+        let spec = RevocationSpec {
+            target: Target::Group("sre".into()),
+            logged_in_before: None,
+            block_issuance,
+            reason: Some("stolen".into()),
+            expires_at: None,
+        };
+        let mut view = view_revoking(&[Target::User("alice".into())]);
+        view.insert("group", &ValidRevocation::new(&spec, Some(NOW)).unwrap());
+
+        let Decision::Deny(reason) = decision("alice", &["dev", "sre", &marker()], &view, NOW) else {
+            panic!("the user is revoked");
+        };
+        assert_eq!(
+            reason.to_string(),
+            format!("Gatepass: access was revoked: stolen{hint}")
+        );
+    }
 }
 
 #[test]
@@ -162,7 +186,7 @@ fn only_credential_id_revokes_break_glass() {
     let credential_revoked = view_revoking(&[Target::CredentialId(CREDENTIAL_ID.into())]);
     assert_eq!(
         decision("break-glass:alice", &groups, &credential_revoked, NOW),
-        denied_as_revoked("credentialId")
+        denied_as_revoked("credentialId", false)
     );
 }
 

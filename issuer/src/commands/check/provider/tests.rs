@@ -140,11 +140,20 @@ async fn says_why_id_tokens_cannot_be_verified() {
         (json!(["HS256"]), 200, "{}", r#"only with "HS256""#),
         (json!(["none"]), 200, "{}", r#"only with "none""#),
         (json!(["HS256", "RS256"]), 200, "{}", "no signing key"),
-        (json!(null), 200, r#"{"keys": [{"kty": "oct"}]}"#, "no signing key"),
+        (
+            json!(null),
+            200,
+            r#"{"keys": [{"kty": "oct"}]}"#,
+            "no signing key",
+        ),
         (json!(["RS256"]), 404, "", "`jwks_uri`"),
     ] {
         provider.respond_with("/jwks", status, None, keys);
-        let report = run_check(&provider, json!({"id_token_signing_alg_values_supported": algorithms})).await;
+        let report = run_check(
+            &provider,
+            json!({"id_token_signing_alg_values_supported": algorithms}),
+        )
+        .await;
         let line = report.lines().next().unwrap();
         assert!(line.starts_with("FAILED") && line.contains(expected), "{line}");
         assert!(!line.contains("idp.ca"), "{line}");
@@ -157,7 +166,10 @@ async fn advertised_encryption_fails_only_at_authentik() {
     let issuer = provider.idp.issuer();
     let fetcher = Fetcher::new(issuer, Some(&provider.ca)).unwrap();
     let mut metadata = fetcher.metadata().await.unwrap();
-    metadata.insert("id_token_encryption_alg_values_supported".into(), json!(["RSA-OAEP-256"]));
+    metadata.insert(
+        "id_token_encryption_alg_values_supported".into(),
+        json!(["RSA-OAEP-256"]),
+    );
 
     check_id_tokens(issuer, &metadata, &fetcher).await.unwrap();
     let at_authentik = check_id_tokens(&format!("{issuer}/application/o/k8s/"), &metadata, &fetcher).await;

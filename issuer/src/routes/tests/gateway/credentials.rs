@@ -390,7 +390,8 @@ async fn revocation_is_401_only_if_the_plugin_can_replace_the_credential() {
             )
             .await;
         assert_eq!(response.status(), status);
-        let expected_warning = r#"299 - "Gatepass: access was revoked: \"stolen\"\\u{a}""#;
+        let expected_warning =
+            r#"299 - "Gatepass: access was revoked: \"stolen\"\\u{a}; log in again: kubectl gatepass login""#;
         let actual_warning = response
             .headers()
             .get("warning")

@@ -96,7 +96,10 @@ async fn reports_user_activity() {
     let activity = fixture.gateway.activity();
     assert_eq!(
         (activity.sessions.len(), &*activity.refused[0].why),
-        (0, "access was revoked: team closed")
+        (
+            0,
+            "access was revoked: team closed; log in again: kubectl gatepass login"
+        )
     );
 }
 

@@ -17,13 +17,22 @@ const FUNCTIONS: [&[&str]; 4] = [
         op::LOGICAL_NOT,
         op::NEGATE,
         op::NOT_STRICTLY_FALSE,
-        "bool","distinct","double","dyn","flatten",
-        "hasValue","int","join",
+        "bool",
+        "distinct",
+        "double",
+        "dyn",
+        "flatten",
+        "hasValue",
+        "int",
+        "join",
         "lowerAscii",
-        "size","sort",
+        "size",
+        "sort",
         "string",
         "trim",
-        "type","upperAscii","value",
+        "type",
+        "upperAscii",
+        "value",
     ],
     &[
         op::LOGICAL_AND,
@@ -36,19 +45,28 @@ const FUNCTIONS: [&[&str]; 4] = [
         op::GREATER_EQUALS,
         op::IN,
         op::ADD,
-        op::SUBSTRACT,op::MULTIPLY,op::DIVIDE,op::MODULO,
+        op::SUBSTRACT,
+        op::MULTIPLY,
+        op::DIVIDE,
+        op::MODULO,
         op::INDEX,
         op::OPT_INDEX,
         op::OPT_SELECT,
         "charAt",
         "contains",
         "endsWith",
-        "find","format","indexOf","join",
+        "find",
+        "format",
+        "indexOf",
+        "join",
         "lastIndexOf",
         "matches",
         "or",
         "orValue",
-        "sets.contains","sets.equivalent","sets.intersects","split",
+        "sets.contains",
+        "sets.equivalent",
+        "sets.intersects",
+        "split",
         "startsWith",
         "substring",
     ],
@@ -204,7 +222,9 @@ impl Rewriter {
         operand: IdedExpr,
         key: IdedExpr,
     ) -> Result<Expr, CompileError> {
-        let name = as_string_literal(&key).map(|name| self.field_name(&operand, name)).transpose()?;
+        let name = as_string_literal(&key)
+            .map(|name| self.field_name(&operand, name))
+            .transpose()?;
         let key = name.clone().map_or(key, string_literal);
 
         let operand = if self.is_variable(&operand) {
@@ -244,7 +264,11 @@ impl Rewriter {
 
     fn rewrite_call(&mut self, mut call: CallExpr) -> Result<Expr, CompileError> {
         // The parser reads `sets.contains(a, b)` as a method of a variable.
-        if call.target.take_if(|target| self.is_global(target, "sets")).is_some() {
+        if call
+            .target
+            .take_if(|target| self.is_global(target, "sets"))
+            .is_some()
+        {
             call.func_name.insert_str(0, "sets.");
         }
 
@@ -280,7 +304,9 @@ impl Rewriter {
             call.target = Some(Box::new(charge_unless_free(self.rewrite(*target)?)));
         }
 
-        if ["hasValue", "or", "orValue", "value"].contains(&name) && !call.target.as_deref().is_some_and(is_optional) {
+        if ["hasValue", "or", "orValue", "value"].contains(&name)
+            && !call.target.as_deref().is_some_and(is_optional)
+        {
             return Err(CompileError::NotOptional {
                 name: name.to_owned(),
                 variable: self.variable,
@@ -308,7 +334,10 @@ fn adapt_call(mut call: CallExpr) -> Result<Expr, CompileError> {
         "sets.intersects" => lists::INTERSECTS,
         "string" => functions::STRING,
         "double" | op::DIVIDE | op::MULTIPLY => {
-            let result = IdedExpr { id: 0, expr: Expr::Call(call) };
+            let result = IdedExpr {
+                id: 0,
+                expr: Expr::Call(call),
+            };
             return Ok(call_expr(functions::FINITE, vec![result]));
         }
         "distinct" => {
@@ -328,13 +357,18 @@ fn adapt_call(mut call: CallExpr) -> Result<Expr, CompileError> {
     };
 
     let target = call.target.map(|target| *target);
-    Ok(call_expr(replacement, target.into_iter().chain(call.args).collect()))
+    Ok(call_expr(
+        replacement,
+        target.into_iter().chain(call.args).collect(),
+    ))
 }
 
 fn check_pattern(call: &CallExpr) -> Result<(), CompileError> {
     let pattern = call.args.last().and_then(as_string_literal);
     let pattern = pattern.ok_or(CompileError::DynamicPattern)?;
-    compile_pattern(pattern).map(drop).map_err(CompileError::InvalidPattern)
+    compile_pattern(pattern)
+        .map(drop)
+        .map_err(CompileError::InvalidPattern)
 }
 
 /// The `a` of `a.b[0].?c`.
@@ -357,7 +391,10 @@ fn as_string_literal(node: &IdedExpr) -> Option<&str> {
 
 /// Passes a subexpression's value through a function.
 fn wrap(function: &str, node: IdedExpr) -> IdedExpr {
-    IdedExpr { id: node.id, expr: call_expr(function, vec![node]) }
+    IdedExpr {
+        id: node.id,
+        expr: call_expr(function, vec![node]),
+    }
 }
 
 fn string_literal(text: String) -> IdedExpr {

@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 use std::cell::Cell;
 
-use cel::common::types::{CelBool, CelDouble, CelInt, CelMapKey, CelOptional, CelString, DYN_TYPE, INT_TYPE, STRING_TYPE};
+use cel::common::types::{
+    CelBool, CelDouble, CelInt, CelMapKey, CelOptional, CelString, DYN_TYPE, INT_TYPE, STRING_TYPE,
+};
 use cel::common::value::{BuiltinRef, CowVal, Val};
 use cel::{DeclarationError, Env, ExecutionError, Value};
 use regex_lite::{Regex, RegexBuilder};
@@ -19,7 +21,8 @@ const MATCH_COST_PER_BYTE: usize = 100;
 /// The maximum size of a compiled pattern, in bytes.
 const MAX_PATTERN_SIZE: usize = 50_000;
 
-const CANNOT_IGNORE_CASE: &str = "case-insensitive matching is not supported for this pattern and non-ASCII text";
+const CANNOT_IGNORE_CASE: &str =
+    "case-insensitive matching is not supported for this pattern and non-ASCII text";
 
 pub(super) const ADD: &str = "@add";
 pub(super) const FIND: &str = "@find";
@@ -44,7 +47,12 @@ pub(super) fn register(env: &mut Env) -> std::result::Result<(), DeclarationErro
     env.add_overload(OPTIONAL, OPTIONAL, vec![DYN_TYPE, STRING_TYPE], optional)?;
     env.add_overload(FINITE, FINITE, vec![DYN_TYPE], finite)?;
     env.add_overload(FIND, FIND, vec![STRING_TYPE, STRING_TYPE], find)?;
-    env.add_overload(REPLACE, "@replace_first", vec![STRING_TYPE, STRING_TYPE, STRING_TYPE, INT_TYPE], replace)?;
+    env.add_overload(
+        REPLACE,
+        "@replace_first",
+        vec![STRING_TYPE, STRING_TYPE, STRING_TYPE, INT_TYPE],
+        replace,
+    )?;
     env.add_overload(MATCHES, MATCHES, vec![STRING_TYPE, STRING_TYPE], matches)?;
     env.add_overload(
         REPLACE,

@@ -32,7 +32,9 @@ fn elements<'a, 'v>(list: &'a CowVal<'_, 'v>) -> Result<&'a [Box<dyn Val + 'v>]>
 fn strings<'a>(list: &'a CowVal<'_, '_>) -> Result<Vec<&'a str>> {
     let strings = elements(list)?.iter().map(|element| match element.as_builtin() {
         BuiltinRef::String(text) => Ok(text.inner()),
-        _ => Err(error("the list must contain only strings; convert other values with `string`")),
+        _ => Err(error(
+            "the list must contain only strings; convert other values with `string`",
+        )),
     });
     strings.collect()
 }
@@ -42,7 +44,9 @@ fn count_members<'v>(list: &CowVal<'_, 'v>, candidates: &CowVal<'_, 'v>) -> Resu
     let (members, candidates) = (elements(list)?, elements(candidates)?);
     charge_comparisons(list.as_ref(), candidates.len())?;
 
-    let found = candidates.iter().filter(|candidate| members.iter().any(|member| candidate.equals(member.as_ref())));
+    let found = candidates
+        .iter()
+        .filter(|candidate| members.iter().any(|member| candidate.equals(member.as_ref())));
     Ok(found.count())
 }
 
@@ -60,7 +64,9 @@ fn equivalent<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
 }
 
 fn intersects<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
-    Ok(CowVal::owned(CelBool::from(count_members(&args[0], &args[1])? > 0)))
+    Ok(CowVal::owned(CelBool::from(
+        count_members(&args[0], &args[1])? > 0,
+    )))
 }
 
 /// `list.join(separator)`. The cost is charged first, because the result could be gigabytes long.

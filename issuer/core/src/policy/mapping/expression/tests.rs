@@ -73,8 +73,14 @@ fn evaluates_expressions_like_apiserver() {
         ("string(int(claims.id))", text("1234567")),
         ("int(claims.sub)", None),
         ("double('1e999') > 1.0", None),
-        ("int(claims.level) * 4 / 2 % 4 == 2 && bool('true')", boolean(true)),
-        ("type(claims.sub) == string && type(claims.groups) == list", boolean(true)),
+        (
+            "int(claims.level) * 4 / 2 % 4 == 2 && bool('true')",
+            boolean(true),
+        ),
+        (
+            "type(claims.sub) == string && type(claims.groups) == list",
+            boolean(true),
+        ),
         ("'sub' in claims && !('missing' in claims)", boolean(true)),
         ("claims.a__dot__io.b__dash__c + claims.tenant__c", text("done")),
         ("claims.?sub.value()", text("alice")),
@@ -87,10 +93,19 @@ fn evaluates_expressions_like_apiserver() {
         ("sets.intersects(claims.sub, ['alice'])", None),
         ("claims.groups.join('-') + claims.groups.join()", text("a-bab")),
         ("claims.mixed.join('-')", None),
-        ("[['c', 'a'], ['a', 'b']].flatten().distinct().sort().slice(1, 3)", list(&["b", "c"])),
+        (
+            "[['c', 'a'], ['a', 'b']].flatten().distinct().sort().slice(1, 3)",
+            list(&["b", "c"]),
+        ),
         ("'%s:%s'.format(['idp', claims.sub])", text("idp:alice")),
-        ("claims.email.find('^[^@]+') + claims.sub.find('x')", text("alice")),
-        ("'a:b:c'.split(':', 2)[1] + 'aaa'.replace('a', 'b', 2)", text("b:cbba")),
+        (
+            "claims.email.find('^[^@]+') + claims.sub.find('x')",
+            text("alice"),
+        ),
+        (
+            "'a:b:c'.split(':', 2)[1] + 'aaa'.replace('a', 'b', 2)",
+            text("b:cbba"),
+        ),
         ("string(0.00001)", text("1e-05")),
         ("claims.unicode.matches('^\\\\w+$')", boolean(false)),
         ("claims.digit.matches('^\\\\d$')", boolean(false)),
@@ -148,7 +163,11 @@ fn patterns_match_non_ascii_strings_as_in_go() {
 
 #[test]
 fn fails_where_result_could_differ_from_go() {
-    for text in ["'%s'.format([claims.id])", "string(1.0 / 0.0)", "'ZOË'.find('(?i)ë')"] {
+    for text in [
+        "'%s'.format([claims.id])",
+        "string(1.0 / 0.0)",
+        "'ZOË'.find('(?i)ë')",
+    ] {
         assert!(evaluate(text, &claims()).is_err(), "{text}");
     }
 }
@@ -170,13 +189,19 @@ fn rejects_incompatible_expressions() {
         ("user.username", unknown_variable("user")),
         ("size(claims)", unknown_variable("claims")),
         ("claims.a__comma__b", E::EscapedName("a__comma__b".into())),
-        ("claims.list.map(m, m.a__dot__b)", E::EscapedName("a__dot__b".into())),
+        (
+            "claims.list.map(m, m.a__dot__b)",
+            E::EscapedName("a__dot__b".into()),
+        ),
         ("claims.sub in claims", unknown_variable("claims")),
         ("'%d'.format([claims.id])", E::UnsupportedFormat),
         ("claims.sub.format(['a'])", E::UnsupportedFormat),
         ("claims.sub.find(claims.email)", E::DynamicPattern),
         ("sets.union([], [])", unsupported_function("sets.union")),
-        ("claims.groups.sortBy(g, g)", unsupported_function("@sortByAssociatedKeys")),
+        (
+            "claims.groups.sortBy(g, g)",
+            unsupported_function("@sortByAssociatedKeys"),
+        ),
         (
             "now()",
             E::UnsupportedFunction {
