@@ -1,13 +1,14 @@
 //! Defines the command line with clap. The commands themselves are implemented in the `commands` module.
 
 pub mod break_glass;
+mod help;
 mod revocation;
 mod scoped;
 mod setup;
 
 use std::{ffi::OsString, path::PathBuf};
 
-use clap::{Args, FromArgMatches as _, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 
 pub use revocation::{
     ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs, SelectionArgs, UnrevokeArgs, WhoArgs,
@@ -16,19 +17,15 @@ pub use scoped::{ApproveArgs, ContextArgs, DelegationArgs, LendArgs, RequestsArg
 pub use setup::{FleetArgs, SetupArgs, parse_ca_hash};
 
 /// Log in to Kubernetes with OpenID Connect and short-lived client certificates.
-///
-/// kubectl runs `kubectl-gatepass get-credential` automatically as a credential plugin. The other commands are for you to run.
 #[derive(Debug, Parser)]
-#[command(name = "kubectl-gatepass", bin_name = "kubectl gatepass", version, max_term_width = 100, after_long_help = GETTING_STARTED)]
+#[command(name = "kubectl-gatepass", bin_name = "kubectl gatepass", version, max_term_width = 100, after_help = help::EXAMPLES)]
 pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
 }
 
-const GETTING_STARTED: &str = "\
-To get started: kubectl gatepass setup https://gatepass.example.com
-
-This adds a context, a cluster and the following user to the kubeconfig:
+const KUBECONFIG_USER: &str = "\
+`kubectl gatepass setup` adds this user to the kubeconfig:
 
   users:
   - name: gatepass-prod
@@ -42,8 +39,12 @@ This adds a context, a cluster and the following user to the kubeconfig:
 
 /// Parses the command line. Exits if it is invalid or requests help.
 pub fn parse(args: &[OsString]) -> Command {
-    let get_credential_args = parse_get_credential(args.get(1..).unwrap_or_default());
-    get_credential_args.map_or_else(|| Cli::parse_from(args).command, Command::GetCredential)
+    if let Some(args) = parse_get_credential(args.get(1..).unwrap_or_default()) {
+        return Command::GetCredential(args);
+    }
+
+    let matches = help::with_groups(Cli::command()).get_matches_from(args);
+    Command::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
 }
 
 /// Parses `get-credential` without building the other commands' parsers, because every kubectl command waits for it. `arguments` excludes
@@ -58,7 +59,7 @@ pub fn parse_get_credential(arguments: &[OsString]) -> Option<GetCredentialArgs>
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Set up kubectl for a cluster or a fleet (start here)
+    /// Set up kubectl for a cluster or a fleet
     ///
     /// Trusts the cluster's issuer (its Gatepass server) and writes the kubeconfig entry. Shows the issuer and the entry, and asks for
     /// confirmation first. Other kubeconfig entries are not changed. To repair an entry, run the command again.
@@ -66,56 +67,76 @@ pub enum Command {
     /// With --fleet, sets up every cluster that a fleet file lists, after a single confirmation. Run it again to pick up changes to the
     /// file. A cluster that cannot be reached is reported and skipped, and the exit code is then 1.
     Setup(SetupArgs),
-    /// Log in now, and trust the issuer if it is new
+    /// Log in now, instead of at the next kubectl command
+    ///
+    /// Starts a new session, which all clusters with the same identity provider and client share.
+    /// If you pass the URL of a new issuer, it becomes trusted.
     Login(LoginArgs),
-    /// Log out and revoke your session
+    /// Show who you are logged in as, where, and for how long
     ///
-    /// Revokes the session at the issuers and its refresh token at the identity provider, then deletes the session and its credentials
-    /// from this machine.
-    Logout(LogoutArgs),
-    /// Run ssh and let kubectl on the remote host use your session
-    ///
-    /// kubectl on the remote host gets short-lived certificates while you are connected. Your session and its tokens stay on this machine.
-    /// You are asked for confirmation once per host and cluster.
-    Ssh(SshArgs),
-    /// Give a program read-only access to the cluster, within your permissions
-    ///
-    /// Intended for AI agents, scripts and containers. The program cannot read Secrets, open shells or change anything, even if you can.
-    /// Its requests are audited under your name and the program's name. Access ends when the program exits. A program that runs under your
-    /// local account can still use your full session. To prevent that, run it in a container that mounts only the credential directory.
-    Lend(LendArgs),
-    /// Run a program or a shell with elevated permissions, for up to an hour
-    ///
-    /// Requests a temporary role. You must state a reason and log in again. If the role requires approval, the command waits for it. Your
-    /// other terminals keep your normal permissions. You hold the role until the program exits or the role expires. Until then, any process
-    /// under your local account can read the role's credential from the directory that the program's KUBECONFIG points to.
-    Sudo(SudoArgs),
-    /// Approve or deny another user's `sudo` request
-    ///
-    /// Shows the request and asks for your decision. To approve it, you must log in again.
-    Approve(ApproveArgs),
-    /// List your `sudo` requests and the requests that you can approve
-    Requests(RequestsArgs),
-    /// Show sessions, credentials and where they are stored
-    Status(FormatArgs),
+    /// Also shows where your session and certificates are stored. It reads only this machine's
+    /// state; to ask the cluster, run `kubectl auth whoami`.
+    Status(StatusArgs),
     /// Diagnose why kubectl cannot log in
     ///
     /// Checks the keyring, clock, issuers, identity providers, kubeconfig and break-glass kits. Prints one line per check, with the next
     /// step. Exits with 1 if a check fails. Warnings do not affect the exit code.
     Doctor(DoctorArgs),
-    /// For operators: list the gateway's active users and recently rejected users
+    /// Log out and revoke your session
+    ///
+    /// Revokes the session at the issuers and its refresh token at the identity provider, then deletes the session and its credentials
+    /// from this machine.
+    Logout {
+        #[command(flatten)]
+        args: LogoutArgs,
+        /// Log out of the session that this kubeconfig context uses
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["issuer", "profile", "all"])]
+        context: Option<String>,
+    },
+    /// Run ssh and let kubectl on the remote host use your session
+    ///
+    /// kubectl on the remote host gets short-lived certificates while you are connected. Your session and its tokens stay on this machine.
+    /// You are asked for confirmation once per host and cluster.
+    Ssh {
+        /// Restrict the remote host to the cluster and profile of this kubeconfig context
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["issuer", "profile"])]
+        context: Option<String>,
+        #[command(flatten)]
+        args: SshArgs,
+    },
+    /// Give a program read-only access, within your permissions
+    ///
+    /// Intended for AI agents, scripts and containers. The program cannot read Secrets, open shells or change anything, even if you can.
+    /// Its requests are audited under your name and the program's name. Access ends when the program exits. A program that runs under your
+    /// local account can still use your full session. To prevent that, run it in a container that mounts only the credential directory.
+    Lend(LendArgs),
+    /// Run a program or a shell with elevated permissions
+    ///
+    /// Requests a role for up to an hour. You must state a reason and log in again. If the role requires approval, the command waits for it. Your
+    /// other terminals keep your normal permissions. You hold the role until the program exits or the role expires. Until then, any process
+    /// under your local account can read the role's credential from the directory that the program's KUBECONFIG points to.
+    Sudo(SudoArgs),
+    /// List your `sudo` requests and those that you can approve
+    Requests(RequestsArgs),
+    /// Approve or deny another user's `sudo` request
+    ///
+    /// Shows the request and asks for your decision. To approve it, you must log in again.
+    Approve(ApproveArgs),
+    /// List the gateway's active and recently rejected users
     ///
     /// Lists users who were active in the last ten minutes. Idle sessions are hidden but still valid.
     Who(WhoArgs),
-    /// For operators: revoke the access of a user, group, session or certificate
+    /// Revoke the access of a user, group, session or certificate
     ///
     /// Within seconds, the cluster rejects the affected credentials and the issuer refuses to renew them.
     Revoke(Box<RevokeArgs>),
-    /// For operators: undo revocations
+    /// Undo revocations
     Unrevoke(Box<UnrevokeArgs>),
-    /// For operators: list revocations
+    /// List revocations
     Revocations(RevocationsArgs),
-    /// For outages: get an emergency certificate, signed by a quorum of key holders and valid for up to an hour
+    /// Get access during an outage, with key holders' approval
+    ///
+    /// A quorum of key holders signs an emergency certificate, which is valid for up to an hour.
     #[command(name = "break-glass")]
     BreakGlass {
         #[command(subcommand)]
@@ -125,6 +146,7 @@ pub enum Command {
     ///
     /// Prints the cached credential, renewing it first if it expires soon. Opens a browser if a login is required. Because a kubeconfig
     /// may come from an untrusted source, it can set only the options below. All other settings come from ~/.config/gatepass/config.yaml.
+    #[command(after_long_help = KUBECONFIG_USER)]
     GetCredential(GetCredentialArgs),
     /// Renew the session for as long as it has open streams (started automatically, in the background)
     #[command(hide = true)]
@@ -144,8 +166,8 @@ impl Command {
         match self {
             Self::Setup(_) => Some("setup"),
             Self::Login(_) => Some("login"),
-            Self::Logout(_) => Some("logout"),
-            Self::Ssh(_) => Some("ssh"),
+            Self::Logout { .. } => Some("logout"),
+            Self::Ssh { .. } => Some("ssh"),
             Self::Lend(_) => Some("lend"),
             Self::Sudo(_) => Some("sudo"),
             Self::Approve(_) => Some("approve"),
@@ -206,6 +228,9 @@ pub struct LoginArgs {
     /// URL of the cluster's issuer [default: the only trusted issuer, or else the current context's issuer]
     #[arg(value_name = "URL")]
     pub issuer: Option<String>,
+    /// Log in to the cluster of this kubeconfig context, with its profile
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["issuer", "issuer_ca", "profile", "replaces"])]
+    pub context: Option<String>,
     /// PEM file with the CA that signed the issuer's serving certificate [default: the system's CAs]
     #[arg(long, value_name = "FILE")]
     pub issuer_ca: Option<PathBuf>,
@@ -303,6 +328,15 @@ pub struct SshArgs {
 }
 
 #[derive(Clone, Debug, Args)]
+pub struct StatusArgs {
+    /// Show only the cluster and profile of this kubeconfig context [default: all]
+    #[arg(long, value_name = "NAME")]
+    pub context: Option<String>,
+    #[command(flatten)]
+    pub format: FormatArgs,
+}
+
+#[derive(Clone, Debug, Args)]
 pub struct DoctorArgs {
     /// Check only this kubeconfig context and its issuer [default: all contexts]
     #[arg(long, value_name = "NAME")]
@@ -331,13 +365,30 @@ pub enum OutputFormat {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]
     fn clap_definition_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn commands_for_one_cluster_take_context() {
+        // `setup` creates the context, and break-glass has subcommands of its own.
+        let exceptions = [
+            "setup",
+            "break-glass",
+            "get-credential",
+            "renew-streams",
+            "version",
+        ];
+        for command in Cli::command().get_subcommands() {
+            let name = command.get_name();
+            let takes_context = command
+                .get_arguments()
+                .any(|arg| arg.get_long() == Some("context"));
+            assert_ne!(takes_context, exceptions.contains(&name), "{name}");
+        }
     }
 
     #[test]
@@ -369,7 +420,7 @@ mod tests {
         ] {
             let args = ["kubectl-gatepass", "ssh", "--ask", "--issuer=https://i"];
             let parsed = Cli::parse_from(args.iter().chain(ssh_args)).command;
-            let Command::Ssh(parsed) = parsed else {
+            let Command::Ssh { args: parsed, .. } = parsed else {
                 panic!("{parsed:?}")
             };
             assert!(parsed.ask && !parsed.confirm && parsed.issuer == ["https://i"]);

@@ -7,6 +7,7 @@
 pub mod break_glass;
 pub mod command_line;
 pub mod completion;
+pub mod context;
 pub mod doctor;
 pub mod fleet;
 pub mod get_credential;

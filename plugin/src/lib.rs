@@ -57,7 +57,7 @@ use crate::{
     auth::context::AuthContext,
     cli::{Command, ContextArgs, SetupArgs, TargetArgs},
     commands::{
-        completion, doctor,
+        completion, context, doctor,
         fleet::{self, Fleet},
         get_credential, lend, login, logout, renew_streams, revocation,
         scoped::gateway::Gateway,
@@ -119,6 +119,11 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
             ui,
         })
     };
+    let select = |context: &Option<String>, default: TargetArgs| match context {
+        Some(name) => context::resolve(name, env, &paths(env)?),
+        None => Ok((default, None)),
+    };
+
     match command {
         Command::GetCredential(args) => get_credential::get_credential(&args, env, &paths(env)?, clock, out),
         Command::RenewStreams(target) => {
@@ -127,18 +132,25 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         }
         Command::Setup(args) => run_setup(&args, env, out),
         Command::Login(args) => {
-            let (paths, settings) = paths_and_settings(&args.target(), env)?;
-            login::login(&args, &settings, &paths, clock, ui)
+            let (target, route) = select(&args.context, args.target())?;
+            let (paths, settings) = paths_and_settings(&target, env)?;
+            login::login(&args, route.as_ref(), &settings, &paths, clock, ui)
         }
-        Command::Logout(args) => {
-            let (paths, settings) = paths_and_settings(&args.target(), env)?;
+        Command::Logout { args, context } => {
+            let (target, _) = select(&context, args.target())?;
+            let (paths, settings) = paths_and_settings(&target, env)?;
             block_on(logout::logout(&args, &settings, &paths, clock, ui))?
         }
         // Logging stays off, because log lines would corrupt the display of the interactive ssh session.
         #[cfg(unix)]
-        Command::Ssh(args) => commands::ssh::ssh(&args, env, &paths(env)?, clock),
+        Command::Ssh { mut args, context } => {
+            let (target, _) = select(&context, TargetArgs::default())?;
+            args.issuer.extend(target.issuer);
+            args.profile = target.profile.or(args.profile);
+            commands::ssh::ssh(&args, env, &paths(env)?, clock)
+        }
         #[cfg(not(unix))]
-        Command::Ssh(_) => Err(Error::NeedsUnix),
+        Command::Ssh { .. } => Err(Error::NeedsUnix),
         Command::Lend(args) => at_gateway(&args.cluster, env, async |at| lend::lend(&args, at, env).await),
         Command::Sudo(args) => at_gateway(&args.cluster, env, async |at| sudo::sudo(&args, at, env).await),
         Command::Approve(args) => {
@@ -152,7 +164,8 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         }),
         Command::Status(args) => {
             let (paths, settings) = paths_and_settings(&TargetArgs::default(), env)?;
-            status::status(args.output, &settings, &paths, clock, out)
+            let (selected, _) = select(&args.context, TargetArgs::default())?;
+            status::status(args.format.output, &selected, &settings, &paths, clock, out)
         }
         Command::Doctor(args) => {
             let (paths, settings) = paths_and_settings(&TargetArgs::default(), env)?;

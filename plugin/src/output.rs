@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use serde::Serialize;
-use time::OffsetDateTime;
+use time::{Duration, OffsetDateTime};
 
 use crate::{
     cli::OutputFormat,
@@ -44,6 +44,28 @@ pub fn table<const N: usize>(
         })
     });
     write!(out, "{}", gatepass_escape::align_columns(header, rows, 3))
+}
+
+/// Formats a duration as `4 minutes` or `11 hours 59 minutes`, rounded down.
+pub fn in_words(duration: Duration) -> String {
+    let count = |number: i64, unit: &str| match number {
+        1 => format!("1 {unit}"),
+        _ => format!("{number} {unit}s"),
+    };
+
+    let duration = duration.max(Duration::ZERO);
+    match (
+        duration.whole_days(),
+        duration.whole_hours() % 24,
+        duration.whole_minutes() % 60,
+    ) {
+        (0, 0, 0) => count(duration.whole_seconds(), "second"),
+        (0, 0, minutes) => count(minutes, "minute"),
+        (0, hours, 0) => count(hours, "hour"),
+        (0, hours, minutes) => format!("{} {}", count(hours, "hour"), count(minutes, "minute")),
+        (days, 0, _) => count(days, "day"),
+        (days, hours, _) => format!("{} {}", count(days, "day"), count(hours, "hour")),
+    }
 }
 
 /// Formats a time as `15:04 UTC`.

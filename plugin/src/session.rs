@@ -274,6 +274,11 @@ impl Session {
         self.refresh_token = refresh_token.or(self.refresh_token.take());
     }
 
+    /// Whether a refresh has returned an ID token.
+    pub fn was_refreshed(&self) -> bool {
+        self.refreshed.is_some()
+    }
+
     pub fn id_token(&self) -> &Token {
         self.refreshed
             .as_ref()

@@ -2,8 +2,10 @@
 
 mod browser;
 mod clock_skew;
+mod contexts;
 mod first_login;
-mod headless;
+pub(crate) mod headless;
 mod interruption;
 mod issuer_trust;
 mod parallel;
+mod unrequested;

@@ -20,8 +20,8 @@ use crate::{
 /// The time after a failed login during which no process opens another browser.
 const LOGIN_RETRY_INTERVAL: Duration = Duration::seconds(10);
 
-/// After a browser was opened for an issuer, processes without a terminal do not open another one for this long, whether or not
-/// the login succeeded. Such processes may request a credential every few seconds.
+/// After a browser was opened for an issuer, processes without a terminal do not open another one
+/// for this long, or until the new session is refreshed. They may run the plugin every few seconds.
 const BROWSER_INTERVAL: Duration = Duration::hours(1);
 
 /// After they have opened this many login pages for a session, processes without a terminal open no more until the next login.

@@ -34,7 +34,7 @@ use crate::{
     config::{settings::Settings, trusted_issuers::TrustedIssuer},
     error::Error,
     keys::SessionKey,
-    os::{clock::describe_offset, files::LockGuard},
+    os::{clock::describe_offset, files::LockGuard, terminal::is_completing},
     session::{Commitment, LoginCa, Session, Tokens},
     text::{escape::Escaped, hints::login_command},
 };
@@ -54,6 +54,11 @@ const REQUESTS_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub fn total_timeout(settings: &Settings) -> Duration {
     settings.login_timeout() + REQUESTS_TIMEOUT
+}
+
+/// Whether the request is a side effect of something else, and so must not start a login.
+pub fn is_unwanted(settings: &Settings) -> bool {
+    settings.is_version_probe || is_completing()
 }
 
 /// Tolerated clock skew between the issuer, the identity provider and this machine.
@@ -154,10 +159,10 @@ impl LoggedIn<'_> {
     }
 }
 
-/// A login that has no credential yet. Until [`Self::finish`], the browser and other processes wait for it.
+/// A login that has no credential yet. Until it has one, the browser and other processes wait for it.
 pub struct Login<'a> {
-    pub ctx: TrustedContext<'a>,
-    pub session: Session,
+    ctx: TrustedContext<'a>,
+    session: Session,
     account: String,
     browser: Option<PendingResponse>,
     credential_lock: LockGuard,
@@ -216,7 +221,7 @@ pub async fn log_in<'a>(
 
 impl Login<'_> {
     /// Reports the result of the first certificate request to the browser, the terminal and the waiting processes.
-    pub async fn finish(self, result: Result<Credential, Error>) -> Result<Credential, Error> {
+    async fn finish(self, result: Result<Credential, Error>) -> Result<Credential, Error> {
         let ctx = &self.ctx;
         let result = result.map_err(|error| self.record_rejection(error));
         drop(self.credential_lock);

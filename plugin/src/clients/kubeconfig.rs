@@ -22,7 +22,7 @@ use crate::{
 #[derive(Deserialize)]
 pub struct Config {
     #[serde(rename = "current-context")]
-    current_context: Option<String>,
+    pub(crate) current_context: Option<String>,
     #[serde(default, deserialize_with = "null_as_default")]
     pub(crate) clusters: Vec<NamedCluster>,
     #[serde(default, deserialize_with = "null_as_default")]

@@ -24,7 +24,7 @@ use url::{Url, form_urlencoded};
 use crate::{
     config::trusted_issuers::PinnedIdp,
     http::{self, Trust},
-    session::{IdToken, Tokens},
+    session::{IdToken, Session, Tokens},
     text::escape::Escaped,
 };
 
@@ -346,9 +346,12 @@ impl Provider {
     ) -> Result<Tokens, OidcError> {
         let error = |kind, problem| OidcError::new(&self.idp, kind, problem);
         let checked = check_token_response(&self.idp, response, nonce);
-        let id_token = checked
-            .id_token
-            .ok_or_else(|| error(ErrorKind::Token, "the ID token is missing; allow the `openid` scope for this client at the provider"))??;
+        let id_token = checked.id_token.ok_or_else(|| {
+            error(
+                ErrorKind::Token,
+                "the ID token is missing; allow the `openid` scope for this client at the provider",
+            )
+        })??;
         if !id_token.has_nonce {
             let problem = "the ID token lacks the nonce that the plugin sent, so the token is not bound to this machine's session key";
             return Err(error(missing_nonce_kind, problem));
@@ -361,6 +364,12 @@ impl Provider {
             revocation_endpoint: revoke::valid_endpoint(self.metadata.revocation_endpoint.as_deref()),
         })
     }
+}
+
+/// The name of the session's account at the provider, unescaped.
+pub fn account_name(idp: &PinnedIdp, session: &Session) -> Option<String> {
+    let token = id_token::check(idp, &session.login_token, &session.nonce().ok()?);
+    Some(token.ok()?.display_name)
 }
 
 /// An OAuth client with no endpoints set.

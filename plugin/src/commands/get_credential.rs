@@ -17,6 +17,7 @@ use crate::{
         background,
         cache::{self, Cached},
         context::AuthContext,
+        login,
     },
     break_glass::emergency::{self, Emergency},
     cli::GetCredentialArgs,
@@ -31,7 +32,7 @@ use crate::{
         paths::Paths,
         platform::parent_pid,
         runtime::block_on,
-        terminal::{DeferredUi, Terminal, Ui, is_completing},
+        terminal::{DeferredUi, Terminal, Ui},
     },
     store::Entry,
 };
@@ -49,7 +50,7 @@ pub fn get_credential(
     clock: &dyn Clock,
     out: &mut impl Write,
 ) -> Result<(), Error> {
-    let caller = Caller {
+    let mut caller = Caller {
         exec_info: env.var("KUBERNETES_EXEC_INFO"),
         paths,
         clock,
@@ -64,6 +65,12 @@ pub fn get_credential(
     };
     let invocation = &read_inputs().map_err(|error| caller.report_once(&UNKNOWN_ENTRY, error))?;
     let Invocation { settings, info, .. } = invocation;
+
+    // kuberlr replaces itself with kubectl, whose first call must not look like a repeated one.
+    if settings.is_version_probe {
+        caller.exec_info = None;
+    }
+
     let store = settings.store(paths);
     let run = |ui: &dyn Ui| {
         let services = Services {
@@ -84,6 +91,12 @@ pub fn get_credential(
         logging::start(settings.log_level());
         run(&terminal)
     };
+
+    // The command that follows the probe logs in if it needs to.
+    if settings.is_version_probe && matches!(result, Err(Error::LoginRequired { .. })) {
+        return Err(Error::AlreadyReported);
+    }
+
     let credential = result.map_err(|error| caller.report_once(&invocation.entry(), error))?;
     info.write(out, &credential).map_err(Error::Output)
 }
@@ -117,8 +130,7 @@ fn run_steps(
         return Err(Error::AlreadyReported);
     }
 
-    // Shell completion must not start a login.
-    if is_completing() {
+    if login::is_unwanted(ctx.settings) {
         ctx.ui = &Terminal::NON_INTERACTIVE;
     }
 

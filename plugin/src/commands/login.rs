@@ -13,7 +13,9 @@ use crate::{
         trusted_issuers::TrustedIssuersFile,
     },
     error::Error,
+    http::Route,
     os::{clock::Clock, paths::Paths, runtime::block_on, terminal::Ui},
+    output::in_words,
     session::{CannotRefresh, Session},
     store,
 };
@@ -21,6 +23,7 @@ use crate::{
 /// Trusts the issuer if it is new, and starts a new session even if one exists.
 pub fn login(
     args: &LoginArgs,
+    route: Option<&Route>,
     settings: &Settings,
     paths: &Paths,
     clock: &dyn Clock,
@@ -31,7 +34,11 @@ pub fn login(
         None => default_issuer(paths)?,
     };
     let store = settings.store(paths)?;
-    let ctx = AuthContext::new(&issuer, settings, paths, &store, clock, ui);
+    let ctx = AuthContext {
+        route,
+        ..AuthContext::new(&issuer, settings, paths, &store, clock, ui)
+    };
+
     let (credential, can_renew, backend) = block_on(async {
         let ctx = ctx.with_pins(login::trust_for_login(&ctx, args).await?);
         let load_session = || stored_session(ctx.store, &ctx.session_entry(), clock.now());
@@ -56,16 +63,16 @@ pub fn login(
         let can_renew = !omits_id_token && session.is_some_and(|session| session.can_refresh());
         Ok::<_, Error>((credential, can_renew, backend))
     })??;
+
     let groups = match credential.groups.as_slice() {
         [] => "no groups".to_owned(),
         groups => format!("groups: {}", groups.join(", ")),
     };
-    let validity = match settings.workload.is_some() || can_renew {
-        true => format!("renews automatically until {}", credential.session_end),
-        false => format!(
-            "is valid for at least {} s, after which you must log in again",
-            credential.remaining(clock.now()).whole_seconds()
-        ),
+    let validity = if settings.workload.is_some() || can_renew {
+        format!("renews automatically until {}", credential.session_end)
+    } else {
+        let remaining = in_words(credential.remaining(clock.now()));
+        format!("is valid for at least {remaining}, after which you must log in again")
     };
     let storage_note = match backend {
         Some(backend @ (store::KERNEL | store::MEMORY)) => {

@@ -1,9 +1,11 @@
 //! `status`: shows the sessions and credentials on this machine.
 
-use std::io::{self, Write};
+mod text;
+
+use std::io::Write;
 
 use serde::Serialize;
-use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
     auth::{
@@ -11,26 +13,28 @@ use crate::{
         attempts::Attempts,
         background,
         context::stored_session,
-        credential::{Credential, Freshness},
+        credential::{Credential, Freshness, Origin},
     },
-    break_glass::{health::check_offline, session::EmergencySessionStore},
-    cli::OutputFormat,
-    clients::kubeconfig::Config,
+    break_glass::session::EmergencySessionStore,
+    cli::{OutputFormat, TargetArgs},
+    clients::{kubeconfig::Config, oidc::account_name},
     config::{
         settings::Settings,
         trusted_issuers::{TrustedIssuer, TrustedIssuersFile},
     },
     error::Error,
-    os::{clock::Clock, paths::Paths, runtime::block_on},
-    output::print,
-    store::Store,
-    text::{
-        escape::{self, Escaped},
-        hints::SETUP_HINT,
+    os::{
+        clock::{Clock, from_rfc3339},
+        paths::Paths,
+        runtime::block_on,
     },
+    output::print,
+    session::Session,
+    store::Store,
+    text::escape::Escaped,
 };
 
-/// One cluster under one profile.
+/// One cluster under one profile. Fields that are skipped in JSON are only for the [`text`].
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Row {
@@ -66,6 +70,20 @@ struct SessionRow {
     #[serde(skip)]
     can_get_credential: bool,
     #[serde(skip)]
+    age: Duration,
+    /// The time until this cluster stops accepting the session, if that is known.
+    #[serde(skip)]
+    remaining: Option<Duration>,
+    /// How the session has ended, if it has.
+    #[serde(skip)]
+    ended: Option<&'static str>,
+    /// The username in the session's last certificate, even if that has expired.
+    #[serde(skip)]
+    username: Option<String>,
+    /// The name at the identity provider, which the cluster may map to another username.
+    #[serde(skip)]
+    account: Option<String>,
+    #[serde(skip)]
     advice: Option<(String, String)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     stored_in: Option<&'static str>,
@@ -94,12 +112,15 @@ struct CredentialRow {
     seconds_left: i64,
     not_after: String,
     stored_in: &'static str,
+    #[serde(skip)]
+    is_forwarded: bool,
 }
 
-/// Prints the sessions and credentials of every trusted issuer. Text output also shows open emergency sessions and any break-glass
-/// maintenance that is due, such as a drill.
+/// Prints the sessions and credentials of the `selected` issuer and profile, or else all of them.
+/// Text output also shows open emergency sessions and any break-glass maintenance that is due.
 pub fn status(
     output: OutputFormat,
+    selected: &TargetArgs,
     settings: &Settings,
     paths: &Paths,
     clock: &dyn Clock,
@@ -111,27 +132,30 @@ pub fn status(
 
     let kubeconfig =
         block_on(Config::read())?.inspect_err(|error| tracing::info!(%error, "cannot read the kubeconfig"));
+    let config = kubeconfig.as_ref().ok();
+
     let mut rows = Vec::new();
     for trusted in &trusted {
-        for profile in trusted.profiles() {
-            let config = kubeconfig.as_ref().ok();
+        let profiles: Vec<_> = match &selected.issuer {
+            None => trusted.profiles().collect(),
+            Some(issuer) if *issuer == trusted.url => selected.profile.iter().collect(),
+            Some(_) => continue,
+        };
+        for profile in profiles {
             let contexts = config.map(|config| config.contexts_for_issuer(&trusted.url, profile, settings));
             rows.push(build_row(trusted, profile, contexts, &store, now));
         }
     }
+
     print(output, &rows, out, |out| {
         let sessions = EmergencySessionStore::new(paths).list(now);
         for warning in &sessions.warnings {
             tracing::warn!("{warning}");
         }
-        // An emergency session comes first, because kubectl uses it instead of the credentials below.
-        for session in &sessions.open {
-            writeln!(out, "{}\n", escape::message(&session.announcement()))?;
-        }
-        if sessions.open.is_empty() || !rows.is_empty() {
-            print_rows(&rows, out)?;
-        }
-        print_break_glass(paths, now, out)
+
+        let current_context = config.and_then(|config| config.current_context.as_ref());
+        text::print_rows(&rows, &sessions.open, current_context, out)?;
+        text::print_break_glass(paths, now, out)
     })
 }
 
@@ -140,48 +164,40 @@ fn build_row(
     profile: &str,
     contexts: Option<Vec<String>>,
     store: &Store,
-
     now: OffsetDateTime,
 ) -> Row {
     let idp = &trusted.identity_provider;
+    let entry = trusted.credential_entry(profile);
+    let stored = store.find(&entry).ok().flatten();
+    let cached = stored
+        .as_ref()
+        .and_then(|stored| Credential::read(&stored.secret));
+
+    let session_entry = idp.session_entry(profile);
     let unusable = |reason: String| SessionRow {
         state: SessionState::Unusable(reason),
         ..SessionRow::default()
     };
-    let session = match stored_session(store, &idp.session_entry(profile), now) {
-        Ok((Some(session), stored_in)) => SessionRow {
-            state: SessionState::Present,
-            logged_in: session.login_time().format(&Rfc3339).ok(),
-            renewable: Some(session.can_refresh()),
-            advice: advice::for_session(&session, idp),
-            can_get_credential: session.can_refresh()
-                || session.refusal().is_none()
-                    && session.is_fresh(now + trusted.clock_offset(), idp.max_token_age()),
-            stored_in,
-        },
+    let session = match stored_session(store, &session_entry, now) {
+        Ok((Some(session), stored_in)) => {
+            let logins = Attempts::new(&store.metadata_dir(), &session_entry, now);
+            SessionRow {
+                stored_in,
+                ..session_row(&session, cached.as_ref(), trusted, &logins, now)
+            }
+        }
         Ok((None, Some(_))) => unusable("unreadable; the next login replaces it".into()),
         Ok((None, None)) => SessionRow::default(),
         Err(error) => unusable(format!("unknown: {error}; next: {}", error.hint())),
     };
-    let entry = trusted.credential_entry(profile);
-    let credential = store.find(&entry).ok().flatten().and_then(|stored| {
-        let credential =
-            Credential::read(&stored.secret).filter(|cached| cached.freshness(now) != Freshness::Expired)?;
-        Some(CredentialRow {
-            seconds_left: credential.remaining(now).whole_seconds(),
-            not_after: credential.not_after.format(&Rfc3339).ok()?,
-            username: credential.username,
-            uid: credential.uid,
-            groups: credential.groups,
-            credential_id: credential.credential_id,
-            session: credential.session,
-            session_end: credential.session_end,
-            stored_in: stored.backend,
-        })
-    });
+
+    let credential = cached
+        .zip(stored)
+        .and_then(|(cached, stored)| credential_row(cached, stored.backend, now));
     let background_renewal = background::state(store, &entry).filter(|record| {
         record.pid.is_some() || record.progress.failure.is_some() && session.state == SessionState::Present
     });
+
     Row {
         issuer: trusted.url.clone(),
         cluster: Escaped(&trusted.cluster_name).to_string(),
@@ -197,192 +213,74 @@ fn build_row(
     }
 }
 
-fn print_rows(rows: &[Row], out: &mut impl Write) -> io::Result<()> {
-    if rows.is_empty() {
-        writeln!(
-            out,
-            "You are not logged in. If your cluster is already set up, run: kubectl get pods. Otherwise, {SETUP_HINT}"
-        )?;
+fn session_row(
+    session: &Session,
+    cached: Option<&Credential>,
+    trusted: &TrustedIssuer,
+    logins: &Attempts,
+    now: OffsetDateTime,
+) -> SessionRow {
+    let idp = &trusted.identity_provider;
+    let now = now + trusted.clock_offset();
+    let age = now - session.login_time();
+
+    let last_credential = cached.filter(|cached| cached.origin() == Origin::Login(&session.fingerprint()));
+    let remaining = match last_credential.and_then(|last| from_rfc3339(&last.session_end)) {
+        Some(end) => Some(end - now),
+        None => trusted
+            .longest_session
+            .map(|lifetime| lifetime.saturating_sub(age)),
+    };
+
+    let ended = if remaining.is_some_and(|remaining| !remaining.is_positive()) {
+        Some("expired")
+    } else if session.refusal().is_some() {
+        Some("ended by the identity provider")
+    } else if logins.since_session_ended().is_some() && last_credential.is_none() {
+        // A revocation deletes the credential. A cluster that still has one was not affected.
+        Some("revoked")
+    } else {
+        None
+    };
+    let has_usable_token = session.can_refresh() || session.is_fresh(now, idp.max_token_age());
+
+    SessionRow {
+        state: SessionState::Present,
+        logged_in: session.login_time().format(&Rfc3339).ok(),
+        renewable: Some(session.can_refresh()),
+        can_get_credential: ended.is_none() && has_usable_token,
+        age,
+        remaining,
+        ended,
+        username: last_credential.map(|last| last.username.clone()),
+        account: account_name(idp, session).map(|name| Escaped(name).to_string()),
+        advice: advice::for_session(session, idp),
+        stored_in: None,
     }
-    for row in rows {
-        let mut line = |name: &str, value: &str| writeln!(out, "  {name:<15}{}", escape::message(value));
-        line("cluster", &format!("{} ({})", row.cluster, row.issuer))?;
-        line("profile", &row.profile)?;
-        match row.contexts.as_deref() {
-            None => {}
-            Some([]) => line("contexts", "none")?,
-            Some(contexts) => line("contexts", &contexts.join(", "))?,
-        }
-        line(
-            "provider",
-            &format!("{} (client ID {})", row.identity_provider, row.client_id),
-        )?;
-        let mut session = match &row.session.state {
-            SessionState::Present => "present".into(),
-            SessionState::Absent => "absent".into(),
-            SessionState::Unusable(reason) => reason.clone(),
-        };
-        if let Some(login_time) = &row.session.logged_in {
-            session.push_str(&format!(" since {login_time}"));
-        }
-        if row.session.renewable == Some(false) {
-            session.push_str(", cannot be renewed without a login");
-        }
-        if let Some(backend) = row.session.stored_in {
-            session.push_str(&format!(", stored in {backend}"));
-        }
-        line("session", &session)?;
-        if let Some((problem, hint)) = &row.session.advice {
-            line("warning", problem)?;
-            line("next", hint)?;
-        }
-        match &row.credential {
-            None => {
-                let has_session = row.session.state == SessionState::Present;
-                let explanation = match &row.failure {
-                    Some(failure) if has_session => &format!("the last attempt failed: {failure}"),
-                    _ if row.session.can_get_credential => "the next kubectl command gets one",
-                    _ => "the next kubectl command opens the browser",
-                };
-                line("credential", &format!("none; {explanation}"))?;
-            }
-            Some(credential) => {
-                line("user", &credential.username)?;
-                line("groups", &credential.groups.join(", "))?;
-                line(
-                    "credential",
-                    &format!(
-                        "expires in {} s ({})",
-                        credential.seconds_left, credential.not_after
-                    ),
-                )?;
-                line("credential ID", &credential.credential_id)?;
-                line("session ID", &credential.session)?;
-                line("session ends", &credential.session_end)?;
-                line("stored in", credential.stored_in)?;
-            }
-        }
-        if let Some(background::Record { pid, progress }) = &row.background_renewal {
-            let mut renewal = match pid {
-                Some(pid) => format!(
-                    "in the background (process {pid}), open requests: {}",
-                    progress.open_requests
-                ),
-                None => "stopped".to_owned(),
-            };
-            if let Some(failure) = &progress.failure {
-                renewal.push_str(&format!("; the last attempt failed: {}", failure.message));
-            }
-            line("renewal", &renewal)?;
-        }
-        writeln!(out)?;
-    }
-    Ok(())
 }
 
-/// Prints any break-glass maintenance that is due, without contacting a server.
-fn print_break_glass(paths: &Paths, now: OffsetDateTime, out: &mut impl Write) -> io::Result<()> {
-    for health in check_offline(paths).unwrap_or_default() {
-        for finding in health.findings(now) {
-            let label = finding.severity.label();
-            writeln!(
-                out,
-                "  {label:<15}break-glass: {}\n  next           {}",
-                escape::message(&finding.message),
-                finding.remedy
-            )?;
-        }
+fn credential_row(
+    credential: Credential,
+    stored_in: &'static str,
+    now: OffsetDateTime,
+) -> Option<CredentialRow> {
+    if credential.freshness(now) == Freshness::Expired {
+        return None;
     }
-    Ok(())
+
+    Some(CredentialRow {
+        is_forwarded: credential.is_forwarded(),
+        seconds_left: credential.remaining(now).whole_seconds(),
+        not_after: credential.not_after.format(&Rfc3339).ok()?,
+        username: credential.username,
+        uid: credential.uid,
+        groups: credential.groups,
+        credential_id: credential.credential_id,
+        session: credential.session,
+        session_end: credential.session_end,
+        stored_in,
+    })
 }
 
 #[cfg(test)]
-mod tests {
-    use gatepass_api::Token;
-    use time::Duration;
-
-    use super::*;
-    use crate::{
-        break_glass::{
-            health,
-            kits::KitStore,
-            session::tests::{NOW, certificate_and_key, open_session, paths_and_stores, session_for},
-        },
-        cli::TargetArgs,
-        os::clock::{FixedClock, SystemClock},
-        session::{CannotRefresh, test_session},
-        tests::fake_home::{FakeHome, UNREACHABLE_URL},
-    };
-
-    #[test]
-    fn predicts_next_command_without_credential() {
-        let home = FakeHome::new(UNREACHABLE_URL, true);
-        let ctx = home.trusted(|trusted| drop(trusted.shown.insert("default".into(), "login".into())));
-        let assert_status = |expected: &str| {
-            let mut out = Vec::new();
-            status(OutputFormat::Text, ctx.settings, ctx.paths, ctx.clock, &mut out).unwrap();
-            let output = String::from_utf8(out).unwrap();
-            assert!(output.contains(&format!("none; {expected}")), "{output}");
-        };
-        assert_status("the next kubectl command opens the browser");
-        let now = SystemClock.now();
-        ctx.save_session(&test_session("alice", now, "t"), "session");
-        assert_status("the next kubectl command gets one");
-
-        let record_login = |account| {
-            ctx.session_attempts()
-                .record_login(&test_session(account, now, "t"))
-        };
-        record_login("bob");
-        assert_status("the next kubectl command opens the browser");
-        record_login("alice");
-        let mut session = test_session("alice", now - Duration::seconds(601), "t");
-        ctx.save_session(&session, "session");
-        assert_status("the next kubectl command opens the browser");
-        session.refresh_token = Some(Token::new("r".into()));
-        ctx.save_session(&session, "session");
-        assert_status("the next kubectl command gets one");
-        session.cannot_refresh = Some(CannotRefresh::refused("disabled"));
-        ctx.save_session(&session, "session");
-        assert_status("the next kubectl command opens the browser");
-        ctx.attempts().record_failure(&Error::ChecksFailed(2));
-        assert_status("the last attempt failed: 2 of the checks failed");
-    }
-
-    #[test]
-    fn shows_overdue_drills() {
-        let dir = tempfile::tempdir().unwrap();
-        let (paths, _, _) = paths_and_stores(dir.path());
-        let output = || {
-            let mut out = Vec::new();
-            print_break_glass(&paths, NOW, &mut out).unwrap();
-            String::from_utf8(out).unwrap()
-        };
-        assert_eq!(output(), "");
-        KitStore::new(&paths).save(&health::tests::kit()).unwrap();
-        assert!(
-            output().contains("not taken part in a drill") && output().contains("next "),
-            "{}",
-            output()
-        );
-    }
-
-    #[test]
-    fn shows_emergency_session_without_trusted_issuers() {
-        let dir = tempfile::tempdir().unwrap();
-        let (paths, sessions, store) = paths_and_stores(dir.path());
-        let (certificate, key) = certificate_and_key(NOW);
-        let session = open_session(&sessions, &store, &session_for(&certificate), &key);
-        let settings = FakeHome::for_target(&TargetArgs::default()).settings;
-        let status_text = |output, now| {
-            let mut out = Vec::new();
-            status(output, &settings, &paths, &FixedClock(now), &mut out).unwrap();
-            String::from_utf8(out).unwrap()
-        };
-        assert_eq!(
-            status_text(OutputFormat::Text, NOW).trim(),
-            session.announcement()
-        );
-        assert!(!status_text(OutputFormat::Text, NOW + Duration::hours(2)).contains("BREAK-GLASS"));
-    }
-}
+mod tests;

@@ -191,6 +191,9 @@ pub struct Settings {
     pub caches_credentials: bool,
     /// Whether this is a CI job, where interactive login is impossible.
     pub in_ci: bool,
+    /// Whether kuberlr, Rancher Desktop's kubectl, is asking for the cluster's version. It does so
+    /// before every command, even `kubectl gatepass logout`.
+    pub is_version_probe: bool,
     /// Whether a browser can open on this machine.
     pub has_browser: bool,
     /// The `BROWSER` variable. Ignored on Windows.
@@ -211,6 +214,7 @@ impl Default for Settings {
             workload: None,
             caches_credentials: true,
             in_ci: false,
+            is_version_probe: false,
             has_browser: false,
             browser: None,
             file: ConfigFile::default(),
@@ -300,6 +304,7 @@ impl Settings {
             profile: job_profile.unwrap_or(profile),
             workload,
             in_ci,
+            is_version_probe: env.var("KUBERLR_RESOLVING_VERSION").is_some(),
             has_browser: file.browser_command.is_some() || has_desktop(env),
             browser: env.var("BROWSER").filter(|_| cfg!(unix)).map(str::to_owned),
             file,

@@ -13,7 +13,7 @@ use crate::net::pki::TestCa;
 use crate::system::paths::keycloak;
 use crate::system::process::{ManagedProcess, StopSignal, within, write_atomically};
 
-/// A running Keycloak. Its realm has Gatepass's client, and its ID tokens are valid for a minute.
+/// A running Keycloak. Gatepass's client requires PKCE, and its ID tokens are valid for a minute.
 pub struct Keycloak {
     provider: Provider,
     url: String,
@@ -128,6 +128,14 @@ fn realm(users: &[&str]) -> Value {
         "realm": "test", "enabled": true, "accessTokenLifespan": 60,
         "groups": [{"id": "dev", "name": "dev"}],
         "users": users.iter().map(user).collect::<Vec<_>>(),
-        "clients": [{"clientId": CLIENT_ID, "publicClient": true, "redirectUris": ["http://127.0.0.1/callback"], "protocolMappers": [groups_mapper]}],
+        "clients": [{
+            "clientId": CLIENT_ID, "publicClient": true, "redirectUris": ["http://127.0.0.1/callback"],
+            "protocolMappers": [groups_mapper],
+            "attributes": {
+                "pkce.code.challenge.method": "S256",
+                "oauth2.device.authorization.grant.enabled": "true",
+                "oauth2.device.polling.interval": "1",
+            },
+        }],
     })
 }

@@ -282,7 +282,7 @@ fn remote_logout_deletes_certificate() {
     let result =
         Terminal::start(&bastion.ssh(&[], &[&script])).answer_prompts(&[("[yes/no]", Input::Line("yes"))]);
     let output = result.expect_ok().output;
-    assert!(output.contains("credential     expires in"), "{output}");
+    assert!(output.contains("certificate    expires in"), "{output}");
     let remaining_keys = bastion.run_as(bastion.alice_uid, "keyctl rlist @u").expect_ok();
     assert_eq!(remaining_keys.stdout.trim(), "");
 }

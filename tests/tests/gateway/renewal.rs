@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use e2e::client::machine::{Machine, kubeconfig};
 use e2e::idp::Keycloak;
-use e2e::issuer::{Issuer, IssuerSetup};
+use e2e::issuer::{Issuer, IssuerSetup, client_config};
 use e2e::system::paths::unix_time;
 use e2e::system::process::{until, within};
+use e2e::system::terminal::Terminal;
 use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
 use serde_json::{Value, json};
 
 use crate::gateway::open_requests;
+use crate::login::headless::approve_device;
 
 static DIRS: TestDirs = TestDirs::new("stream_renewal");
 
@@ -288,6 +290,7 @@ fn keycloak_offboarding_closes_watches() {
     let cluster = DIRS.shared_cluster();
     let keycloak = Keycloak::start(&dir.join("idp"), &names);
     let setup = IssuerSetup::init(&dir.join("issuer"), "keycloak", &keycloak);
+    setup.edit(|config| client_config(config)["flows"] = json!(["browser", "device"]));
     require_renewal(&setup);
     let issuer = setup.for_cluster(cluster).serve();
     let users = names.map(|name| {
@@ -295,6 +298,14 @@ fn keycloak_offboarding_closes_watches() {
         let user = Machine::without_desktop(&dir.join(name), name, &keycloak, None);
         user.trust_issuer(&issuer);
         user.write_kubeconfig(&kubeconfig(vec![issuer.gateway_entry("here")]));
+        // Keycloak is slow to start, so this test also covers its device flow.
+        if name == "kc-entitled" {
+            let mut login = user.command("kubectl-gatepass");
+            login.args(["login", &issuer.url, "--flow=device"]);
+            approve_device(Terminal::start(&login), &user, &[])
+                .finish()
+                .expect_ok();
+        }
         user.whoami();
         user
     });

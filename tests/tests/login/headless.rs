@@ -244,7 +244,11 @@ fn world_with_device_flow(name: &'static str) -> World {
 
 /// Starts a device flow login and enters the user code in a browser. `user_options` are options for the simulated user.
 fn enter_user_code(world: &World, machine: &Machine, user_options: &[&str]) -> Terminal {
-    let mut login = start_login(world, machine);
+    approve_device(start_login(world, machine), machine, user_options)
+}
+
+/// Enters the user code that a running `login` shows.
+pub(crate) fn approve_device(mut login: Terminal, machine: &Machine, user_options: &[&str]) -> Terminal {
     let (login_url, code) = (
         line_after(&mut login, "  open "),
         line_after(&mut login, "  and type "),

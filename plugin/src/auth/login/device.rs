@@ -43,7 +43,9 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<Tokens, Error> {
         limit.as_secs(),
     ));
 
-    let polling = input.provider.poll_for_tokens(&authorization, input.nonce, input.idp);
+    let polling = input
+        .provider
+        .poll_for_tokens(&authorization, input.nonce, input.idp);
     let tokens = wait_with_countdown(limit, polling).await;
     Ok(tokens.map_err(|_| Error::LoginTimeout(limit.as_secs()))??)
 }

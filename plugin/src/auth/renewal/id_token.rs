@@ -5,7 +5,10 @@ use time::OffsetDateTime;
 
 use super::{NO_SESSION, login_needed};
 use crate::{
-    auth::context::{Purpose, TrustedContext},
+    auth::{
+        attempts::Attempts,
+        context::{Purpose, TrustedContext},
+    },
     clients::oidc::{self, CheckedTokens, ErrorKind},
     error::Error,
     session::{CannotRefresh, Session},
@@ -43,6 +46,7 @@ pub(super) async fn refresh(
     let trust = ctx.settings.trust(ca.as_deref());
     let nonce = session.nonce()?;
     let endpoint = &session.token_endpoint;
+    let is_first_refresh = !session.was_refreshed();
     let failure = match oidc::refresh(idp, trust, endpoint, &refresh_token, &session.scopes, &nonce).await {
         Ok(refreshed) => apply_response(ctx, session, refreshed),
         Err(error) if error.kind == ErrorKind::Refused => {
@@ -64,7 +68,24 @@ pub(super) async fn refresh(
     if !is_saved && was_rotated && ctx.store.delete(&ctx.session_entry()).is_err() {
         tracing::warn!("failed to delete a used refresh token from the keyring");
     }
+
+    if is_first_refresh && is_saved && session.was_refreshed() {
+        forget_login_pages(ctx);
+    }
     failure.map_or(Ok(()), |reason| Err(login_needed(ctx, session, reason)))
+}
+
+/// A login whose session can be refreshed is not part of a loop, so its page no longer counts
+/// towards the limit on browser tabs. Any cluster that shares the session may have opened it.
+fn forget_login_pages(ctx: &TrustedContext<'_>) {
+    let dir = ctx.store.metadata_dir();
+    for issuer in ctx.issuers_sharing_session().unwrap_or_default() {
+        let entry = issuer.credential_entry(&ctx.settings.profile);
+        let attempts = Attempts::new(&dir, &entry, ctx.clock.now());
+        if attempts.opened_browser_recently() {
+            attempts.forget_browser_opened();
+        }
+    }
 }
 
 /// Applies the refreshed tokens to the session. Returns the reason if the response has no usable ID token.

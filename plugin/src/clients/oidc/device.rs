@@ -7,7 +7,8 @@ use gatepass_api::IdentityProvider;
 use gatepass_http::oauth::{self, Client, TokenResponse};
 use oauth2::{
     AsyncHttpClient, DeviceAuthorizationUrl, DeviceCodeErrorResponse, EndpointSet, HttpResponse,
-    PkceCodeChallenge, PkceCodeVerifier, RequestTokenError, StandardDeviceAuthorizationResponse as DeviceCode, http::StatusCode,
+    PkceCodeChallenge, PkceCodeVerifier, RequestTokenError,
+    StandardDeviceAuthorizationResponse as DeviceCode, http::StatusCode,
 };
 use serde_json::Value;
 use url::Url;
@@ -37,7 +38,9 @@ impl Provider {
         let transport = Transport::new(&self.idp, &self.http, "device authorization response");
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let mut verifier = Some(verifier);
-        let mut result = self.request_code(&transport, nonce, requested, Some(&challenge)).await;
+        let mut result = self
+            .request_code(&transport, nonce, requested, Some(&challenge))
+            .await;
 
         // A gateway in front of the provider may reject unknown parameters without an OAuth error.
         let is_rejected = result.as_ref().is_err_and(|error| {
@@ -46,7 +49,10 @@ impl Provider {
         if is_rejected {
             verifier = None;
             // If both fail, keep the first error: the second may only say that PKCE is missing.
-            result = self.request_code(&transport, nonce, requested, None).await.or(result);
+            result = self
+                .request_code(&transport, nonce, requested, None)
+                .await
+                .or(result);
         }
 
         // The user has not logged in yet, so a refusal concerns the scopes or the flow.
@@ -205,7 +211,13 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::{clients::oidc::tests::{idp, provider}, config::trusted_issuers::{PinnedIdp, tests::idp as requested_idp}, http::Trust, keys::sha256_base64url, tests::fake_issuer::{OWN_URL, fake_server}};
+    use crate::{
+        clients::oidc::tests::{idp, provider},
+        config::trusted_issuers::{PinnedIdp, tests::idp as requested_idp},
+        http::Trust,
+        keys::sha256_base64url,
+        tests::fake_issuer::{OWN_URL, fake_server},
+    };
 
     const CONNECTION_ERROR: (u16, &str) = (0, "");
 
@@ -221,7 +233,10 @@ mod tests {
             let response = Response::builder().status(status).body(body.into());
             async move { response.map_err(io::Error::other) }
         };
-        let authorization = DeviceAuthorization { code: serde_json::from_value(code).unwrap(), verifier: None };
+        let authorization = DeviceAuthorization {
+            code: serde_json::from_value(code).unwrap(),
+            verifier: None,
+        };
         let provider = provider(idp(), false);
         let outcome = poll(&provider.client, &authorization, &http).await;
         let outcome = outcome.map(drop).map_err(|error| format!("{error:?}"));
@@ -264,7 +279,10 @@ mod tests {
         responses.extend([(200, code), (400, json!({"error": "access_denied"}))]);
         let server = fake_server(responses);
 
-        let idp = PinnedIdp { issuer: server.url.clone(), ..idp() };
+        let idp = PinnedIdp {
+            issuer: server.url.clone(),
+            ..idp()
+        };
         let requested = requested_idp(&server.url);
         let flow = async {
             let provider = Provider::discover(&idp, Trust::only(Some(&server.ca))).await?;
@@ -282,12 +300,18 @@ mod tests {
     async fn sends_pkce_challenge_and_verifier() {
         let (forms, _) = run_flow(&[]).await;
         assert_eq!(forms[0]["code_challenge_method"], "S256");
-        assert_eq!(forms[0]["code_challenge"], sha256_base64url(forms[1]["code_verifier"].as_bytes()));
+        assert_eq!(
+            forms[0]["code_challenge"],
+            sha256_base64url(forms[1]["code_verifier"].as_bytes())
+        );
     }
 
     #[tokio::test]
     async fn retries_rejected_request_without_pkce() {
-        for rejection in [(401, json!({"error": "invalid_request"})), (400, json!("unknown parameter"))] {
+        for rejection in [
+            (401, json!({"error": "invalid_request"})),
+            (400, json!("unknown parameter")),
+        ] {
             let (forms, error) = run_flow(&[rejection]).await;
             assert!(error.contains("access_denied"), "{error}");
             assert_eq!(forms[1]["nonce"], "n");

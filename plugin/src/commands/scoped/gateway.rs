@@ -21,10 +21,10 @@ use crate::{
     cli::{ContextArgs, TargetArgs},
     clients::{
         issuer::IssuerError,
-        kubeconfig::{self, Config, KubeconfigError, server_url},
+        kubeconfig::{self, Config, KubeconfigError},
         ssh_agent,
     },
-    commands::logout::issuers::revoke_at,
+    commands::{context::route, logout::issuers::revoke_at},
     config::settings::{ConfigFile, Environment, Settings},
     error::{CommandError, Error},
     http::Route,
@@ -190,12 +190,11 @@ fn issuer_and_route(entries: &Value) -> Result<(TargetArgs, Option<Route>), Cont
     if !cluster.reaches_gateway(issuer) {
         return Err(ContextError::Direct);
     }
-    let proxy = cluster.proxy_url.clone();
-    let server = server_url(&cluster.server).filter(|_| cluster.is_tunnel_to(issuer) || proxy.is_some());
+
     let target = TargetArgs {
         issuer: Some(issuer.to_owned()),
         issuer_ca: None,
         profile: user.profile(cluster).map(str::to_owned),
     };
-    Ok((target, server.map(|server| Route { server, proxy })))
+    Ok((target, route(cluster, issuer)))
 }

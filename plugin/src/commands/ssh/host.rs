@@ -24,7 +24,7 @@ use crate::{
         login,
     },
     error::Error,
-    os::{platform::process_ancestry, terminal::is_completing},
+    os::platform::process_ancestry,
     store::lock::LockKind,
     text::escape,
 };
@@ -69,7 +69,7 @@ pub(super) async fn request_credential_in(
         issuer: ctx.issuer.as_str().into(),
         profile: ctx.settings.profile.clone(),
         csr: key.csr()?,
-        without_login: is_completing(),
+        without_login: login::is_unwanted(ctx.settings),
     };
     let mut last_refusal = None;
     for client in connect(sockets).await? {

@@ -1,0 +1,238 @@
+//! The human-readable output of `status`: for each cluster, a headline and then the details.
+
+use std::io::{self, Write};
+
+use time::{Duration, OffsetDateTime};
+
+use super::{Row, SessionRow, SessionState};
+use crate::{
+    auth::background,
+    break_glass::{health::check_offline, session::EmergencySession},
+    os::paths::Paths,
+    output::in_words,
+    text::{
+        escape::{self, Escaped},
+        hints::SETUP_HINT,
+    },
+};
+
+/// Starts with what kubectl uses now: emergency sessions, and then the current context.
+pub(super) fn print_rows(
+    rows: &[Row],
+    emergencies: &[EmergencySession],
+    current_context: Option<&String>,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    if rows.is_empty() && emergencies.is_empty() {
+        return writeln!(
+            out,
+            "You are not logged in. If your cluster is already set up, run: kubectl get pods\n\
+             Otherwise, {SETUP_HINT}"
+        );
+    }
+
+    for session in emergencies {
+        writeln!(out, "{}\n", escape::message(&session.announcement()))?;
+    }
+
+    let is_current = |row: &&Row| {
+        row.contexts
+            .iter()
+            .flatten()
+            .any(|name| Some(name) == current_context)
+    };
+    let (current, others): (Vec<_>, Vec<_>) = rows.iter().partition(is_current);
+    for row in current.into_iter().chain(others) {
+        writeln!(out, "{}", escape::message(&headline(row)))?;
+        for (name, value) in details(row, emergencies, current_context) {
+            writeln!(out, "  {name:<15}{}", escape::message(&value))?;
+        }
+        writeln!(out)?;
+    }
+    Ok(())
+}
+
+/// Who the user is, where, and for how long.
+fn headline(row: &Row) -> String {
+    let Row {
+        session, credential, ..
+    } = row;
+    let cluster = match row.profile.as_str() {
+        "default" => row.cluster.clone(),
+        profile => format!("{} (profile {profile})", row.cluster),
+    };
+
+    if credential.is_none() {
+        if matches!(session.state, SessionState::Unusable(_)) {
+            return format!("Cannot read your session for {cluster}");
+        }
+        if !session.can_get_credential {
+            return format!("Not logged in to {cluster}");
+        }
+        if row.failure.is_some() {
+            return format!("Logged in, but without a certificate for {cluster}");
+        }
+    }
+
+    let username = credential.as_ref().map(|credential| &credential.username);
+    let who = match (username.or(session.username.as_ref()), &session.account) {
+        (Some(username), _) => format!(" as {username}"),
+        (None, Some(account)) => format!(" with the account {account}"),
+        (None, None) => String::new(),
+    };
+
+    let remaining = if renews_automatically(row) {
+        session.remaining
+    } else {
+        credential
+            .as_ref()
+            .map(|credential| Duration::seconds(credential.seconds_left))
+    };
+    let how_long = remaining.map(|remaining| format!(" for another {}", in_words(remaining)));
+    format!("Logged in to {cluster}{who}{}", how_long.unwrap_or_default())
+}
+
+fn renews_automatically(row: &Row) -> bool {
+    let is_forwarded = row
+        .credential
+        .as_ref()
+        .is_some_and(|credential| credential.is_forwarded);
+    row.session.can_get_credential && row.session.renewable == Some(true) && !is_forwarded
+}
+
+fn details(
+    row: &Row,
+    emergencies: &[EmergencySession],
+    current_context: Option<&String>,
+) -> Vec<(&'static str, String)> {
+    let mut lines = Vec::new();
+    if let Some(credential) = &row.credential {
+        lines.push(("groups", list(&credential.groups)));
+    }
+    if let Some(contexts) = &row.contexts {
+        let label = |name| {
+            let note = if Some(name) == current_context {
+                " (current)"
+            } else {
+                ""
+            };
+            format!("{}{note}", Escaped(name))
+        };
+        lines.push(("contexts", list(&contexts.iter().map(label).collect::<Vec<_>>())));
+    }
+
+    lines.push(("certificate", describe_certificate(row, emergencies)));
+    lines.push(("session", describe_session(&row.session)));
+    if let Some(record) = &row.background_renewal {
+        lines.push(("renewal", describe_renewal(record)));
+    }
+
+    if let Some(failure) = &row.failure
+        && row.session.state == SessionState::Present
+    {
+        lines.push(("warning", format!("the last attempt failed: {failure}")));
+    }
+    if let Some((problem, hint)) = &row.session.advice {
+        lines.extend([("warning", problem.clone()), ("next", hint.clone())]);
+    }
+
+    lines.push(("issuer", row.issuer.clone()));
+    lines.push((
+        "provider",
+        format!("{} (client ID {})", row.identity_provider, row.client_id),
+    ));
+    if let Some(credential) = &row.credential {
+        lines.push(("session ID", credential.session.clone()));
+        lines.push(("credential ID", credential.credential_id.clone()));
+    }
+    lines
+}
+
+fn list(names: &[String]) -> String {
+    if names.is_empty() {
+        return "none".into();
+    }
+    names.join(", ")
+}
+
+fn describe_certificate(row: &Row, emergencies: &[EmergencySession]) -> String {
+    let Some(credential) = &row.credential else {
+        return format!("none; {}", predict_next_command(row, emergencies));
+    };
+
+    let expiry = in_words(Duration::seconds(credential.seconds_left));
+    let renewal = if credential.is_forwarded {
+        ", forwarded by `kubectl gatepass ssh`"
+    } else if renews_automatically(row) {
+        ", renews automatically"
+    } else {
+        ""
+    };
+    format!("expires in {expiry}{renewal}, stored in {}", credential.stored_in)
+}
+
+fn predict_next_command(row: &Row, emergencies: &[EmergencySession]) -> &'static str {
+    // If a kit names no issuer, only the server can tell whether the session applies.
+    let may_apply = |session: &EmergencySession| session.issuer.is_none() && !session.is_for_fleet();
+
+    if emergencies
+        .iter()
+        .any(|session| session.is_for_issuer(&row.issuer))
+    {
+        "kubectl uses the emergency session"
+    } else if emergencies.iter().any(may_apply) {
+        "kubectl uses the emergency session if this cluster accepts it"
+    } else if row.failure.is_some() && row.session.state == SessionState::Present {
+        "the next kubectl command tries again"
+    } else if row.session.can_get_credential {
+        "the next kubectl command gets one"
+    } else {
+        "the next kubectl command starts a login"
+    }
+}
+
+fn describe_session(session: &SessionRow) -> String {
+    let mut parts = match &session.state {
+        SessionState::Present => vec![format!("started {} ago", in_words(session.age))],
+        SessionState::Absent => return "none on this machine".into(),
+        SessionState::Unusable(reason) => return reason.clone(),
+    };
+
+    if let Some(ended) = session.ended {
+        parts.push(ended.into());
+    } else if session.renewable == Some(false) {
+        parts.push("cannot be renewed without a login".into());
+    }
+    parts.extend(session.stored_in.map(|backend| format!("stored in {backend}")));
+    parts.join(", ")
+}
+
+fn describe_renewal(background::Record { pid, progress }: &background::Record) -> String {
+    let mut renewal = match pid {
+        Some(pid) => format!(
+            "in the background (process {pid}), open requests: {}",
+            progress.open_requests
+        ),
+        None => "stopped".to_owned(),
+    };
+    if let Some(failure) = &progress.failure {
+        renewal += &format!("; the last attempt failed: {}", failure.message);
+    }
+    renewal
+}
+
+/// Prints any break-glass maintenance that is due, without contacting a server.
+pub(super) fn print_break_glass(paths: &Paths, now: OffsetDateTime, out: &mut impl Write) -> io::Result<()> {
+    for health in check_offline(paths).unwrap_or_default() {
+        for finding in health.findings(now) {
+            let label = finding.severity.label();
+            writeln!(
+                out,
+                "  {label:<15}break-glass: {}\n  next           {}",
+                escape::message(&finding.message),
+                finding.remedy
+            )?;
+        }
+    }
+    Ok(())
+}
