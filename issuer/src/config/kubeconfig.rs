@@ -7,7 +7,7 @@ use gatepass_core::cluster::Cluster;
 use gatepass_escape::argument;
 use serde_json::{Value, json};
 use x509_cert::Certificate;
-use x509_cert::der::{DecodePem as _, Encode as _};
+use x509_cert::der::Encode as _;
 
 /// Renders the kubeconfig as YAML. Returns `None` if no API server is configured.
 pub fn render_kubeconfig(cluster: &Cluster) -> Option<String> {
@@ -45,13 +45,16 @@ pub fn setup_line(url: &str, ca: Option<&str>) -> String {
 }
 
 /// Hashes a CA's public key, in the format of `kubeadm join --discovery-token-ca-cert-hash`.
+/// The hash of a bundle covers all of its keys, in any order.
 pub fn ca_hash(pem: &str) -> Option<String> {
-    let ca = Certificate::from_pem(pem).ok()?;
-    let key = ca.tbs_certificate().subject_public_key_info().to_der().ok()?;
-    Some(format!(
-        "sha256:{}",
-        HEXLOWER.encode(digest(&SHA256, &key).as_ref())
-    ))
+    let mut keys = Vec::new();
+    for ca in Certificate::load_pem_chain(pem.as_bytes()).ok()? {
+        keys.push(ca.tbs_certificate().subject_public_key_info().to_der().ok()?);
+    }
+    keys.sort();
+
+    let hash = digest(&SHA256, &keys.concat());
+    Some(format!("sha256:{}", HEXLOWER.encode(hash.as_ref())))
 }
 
 fn set_base64(entry: &mut Value, key: &str, pem: &Option<String>) {
@@ -63,6 +66,16 @@ fn set_base64(entry: &mut Value, key: &str, pem: &Option<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hash_covers_a_bundle_in_any_order() {
+        let [old, new] = [(); 2].map(|()| rcgen::generate_simple_self_signed([]).unwrap().cert.pem());
+        let hash = |cas: &[&str]| ca_hash(&cas.concat()).unwrap();
+
+        assert_eq!(hash(&[&old, &new]), hash(&[&new, &old]));
+        assert_ne!(hash(&[&old, &new]), hash(&[&old]));
+        assert_ne!(hash(&[&old, &new]), hash(&[&new]));
+    }
 
     #[test]
     fn quotes_ipv6_url() {

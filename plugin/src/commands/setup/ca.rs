@@ -1,7 +1,10 @@
 //! Fetches an issuer's private CA and verifies it against the hash given by the user, as `kubeadm join` does.
 
+use std::iter::once;
+
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use gatepass_api::{ClusterInfo, path};
+use pem::Pem;
 use x509_parser::parse_x509_certificate;
 
 use crate::{
@@ -10,8 +13,8 @@ use crate::{
     http,
 };
 
-/// Returns the CA certificate whose public key has this hash, or `None` if the issuer sends no such certificate. The rest of the
-/// response is ignored, because it may come from an attacker.
+/// Returns the CA certificates that this hash covers, or `None` if the issuer sends none. The rest
+/// of the response is ignored, because it may come from an attacker.
 pub(super) async fn fetch_by_hash(
     issuer: &IssuerUrl,
     hash: &[u8; 32],
@@ -20,9 +23,14 @@ pub(super) async fn fetch_by_hash(
     if blocks.is_empty() {
         require_issuer(issuer).await?;
     }
-    let has_hash = |block: &&pem::Pem| key_hash(block).is_some_and(|actual| actual.as_ref() == hash);
-    let ca = blocks.iter().find(has_hash).map(pem::encode);
-    Ok(ca.and_then(|pem| normalize_certificates(&pem)))
+    let cas = select_by_hash(&blocks, hash);
+    Ok(cas.and_then(|cas| normalize_certificates(&pem::encode_many(cas))))
+}
+
+/// A hash names either the whole bundle, which has two CAs while one replaces the other, or one CA.
+fn select_by_hash<'a>(bundle: &'a [Pem], hash: &[u8]) -> Option<&'a [Pem]> {
+    let mut candidates = once(bundle).chain(bundle.chunks(1));
+    candidates.find(|cas| key_hash(cas).is_some_and(|actual| actual.as_ref() == hash))
 }
 
 /// Fails unless an issuer responds at this URL, so that a mistyped URL is not reported as a wrong CA. The response is not verified, so it
@@ -44,8 +52,43 @@ async fn get_unverified(issuer: &IssuerUrl, path: &str) -> Result<Vec<u8>, Issue
     response.map_err(|source| IssuerError::Unreachable(issuer.clone(), source))
 }
 
-/// The SHA-256 of a certificate's public key.
-pub(super) fn key_hash(block: &pem::Pem) -> Option<Digest> {
-    let (_, certificate) = parse_x509_certificate(block.contents()).ok()?;
-    Some(digest(&SHA256, certificate.public_key().raw))
+/// The SHA-256 of the certificates' sorted public keys. `None` if any block is not a certificate.
+pub(super) fn key_hash(blocks: &[Pem]) -> Option<Digest> {
+    let mut keys = Vec::new();
+    for block in blocks {
+        let (_, certificate) = parse_x509_certificate(block.contents()).ok()?;
+        keys.push(certificate.public_key().raw.to_vec());
+    }
+    keys.sort();
+
+    Some(digest(&SHA256, &keys.concat()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn new_ca() -> Pem {
+        pem::parse(rcgen::generate_simple_self_signed([]).unwrap().cert.pem()).unwrap()
+    }
+
+    #[test]
+    fn bundle_hash_selects_both_cas_in_any_order() {
+        let mut bundle = [new_ca(), new_ca()];
+        let hash = key_hash(&bundle).unwrap();
+        bundle.reverse();
+
+        assert_eq!(select_by_hash(&bundle, hash.as_ref()), Some(&bundle[..]));
+    }
+
+    #[test]
+    fn added_ca_is_never_selected() {
+        for added in [new_ca(), Pem::new("CERTIFICATE", "unparsable")] {
+            let response = [added, new_ca(), new_ca()];
+            let select = |cas: &[Pem]| select_by_hash(&response, key_hash(cas).unwrap().as_ref());
+
+            assert_eq!(select(&response[1..]), None);
+            assert_eq!(select(&response[2..]), Some(&response[2..]));
+        }
+    }
 }

@@ -132,7 +132,7 @@ fn api_server_pin(server: &str, issuer: &str) -> String {
 /// and a hash of the whole bundle.
 fn fingerprint(ca: Option<&str>) -> String {
     let Some(ca) = ca else { return SYSTEM_CAS.into() };
-    let key = pem::parse(ca).ok().and_then(|block| ca::key_hash(&block));
+    let key = pem::parse(ca).ok().and_then(|block| ca::key_hash(&[block]));
     let key = key.map_or("invalid".into(), |hash| {
         format!("sha256:{}", HEXLOWER.encode(hash.as_ref()))
     });
