@@ -131,14 +131,33 @@ fn reports_kubectl_connection_error() {
     );
 }
 
+fn issuer(url: &str) -> Value {
+    json!({
+        "url": url, "clusterId": url, "clusterName": "c",
+        "identityProvider": {"issuer": url, "clientId": "k", "scopes": [], "maxTokenAgeSeconds": 600},
+    })
+}
+
+#[test]
+fn unreachable_issuer_fails_only_if_a_context_uses_it() {
+    let url = "https://127.0.0.1:1";
+    let unused = kubeconfig(valid_user());
+    let used = unused.replace("https://issuer.example.com", url);
+
+    for (config, state, exit_code) in [(unused, "warning", 0), (used, "failed", 1)] {
+        let output = run_doctor_with_issuers(&config, &[issuer(url)], &["-o", "json"]);
+        assert_eq!(output.status.code(), Some(exit_code), "{output:?}");
+        for check in ["issuer", "idp"] {
+            assert!(
+                check_states(&output).contains(&(check.into(), state.into())),
+                "{output:?}"
+            );
+        }
+    }
+}
+
 #[test]
 fn checks_only_the_given_context() {
-    let issuer = |url: &str| {
-        json!({
-            "url": url, "clusterId": url, "clusterName": "c",
-            "identityProvider": {"issuer": url, "clientId": "k", "scopes": [], "maxTokenAgeSeconds": 600},
-        })
-    };
     let prod = "https://127.0.0.1:1/prod";
     let issuers = [issuer(prod), issuer("https://127.0.0.1:1/staging")];
     let config = kubeconfig(valid_user()).replace("https://issuer.example.com", prod);

@@ -9,6 +9,7 @@ mod gateway;
 mod issuers;
 mod kubeconfig;
 mod renewal;
+mod unused;
 
 use std::{collections::BTreeMap, io::Write, time::Duration};
 
@@ -31,6 +32,7 @@ use crate::{
     store::{self, Entry, Store, StoreError},
     text::escape,
 };
+use unused::UnusedIssuers;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -123,7 +125,8 @@ pub async fn doctor(
     let mut gateways = Vec::new();
     match &trusted {
         Ok(trusted) => {
-            let report = issuers::check(trusted, settings, store.as_ref(), clock).await;
+            let unused = UnusedIssuers::find(trusted, config.as_ref().ok(), settings, paths);
+            let report = issuers::check(trusted, &unused, settings, store.as_ref(), clock).await;
             results.extend(report.results);
             gateways = report.gateways;
         }

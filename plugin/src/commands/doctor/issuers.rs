@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use gatepass_api::gateway::Authentication;
 use time::Duration;
 
-use super::{CHECK_TIMEOUT, CheckResult, NETWORK_HINT, sessions_by_profile};
+use super::{CHECK_TIMEOUT, CheckResult, NETWORK_HINT, sessions_by_profile, unused::UnusedIssuers};
 use crate::{
     clients::{
         issuer::{IssuerClient, proxy::Interception},
@@ -43,6 +43,7 @@ struct IssuerResponse<'a> {
 
 pub(super) async fn check<'a>(
     trusted: &'a [TrustedIssuer],
+    unused: &UnusedIssuers,
     settings: &Settings,
     store: Option<&Store>,
     clock: &dyn Clock,
@@ -58,7 +59,8 @@ pub(super) async fn check<'a>(
         };
     }
     let issuers = for_each_cluster(trusted, async |trusted| {
-        check_issuer(trusted, settings, store, clock).await
+        let (result, response) = check_issuer(trusted, settings, store, clock).await;
+        (unused.downgrade(result, [trusted]), response)
     })
     .await;
     // One line for each identity provider, even if several clusters share it.
@@ -76,7 +78,9 @@ pub(super) async fn check<'a>(
             Provider::discover(idp, settings.trust(ca.as_deref())).await?;
             Ok(CheckResult::ok("idp", format!("{} is reachable", idp.issuer)))
         };
-        run_probe("idp", &idp.issuer, discover).await
+        let result = run_probe("idp", &idp.issuer, discover).await;
+        let uses_idp = |issuer: &&TrustedIssuer| issuer.identity_provider.shares_session_with(idp);
+        unused.downgrade(result, trusted.iter().filter(uses_idp))
     })
     .await;
     let (mut results, responses): (Vec<_>, Vec<_>) = issuers.into_iter().unzip();

@@ -106,7 +106,8 @@ fn reports_changed_issuer_or_provider_outage() {
     );
     let settings = trust_issuer(&paths, &issuer, &idp);
     let trusted = TrustedIssuersFile::new(paths.state_dir()).all().unwrap();
-    let lines = block_on(issuers::check(&trusted, &settings, None, &SystemClock))
+    let unused = UnusedIssuers::find(&trusted, None, &settings, &paths);
+    let lines = block_on(issuers::check(&trusted, &unused, &settings, None, &SystemClock))
         .unwrap()
         .results;
     let [issuer, clock, idp] = &lines[..] else {

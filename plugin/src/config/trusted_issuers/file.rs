@@ -25,6 +25,10 @@ impl TrustedIssuersFile {
         Self(StateFile::new(state_dir.join("accepted.json")))
     }
 
+    pub fn path(&self) -> &Path {
+        &self.0.path
+    }
+
     pub fn all(&self) -> Result<Vec<TrustedIssuer>, TrustError> {
         let document = self.0.read().map_err(|error| self.error(error))?;
         Ok(document.issuers)

@@ -1,0 +1,80 @@
+//! Trusted issuers that no context uses, as after a cluster was removed. Their failures are only
+//! warnings. They are still checked, because another kubeconfig may use them.
+
+use std::collections::BTreeSet;
+
+use super::{CheckResult, CheckStatus};
+use crate::{
+    clients::kubeconfig::{Config, same_url},
+    config::{
+        settings::Settings,
+        trusted_issuers::{TrustedIssuer, TrustedIssuersFile},
+    },
+    os::paths::Paths,
+    text::escape,
+};
+
+pub(super) struct UnusedIssuers {
+    urls: BTreeSet<String>,
+    file: TrustedIssuersFile,
+}
+
+impl UnusedIssuers {
+    /// Without a readable kubeconfig, every issuer may be in use.
+    pub(super) fn find(
+        trusted: &[TrustedIssuer],
+        config: Option<&Config>,
+        settings: &Settings,
+        paths: &Paths,
+    ) -> Self {
+        let urls = trusted.iter().map(|issuer| issuer.url.clone());
+        let is_unused = |url: &String| config.is_some_and(|config| !may_use(config, url, settings));
+        Self {
+            urls: urls.filter(is_unused).collect(),
+            file: TrustedIssuersFile::new(paths.state_dir()),
+        }
+    }
+
+    /// Turns a failure into a warning if it affects only unused issuers.
+    pub(super) fn downgrade<'a>(
+        &self,
+        result: CheckResult,
+        affected: impl IntoIterator<Item = &'a TrustedIssuer>,
+    ) -> CheckResult {
+        let is_in_use = affected
+            .into_iter()
+            .any(|issuer| !self.urls.contains(&issuer.url));
+        if is_in_use || result.state != CheckStatus::Failed {
+            return result;
+        }
+
+        let path = escape::path(self.file.path());
+        let otherwise = result
+            .hint
+            .map(|hint| format!("; otherwise, {hint}"))
+            .unwrap_or_default();
+        CheckResult {
+            check: result.check,
+            state: CheckStatus::Warning,
+            message: format!("{} (no context in the kubeconfig uses it)", result.message),
+            hint: Some(format!(
+                "if the cluster is gone, remove its entry from {path}{otherwise}"
+            )),
+        }
+    }
+}
+
+/// A context that names no issuer may get any of them from the environment.
+fn may_use(config: &Config, url: &str, settings: &Settings) -> bool {
+    config
+        .contexts
+        .iter()
+        .filter_map(|entry| config.user_and_cluster(&entry.context))
+        .any(|(user, cluster)| match user.issuer(cluster) {
+            Some(issuer) => same_url(issuer, url),
+            None => {
+                let default_issuer = settings.file.issuer.as_deref();
+                user.uses_plugin() && default_issuer.is_none_or(|issuer| same_url(issuer, url))
+            }
+        })
+}
