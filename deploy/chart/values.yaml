@@ -94,7 +94,7 @@ apiServer: ""
 # More identity providers, such as a CI platform, which the chart appends to `authentication.jwt`. See docs/ci.md.
 extraIdentityProviders: []
 
-# Emergency access while the identity provider is down: see docs/break-glass.md. Add a kit with --set-file 'breakGlass[0].kit=FILE'.
+# Emergency access while the identity provider is down: see docs/break-glass.md. Each entry's `kit` is the text of a kit file.
 breakGlass: []
 # - kit: CONTENTS                         # the public file that `kubectl gatepass break-glass init` wrote
 #   issuer: https://gatepass.example.com  # set it to `url` if the kit has no issuer URL and was created for another server

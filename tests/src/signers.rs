@@ -153,8 +153,11 @@ impl Vault {
              vault write auth/kubernetes/config kubernetes_host={} kubernetes_ca_cert='{}' disable_local_ca_jwt=true token_reviewer_jwt={reviewer_token}",
             cluster.url, cluster.ca,
         ));
+        let blocks = code_blocks("docs/keys.md", "sh");
+        let commands = blocks.iter().find(|block| block.starts_with("vault "));
         vault.shell(
-            &code_blocks("docs/keys.md", "sh")[1]
+            &commands
+                .expect("the page configures Vault")
                 .replace("namespaces=gatepass", &format!("namespaces={namespace}")),
         );
         vault

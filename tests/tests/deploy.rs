@@ -6,7 +6,7 @@ mod demo;
 mod direct_mode;
 mod eks;
 pub(crate) mod helm;
-mod manual;
+pub(crate) mod manual;
 mod packages;
 mod playground;
 mod recording;

@@ -1,17 +1,14 @@
-//! The page "EKS and Entra ID": its values, its claim mappings and its backup commands.
+//! The page "EKS and Entra ID": its values and its claim mappings.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use e2e::kubernetes::cluster::Cluster;
-use e2e::system::paths::{binary, code_blocks, node_program};
-use e2e::system::process::{combined_output, until};
+use e2e::system::paths::{binary, code_blocks};
+use e2e::system::process::combined_output;
 use e2e::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
 
-use super::helm::{install, set_up_user};
-use super::manual::{block_with, shell};
 use super::values::Rendered;
 
 static DIRS: TestDirs = TestDirs::new("eks");
@@ -137,69 +134,4 @@ fn documented_group_filter_handles_entra_tokens() {
         let report = whois(&dir, &values, &claims).expect("a login");
         assert!(report.contains(&expected), "{report}");
     }
-}
-
-/// The lines of the page's backup and restore commands that mention `topic`.
-fn backup_and_restore(topic: &str) -> [String; 2] {
-    [">keys.json", "--patch-file"].map(|text| {
-        let block = block_with(PAGE, text);
-        let lines: Vec<_> = block.lines().filter(|line| line.contains(topic)).collect();
-        lines.join("\n")
-    })
-}
-
-#[test]
-#[ignore = "extended: needs jq"]
-fn backup_restores_blocks() {
-    let dir = DIRS.dir("blocks");
-    let cluster = Cluster::start(&dir.join("cluster"));
-    let run = |commands: &str| shell(&cluster, &node_program("helm"), &dir, commands);
-    let get = || serde_json::from_str::<Value>(&run("kubectl get revocation leaver -o json")).expect("JSON");
-    run(
-        r#"kubectl apply --server-side --force-conflicts -f "$ROOT/deploy/chart/crds"
-        kubectl wait --for=condition=Established --timeout=180s crd/revocations.gatepass.dev"#,
-    );
-    cluster.revoke(
-        "leaver",
-        &json!({"target": {"uid": OBJECT_ID}, "blockIssuance": true}),
-    );
-    let mut original = get();
-    let [backup, restore] = backup_and_restore("revocations");
-    run(&format!("{backup}\nkubectl delete revocation leaver\n{restore}"));
-    original["spec"]["loggedInBefore"] = original["metadata"]["creationTimestamp"].clone();
-    assert_eq!(get()["spec"], original["spec"]);
-}
-
-#[test]
-#[ignore = "extended: needs a node, Helm and jq"]
-fn backup_restores_keys() {
-    let (release, _) = install("restore", 30_473, "--wait --set replicas=1");
-    let dir = DIRS.dir("keys");
-    let [backup, restore] = backup_and_restore("--namespace").map(|commands| {
-        format!(
-            "cd '{}'\n{}",
-            dir.display(),
-            commands.replace("--namespace gatepass", "--namespace restore")
-        )
-    });
-    release.idp.set_user("rhea", &json!({"groups": []}));
-    let check = "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
-    let rhea = set_up_user(&release, "rhea", &release.kubectl(check));
-    rhea.whoami();
-    let keys = release.keys();
-    release.shell(&backup);
-
-    release.shell("helm uninstall gatepass --namespace restore");
-    until("the pod is gone", || {
-        release.kubectl("get pods -o name").is_empty().then_some(())
-    });
-    release.kubectl("delete secret gatepass-keys");
-    release.helm("install", "--wait --set replicas=1");
-    assert_ne!(release.keys(), keys);
-    release.shell(&restore);
-    release.kubectl("rollout status deployment gatepass --timeout=180s");
-    release.wait_for_pods(1);
-    assert_eq!(release.keys(), keys);
-    assert_eq!(rhea.whoami()["username"], "rhea");
-    assert_eq!(rhea.opened_urls().len(), 1, "the session survives");
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use e2e::kubernetes::cluster::Cluster;
@@ -15,22 +15,31 @@ use super::release::start_registry;
 
 static DIRS: TestDirs = TestDirs::new("manual");
 
-/// Adapts `helm` to a registry without TLS, and to a cluster in which no pod becomes ready.
+/// Adapts the commands to a registry without TLS, and to a cluster in which no pod becomes ready.
 const PRELUDE: &str = r#"
   helm() {
     local argument arguments=()
     for argument; do
-      case $argument in --wait) ;; oci://*) arguments+=("$argument" --plain-http) ;; *) arguments+=("$argument") ;; esac
+      case $argument in --wait | --atomic) ;; oci://*) arguments+=("$argument" --plain-http) ;; *) arguments+=("$argument") ;; esac
     done
     "$HELM" "${arguments[@]}"
   }
-  kubectl() { "$KUBECTL" "$@"; }
+  kubectl() { [[ $* == *" exec "* ]] || "$KUBECTL" "$@"; }
 "#;
 
 const CRDS: &str = "crd revocations.gatepass.dev sudorequests.gatepass.dev";
 
+pub(crate) const VALUES_FILE: &str = "gatepass-values.yaml";
+
+pub(super) fn write_quick_start_values(dir: &Path) -> PathBuf {
+    let file = dir.join(VALUES_FILE);
+    let values = format!("{}\n", code_blocks("docs/quick-start.md", "yaml")[0]);
+    fs::write(&file, values).expect("the test directory is writable");
+    file
+}
+
 /// The first shell block of a page that contains `text`.
-pub(super) fn block_with(page: &str, text: &str) -> String {
+pub(crate) fn block_with(page: &str, text: &str) -> String {
     let mut blocks = code_blocks(page, "sh").into_iter();
     blocks.find(|block| block.contains(text)).expect(text)
 }
@@ -78,6 +87,8 @@ fn published_chart_installs_and_upgrades() {
             .lines()
             .find_map(|line| line.strip_prefix("image-digest="));
 
+        write_quick_start_values(&dir);
+        run(&format!("sed -i /^image:/d {VALUES_FILE}"));
         run(&block_with("docs/helm-chart.md", "helm install"));
         run(&format!("kubectl delete {CRDS}"));
         run(&block_with("docs/upgrades.md", "oci://"));
@@ -99,38 +110,36 @@ fn source_chart_installs_upgrades_and_rolls_back() {
     let dir = DIRS.dir("source");
     let cluster = Cluster::start(&dir.join("cluster"));
     symlink(root().join("deploy"), dir.join("deploy")).expect("the test directory is new");
-    let write =
-        |name: &str, text: &str| fs::write(dir.join(name), text).expect("the test directory is writable");
-    let break_glass = fs::read_to_string(root().join("docs/break-glass.md")).expect("the page exists");
-    let add_kit = break_glass
-        .lines()
-        .find_map(|line| line.trim().strip_prefix("$ helm "));
-    let add_kit = format!("helm {}", add_kit.expect("a Helm command"));
-    write("prod-1a2b3c4d.kit", "BEGIN GATEPASS KIT");
-    let change_signer = block_with("docs/keys.md", "signer.yaml");
+    let [save_values, upgrade, roll_back] =
+        ["helm get values", "deploy/chart", "helm rollback"].map(|text| block_with("docs/upgrades.md", text));
 
     for helm in helm_versions() {
         let run = |commands: &str| shell(&cluster, &helm, &dir, commands);
         let installed = || run("kubectl --namespace gatepass get deployment,configmap gatepass -o yaml");
-        run(&block_with("docs/quick-start.md", "helm install"));
-        run(&block_with("docs/upgrades.md", "deploy/chart").replace('…', "example.com/issuer:next"));
-        run(&add_kit);
-        write(
-            "signer.yaml",
-            "signer: {vault: {url: 'https://vault', key: k, version: 1, role: r}}",
-        );
-        run(&change_signer);
-        write("signer.yaml", "signer: {aws: {key: arn}}");
-        run(&format!("{change_signer} --set signer.vault=null"));
+        write_quick_start_values(&dir);
+        let install = block_with("docs/quick-start.md", "helm install");
+        run(&format!("{install} --set 'breakGlass[0].kit=BEGIN GATEPASS KIT'"));
+
+        // A value that was set with a flag survives, and one that is removed from the file does not.
+        run(&save_values);
+        for signer in [
+            "vault: {url: 'https://vault', key: k, version: 1, role: r}",
+            "aws: {key: arn}",
+        ] {
+            run(&format!(
+                r#"sed -i /^signer:/d {VALUES_FILE}; echo "signer: {{{signer}}}" >>{VALUES_FILE}"#
+            ));
+            run(&upgrade);
+        }
         let objects = installed();
-        for expected in ["example.com/issuer:next", "BEGIN GATEPASS KIT", "aws:"] {
+        for expected in ["BEGIN GATEPASS KIT", "aws:"] {
             assert!(objects.contains(expected), "{expected}: {objects}");
         }
         assert!(!objects.contains("vault:"), "{objects}");
 
-        run("helm rollback gatepass 1 --namespace gatepass");
-        assert!(!installed().contains("BEGIN GATEPASS KIT"));
-        run("helm uninstall gatepass --namespace gatepass");
+        run(&roll_back.replace("REVISION", "1"));
+        assert!(!installed().contains("aws:"));
+        run(&block_with("docs/uninstalling.md", "helm uninstall"));
         run("kubectl --namespace gatepass delete secret gatepass-keys");
     }
 }

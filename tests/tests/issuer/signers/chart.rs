@@ -11,7 +11,7 @@ use e2e::net::addresses::{host_address, node_address};
 use e2e::net::http::Http;
 use e2e::signers::pkcs11::{PIN, Pkcs11Token, SOFTHSM};
 use e2e::signers::{Aws, KeyService, Vault};
-use e2e::system::paths::{code_blocks, unix_time};
+use e2e::system::paths::unix_time;
 use e2e::system::process::{until, write_atomically, write_secret};
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::{Value, json};
@@ -117,11 +117,11 @@ fn external_signer_makes_stolen_secret_useless() {
         "moving",
     );
     let flags = signer_values_flag("vault-values", vault.config_section());
-    let switch_script = code_blocks("docs/keys.md", "sh")[2]
-        .replace("--values signer.yaml", &flags)
-        .replace("--namespace gatepass", "--namespace moving");
     let clients = GoClient::start(&kim, &["10"]);
-    release.shell(&switch_script);
+    release.helm(
+        "upgrade",
+        &format!("{flags} --set signer.switchedAt=$(date -u +%FT%TZ)"),
+    );
     // During the rollout, newly issued gateway tokens must be valid at both old and new replicas.
     until("the rollout completes", || {
         kim.forget_credential();
