@@ -14,6 +14,7 @@
 //! - `security`: stolen tokens, hostile issuers and kubeconfigs, and leaks of secrets
 //! - `break_glass`: emergency access approved by a quorum
 //! - `deploy`: the Helm chart, direct mode, release packages and the demo programs
+//! - `life_cycle`: the manual's procedures, from installation to a restore
 //! - `pods`: features that need running pods, such as exec, logs and pod certificates
 
 mod break_glass;
@@ -23,6 +24,7 @@ mod fleet;
 mod gateway;
 mod idp;
 mod issuer;
+mod life_cycle;
 mod login;
 mod pods;
 mod revocation;
