@@ -190,8 +190,8 @@ fn get(address: &str, path: &str) -> String {
 }
 
 fn send_signal(name: &str, child: &Child) {
-    let status = Command::new("kill")
-        .args([name, &child.id().to_string()])
+    let status = Command::new("sh")
+        .args(["-c", r#"kill "$@""#, "sh", name, &child.id().to_string()])
         .status();
     assert!(status.unwrap().success());
 }

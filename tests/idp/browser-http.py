@@ -7,6 +7,8 @@ loopback redirect to its listener. Standard library only; talks to URL's host, l
 Exit 0 when the last page is a success; prints one JSON line: {"steps":[…],"final":…,"status":…,"ms":…}.
 Environment defaults: IDP_USER, IDP_PASSWORD, IDP_CA.
 """
+from __future__ import annotations
+
 import argparse
 import html.parser
 import http.client

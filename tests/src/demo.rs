@@ -8,6 +8,8 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
 
+use rustix::fs::Mode;
+
 use crate::client::machine::CommandOutput;
 use crate::idp::Idp;
 use crate::issuer::{Issuer, IssuerSetup};
@@ -47,6 +49,9 @@ impl DemoEnv {
 
 /// Runs a demo program and prints its error, if any.
 pub fn run(program: impl FnOnce() -> Result<(), Box<dyn Error>>) -> ExitCode {
+    // The plugin refuses files that the group can write to, as Ubuntu's default mask allows.
+    rustix::process::umask(Mode::WGRP | Mode::WOTH);
+
     match program() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

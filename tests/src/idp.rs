@@ -21,7 +21,7 @@ use crate::net::http::Http;
 use crate::net::lan::Host;
 use crate::net::pki::TestCa;
 use crate::system::clock::Clock;
-use crate::system::paths::{asset, node_modules, program};
+use crate::system::paths::{asset, node_modules, nodejs};
 use crate::system::process::{ManagedProcess, StopSignal, open_for_append, write_secret};
 
 pub use keycloak::Keycloak;
@@ -226,7 +226,7 @@ fn signing_key() -> String {
 }
 
 fn idp_command(dir: &Path) -> Command {
-    let mut command = Command::new(program("node"));
+    let mut command = Command::new(nodejs());
     // Disable V8's helper threads: on a busy machine, about one start in a hundred hung waiting for one.
     command
         .arg("--single-threaded")

@@ -19,7 +19,9 @@
 //! - [`demo`]: code shared by `make demo`, `make drill`, `make playground` and `make cluster`
 //!
 //! Child processes never outlive the test process ([`system::process::ManagedProcess`]). Tests poll for a condition instead of sleeping
-//! ([`system::process::until`]). If a dependency is not installed, the test fails and names it ([`system::paths`]).
+//! ([`system::process::until`]). If a component is not installed, the test fails and names it
+//! ([`system::paths`]). If the machine lacks something optional, it is skipped
+//! ([`system::optional`]).
 #![expect(clippy::missing_panics_doc, reason = "the harness fails a test by panicking")]
 
 pub mod break_glass;

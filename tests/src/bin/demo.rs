@@ -3,15 +3,17 @@
 use std::error::Error;
 use std::process::ExitCode;
 
-use e2e::client::machine::Machine;
+use e2e::client::machine::{Machine, Store};
 use e2e::demo::{
     DemoEnv, print_excerpt, print_indented, print_line, print_step, require_failure, require_success, run,
 };
 use e2e::issuer::Issuer;
 use e2e::operator::Operator;
-use e2e::system::process::{until, write_atomically};
+use e2e::system::process::until;
 use e2e::system::terminal::{Input, Terminal};
 use e2e::system::test_dirs::TestDirs;
+use time::format_description::well_known::Rfc3339;
+use x509_parser::pem::parse_x509_pem;
 
 static DIRS: TestDirs = TestDirs::new("demo");
 const REASON: &str = "laptop stolen, ticket 4711";
@@ -23,6 +25,8 @@ fn main() -> ExitCode {
 fn demo() -> Result<(), Box<dyn Error>> {
     let dir = DIRS.dir("world");
     print_line("Gatepass demo. Everything runs on this machine. Long output is shortened.")?;
+    print_line(format!("Logins are stored in {}.", store_description()))?;
+
     // This prints steps 1 and 2.
     let DemoEnv { issuer, cluster, idp } = DemoEnv::start(&dir, "demo")?;
     let alice = Machine::new(&dir.join("alice"), "alice", &idp);
@@ -38,6 +42,15 @@ fn demo() -> Result<(), Box<dyn Error>> {
     let administrator =
         Operator::with_kubeconfig(&dir.join("administrator"), &idp, cluster.admin_kubeconfig());
     revoke(&alice, &administrator, &issuer)
+}
+
+fn store_description() -> &'static str {
+    match Store::best() {
+        Store::SecretService => "a private Secret Service (gnome-keyring), apart from your own",
+        Store::KernelKeyring => "the kernel keyring, because gnome-keyring is not available here",
+        Store::Memory => "memory, because neither gnome-keyring nor the kernel keyring is available here",
+        Store::File => "a temporary file, so that your keychain is left alone",
+    }
 }
 
 fn log_in(alice: &Machine, issuer: &Issuer) -> Result<(), Box<dyn Error>> {
@@ -61,17 +74,19 @@ fn log_in(alice: &Machine, issuer: &Issuer) -> Result<(), Box<dyn Error>> {
 
 fn show_certificate(alice: &Machine, issuer: &Issuer) -> Result<(), Box<dyn Error>> {
     let (identity, _) = alice.identity_at_gateway(issuer);
-    write_atomically(&alice.dir.join("home/alice.crt"), &identity.certificate);
-    let inspect = "x509 -in alice.crt -noout -subject -enddate -dateopt iso_8601";
-    print_line(format!(
-        "   $ openssl {inspect}   # the certificate that kubectl received"
-    ))?;
-    let certificate = alice.run(alice.command("openssl").args(inspect.split(' ')));
-    print_indented(&require_success(certificate)?.stdout)?;
+    let (_, pem) = parse_x509_pem(identity.certificate.as_bytes())?;
+    let certificate = pem.parse_x509()?;
+    let not_after = certificate.validity().not_after.to_datetime();
+    print_line("   The certificate that kubectl received:")?;
+    print_line(format!("     subject        {}", certificate.subject()))?;
+    print_line(format!("     valid until    {}", not_after.format(&Rfc3339)?))?;
 
     print_line("   $ kubectl gatepass status")?;
     let status = require_success(alice.gatepass(&["status"]))?;
-    print_excerpt(&status.stdout, &["expires in", "credential ID", "stored in"])?;
+    print_excerpt(
+        &status.stdout,
+        &["Logged in to", "expires in", "credential ID", "stored in"],
+    )?;
 
     print_line("   $ kubectl auth whoami   # uses the cached certificate: no login")?;
     let whoami = require_success(alice.kubectl(&["auth", "whoami"]))?;

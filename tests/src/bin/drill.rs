@@ -138,8 +138,8 @@ fn drill_direct_access() -> Result<(), Box<dyn Error>> {
     )?;
     let holders = vec![
         Participant::on_machine(machine, "alice", KeyKind::X25519),
-        Participant::new(&dir, "bob", KeyKind::SshEd25519),
-        Participant::new(&dir, "carol", KeyKind::SshRsa),
+        Participant::new(&dir, "bob", KeyKind::X25519),
+        Participant::new(&dir, "carol", KeyKind::X25519),
     ];
     let creator = Participant::new(&dir, "creator", KeyKind::X25519);
     creator.configure_cluster(&cluster, &issuer.url);

@@ -1,6 +1,7 @@
 //! An isolated client machine: home directory, keyring, browser, kubeconfig and plugin.
 
 mod desktop;
+mod store;
 mod terminal;
 mod windows;
 
@@ -11,8 +12,6 @@ use std::process::{Command, Output, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use aws_lc_rs::digest::{SHA256, digest};
-use data_encoding::{BASE64, BASE64URL_NOPAD};
 use serde_json::{Value, json};
 
 use crate::idp::Provider;
@@ -21,11 +20,13 @@ use crate::kubernetes::cluster::{Cluster, base64};
 use crate::net::http::Http;
 use crate::net::pki::Identity;
 use crate::system::clock::Clock;
+use crate::system::kernel_keyring;
 use crate::system::paths::{binary, control_plane, env_var, program};
 use crate::system::process::write_atomically;
 
 use desktop::{BROWSER_CA_FILE, BROWSER_USER_FILE, Desktop, write_browser, write_noop_browser};
 pub use desktop::{Browser, Keyring};
+pub use store::Store;
 pub use terminal::RunningCommand;
 
 /// One user's machine. Dropping it stops its keyring.
@@ -57,7 +58,7 @@ pub struct Context<'a> {
 }
 
 impl Machine {
-    /// Creates a machine in `dir` that logs in to `idp` as `user`.
+    /// Creates a machine in `dir` that logs in to `idp` as `user`, and uses [`Store::best`].
     pub fn new(dir: &Path, user: &str, idp: &Provider) -> Self {
         Self::with_browser(dir, user, idp, Browser::Fast, None)
     }
@@ -70,7 +71,16 @@ impl Machine {
         browser: Browser,
         clock: Option<&Clock>,
     ) -> Self {
-        Self::with_keyring(dir, user, idp, browser, clock, Keyring::Unlocked)
+        match Store::best() {
+            Store::SecretService => Self::with_keyring(dir, user, idp, browser, clock, Keyring::Unlocked),
+            // The machine's environment names no bus, so the plugin falls back by itself.
+            Store::KernelKeyring | Store::Memory => Self::build(dir, Some((user, idp, browser)), clock, None),
+            Store::File => {
+                let machine = Self::build(dir, Some((user, idp, browser)), clock, None);
+                machine.configure(|config| config["store"] = "file".into());
+                machine
+            }
+        }
     }
 
     /// Like `with_browser`, with a choice of keyring state.
@@ -162,7 +172,7 @@ impl Machine {
         machine.configure(|config| {
             *config = json!({
                 // Tests may run as root, for which the kernel keyring must be enabled explicitly.
-                "kernelKeyring": true,
+                "kernelKeyring": kernel_keyring::is_usable(),
                 "browserCommand": [path_of("bin/browser")],
                 // Tests count how often the browser is opened, so non-interactive commands must not open it.
                 "browserWithoutTerminal": false,
@@ -170,6 +180,9 @@ impl Machine {
                 "log": "trace",
             });
         });
+
+        // An interrupted run may have left some.
+        machine.remove_secrets();
         machine
     }
 
@@ -329,18 +342,6 @@ impl Machine {
         (identity, format!("Bearer {}", status_field("token")))
     }
 
-    /// Deletes the cached credential but keeps the session.
-    pub fn forget_credential(&self) {
-        for file in self.tmpfs_files("credential:") {
-            fs::remove_file(file).expect("the test owns the file");
-        }
-        for (id, line) in self.kernel_keys() {
-            if line.contains("gatepass:credential:") {
-                self.run(self.command("keyctl").args(["unlink", &id, "@u"]));
-            }
-        }
-    }
-
     /// Builds the `get-credential` command that kubectl would run.
     pub fn get_credential_command(&self, issuer: &Issuer) -> Command {
         let config = json!({"issuer": issuer.url, "certificateAuthorityData": base64(&issuer.serving_ca)});
@@ -396,116 +397,16 @@ impl Machine {
         text.lines().map(str::to_owned).collect()
     }
 
-    /// Returns the plugin's secrets in the desktop keyring, which any program of the same user can read.
-    pub fn keyring_secrets(&self) -> Vec<String> {
-        let output = command_output(
-            self.command("secret-tool")
-                .args(["search", "--all", "--unlock", "service", SERVICE]),
-        );
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        text.lines()
-            .filter_map(|line| line.strip_prefix("secret = "))
-            .map(|secret| match secret.strip_prefix("base64:") {
-                Some(encoded) => {
-                    let decoded = BASE64.decode(encoded.as_bytes()).expect("valid Base64");
-                    String::from_utf8_lossy(&decoded).into_owned()
-                }
-                None => secret.to_owned(),
-            })
-            .collect()
-    }
-
-    /// Returns the sessions that the plugin stored in the desktop keyring.
-    pub fn stored_sessions(&self) -> Vec<Value> {
-        let secrets = self.keyring_secrets().into_iter();
-        secrets
-            .filter_map(|secret| serde_json::from_str::<Value>(&secret).ok())
-            .filter(|entry| entry.get("loginToken").is_some())
-            .collect()
-    }
-
-    /// Locks the desktop's keyring, as a screen saver may.
-    pub fn lock_keyring(&self) {
-        let lock_args = "--session --print-reply --dest=org.freedesktop.secrets /org/freedesktop/secrets \
-                    org.freedesktop.Secret.Service.Lock array:objpath:/org/freedesktop/secrets/collection/login";
-        let output = command_output(self.command("dbus-send").args(lock_args.split_ascii_whitespace()));
-        assert!(output.status.success(), "{output:?}");
-    }
-
-    /// Sends a signal to the keyring daemon. If the daemon exits, it is restarted unlocked.
-    pub fn signal_keyring(&self, signal: &str) {
-        let desktop = self.desktop.as_ref().expect("this machine has a desktop");
-        desktop.signal(signal);
-    }
-
     /// Completes the login at `url` that [`Browser::Idle`] left pending.
     pub fn finish_login(&self, url: &str) {
         self.run(self.command("simulated-user").arg(url)).expect_ok();
-    }
-
-    /// Returns the directories in which the keyring daemon keeps its files.
-    pub fn keyring_dirs(&self) -> Vec<PathBuf> {
-        ["XDG_DATA_HOME", "XDG_RUNTIME_DIR"]
-            .iter()
-            .map(|name| PathBuf::from(&self.environment[*name]))
-            .collect()
-    }
-
-    /// Counts this machine's entries of any kind in the kernel's user keyring.
-    pub fn kernel_credential_count(&self) -> usize {
-        let output = command_output(self.command("keyctl").args(["rlist", "@u"]));
-        let listing = String::from_utf8_lossy(&output.stdout).into_owned();
-        let linked_ids: Vec<u32> = listing
-            .split_ascii_whitespace()
-            .filter_map(|id| id.parse().ok())
-            .collect();
-        // Count only linked keys, because an unlinked key stays in `/proc/keys` until the kernel garbage-collects it.
-        let machine_keys = self.kernel_keys().into_iter();
-        machine_keys
-            .filter_map(|(id, _)| u32::from_str_radix(id.strip_prefix("0x")?, 16).ok())
-            .filter(|id| linked_ids.contains(id))
-            .count()
-    }
-
-    /// Returns this machine's tmpfs files whose entry name starts with `kind`. The plugin uses them as a fallback for the kernel keyring.
-    pub fn tmpfs_files(&self, kind: &str) -> Vec<PathBuf> {
-        let files = fs::read_dir(tmpfs_dir()).into_iter().flatten().flatten();
-        let state_dir = self.dir.join("state").display().to_string();
-        let belongs_to_machine = |path: &PathBuf| {
-            let content = fs::read(path).unwrap_or_default();
-            let content = String::from_utf8_lossy(&content);
-            let name = content.lines().nth(1).unwrap_or_default();
-            name.starts_with(&format!("{SERVICE}:{kind}")) && name.contains(&state_dir)
-        };
-        files.map(|file| file.path()).filter(belongs_to_machine).collect()
-    }
-
-    /// Returns the ID and `/proc/keys` line of each of this machine's entries in the kernel's user keyring.
-    pub fn kernel_keys(&self) -> Vec<(String, String)> {
-        let keys = fs::read_to_string("/proc/keys").unwrap_or_default();
-        let state_dir = self.dir.join("state").display().to_string();
-        keys.lines()
-            .filter(|line| line.contains(&format!(" {SERVICE}:")) && line.contains(&state_dir))
-            .filter_map(|line| {
-                let id = line.split_ascii_whitespace().next()?;
-                Some((format!("0x{id}"), line.to_owned()))
-            })
-            .collect()
     }
 }
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        // These files and keys belong to the OS user who runs the tests, and would outlive the test.
-        for file in self.tmpfs_files("") {
-            let _ = fs::remove_file(file);
-        }
-        let state_dir = self.dir.join("state/gatepass");
-        let state_hash = digest(&SHA256, state_dir.as_os_str().as_encoded_bytes());
-        let _ = fs::remove_dir_all(tmpfs_dir().join(BASE64URL_NOPAD.encode(state_hash.as_ref())));
-        for (id, _) in self.kernel_keys() {
-            let _ = command_output(self.command("keyctl").args(["unlink", &id, "@u"]));
-        }
+        self.remove_secrets();
+
         let entries = self
             .transcript()
             .into_iter()
@@ -579,19 +480,6 @@ fn exec_info(command: &Command) -> &str {
     info.and_then(|info| info.to_str())
         .expect("the command sets KUBERNETES_EXEC_INFO")
 }
-
-/// Returns the tmpfs directory that the plugin uses when it cannot write to the home directory or the kernel keyring.
-fn tmpfs_dir() -> PathBuf {
-    let login_uid = fs::read_to_string("/proc/self/loginuid").unwrap_or_default();
-    format!(
-        "/dev/shm/gatepass-{}-{login_uid}",
-        rustix::process::getuid().as_raw()
-    )
-    .into()
-}
-
-/// The service name under which the plugin stores its entries in every keyring.
-const SERVICE: &str = "gatepass";
 
 fn command_output(command: &mut Command) -> Output {
     command

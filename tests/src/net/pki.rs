@@ -12,6 +12,8 @@ use rcgen::{
 use crate::net::addresses::{
     API_SERVER_HOST, ENTRA_HOST, IDP_HOST, PROXY_ONLY_HOST, host_address, node_address,
 };
+use crate::system::optional::require;
+use crate::system::paths::program;
 
 /// A certificate authority that lives as long as the test.
 pub struct TestCa {
@@ -114,11 +116,18 @@ impl Identity {
 
 /// Issues a client certificate from any CA, for a subject in openssl's notation. The subject can repeat an attribute any number of times.
 pub fn sign_with_openssl(ca: &str, ca_key: &str, subject: &str) -> Identity {
+    // Older versions and LibreSSL have no `req -CA`.
+    let version = openssl(&["version"], "");
+    require(
+        !version.starts_with("LibreSSL") && !version.starts_with("OpenSSL 1."),
+        "OpenSSL 3",
+    );
+
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path_of = |name: &str| dir.path().join(name).display().to_string();
     std::fs::write(path_of("ca.crt"), ca).expect("the file is writable");
     std::fs::write(path_of("ca.key"), ca_key).expect("the file is writable");
-    let out = std::process::Command::new("openssl")
+    let out = std::process::Command::new(program("openssl"))
         .args([
             "req",
             "-x509",
@@ -158,7 +167,7 @@ pub fn openssl(args: &[&str], input: &str) -> String {
 pub fn openssl_bytes(args: &[&str], input: &str) -> Vec<u8> {
     use std::io::Write as _;
     use std::process::{Command, Stdio};
-    let mut child = Command::new("openssl")
+    let mut child = Command::new(program("openssl"))
         .args(args)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

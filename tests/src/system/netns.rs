@@ -3,11 +3,11 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::net::TcpStream;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use crate::system::optional::{propagate_skip, require};
 use crate::system::paths::env_var;
 use crate::system::process::{ManagedProcess, StopSignal, within};
 
@@ -61,6 +61,8 @@ pub fn run_isolated(dir: &Path) -> bool {
         || child.exit_status(),
     );
     let output = fs::read_to_string(&log).expect("the file was just written");
+    propagate_skip(&output);
+
     // Check the number of passed tests too, because the test binary also succeeds if the name matches no test.
     assert!(
         status.success() && output.contains("test result: ok. 1 passed"),
@@ -76,6 +78,20 @@ pub fn is_isolated_in(dir: &Path) -> bool {
 
 /// Builds an `unshare` command that runs a program without any network, including loopback.
 pub fn unshare() -> Command {
+    require_namespaces();
+    unshare_command()
+}
+
+/// Skips the test where namespaces are denied, as in containers, and to users on Ubuntu 24.04.
+pub fn require_namespaces() {
+    let probe = unshare_command().arg("true").output();
+    require(
+        probe.is_ok_and(|output| output.status.success()),
+        "Linux namespaces",
+    );
+}
+
+fn unshare_command() -> Command {
     let mut command = Command::new("unshare");
     command.args(["--net", "--mount"]);
     if !is_root() {
@@ -87,7 +103,7 @@ pub fn unshare() -> Command {
 }
 
 pub(crate) fn is_root() -> bool {
-    fs::metadata("/proc/self").is_ok_and(|metadata| metadata.uid() == 0)
+    rustix::process::geteuid().is_root()
 }
 
 fn assert_isolated() {

@@ -4,6 +4,10 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
+
+use crate::system::optional::{require_linux, skip};
 
 /// The repository's root.
 pub fn root() -> &'static Path {
@@ -128,23 +132,51 @@ pub fn nanoidp_python() -> PathBuf {
     extended_dependency("nanoidp/bin/python3")
 }
 
-/// A program on the `PATH` that the tests were started with.
-pub fn program(name: &str) -> PathBuf {
-    let path = env_var("PATH").unwrap_or_default();
-    std::env::split_paths(&path)
-        .map(|dir| dir.join(name))
-        .find(|path| path.is_file())
-        .unwrap_or_else(|| panic!("{name} is not installed: run tests/setup"))
+/// The `PATH` that the tests were started with, after any Node.js that `tests/setup` downloaded.
+pub fn search_path() -> OsString {
+    let mut path = root().join("target/nodejs/bin").into_os_string();
+    path.push(":");
+    path.push(env_var("PATH").unwrap_or_default());
+    path
 }
 
-/// Finds a shared library in the subdirectories of `/usr/lib`, where Debian installs it.
+/// An optional program on the [`search_path`]. Without it, the test is skipped.
+pub fn program(name: &str) -> PathBuf {
+    find_program(name).unwrap_or_else(|| skip(name))
+}
+
+pub fn nodejs() -> PathBuf {
+    find_program("node").expect("Node.js is missing: run tests/setup demo")
+}
+
+fn find_program(name: &str) -> Option<PathBuf> {
+    std::env::split_paths(&search_path())
+        .map(|dir| dir.join(name))
+        .find(|path| path.is_file())
+}
+
+/// The Python interpreter itself. A version manager's shim is slower, and needs the user's `HOME`.
+pub fn python() -> &'static Path {
+    static PYTHON: LazyLock<PathBuf> = LazyLock::new(|| {
+        let output = Command::new("python3")
+            .args(["-c", "import sys; print(sys.executable)"])
+            .output()
+            .expect("python3 runs");
+        String::from_utf8_lossy(&output.stdout).trim_end().into()
+    });
+    &PYTHON
+}
+
+/// A shared library, where Debian, Fedora or Arch installs it. Without it, the test is skipped.
 pub fn library(name: &str) -> PathBuf {
-    let dirs = std::fs::read_dir("/usr/lib").expect("this path exists on Linux");
-    let found = dirs
-        .flatten()
-        .map(|entry| entry.path().join(name))
-        .find(|path| path.is_file());
-    found.unwrap_or_else(|| panic!("{name} is not installed: run tests/setup"))
+    require_linux();
+
+    let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+    [&multiarch, "/usr/lib64", "/usr/lib", "/usr/local/lib"]
+        .into_iter()
+        .map(|dir| Path::new(dir).join(name))
+        .find(|path| path.is_file())
+        .unwrap_or_else(|| skip(name))
 }
 
 pub fn faketime() -> PathBuf {
@@ -189,12 +221,12 @@ pub fn code_blocks(document: &str, language: &str) -> Vec<String> {
         .collect()
 }
 
-/// Returns a path under `target/` that only `make test-extended` installs. Under `make test`, this panics even if the path exists, so that
+/// Returns a path under `target/` that only `make test-extended` installs. In the standard tier, this panics even if the path exists, so that
 /// an author who forgets to mark a test as extended sees it fail locally.
 fn extended_dependency(path: &str) -> PathBuf {
     assert!(
         env_var("GATEPASS_TIER").is_none_or(|tier| tier != "standard"),
-        "`make test` does not install target/{path}: mark this test #[ignore = \"extended: needs …\"]"
+        "the standard tier does not install target/{path}: mark this test #[ignore = \"extended: needs …\"]"
     );
     require_installed(root().join("target").join(path))
 }

@@ -7,6 +7,8 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::system::paths::program;
+
 /// Runs `"$@"` until it exits or stdin closes. The test holds the other end of stdin, which the kernel closes whenever the test exits.
 /// `Drop` is not enough, because statics are never dropped and a killed test drops nothing.
 ///
@@ -101,10 +103,8 @@ impl ManagedProcess {
 
     /// Sends a signal to the program. `STOP` makes it unresponsive but leaves its connections open.
     pub fn signal(&self, signal: &str) {
-        let mut kill = Command::new("kill");
-        kill.args(["-s", signal, &self.program_pid()]);
         assert!(
-            kill.status().expect("kill runs").success(),
+            send_signal(signal, &self.program_pid()),
             "cannot signal {}: it has exited",
             self.name
         );
@@ -138,10 +138,16 @@ impl ManagedProcess {
 
     /// Returns the PID of the program itself, rather than its supervisor.
     fn program_pid(&self) -> String {
-        let supervisor_pid = self.child.id();
-        let children =
-            std::fs::read_to_string(format!("/proc/{supervisor_pid}/task/{supervisor_pid}/children"));
-        let children = children.unwrap_or_default();
+        let supervisor_pid = self.child.id().to_string();
+        let children = std::fs::read(format!("/proc/{supervisor_pid}/task/{supervisor_pid}/children"));
+        let children = children.unwrap_or_else(|_no_such_file_on_macos| {
+            let pgrep = Command::new(program("pgrep"))
+                .args(["-P", &supervisor_pid])
+                .output();
+            pgrep.expect("pgrep runs").stdout
+        });
+
+        let children = String::from_utf8_lossy(&children);
         let pid = children.split_ascii_whitespace().next();
         pid.expect("the program runs").to_owned()
     }
@@ -187,6 +193,13 @@ impl Drop for ManagedProcess {
             poll_delay();
         }
     }
+}
+
+/// Returns whether the process exists. Uses the shell's `kill`, because minimal systems have no other.
+pub fn send_signal(signal: &str, pid: &str) -> bool {
+    let mut kill = Command::new("sh");
+    kill.args(["-c", r#"kill -s "$0" "$1""#, signal, pid]);
+    kill.status().expect("sh runs").success()
 }
 
 /// Returns stdout followed by stderr.
@@ -254,7 +267,11 @@ pub fn install_script(path: &Path, text: &str) {
     // Write from a separate process. Otherwise another test's child could inherit the open file, and executing the script would fail
     // with "Text file busy".
     let mut install = Command::new("sh");
-    install.args(["-c", r#"printf %s "$0" | install /dev/stdin "$1""#, text]);
+    install.args([
+        "-c",
+        r#"rm -f "$1" && printf %s "$0" >"$1" && chmod 755 "$1""#,
+        text,
+    ]);
     assert!(install.arg(path).status().expect("sh runs").success());
 }
 

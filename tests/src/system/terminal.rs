@@ -7,14 +7,14 @@ use std::fs::File;
 use std::io::Write as _;
 use std::num::NonZero;
 use std::os::fd::AsFd;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus};
 use std::time::Instant;
 
-use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 
 use crate::system::output_buffer::OutputBuffer;
 use crate::system::process::{HANG_TIMEOUT, poll_delay, until};
+use crate::system::pty;
 
 const ROWS: NonZero<u16> = NonZero::new(50).expect("a constant");
 const COLUMNS: NonZero<u16> = NonZero::new(100).expect("a constant");
@@ -47,43 +47,11 @@ pub struct TerminalOutput {
 impl Terminal {
     /// Starts `program` with all standard streams on the terminal. It does not inherit the test's environment.
     pub fn start(program: &Command) -> Self {
-        let controller = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)
-            .expect("a pseudo-terminal is available");
-        grantpt(&controller).expect("the test owns the pseudo-terminal");
-        unlockpt(&controller).expect("the test owns the pseudo-terminal");
-        let path = ptsname(&controller, Vec::new()).expect("the pseudo-terminal has a name");
-        set_size(&controller, COLUMNS.get(), ROWS.get());
-        let open_device = || -> Stdio {
-            let path = path.to_str().expect("a path in /dev/pts");
-            let file = File::options().read(true).write(true).open(path);
-            file.expect("the terminal can be opened").into()
-        };
-        let mut command = Command::new("setsid");
-        command
-            // Restore the default signal handling: a background job ignores SIGINT and SIGQUIT, and its children inherit that.
-            .args(["--ctty", "--wait", "env", "--default-signal=INT,QUIT"])
-            .arg(program.get_program())
-            .args(program.get_args())
-            .env_clear()
-            .env("PATH", "/usr/bin:/bin")
-            .env("TERM", "xterm-256color")
-            .envs(
-                program
-                    .get_envs()
-                    .filter_map(|(name, value)| Some((name, value?))),
-            );
-        if let Some(dir) = program.get_current_dir() {
-            command.current_dir(dir);
-        }
-        let child = command
-            .stdin(open_device())
-            .stdout(open_device())
-            .stderr(open_device())
-            .spawn()
-            .expect("setsid starts");
-        // `command` holds the terminal's other end open, which would prevent EOF.
-        drop(command);
-        let keyboard = File::from(controller);
+        let defaults = [("PATH", "/usr/bin:/bin"), ("TERM", "xterm-256color")];
+        let (keyboard, mut command) = pty::attach(program, &defaults);
+        set_size(&keyboard, COLUMNS.get(), ROWS.get());
+        let child = command.spawn().expect("Python starts");
+
         let reader = keyboard.try_clone().expect("a file handle can be duplicated");
         Self {
             buffer: OutputBuffer::collect(reader),

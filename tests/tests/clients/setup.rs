@@ -5,6 +5,7 @@ use std::process::Command;
 
 use e2e::client::machine::{CommandOutput, Context, Machine};
 use e2e::kubernetes::cluster::Cluster;
+use e2e::system::netns::require_namespaces;
 use e2e::system::paths::binary;
 use e2e::system::process::until;
 use e2e::system::terminal::{Input, Terminal};
@@ -38,6 +39,7 @@ fn one_setup_command_makes_kubectl_work() {
         .run(&mut without_cas)
         .expect_refused(&["install the package ca-certificates"]);
     // Simulate a container with a bind-mounted kubeconfig, which cannot be replaced by renaming another file.
+    require_namespaces();
     let mut container = alice.command("unshare");
     container.args(["--user", "--map-root-user", "--mount", "sh", "-euc"]);
     let mount_script = "echo 'current-context: \"\"' >outside; touch \"$KUBECONFIG\"; mount --bind outside \"$KUBECONFIG\"; exec kubectl \"$@\"";

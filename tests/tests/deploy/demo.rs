@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use e2e::client::machine::Store;
 use e2e::system::paths::unix_time;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -26,13 +27,20 @@ fn assert_output(program: &str, fragments: &[&str]) -> String {
 
 #[test]
 fn demo_logs_in_then_revokes_access() {
+    let (announced_store, reported_store) = match Store::best() {
+        Store::SecretService => ("in a private Secret Service", "stored in the Secret Service"),
+        Store::KernelKeyring => ("in the kernel keyring", "stored in the kernel keyring"),
+        Store::Memory => ("in memory", "stored in memory"),
+        Store::File => ("in a temporary file", "stored in the file store"),
+    };
     let fragments = [
+        announced_store,
         "$ kubectl gatepass setup https://",
         "Trust this issuer",
         "$ kubectl get pods",
-        "$ openssl x509",
+        "The certificate that kubectl received",
         "$ kubectl gatepass status",
-        "stored in the Secret Service",
+        reported_store,
         "X509SHA256=",
         "$ kubectl auth whoami",
         "Username  ",
@@ -52,17 +60,16 @@ fn demo_logs_in_then_revokes_access() {
     let output = assert_output(env!("CARGO_BIN_EXE_demo"), &fragments);
     let field = |name| {
         let value = output.lines().find_map(|line| line.trim().strip_prefix(name));
-        value.expect("the demo shows the certificate")
+        value.expect("the demo shows the certificate").trim()
     };
 
-    // OpenSSL 3.2 stopped putting spaces around the equals signs.
-    let subject = field("subject=").replace(" = ", "=").replace('"', "");
+    let subject = field("subject");
     assert!(
         subject.starts_with("CN=alice, O=dev, O=ops, O=gatepass:session:"),
         "{subject}"
     );
 
-    let not_after = OffsetDateTime::parse(&field("notAfter=").replace(' ', "T"), &Rfc3339);
+    let not_after = OffsetDateTime::parse(field("valid until"), &Rfc3339);
     let ten_minutes_earlier = not_after.expect("an ISO 8601 time").unix_timestamp() - 600;
     assert!((started..=unix_time()).contains(&ten_minutes_earlier), "{output}");
 }

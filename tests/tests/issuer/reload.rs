@@ -15,6 +15,7 @@ use e2e::issuer::exchange::{ManualLogin, post};
 use e2e::issuer::{Issuer, IssuerSetup};
 use e2e::net::http::Http;
 use e2e::net::pki::TestCa;
+use e2e::system::paths::program;
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
@@ -138,7 +139,7 @@ fn is_signed_by(machine: &Machine, issuer: &Issuer, ca: &Path) -> bool {
     let certificate = credential["status"]["clientCertificateData"].as_str();
     let file = machine.dir.join("printed.crt");
     std::fs::write(&file, certificate.expect("a certificate")).expect("the test directory is writable");
-    let verify = Command::new("openssl")
+    let verify = Command::new(program("openssl"))
         .args(["verify", "-purpose", "sslclient", "-CAfile"])
         .args([ca, &file])
         .output();
@@ -274,7 +275,7 @@ fn session_marker_tag(key: &str, issued: &Value, cluster_id: &str, marker_parts:
 fn session_marker(issued: &Value, dir: &Path) -> String {
     let file = dir.join("marked.crt");
     std::fs::write(&file, issued["certificate"].as_str().expect("PEM")).expect("the directory is writable");
-    let out = Command::new("openssl")
+    let out = Command::new(program("openssl"))
         .args([
             "x509",
             "-noout",

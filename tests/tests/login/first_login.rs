@@ -1,11 +1,10 @@
 //! The basic flow: log in, get a short-lived certificate, and use it.
 
-use std::process::Command;
-
 use aws_lc_rs::digest;
-use data_encoding::BASE32_NOPAD;
+use data_encoding::{BASE32_NOPAD, HEXLOWER};
 use e2e::client::machine::{Machine, groups};
 use e2e::issuer::Issuer;
+use e2e::net::pki::openssl_bytes;
 use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
 use serde_json::{Value, json};
@@ -34,15 +33,8 @@ fn credential_id_by_openssl(machine: &Machine, issuer: &Issuer) -> String {
     let certificate = credential["status"]["clientCertificateData"]
         .as_str()
         .expect("a certificate");
-    let file = machine.dir.join("printed.crt");
-    std::fs::write(&file, certificate).expect("the scratch directory is writable");
-    let script = "openssl x509 -in \"$0\" -outform der | sha256sum | cut -d' ' -f1";
-    let out = Command::new("sh")
-        .args(["-c", script])
-        .arg(&file)
-        .output()
-        .expect("sh runs");
-    String::from_utf8(out.stdout).expect("hex").trim().to_owned()
+    let der = openssl_bytes(&["x509", "-outform", "der"], certificate);
+    HEXLOWER.encode(digest::digest(&digest::SHA256, &der).as_ref())
 }
 
 #[test]
@@ -105,6 +97,22 @@ fn cached_credential_needs_no_network() {
         before,
         (world.issuer.connections(), world.idp.stats().connections())
     );
+}
+
+#[test]
+fn stored_session_renews_until_logout() {
+    let world = World::new(&DIRS, "stored");
+    let alice = world.machine("alice");
+    let first = alice.whoami();
+
+    alice.forget_credential();
+    assert_ne!(alice.whoami()["extra"], first["extra"]);
+    assert_eq!((alice.opened_urls().len(), world.issuer.issued_count()), (1, 2));
+
+    alice.gatepass(&["logout"]).expect_ok();
+    alice
+        .kubectl_without_terminal(&["auth", "whoami"])
+        .expect_refused(&["kubectl gatepass login"]);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use e2e::idp::{NanoIdp, Provider};
 use e2e::issuer::exchange::refresh;
 use e2e::issuer::{Issuer, IssuerSetup};
 use e2e::kubernetes::cluster::Cluster;
+use e2e::system::kernel_keyring::require_kernel_keyring;
 use e2e::system::paths::control_plane;
 use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
@@ -95,6 +96,7 @@ fn identity(name: &str, groups: &[&str]) -> (String, Vec<String>) {
 
 #[test]
 fn profiles_have_independent_sessions() {
+    require_kernel_keyring();
     let world = World::with_clock(&DIRS, "accounts", -3600);
     let machine = world.machine("alice");
     let mut kubeconfig = machine.read_kubeconfig();
@@ -235,6 +237,7 @@ fn same_subject_at_two_providers_is_two_users() {
 
 #[test]
 fn clusters_share_session_but_not_credentials() {
+    require_kernel_keyring();
     let world = World::new(&DIRS, "clusters");
     let other_cluster = Cluster::start(&DIRS.dir("there"));
     let setup = IssuerSetup::init(&world.dir.join("there"), "there", &world.idp).for_cluster(&other_cluster);

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use e2e::client::machine::{Browser, CommandOutput, Keyring, Machine};
 use e2e::issuer::IssuerSetup;
+use e2e::system::kernel_keyring::require_kernel_keyring;
 use e2e::system::paths::released;
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
@@ -19,6 +20,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(24);
 
 /// Another machine in the same world, with a keyring in the given state.
 fn machine_with_keyring(world: &World, name: &'static str, keyring: Keyring) -> Machine {
+    require_kernel_keyring();
+
     let machine = Machine::with_keyring(
         &world.dir.join(name),
         "alice",
@@ -134,17 +137,12 @@ fn overwrite_session(machine: &Machine, collection: &str, secret: &[u8]) {
 
 /// Replaces the plugin's credential in the kernel keyring with `secret`, with the given key permissions.
 fn overwrite_credential(machine: &Machine, secret: &[u8], permissions: &str) {
-    let (_, line) = machine.kernel_keys().pop().expect("a credential is stored");
-    let description = line.split_ascii_whitespace().nth(8).expect("a description");
-    let description = description
-        .strip_suffix(':')
-        .expect("the description ends with a colon")
-        .to_owned();
+    let key = machine.kernel_keys("").pop().expect("a credential is stored");
     machine.forget_credential();
     // Only a process that possesses a key may set its permissions.
     let script = "keyctl link @u @s && keyctl setperm $(keyctl padd user \"$0\" @u) \"$1\"";
     let mut keyctl = machine.command("keyctl");
-    keyctl.args(["session", "-", "sh", "-c", script, &description, permissions]);
+    keyctl.args(["session", "-", "sh", "-c", script, &key.description, permissions]);
     run_with_stdin(&mut keyctl, secret);
 }
 

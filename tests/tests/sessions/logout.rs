@@ -7,6 +7,7 @@ use e2e::client::machine::{CommandOutput, Machine};
 use e2e::idp::{NanoIdp, Provider};
 use e2e::issuer::IssuerSetup;
 use e2e::issuer::exchange::refresh;
+use e2e::system::kernel_keyring::require_kernel_keyring;
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
 use e2e::world::World;
@@ -214,6 +215,7 @@ fn revokes_token_rotated_by_concurrent_renewal() {
 
 #[test]
 fn deletes_kernel_credential_if_keyring_hangs() {
+    require_kernel_keyring();
     let (_world, alice, token) = logged_in("hung-keyring");
     assert_eq!(alice.kernel_credential_count(), 1);
     alice.signal_keyring("STOP");

@@ -296,20 +296,8 @@ fn no_background_login_after_logout_or_revocation() {
     Operator::new(&world)
         .run(&["revoke", "--session", &session_id(&alice)])
         .expect_ok();
-    forget_credential(&alice);
+    alice.forget_credential();
     assert_no_login();
-}
-
-/// Deletes the cached credential from the file store but keeps the session. `Machine::forget_credential` skips that store.
-fn forget_credential(machine: &Machine) {
-    for file in
-        fs::read_dir(machine.dir.join("state/gatepass/secrets")).expect("a login created the directory")
-    {
-        let path = file.expect("a file").path();
-        if fs::read_to_string(&path).is_ok_and(|secret| secret.contains("credentialId")) {
-            fs::remove_file(path).expect("the test owns the file");
-        }
-    }
 }
 
 #[test]

@@ -24,6 +24,9 @@ impl TestEntries {
             )
             .unwrap(),
         }
+
+        // `tests/run` looks for this line in the captured output.
+        println!("skipped: needs the kernel keyring");
         None
     }
 

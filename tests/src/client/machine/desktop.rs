@@ -5,10 +5,14 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 use crate::idp::Provider;
-use crate::system::paths::{asset, env_var, node_modules, program};
-use crate::system::process::{ManagedProcess, StopSignal, install_script, open_for_append, write_atomically};
+use crate::system::optional::{require, require_linux};
+use crate::system::paths::{asset, node_modules, program, python, search_path};
+use crate::system::process::{
+    ManagedProcess, StopSignal, install_script, open_for_append, send_signal, write_atomically,
+};
 
 /// The browser that handles logins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,10 +49,27 @@ pub(super) const BROWSER_USER_FILE: &str = "browser.user";
 /// The file with the CAs that the browser trusts.
 pub(super) const BROWSER_CA_FILE: &str = "browser.ca";
 
+/// Whether a private gnome-keyring starts here. In a container it may be installed and yet fail.
+pub(super) fn has_secret_service() -> bool {
+    static STARTS: LazyLock<bool> = LazyLock::new(|| {
+        let probe = Command::new(asset("keyring/headless-keyring.sh"))
+            .arg("true")
+            .output();
+        probe.is_ok_and(|output| output.status.success())
+    });
+    *STARTS
+}
+
+pub(super) fn require_secret_service() {
+    require_linux();
+    require(has_secret_service(), "gnome-keyring and D-Bus");
+}
+
 /// A running desktop keyring.
 pub(super) struct Desktop {
     pub(super) environment: BTreeMap<String, String>,
     pid_file: PathBuf,
+    log: PathBuf,
     _process: ManagedProcess,
 }
 
@@ -63,10 +84,11 @@ impl Desktop {
             Keyring::NoService => "--no-service",
             Keyring::NoBus => "--no-bus",
         };
-        // `program` panics with a clear message if a dependency is not installed.
-        for dependency in ["dbus-daemon", "gnome-keyring-daemon", "secret-tool", "keyctl"] {
-            program(dependency);
+        require_linux();
+        if keyring != Keyring::NoBus {
+            require_secret_service();
         }
+
         // The wrapped command prints its environment, then sleeps until the managed process is stopped.
         let mut command = Command::new("bash");
         command.arg(asset("keyring/headless-keyring.sh")).args([
@@ -110,6 +132,7 @@ impl Desktop {
         Self {
             environment,
             pid_file: pid_file.expect("the PID file is set").into(),
+            log,
             _process: process,
         }
     }
@@ -117,18 +140,29 @@ impl Desktop {
     /// Sends a signal to gnome-keyring. If the daemon exits, `headless-keyring.sh` restarts it unlocked.
     pub(super) fn signal(&self, signal: &str) {
         let pid = fs::read_to_string(&self.pid_file).expect("this keyring runs a daemon");
-        let mut kill = Command::new("kill");
-        kill.args(["-s", signal, pid.trim()]);
-        assert!(kill.status().expect("kill runs").success());
+        assert!(send_signal(signal, pid.trim()));
+    }
+}
+
+impl Drop for Desktop {
+    fn drop(&mut self) {
+        // `tests/run` looks for a crash of the daemon in the output of a failed test.
+        if std::thread::panicking() {
+            eprint!("{}", fs::read_to_string(&self.log).unwrap_or_default());
+        }
     }
 }
 
 /// Writes `bin/simulated-user`, which opens a URL in the chosen browser and logs in. Also writes `bin/browser`, which records each URL
 /// and then, except with [`Browser::Idle`], passes it to `bin/simulated-user`.
 pub(super) fn write_browser(dir: &Path, user: &str, idp: &Provider, browser: Browser) {
-    let path = env_var("PATH").unwrap_or_default();
+    let path = search_path();
     // The script needs only the standard library, and -S saves the time to scan the installed packages.
-    let script = format!("python3 -S {}", quote_path(&asset("idp/browser-http.py")));
+    let script = format!(
+        "{} -S {}",
+        quote_path(python()),
+        quote_path(&asset("idp/browser-http.py"))
+    );
     let browser_command = match browser {
         Browser::Fast | Browser::Idle => script,
         Browser::Chromium => {

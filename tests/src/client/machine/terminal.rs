@@ -1,13 +1,15 @@
 //! Runs a machine's programs in a terminal.
 
-use std::fs;
-use std::io::Write as _;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus};
 use std::sync::atomic::Ordering;
 
-use super::desktop::{quote, quote_path};
 use super::{CommandOutput, Machine};
+use crate::system::process::open_for_append;
+use crate::system::pty;
 
 impl Machine {
     /// Starts kubectl in its own terminal, because kubectl runs a credential plugin interactively only if stdin is a terminal. Stdout
@@ -21,25 +23,22 @@ impl Machine {
         let number = self.run_count.fetch_add(1, Ordering::SeqCst);
         let file = |kind: &str| self.dir.join("runs").join(format!("{number}.{kind}"));
         let (stdout_file, stderr_file) = (file("out"), file("err"));
-        let argv: Vec<_> = [program].iter().chain(args).map(|word| quote(word)).collect();
-        // Make Ctrl-C work: a test process that a shell starts in the background ignores SIGINT and SIGQUIT, and children inherit that.
-        let line = format!(
-            "exec env --default-signal=INT,QUIT {} >{} 2>{}",
-            argv.join(" "),
-            quote_path(&stdout_file),
-            quote_path(&stderr_file)
-        );
-        let mut command = self.command("script");
-        command.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
+
+        let (keyboard, mut command) = pty::attach(self.command(program).args(args), &[]);
         let child = command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
+            .stdout(open_for_append(&stdout_file))
+            .stderr(open_for_append(&stderr_file))
             .spawn()
-            .expect("script starts");
+            .expect("Python starts");
+
+        // Discard the echo, or the program could block on it.
+        let mut screen = keyboard.try_clone().expect("a file handle can be duplicated");
+        std::thread::spawn(move || io::copy(&mut screen, &mut io::sink()));
+
         RunningCommand {
-            line,
+            line: format!("{program} {}", args.join(" ")),
             child,
+            keyboard,
             stdout_file,
             stderr_file,
         }
@@ -50,6 +49,7 @@ impl Machine {
 pub struct RunningCommand {
     line: String,
     child: Child,
+    keyboard: File,
     stdout_file: PathBuf,
     stderr_file: PathBuf,
 }
@@ -57,8 +57,7 @@ pub struct RunningCommand {
 impl RunningCommand {
     /// Sends keystrokes to the terminal; `\x03` is Ctrl-C.
     pub fn press(&mut self, keys: &str) {
-        let stdin = self.child.stdin.as_mut().expect("stdin is still open");
-        let result = stdin.write_all(keys.as_bytes()).and_then(|()| stdin.flush());
+        let result = self.keyboard.write_all(keys.as_bytes());
         result.expect("the terminal stays open while the program runs");
     }
 
@@ -69,13 +68,19 @@ impl RunningCommand {
 
     /// Returns the exit status if the program has exited. The status follows the shell's convention, so it is 130 after Ctrl-C.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
-        self.child
+        let status = self
+            .child
             .try_wait()
-            .expect("the child's exit status is available")
+            .expect("the child's exit status is available")?;
+        match status.signal() {
+            Some(signal) => Some(ExitStatus::from_raw((128 + signal) << 8)),
+            None => Some(status),
+        }
     }
 
     /// Closes the input and waits for the program to exit.
     pub fn finish(mut self, machine: &Machine) -> CommandOutput {
+        let _may_have_exited = self.keyboard.write_all(b"\x04");
         let ok = self
             .child
             .wait()
@@ -94,7 +99,7 @@ impl RunningCommand {
 
 impl Drop for RunningCommand {
     fn drop(&mut self) {
-        // Killing `script` closes the terminal, which sends SIGHUP to the program.
+        // The program leads the session, so the kernel then sends SIGHUP to its children.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
