@@ -1,59 +1,64 @@
 # `make` lists the targets. Everything is built or installed under target/.
+# Keep each recipe a list of simple commands: macOS has Make 3.81, which ignores .ONESHELL.
 
 MAKEFLAGS += --no-print-directory
-SHELL := bash
-.SHELLFLAGS := -euo pipefail -c
-.ONESHELL:
 .DEFAULT_GOAL := help
-.PHONY: help demo playground drill cluster check test test-extended test-release static-packages e2e lint advisories bench storm fuzz release image clean
+.PHONY: help prerequisites build-tests demo playground drill cluster check test test-extended test-release static-packages e2e lint advisories bench storm fuzz release image clean
 
+export CARGO_TARGET_DIR := $(CURDIR)/target
+# Debug builds take half the time.
+build := cargo build --locked --workspace --bin gatepass-issuer --bin kubectl-gatepass
 # How long `make storm` and `make fuzz` run.
 MINUTES ?= 60
 
 help: ## list the targets
-	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/make \1\t\2/p' Makefile | expand -t 20
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "make %-15s%s\n", $$1, $$2 }' Makefile
+
+prerequisites:
+	@tests/install/prerequisites
 
 demo: ## run an unattended demo on real components: a login, a stolen token, lend and a revocation
 playground: ## start the demo's components for interactive use, until Ctrl-C
 drill: ## run an unattended break-glass drill against a real API server while the identity provider is down
 cluster: ## run Gatepass on a single-node Kubernetes cluster for interactive use, until Ctrl-C (needs root)
 
-# $(call prepare,LEVEL,CARGO TARGETS): runs tests/setup while cargo builds. Debug builds take half the time.
-define prepare
-@tests/setup $1 & setup=$$!
-cargo build --locked --workspace --bin gatepass-issuer --bin kubectl-gatepass $2
-wait $$setup
-endef
-incomplete := || echo "Setup is incomplete. Tests that need the missing components will fail." >&2
-
 demo playground drill: level := demo
-demo playground drill cluster:
-	$(call prepare,$(level),--bin $@)
-	exec target/debug/$@
+demo playground drill cluster: prerequisites
+	tests/setup $(level)
+	$(build) --bin $@
+	target/debug/$@
 
 check: ## formatting, clippy and unit tests; needs only Rust
 	tests/scripts/check
 
-test: ## unit tests, and the end-to-end tests that need only a control plane, an identity provider and a keyring
-	$(call prepare,test,--tests --exclude fuzz) $(incomplete)
-	tests/run standard
+build-tests:
+	$(build) --test main
+	cargo test --locked --tests --no-run
 
-test-extended: ## all other tests: a node, Helm, Chromium, signers, client libraries, Windows, fuzzing (needs root)
-	$(call prepare,,--test main) $(incomplete)
-	$(MAKE) static-packages $(incomplete)
-	tests/run extended
+test: prerequisites ## unit tests, and the main end-to-end tests
+	tests/setup demo
+	@$(MAKE) build-tests
+	tests/run smoke
 
-test-release: $(if $(RELEASE),,static-packages) ## install the packages in RELEASE=DIRECTORY, or unoptimized ones, on three Linux systems (needs root)
-	$(call prepare,release,--test main)
-	GATEPASS_RELEASE=$(RELEASE) tests/run deploy::userlands::
+e2e: prerequisites ## the whole standard tier, or selected end-to-end tests, as in T=gateway::
+	tests/setup e2e
+	$(if $(T),$(build) --test main,@$(MAKE) build-tests)
+	tests/run $(or $(T),standard)
+
+# Goes on after an incomplete setup. The tests that need the missing components then fail.
+test-extended: prerequisites ## all other tests: a node, Helm, Chromium, signers, client libraries, Windows, fuzzing (needs root)
+	-tests/setup
+	$(build) --test main
+	-tests/scripts/static-packages
+	GATEPASS_NO_SKIP=1 tests/run extended
+
+test-release: prerequisites $(if $(RELEASE),,static-packages) ## install the packages in RELEASE=DIRECTORY, or unoptimized ones, on three Linux systems (needs root)
+	tests/setup release
+	$(build) --test main
+	GATEPASS_NO_SKIP=1 GATEPASS_RELEASE="$(RELEASE)" tests/run deploy::userlands::
 
 static-packages:
 	tests/scripts/static-packages
-
-e2e: ## selected end-to-end tests, as in T=gateway::. Extended-tier tests need tests/setup first
-	$(if $(T),,$(error Name the tests, as in: make e2e T=gateway::))
-	$(call prepare,test,--test main)
-	tests/run $(T)
 
 lint: ## formatting, clippy, documentation, scripts, workflows, the chart, licences and bans
 	tests/scripts/lint
@@ -67,7 +72,7 @@ bench: release ## run the benchmarks and compare them with their baselines
 storm: release ## inject faults on a Kubernetes node under simulated user and attacker traffic: MINUTES=60 (needs root)
 	tests/setup
 	cargo build --locked --workspace --bin storm
-	GATEPASS_BIN=$(CURDIR)/target/dist target/debug/storm $(MINUTES)
+	GATEPASS_BIN="$(CURDIR)/target/dist" target/debug/storm $(MINUTES)
 
 fuzz: ## fuzz each parser of untrusted input in turn: MINUTES=60 per target
 	tests/fuzz/run $$((60 * $(MINUTES)))

@@ -1,0 +1,132 @@
+"""Tests of the installer and the test runner. Each works in a copy of them, without a network."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+CRASH = "headless-keyring: gnome-keyring-daemon crashed"
+
+
+def write_program(path: Path, script: str) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(f"#!/bin/sh\n{script}\n")
+    path.chmod(0o755)
+
+
+class Checkout(unittest.TestCase):
+    def setUp(self) -> None:
+        self.root = Path(tempfile.mkdtemp(prefix="a checkout "))
+        self.addCleanup(shutil.rmtree, self.root)
+        for name in ("tests/install", "tests/idp"):
+            shutil.copytree(ROOT / name, self.root / name)
+        for name in ("tests/setup", "tests/run", "Cargo.toml"):
+            shutil.copy(ROOT / name, self.root / name)
+
+        self.bin, self.mirror = self.root / "bin", self.root / "mirror"
+        self.bin.mkdir()
+        self.environment = {"PATH": str(self.bin), "GATEPASS_MIRROR": self.mirror.as_uri()}
+        for name in ("cat", "curl", "dirname", "gzip", "id", "sed", "tar"):
+            (self.bin / name).symlink_to(str(shutil.which(name)))
+
+    def execute(self, status: int, *command: str) -> str:
+        result = subprocess.run(command, cwd=self.root, env=self.environment, capture_output=True, text=True)
+        output = result.stdout + result.stderr
+        self.assertEqual(result.returncode, status, output)
+        return output
+
+
+class Prerequisites(Checkout):
+    def test_names_everything_that_is_missing_or_outdated(self) -> None:
+        for name, script in {"uname": "echo Linux", "dnf": "", "cargo": "", "rustc": "echo rustc 1.63.0"}.items():
+            write_program(self.bin / name, script)
+
+        output = self.execute(1, "tests/install/prerequisites")
+        for phrase in ("dnf install gcc", "dnf install python3", "found rustc 1.63"):
+            self.assertIn(phrase, output)
+        self.assertNotIn("needs curl", output)
+
+
+class Setup(Checkout):
+    def setUp(self) -> None:
+        super().setUp()
+        control_plane = [f"envtest/{name}" for name in ("etcd", "kube-apiserver", "kubectl")]
+        self.publish("kubernetes", control_plane, "echo v1.34.1")
+        self.publish("nodejs", ["bin/node", "bin/npm"], "echo function")
+
+    def publish(self, component: str, programs: list[str], script: str) -> None:
+        for program in programs:
+            write_program(self.root / component / program, script)
+        archive = Path(shutil.make_archive(str(self.mirror / component), "gztar", self.root, component))
+
+        pins = self.root / "tests/install/archives.txt"
+        pin = f"file:///missing/{archive.name} sha256:{hashlib.sha256(archive.read_bytes()).hexdigest()}"
+        pins.write_text(re.sub(rf"(?m)^({component}\S* \S+) .*", rf"\1 {pin}", pins.read_text()))
+
+    def install(self, status: int) -> str:
+        return self.execute(status, sys.executable, "tests/setup", "demo")
+
+    def test_downloads_once_after_other_sources_fail(self) -> None:
+        for name, script in {"node": "echo undefined", "npm": "", "conda": "exit 1"}.items():
+            write_program(self.bin / name, script)
+
+        self.assertIn("conda failed", self.install(0))
+        for program in ("nodejs/bin/node", "kubernetes/default/etcd", "node/kubectl"):
+            self.assertTrue(os.access(self.root / "target" / program, os.X_OK), program)
+        self.assertEqual(self.install(0), "")
+
+    def test_prefers_suitable_installed_programs(self) -> None:
+        for name in ("etcd", "kube-apiserver", "kubectl"):
+            write_program(self.bin / name, "echo 3.6.0")
+        for name in ("node", "npm"):
+            write_program(self.bin / name, "echo function")
+        self.assertNotIn("downloading", self.install(0))
+
+        write_program(self.bin / "etcd", "echo 3.4.23")
+        self.assertIn("downloading", self.install(0))
+
+    def test_never_unpacks_another_archive(self) -> None:
+        shutil.copy(self.mirror / "nodejs.tar.gz", self.mirror / "kubernetes.tar.gz")
+
+        self.assertIn("does not match its checksum", self.install(1))
+        self.assertEqual(list(self.root.glob("target/archives/*/*")), [])
+
+    def test_recovers_after_a_failed_download(self) -> None:
+        moved = self.mirror.rename(self.root / "moved")
+        self.assertIn("the download failed", self.install(1))
+
+        moved.rename(self.mirror)
+        self.install(0)
+
+
+class Runner(Checkout):
+    def run_failing_test(self, name: str, output: str, status: int) -> str:
+        event = json.dumps({"type": "test", "name": name, "event": "failed", "stdout": output})
+        (self.root / "events").write_text(event.replace("{", "{ ", 1))
+        write_program(self.bin / "cargo", "cat events; exit 101")
+        return self.execute(status, sys.executable, "tests/run", name)
+
+    def test_retries_only_listed_tests_after_a_keyring_crash(self) -> None:
+        self.assertIn("Retrying", self.run_failing_test("login::parallel::a", CRASH, 1))
+        self.assertNotIn("Retrying", self.run_failing_test("login::parallel::a", "two logins", 1))
+        self.assertNotIn("Retrying", self.run_failing_test("security::a", CRASH, 1))
+
+    def test_names_skipped_tests_and_fails_them_in_ci(self) -> None:
+        panic = "panicked:\nskipped: needs keyctl\n"
+        self.assertIn("a::b: needs keyctl", self.run_failing_test("a::b", panic, 0))
+
+        self.environment["GATEPASS_NO_SKIP"] = "1"
+        self.run_failing_test("a::b", panic, 1)
+
+
+if __name__ == "__main__":
+    unittest.main()
