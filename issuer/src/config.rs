@@ -16,6 +16,7 @@ mod deserialize;
 mod error;
 mod file;
 pub(crate) mod headlamp;
+pub(crate) mod key_loader;
 pub mod kubeconfig;
 pub mod reload;
 pub(crate) mod sections;

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::ca::keys::secret::dropped::Record;
 use crate::ca::keys::secret::entries::Entries;
+use crate::ca::keys::secret::last_good::LastGood;
 use crate::ca::keys::secret::{self, SecretError};
 use crate::ca::keys::{GenerateError, generate_key_set};
 use crate::clock::Clock;
@@ -85,6 +86,12 @@ pub enum RotationError {
     )]
     Superseded,
     #[error(
+        "the keys in the Secret were replaced during the rotation, so its result is unconfirmed. If a tool wrote the old keys back, \
+         the replicas replace them, and `gatepass-issuer check` names the tool: give it new keys, as in \
+         docs/reference/keys.md#dropped-keys. Otherwise, run the command again"
+    )]
+    EmergencySuperseded,
+    #[error(
         "timed out at the step `{0}`, which every pod has loaded. If `gatepass-issuer check` keeps showing it, check the pods' logs"
     )]
     Timeout(&'static str),
@@ -96,7 +103,7 @@ pub enum RotationError {
 pub(crate) struct Installation {
     secrets: Api<Secret>,
     pods: Api<Pod>,
-    pub(crate) record: Record,
+    record: Record,
     secret_name: String,
     selector: String,
     own_pod: String,
@@ -134,13 +141,7 @@ impl Installation {
             let step = &snapshot.keys.rotation.step;
             let keys = match step {
                 _ if is_emergency => {
-                    // Record first: if this process ends in between, the replicas find dropped keys and replace them.
-                    self.record.add_keys(&Entries::of(&snapshot.secret), now)?;
-                    // A record that cannot be written must not keep stolen keys in use. The command tries again, and then reports it.
-                    // After five seconds, this pod's replica would take the unchanged Secret for a write-back.
-                    tokio::time::timeout(Duration::from_secs(2), self.record.publish())
-                        .await
-                        .ok();
+                    self.drop_keys(&snapshot, now).await?;
                     Keys::replace_all(new.clone())
                 }
                 Step::Trust { .. } | Step::Sign { .. } => return Ok(snapshot.keys.newest().clone()),
@@ -156,8 +157,45 @@ impl Installation {
         Err(RotationError::Conflict)
     }
 
-    /// Waits until every replica has loaded `new` as its signing keys, and returns the step that follows.
-    pub(crate) async fn wait_for(&self, new: &KeySet, timeout: Duration) -> Result<Step, RotationError> {
+    /// Records the keys before they are replaced. If this process ends in between, the replicas
+    /// find dropped keys and replace them.
+    async fn drop_keys(&self, snapshot: &Snapshot, now: Timestamp) -> Result<(), SecretError> {
+        let last_good = LastGood::new(self.secrets.clone(), &self.secret_name);
+        if let Some(saved) = last_good.read().await {
+            self.record.add_keys(&saved.entries(), now)?;
+        }
+        self.record.add_keys(&Entries::of(&snapshot.secret), now)?;
+
+        // A record that cannot be written must not keep stolen keys in use: `finish` reports it.
+        // After five seconds, this pod's replica would take the unchanged Secret for a write-back.
+        tokio::time::timeout(Duration::from_secs(2), self.record.publish())
+            .await
+            .ok();
+        Ok(())
+    }
+
+    /// Waits for the effect of [`Self::start`], and returns the step that follows.
+    pub(crate) async fn finish(
+        &self,
+        new: &KeySet,
+        is_emergency: bool,
+        timeout: Duration,
+    ) -> Result<Step, RotationError> {
+        let result = self.wait_for(new, timeout).await;
+        if !is_emergency {
+            return result;
+        }
+        if matches!(result, Err(RotationError::Superseded)) {
+            return Err(RotationError::EmergencySuperseded);
+        }
+
+        let step = result?;
+        self.record.publish().await.map_err(RotationError::Unrecorded)?;
+        Ok(step)
+    }
+
+    /// Waits until every replica has loaded `new` as its signing keys.
+    async fn wait_for(&self, new: &KeySet, timeout: Duration) -> Result<Step, RotationError> {
         let started_at = Instant::now();
         loop {
             let attempt = async {

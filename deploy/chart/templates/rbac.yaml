@@ -21,7 +21,7 @@ metadata:
 rules:
 - apiGroups: [""]
   resources: [secrets]
-  resourceNames: [{{ .Release.Name }}-keys]
+  resourceNames: [{{ .Release.Name }}-keys, {{ .Release.Name }}-keys-last-good]
   verbs: [get, update]
 # The record of the keys that an emergency rotation dropped. The issuer creates it, so that no sync or rollback resets it.
 - apiGroups: [""]

@@ -26,7 +26,7 @@ const PROPAGATION_DELAY: Duration = Duration::from_secs(12);
 /// Writes the missing CAs to `secret` or, if there is no Secret, to their configured files. An invalid configuration is ignored
 /// here and reported when it is loaded.
 pub(super) async fn create(file: &Path, secret: Option<&KeySecret>, now: Timestamp) -> Result<(), BoxError> {
-    let Some(configuration) = Configuration::read_without_files(file) else {
+    let Ok(configuration) = Configuration::read_without_files(file) else {
         return Ok(());
     };
     let mut was_missing = false;

@@ -28,13 +28,9 @@ pub(super) async fn rotate(args: &RotateArgs, now: Timestamp) -> Result<(), Comm
         write_stdout(EMERGENCY_NOTICE.as_bytes())?;
     }
     write_stdout(b"Waiting for every replica to load the new keys.\n")?;
-    let step = installation
-        .wait_for(&new, Duration::from_secs(args.timeout))
-        .await?;
-    if args.emergency {
-        let published = installation.record.publish().await;
-        published.map_err(RotationError::Unrecorded)?;
-    }
+    let timeout = Duration::from_secs(args.timeout);
+    let step = installation.finish(&new, args.emergency, timeout).await?;
+
     let result = match step.overlap_end(configuration.session.max_age.0) {
         Some(end) => format!(
             "Every replica signs with the new keys. The replicas remove the old keys at {}.\n",

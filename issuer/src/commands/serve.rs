@@ -21,10 +21,11 @@ use tokio::time::timeout;
 
 use super::{CommandError, io_error, missing_cas};
 use crate::app::App;
-use crate::ca::keys::secret::KeySecret;
+use crate::ca::keys::secret::{self, KeySecret};
 use crate::ca::pods::PodSigner;
 use crate::ca::publish::CaPublisher;
 use crate::clock::Clock;
+use crate::config::key_loader::ConfiguredLoader;
 use crate::config::reload::{ReloadTargets, Reloader};
 use crate::config::{Configuration, RuntimeConfig};
 use crate::gateway::Gateway;
@@ -58,9 +59,8 @@ pub(super) async fn serve(
     raise_open_file_limit();
     let (key_secret, has_new_keys) = match secret_name {
         Some(name) => {
-            let file = file.clone();
-            let required = Box::new(move || Configuration::required_entries(&file));
-            let (keys, are_new) = KeySecret::start(name, required, Arc::clone(&clock)).await?;
+            let loader = ConfiguredLoader::new(&file, Path::new(secret::DIRECTORY))?;
+            let (keys, are_new) = KeySecret::start(name, Box::new(loader), Arc::clone(&clock)).await?;
             (Some(keys), are_new)
         }
         None => (None, false),

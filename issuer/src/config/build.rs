@@ -32,7 +32,7 @@ use super::{ConfigError, InvalidSetting, at_key};
 use crate::ca::keys::secret::entries;
 use crate::ca::pki::{self, PemPair};
 use crate::ca::pods::PodCa;
-use crate::ca::signer::Signer;
+use crate::ca::signer::{CaCertificate, Signer};
 use crate::server::{
     AnyClientVerifier, ClientAuthMode, ClientCa, ListenerConfig, TerminatingProxies, TlsError, TlsVersion,
     server_config,
@@ -89,17 +89,17 @@ impl RuntimeConfig {
     fn build(config: &Configuration, now: Timestamp) -> Result<Self, InvalidSetting> {
         let directory = config.directory();
         let signer = config.signer.build(directory, now)?;
-        let keys = config.loaded_keys(signer.ca(), now)?;
-        let other_cas = keys
-            .rotation
-            .step
-            .other_keys()
-            .map(|keys| read_cas(&keys.ca_certificate));
-        let (other_ca_names, other_ca_keys): (Vec<_>, Vec<_>) =
-            other_cas.transpose()?.into_iter().flatten().unzip();
+        let KeyMaterial {
+            keys,
+            other_cas,
+            hmac_keys,
+            pod_ca,
+            webhooks,
+        } = KeyMaterial::load(config, signer.ca(), now)?;
+        let (other_ca_names, other_ca_keys): (Vec<_>, Vec<_>) = other_cas.into_iter().unzip();
         let key_pair = serving_key_pair(&config.listen.tls, &config.cluster.url)?;
         check_settings(config)?;
-        let mut cluster = build_cluster(config, &keys, &key_pair, now)?;
+        let mut cluster = build_cluster(config, &keys, hmac_keys, &key_pair, now)?;
         let other_ca_keys = other_ca_keys.into_iter().map(|key| (key, TrustedKeys::ALWAYS));
         cluster.trust.ca_keys.extend(other_ca_keys);
         let client_auth = if cluster.has_gateway {
@@ -115,27 +115,22 @@ impl RuntimeConfig {
             .map(|web| web.build(&cluster.authenticators, directory));
         let (browser_auth, web) = web.transpose()?.unzip();
         cluster.browser_auth = browser_auth;
-        let pod_ca = config.pod_certificates.as_ref();
-        let pod_ca =
-            pod_ca.map(|ca| PodCa::new(&ca.certificate.text, &ca.key.text, &cluster.url, signer.ca(), now));
         let recording = config.recording.as_ref();
         let recording = recording.map(|section| section.build(directory, cluster.has_gateway));
         let notifications = config.notifications.as_ref();
         let notifications = notifications.map(|section| section.build(directory));
-        let webhooks = config.webhooks.as_ref();
-        let webhooks = webhooks.map(|webhooks| build_webhooks(webhooks, &signer, now));
+        let (tls, validity) = load_listener(config, &key_pair, client_auth, now)?;
         Ok(Self {
             recording: recording.transpose()?,
             notifications: notifications.transpose()?.map(Arc::new),
-            pod_ca: pod_ca.transpose().map_err(at_key("podCertificates"))?,
+            pod_ca,
             web: web.unwrap_or_default(),
             cluster,
             keys,
             signer: Arc::new(signer),
-            tls: build_listener(&config.listen, &key_pair, client_auth).map_err(at_key("listen.tls"))?,
-            validity: ServingValidity::from_pem(&key_pair.certificate, now)
-                .map_err(at_key("listen.tls.certificate"))?,
-            webhooks: webhooks.transpose()?,
+            tls,
+            validity,
+            webhooks,
             rules: build_detection_rules(&config.audit)?,
             mode: match config.revocation.mode {
                 file::Mode::BestEffort => Mode::BestEffort,
@@ -143,6 +138,66 @@ impl RuntimeConfig {
             },
         })
     }
+}
+
+/// All that is built from key files, apart from the signer and the listener for users' clients.
+struct KeyMaterial {
+    keys: LoadedKeys,
+    other_cas: Vec<CaIdentity>,
+    hmac_keys: MarkerKeys,
+    pod_ca: Option<PodCa>,
+    webhooks: Option<Webhooks>,
+}
+
+impl KeyMaterial {
+    fn load(config: &Configuration, user_ca: &CaCertificate, now: Timestamp) -> Result<Self, InvalidSetting> {
+        let keys = config.loaded_keys(user_ca, now)?;
+
+        let mut marker_keys: Vec<_> = config.marker.keys.iter().map(|file| file.text.as_str()).collect();
+        let mut other_cas = Vec::new();
+        if let Some(other) = keys.rotation.step.other_keys() {
+            marker_keys.push(other.marker_key.as_str());
+            other_cas = read_cas(&other.ca_certificate)?;
+        }
+
+        let url = &config.cluster.url;
+        let pod_ca = config.pod_certificates.as_ref();
+        let pod_ca = pod_ca.map(|ca| PodCa::new(&ca.certificate.text, &ca.key.text, url, user_ca, now));
+        let webhooks = config.webhooks.as_ref();
+        let webhooks = webhooks.map(|webhooks| build_webhooks(webhooks, user_ca, now));
+
+        Ok(Self {
+            hmac_keys: load_hmac_keys(marker_keys.into_iter())?,
+            pod_ca: pod_ca.transpose().map_err(at_key("podCertificates"))?,
+            webhooks: webhooks.transpose()?,
+            other_cas,
+            keys,
+        })
+    }
+}
+
+/// Loads the client CA and the [`KeyMaterial`], whatever the other settings are.
+pub(super) fn check_key_material(config: &Configuration, now: Timestamp) -> Result<(), InvalidSetting> {
+    KeyMaterial::load(config, &config.signer.load_ca(now)?, now).map(drop)
+}
+
+/// Loads the files in `listen.tls`, whatever the other settings are.
+pub(super) fn check_serving_keys(config: &Configuration, now: Timestamp) -> Result<(), InvalidSetting> {
+    let key_pair = serving_key_pair(&config.listen.tls, &config.cluster.url)?;
+    extract_certificates("listen.tls.authority", config.listen.tls.authority.as_ref())?;
+    load_listener(config, &key_pair, ClientAuthMode::Disabled, now).map(drop)
+}
+
+fn load_listener(
+    config: &Configuration,
+    key_pair: &PemPair,
+    client_auth: ClientAuthMode,
+    now: Timestamp,
+) -> Result<(Arc<ListenerConfig>, ServingValidity), InvalidSetting> {
+    let listener = build_listener(&config.listen, key_pair, client_auth).map_err(at_key("listen.tls"))?;
+    let validity =
+        ServingValidity::from_pem(&key_pair.certificate, now).map_err(at_key("listen.tls.certificate"))?;
+    Ok((listener, validity))
 }
 
 /// Checks the settings that no object is built from, and those that depend on each other.
@@ -187,6 +242,7 @@ fn check_settings(config: &Configuration) -> Result<(), InvalidSetting> {
 fn build_cluster(
     config: &Configuration,
     keys: &LoadedKeys,
+    hmac_keys: MarkerKeys,
     serving: &PemPair,
     now: Timestamp,
 ) -> Result<Cluster, InvalidSetting> {
@@ -223,12 +279,6 @@ fn build_cluster(
             "requires `gateway`, because client certificates cannot carry extra attributes",
         ));
     }
-    let marker_keys = config.marker.keys.iter().map(|file| file.text.as_str());
-    let other_marker_key = keys
-        .rotation
-        .step
-        .other_keys()
-        .map(|keys| keys.marker_key.as_str());
     Ok(Cluster {
         id: config.cluster.id.clone(),
         name: config.cluster.name.clone(),
@@ -259,7 +309,7 @@ fn build_cluster(
             cap_at_token_expiry: config.certificate.cap_at_token_expiry,
             session: config.session.max_age.0,
         },
-        hmac_keys: load_hmac_keys(marker_keys.chain(other_marker_key))?,
+        hmac_keys,
         retired_keys: load_hmac_keys(keys.rotation.retired_keys()).ok(),
         trust: config.signer.trusted_keys(config.certificate.ttl.0, now)?,
     })
@@ -338,12 +388,12 @@ fn build_listener(
 
 fn build_webhooks(
     webhooks: &file::Webhooks,
-    signer: &Signer,
+    user_ca: &CaCertificate,
     now: Timestamp,
 ) -> Result<Webhooks, InvalidSetting> {
     let client_ca = ClientCa::from_pem(&webhooks.clients.ca.text).map_err(at_key("webhooks.clients.ca"))?;
     // Reject the CA that signs user certificates, because any logged-in user could then call the webhooks.
-    if client_ca.has_key(signer.ca().public_key()) {
+    if client_ca.has_key(user_ca.public_key()) {
         return Err(InvalidSetting::new(
             "webhooks.clients.ca",
             "this CA also signs user certificates: use a separate CA for API servers",

@@ -110,7 +110,7 @@ fn loads_saved_forms_of_every_file() {
         for (form, bytes) in gatepass_text::saved_forms::of(&std::fs::read_to_string(&path).unwrap()) {
             std::fs::write(&path, bytes).unwrap();
             assert_eq!(trust().expect(form), expected, "{path:?}: {form}");
-            assert!(Configuration::read_without_files(&config).is_some(), "{form}");
+            assert!(Configuration::read_without_files(&config).is_ok(), "{form}");
             Configuration::read_authenticators(&config).expect(form);
         }
     }

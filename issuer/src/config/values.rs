@@ -317,6 +317,15 @@ pub(super) enum FileKind {
     Secret,
 }
 
+impl FileKind {
+    fn reader(self) -> Reader {
+        match self {
+            Self::Certificates | Self::SignerCertificates => Reader::SMALL.lossy(),
+            Self::Text | Self::Secret => Reader::SMALL,
+        }
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 #[error("{name} {kind}")]
 pub(super) struct FileError {
@@ -353,19 +362,24 @@ impl File {
             return Err(error(FileErrorKind::WorldAccessible));
         }
 
-        let reader = match file_kind {
-            FileKind::Certificates | FileKind::SignerCertificates => Reader::SMALL.lossy(),
-            FileKind::Text | FileKind::Secret => Reader::SMALL,
-        };
-        let text = reader.read(&self.path).map_err(io_error)?;
+        let text = file_kind.reader().read(&self.path).map_err(io_error)?;
+        self.set_text(text, file_kind);
+        Ok(())
+    }
 
+    /// Like [`File::read`], with `content` as the bytes of the file.
+    pub(super) fn decode(&mut self, content: &[u8], file_kind: FileKind) -> std::io::Result<()> {
+        self.set_text(file_kind.reader().decode(content)?, file_kind);
+        Ok(())
+    }
+
+    fn set_text(&mut self, text: Zeroizing<String>, file_kind: FileKind) {
         let certificates = match file_kind {
             FileKind::Certificates => pki::extract_certificates(text.as_bytes()),
             FileKind::SignerCertificates => pki::extract_with_key_headers(text.as_bytes()),
             FileKind::Text | FileKind::Secret => None,
         };
         self.text = certificates.map_or(text, Zeroizing::new);
-        Ok(())
     }
 }
 

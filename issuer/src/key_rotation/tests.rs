@@ -273,8 +273,10 @@ async fn emergency_keeps_no_key_and_waits_for_every_replica() {
         fixture.pod("a").wait_for(&new, Duration::ZERO).await.unwrap(),
         Step::Idle
     );
-    let result = fixture.pod("a").wait_for(&third, Duration::MAX).await;
+    let result = fixture.pod("a").finish(&third, false, Duration::MAX).await;
     assert!(matches!(result, Err(RotationError::Superseded)));
+    let result = fixture.pod("a").finish(&third, true, Duration::MAX).await;
+    assert!(matches!(result, Err(RotationError::EmergencySuperseded)));
 }
 
 #[tokio::test]
@@ -290,6 +292,13 @@ async fn emergency_records_every_key_before_replacing_it() {
         .verifying
         .marker_key;
     std::fs::write(fixture.directory.path().join("marker.key"), &only_in_pod).unwrap();
+    let only_saved = data_encoding::BASE64.encode(&[7; 32]);
+    let mut saved = Entries::default();
+    saved.set("marker.key", only_saved.as_str());
+    fixture
+        .api_server
+        .state()
+        .insert("keys-last-good", json!({"data": saved.0}));
     fixture.api_server.take_requests();
 
     let new = fixture.pod("a").start(true, NOW).await.unwrap();
@@ -297,6 +306,7 @@ async fn emergency_records_every_key_before_replacing_it() {
         fixture.api_server.take_requests(),
         [
             "GET keys",
+            "GET keys-last-good",
             "GET keys-dropped",
             "PATCH keys-dropped",
             "PATCH keys-dropped",
@@ -305,6 +315,7 @@ async fn emergency_records_every_key_before_replacing_it() {
     );
     let is_dropped = |file: &String| fixture.dropped_keys().contains_any(fingerprints(file));
     assert!(is_dropped(&first.signing.verifying.marker_key) && is_dropped(&only_in_pod));
+    assert!(is_dropped(&only_saved));
     for (keys, expected) in [(second, true), (third, true), (new, false)] {
         let files = [
             keys.ca_key,
@@ -321,10 +332,12 @@ async fn emergency_replaces_keys_that_it_cannot_record_yet() {
     fixture.api_server.state().failures.insert("keys-dropped", 403);
     let new = fixture.pod("a").start(true, NOW).await.unwrap();
     assert!(fixture.keys().signing == new);
-    fixture.pod("a").record.publish().await.unwrap_err();
+    fixture.run(&["a", "b"], NOW).await.unwrap();
+    let result = fixture.pod("a").finish(&new, true, Duration::ZERO).await;
+    assert!(matches!(result, Err(RotationError::Unrecorded(_))));
 
     fixture.api_server.state().failures.clear();
-    fixture.pod("a").record.publish().await.unwrap();
+    fixture.pod("a").finish(&new, true, Duration::ZERO).await.unwrap();
     let record = fixture.api_server.state().objects["keys-dropped"].clone();
     assert_eq!(record["data"].as_object().unwrap().len(), 2);
 }
@@ -351,6 +364,22 @@ async fn configuration_that_names_a_dropped_key_is_rejected() {
         assert!(error.contains("`rotate --emergency` dropped"), "{error}");
         load(name, &good).unwrap();
     }
+}
+
+#[tokio::test]
+async fn rotation_that_trusts_a_dropped_key_is_rejected() {
+    let fixture = Fixture::new("");
+    let stolen = fixture.keys().signing;
+    fixture.pod("a").start(true, NOW).await.unwrap();
+    fixture.run(&["a", "b"], NOW).await.unwrap();
+
+    let mut configuration = Configuration::read(&fixture.issuer.config_path()).unwrap();
+    configuration.dropped_keys = fixture.dropped_keys();
+    RuntimeConfig::new(&configuration, NOW).unwrap();
+
+    configuration.rotation.text = fixture.keys().start(stolen).unwrap().stored_rotation().into();
+    let error = RuntimeConfig::new(&configuration, NOW).unwrap_err().to_string();
+    assert!(error.contains("`rotate --emergency` dropped"), "{error}");
 }
 
 #[tokio::test]

@@ -223,9 +223,10 @@ fn values_of_f24d16de_render_the_same_objects() {
         let [before, after] = [dir.as_path(), root()].map(|checkout| {
             let rendered = Rendered::try_new(&checkout.join("deploy/chart"), &values, &[]);
             let mut objects = rendered.expect("valid values").0;
-            // The Secret for the keys and the Role that covers it have changed since, whatever the values.
-            objects
-                .retain(|object| object["metadata"]["name"] != "gatepass-keys" && object["kind"] != "Role");
+            // The Secrets for the keys and their Role have changed since, whatever the values.
+            let holds_keys =
+                |object: &Value| object["metadata"]["name"].to_string().contains("gatepass-keys");
+            objects.retain(|object| !holds_keys(object) && object["kind"] != "Role");
             objects
         });
         assert_eq!(before, after, "{values}");

@@ -1,19 +1,22 @@
-//! The Kubernetes Secret that holds the keys. Each replica copies it to a local directory, and the configuration refers to the files
-//! there.
+//! A replica takes a version of the keys' Secret whole if the issuer's own loader accepts it and it
+//! holds no [`dropped`] key. Otherwise it restores the [`last_good`] set whole, and generates keys
+//! only if there is none.
 //!
-//! The Secret is installed empty, and the first replica fills it. A replica never copies a Secret that cannot work or that holds
-//! [`dropped`] keys: it repairs the Secret from its own copy. If no replica has keys to repair it with, one generates them.
+//! The Secret is installed empty. Each replica copies it to a local directory, and the
+//! configuration refers to the files there.
 
 pub(crate) mod dropped;
 pub(crate) mod entries;
+pub(crate) mod last_good;
+mod plan;
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aws_lc_rs::rand::SystemRandom;
+use gatepass_core::timestamp::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, PostParams, ResourceExt as _};
 use kube::config::InClusterError;
@@ -24,19 +27,16 @@ use tokio::time::{Instant, sleep};
 use super::GenerateError;
 use crate::clock::Clock;
 use crate::kubernetes::store::error_message;
+use crate::sync::lock;
 use dropped::{DroppedKeys, Record};
-use entries::{CA_CERTIFICATE, DIRECT_MODE_CA, Entries, ROTATION, SIGNING, fingerprints};
+use entries::{CA_CERTIFICATE, DIRECT_MODE_CA, Entries, SIGNING};
+use last_good::{LastGood, SaveOutcome, SavedSet};
+use plan::{Action, Candidates, Plan, Problem};
 
 /// The directory in the pod that the Secret is copied to.
 pub(crate) const DIRECTORY: &str = "/run/gatepass";
 pub(crate) const FIELD_MANAGER: &str = "gatepass-issuer";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a replica without usable keys waits for another one to restore the Secret.
-const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an unusable entry is left in the Secret, so that a script can replace a certificate and its key one after the other.
-const EDIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Placeholder for the issuer's address in the webhook kubeconfigs. An operator replaces it.
-const ADDRESS_PLACEHOLDER: &str = "ADDRESS";
 
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
@@ -49,10 +49,23 @@ pub enum SecretError {
     Generate(#[from] GenerateError),
     #[error("failed to read or write the key files in {DIRECTORY}: {0}")]
     Io(#[from] io::Error),
+    #[error(
+        "neither the Secret named by --keys nor the last good keys can be loaded, so correct the Secret: {0}"
+    )]
+    Unusable(String),
 }
 
-/// Returns the names of the entries that the configuration refers to, or `None` if the configuration is invalid.
-pub(crate) type RequiredEntries = Box<dyn Fn() -> Option<BTreeSet<String>> + Send + Sync>;
+/// The code that loads the configured keys.
+pub(crate) trait KeyLoader: Send + Sync {
+    /// Switches to the configuration that is now on disk, if one of `sets` loads with it.
+    fn follow_configuration(&self, sets: &[&Entries], now: Timestamp);
+
+    /// Fails, with the reason, if these keys would keep a replica from starting.
+    fn load(&self, entries: &Entries, now: Timestamp) -> Result<(), String>;
+
+    /// The names of the entries that the configuration refers to.
+    fn configured_entries(&self) -> BTreeSet<String>;
+}
 
 /// The Secret and its local copy.
 pub(crate) struct KeySecret {
@@ -60,31 +73,70 @@ pub(crate) struct KeySecret {
     name: String,
     directory: PathBuf,
     record: Record,
-    required: RequiredEntries,
+    last_good: LastGood,
+    /// What `last_good` held after the previous poll. The local copy is the same, or newer.
+    known_last_good: Mutex<Entries>,
+    loader: Box<dyn KeyLoader>,
     clock: Clock,
     /// Notified when the local copy has changed.
     pub(crate) changed: Arc<Notify>,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    Starting,
+    Running,
+}
+
+/// What a replica finds in one poll.
+struct Observation {
+    saved: Option<SavedSet>,
+    secret: Secret,
+    dropped: DroppedKeys,
+    local: Entries,
+}
+
+impl Observation {
+    fn is_in_sync(&self) -> bool {
+        let has_keys = !self.local.is_empty() && !self.dropped.is_in(&self.local);
+        let is_saved = self.saved.iter().all(|saved| saved.is_copy_of(&self.secret));
+        has_keys && is_saved && Entries::of(&self.secret) == self.local
+    }
+}
+
 impl KeySecret {
-    /// Copies the Secret `name` to [`DIRECTORY`], generating keys first if no replica has any. Also returns whether the installation is new.
+    /// Copies the Secret `name` to [`DIRECTORY`], generating keys first if no replica has any. Also
+    /// returns whether the installation is new.
     pub(crate) async fn start(
         name: String,
-        required: RequiredEntries,
+        loader: Box<dyn KeyLoader>,
         clock: Clock,
     ) -> Result<(Self, bool), SecretError> {
         let client = Client::try_from(Config::incluster()?)?;
-        let keys = Self {
-            secrets: Api::default_namespaced(client.clone()),
-            record: Record::new(client, &name, DIRECTORY.into()),
+        let keys = Self::new(client, name, DIRECTORY.into(), loader, clock);
+        let is_new = keys.sync(Phase::Starting).await?;
+        Ok((keys, is_new))
+    }
+
+    fn new(
+        client: Client,
+        name: String,
+        directory: PathBuf,
+        loader: Box<dyn KeyLoader>,
+        clock: Clock,
+    ) -> Self {
+        let secrets = Api::default_namespaced(client.clone());
+        Self {
+            record: Record::new(client, &name, directory.clone()),
+            last_good: LastGood::new(secrets.clone(), &name),
+            known_last_good: Mutex::default(),
+            secrets,
             name,
-            directory: DIRECTORY.into(),
-            required,
+            directory,
+            loader,
             clock,
             changed: Arc::default(),
-        };
-        let is_new = keys.sync().await?;
-        Ok((keys, is_new))
+        }
     }
 
     /// Appends each string to its file in the Secret, and then refreshes the local copy. Appends nothing if the Secret has changed since it
@@ -100,88 +152,154 @@ impl KeySecret {
                         path.display()
                     ))
                 })?;
-                let content = entries.0.entry(name.display().to_string()).or_default();
-                content.0.extend(text.bytes());
-                if name.ends_with(CA_CERTIFICATE) {
+                let name = name.to_string_lossy();
+                entries.set(&name, entries.text(&name) + text.as_str());
+                if name == CA_CERTIFICATE {
                     entries.set(DIRECT_MODE_CA, text.clone());
                 }
             }
             secret.data = Some(entries.0);
             replace(&self.secrets, &secret).await?;
         }
-        self.sync().await.map(drop)
+        self.sync(Phase::Starting).await.map(drop)
     }
 
     /// Polls the Secret and keeps the local copy up to date.
     pub(crate) async fn sync_forever(self) {
         // Poll separately, so that a write to the record that hangs does not delay the keys.
         tokio::join!(
-            poll_forever(|| self.sync()),
+            poll_forever(|| self.sync(Phase::Running)),
             poll_forever(|| self.record.publish())
         );
     }
 
     /// Polls until the Secret and the local copy are equal. Returns whether the installation is new.
-    async fn sync(&self) -> Result<bool, SecretError> {
+    async fn sync(&self, phase: Phase) -> Result<bool, SecretError> {
         let mut waiting_since = Instant::now();
         let mut version = None;
         loop {
-            let secret = self.secrets.get(&self.name).await?;
-            // Keys are recorded before they are replaced, so a record that is read after the Secret lists all that were written back.
-            let dropped = self.record.load().await?;
-            let stored = Entries::of(&secret);
-            let local = Entries::read(&self.directory)?;
-            let required = || (self.required)().unwrap_or_else(|| local.0.keys().cloned().collect());
-            let Some(plan) = Plan::new(&stored, &local, &dropped, required) else {
+            let found = self.observe().await?;
+            let stored = Entries::of(&found.secret);
+            let now = (self.clock)();
+            self.loader.follow_configuration(&[&found.local, &stored], now);
+            if found.is_in_sync() {
+                self.remember(found.saved.as_ref());
                 return Ok(false);
+            }
+
+            let candidates = Candidates {
+                stored: &stored,
+                shared: &self.shared_set(&found),
+                local: &found.local,
+                dropped: &found.dropped,
+                loader: &*self.loader,
+                is_starting: phase == Phase::Starting,
+                now,
             };
-            // Changes show that another replica is restoring the Secret. A running replica must give up dropped keys regardless.
-            if local.0.is_empty() && version != secret.resource_version() {
-                version = secret.resource_version();
+            let plan = candidates.plan()?;
+
+            // Changes show that another replica is restoring the Secret. Only one without keys waits
+            // for that, because a running replica must give up dropped keys regardless.
+            let depends_on_peers = found.local.is_empty() && plan.action != Action::Restore;
+            if depends_on_peers && version != found.secret.resource_version() {
+                version = found.secret.resource_version();
                 waiting_since = Instant::now();
             }
-            if waiting_since.elapsed() >= plan.delay && self.execute(plan, secret, &local).await? {
-                return Ok(stored.0.is_empty() && local.0.is_empty());
+
+            if waiting_since.elapsed() >= plan.delay && self.execute(&plan, &found).await? {
+                return Ok(depends_on_peers && stored.is_empty());
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Returns false if another client has updated the Secret first.
-    async fn execute(&self, plan: Plan, mut secret: Secret, local: &Entries) -> Result<bool, SecretError> {
-        let mut entries = plan.entries;
-        if plan.needs_keys {
-            // Keep the other entries, above all the serving CA, which users have pinned.
-            let replaced = [&SIGNING[..], &[DIRECT_MODE_CA, ROTATION]].concat();
-            entries.0.retain(|name, _| !replaced.contains(&name.as_str()));
-            for file in super::generate(ADDRESS_PLACEHOLDER, (self.clock)(), &SystemRandom::new())? {
-                let name = file.name.trim_start_matches("apiserver/");
-                if !entries.has(name) {
-                    entries.set(name, file.content.as_bytes());
-                }
-            }
+    async fn observe(&self) -> Result<Observation, SecretError> {
+        // Read this first, so that saving an outdated version of the Secret causes a conflict.
+        let saved = self.last_good.read().await;
+        let secret = self.secrets.get(&self.name).await?;
+        // Keys are recorded before they are replaced, so a record that is read last is complete.
+        let dropped = self.record.load().await?;
+        let local = Entries::read(&self.directory)?;
+        Ok(Observation {
+            saved,
+            secret,
+            dropped,
+            local,
+        })
+    }
+
+    /// The set that another replica has saved since the previous poll, or else an empty one.
+    fn shared_set(&self, found: &Observation) -> Entries {
+        let Some(saved) = &found.saved else {
+            return Entries::default();
+        };
+
+        // An operator who deletes the Secret while no replica runs wants new keys.
+        let is_reset = Entries::of(&found.secret).is_empty() && !saved.belongs_to(&found.secret);
+        if is_reset || saved.entries() == *lock(&self.known_last_good) {
+            return Entries::default();
         }
-        // Write the local copy first, so that a Secret that cannot be updated keeps no dropped key in use.
-        if entries != *local {
-            entries.write(&self.directory)?;
+        saved.entries()
+    }
+
+    fn remember(&self, saved: Option<&SavedSet>) {
+        if let Some(saved) = saved {
+            *lock(&self.known_last_good) = saved.entries();
+        }
+    }
+
+    /// Returns false if another client has updated one of the Secrets first.
+    async fn execute(&self, plan: &Plan, found: &Observation) -> Result<bool, SecretError> {
+        let mut secret = found.secret.clone();
+        secret.data = Some(plan.entries.0.clone());
+
+        // Of several replicas with different replacements, the first to save its set wins.
+        let outcome = match &found.saved {
+            Some(saved) if plan.action != Action::TakeUnusable => self.last_good.save(saved, &secret).await,
+            _ => SaveOutcome::Unavailable,
+        };
+        if outcome == SaveOutcome::Conflict && plan.action != Action::Take {
+            return Ok(false);
+        }
+
+        // This comes first, so that a Secret that cannot be updated keeps no dropped key in use.
+        if plan.entries != found.local {
+            plan.entries.write(&self.directory)?;
             self.changed.notify_one();
         }
-        if entries == Entries::of(&secret) {
+        if outcome == SaveOutcome::Saved {
+            lock(&self.known_last_good).clone_from(&plan.entries);
+        } else {
+            self.remember(found.saved.as_ref());
+        }
+
+        if secret == found.secret {
             return Ok(true);
         }
-        if plan.is_write_back {
-            let writer = key_managers(&secret).find(|name| *name != FIELD_MANAGER);
-            let writer = writer.unwrap_or("unknown");
-            tracing::error!(
-                writer,
-                "the Secret holds keys that `rotate --emergency` dropped; replacing them. See docs/reference/keys.md#dropped-keys"
-            );
-            self.record.add_write_back(writer, (self.clock)())?;
-        } else if !local.0.is_empty() {
-            tracing::warn!("the Secret that holds the keys has missing or unusable entries; restoring them");
-        }
-        secret.data = Some(entries.0);
+        self.report(plan, &found.secret)?;
         Ok(replace(&self.secrets, &secret).await?)
+    }
+
+    /// Tells the operator why this version of the Secret is replaced.
+    fn report(&self, plan: &Plan, secret: &Secret) -> Result<(), SecretError> {
+        match (&plan.problem, plan.action) {
+            (None, _) | (Some(Problem::Empty), Action::Generate) => {}
+            (Some(problem @ Problem::DroppedKey), _) => {
+                let writer = key_managers(secret).find(|name| *name != FIELD_MANAGER);
+                let writer = writer.unwrap_or("unknown");
+                tracing::error!(
+                    writer,
+                    "{problem}; replacing them. See docs/reference/keys.md#dropped-keys"
+                );
+                self.record.add_write_back(writer, (self.clock)())?;
+            }
+            (Some(problem), _) => tracing::warn!(
+                %problem,
+                "the Secret that holds the keys has missing or unusable entries; restoring the \
+                 last good set. See docs/reference/keys.md#the-secret"
+            ),
+        }
+        Ok(())
     }
 }
 
@@ -196,59 +314,6 @@ async fn poll_forever<T, F: Future<Output = Result<T, SecretError>>>(poll: impl 
             tracing::warn!(%error, "failed to sync the keys; retrying");
         }
         is_error_logged = result.is_err();
-    }
-}
-
-/// What the Secret and the local copy should hold.
-struct Plan {
-    entries: Entries,
-    /// Whether `entries` lacks a client CA and a marker key that may be used.
-    needs_keys: bool,
-    is_write_back: bool,
-    /// How long other replicas, or the client that is editing the Secret, get to act first.
-    delay: Duration,
-}
-
-impl Plan {
-    /// Returns `None` if there is nothing to do.
-    fn new(
-        stored: &Entries,
-        local: &Entries,
-        dropped: &DroppedKeys,
-        required: impl Fn() -> BTreeSet<String>,
-    ) -> Option<Self> {
-        let is_write_back = dropped.contains_any(stored.fingerprints());
-        let is_starting = local.0.is_empty();
-        if stored == local && !is_starting && !is_write_back {
-            return None;
-        }
-        let required = required();
-        let mut entries = if is_write_back {
-            // This is an old copy of the Secret, so its other entries were stolen too.
-            local.repaired(stored, &required)
-        } else {
-            stored.repaired(local, &required)
-        };
-        let needs_keys = entries.0.is_empty() || dropped.contains_any(entries.fingerprints());
-        let is_complete = required.iter().all(|name| stored.has(name));
-        let delay = if needs_keys || is_starting && !is_complete {
-            RESTORE_TIMEOUT
-        } else if is_starting && !required.iter().all(|name| stored.is_usable(name)) {
-            EDIT_TIMEOUT + RESTORE_TIMEOUT
-        } else if is_complete && entries != *stored && !is_write_back {
-            EDIT_TIMEOUT
-        } else {
-            Duration::ZERO
-        };
-        if dropped.contains_any(fingerprints(&entries.text(DIRECT_MODE_CA))) {
-            entries.set(DIRECT_MODE_CA, entries.text(CA_CERTIFICATE));
-        }
-        Some(Self {
-            entries,
-            needs_keys,
-            is_write_back,
-            delay,
-        })
     }
 }
 

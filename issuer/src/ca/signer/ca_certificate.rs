@@ -12,7 +12,7 @@ use super::certificate::key_id;
 use crate::ca::pki;
 
 /// The certificate of the user CA, without its private key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct CaCertificate {
     pub(super) name: Name,
     pub(super) key_id: OctetString,

@@ -1,9 +1,7 @@
 //! Reads the configuration file and the files that it names.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use gatepass_text::Reader;
 use serde_saphyr::UserMessageFormatter;
 
 use super::{Configuration, Webhooks};
@@ -16,6 +14,13 @@ const IN_CLUSTER_CA_FILE: &str = "/var/run/secrets/kubernetes.io/serviceaccount/
 
 impl Configuration {
     pub fn read(file: &Path) -> Result<Self, ConfigError> {
+        Self::read_with(file, |text| Self::parse(text, file))
+    }
+
+    fn read_with(
+        file: &Path,
+        parse: impl Fn(&str) -> Result<Self, InvalidSetting>,
+    ) -> Result<Self, ConfigError> {
         let read = || {
             let mut config_file = File::from(file.to_owned());
             // The surrounding error already names the file.
@@ -25,7 +30,7 @@ impl Configuration {
                     error.name = "the file".into();
                     InvalidSetting::without_key(error)
                 })?;
-            Self::parse(&config_file.text, file)
+            parse(&config_file.text)
         };
         read().map_err(|problem| ConfigError::new(file, redact_pem(problem)))
     }
@@ -62,10 +67,10 @@ impl Configuration {
         deserialize::from_value(value)
     }
 
-    /// Reads `file` but not the files that it refers to, so that the caller can create the missing ones. Returns `None` on any error.
-    pub(crate) fn read_without_files(file: &Path) -> Option<Self> {
-        let configuration = Self::parse_without_files(&Reader::SMALL.read(file).ok()?).ok()?;
-        Some(Self {
+    /// Reads `file` but not the files that it refers to, which may not exist yet.
+    pub(crate) fn read_without_files(file: &Path) -> Result<Self, ConfigError> {
+        let configuration = Self::read_with(file, Self::parse_without_files)?;
+        Ok(Self {
             file: file.to_owned(),
             ..configuration
         })
@@ -76,16 +81,8 @@ impl Configuration {
         self.file.parent().unwrap_or(Path::new(""))
     }
 
-    /// The entries of the keys' Secret that the configuration in `file` refers to. Returns `None` on any error.
-    pub(crate) fn required_entries(file: &Path) -> Option<BTreeSet<String>> {
-        let mut configuration = Self::read_without_files(file)?;
-        let files = configuration.files().into_iter();
-        let names = files.filter_map(|(_, file, _)| file.path.strip_prefix(secret::DIRECTORY).ok());
-        Some(names.map(|name| name.display().to_string()).collect())
-    }
-
     /// All files that the configuration names, each with its configuration key.
-    fn files(&mut self) -> Vec<(&'static str, &mut File, FileKind)> {
+    pub(in crate::config) fn files(&mut self) -> Vec<(&'static str, &mut File, FileKind)> {
         use FileKind::{Certificates, Secret, Text};
         let tls = &mut self.listen.tls;
         let mut files = vec![("listen.tls.key", &mut tls.key, Secret)];

@@ -203,14 +203,26 @@ impl SignerConfig {
         now: Timestamp,
     ) -> Result<signer::Signer, InvalidSetting> {
         if let Key::File(key) = &self.key {
-            let ca_pem = self.certificates.text.split(KEY_HEADER_PREFIX).next();
-            return signer::Signer::from_pem(ca_pem.unwrap_or_default(), &key.text, now)
-                .map_err(at_key("signer.file"));
+            return self.file_signer(key, now);
         }
+
         let service = self.service(directory)?.expect("the key is not in a file");
+        Ok(signer::Signer::remote(self.load_ca(now)?, service))
+    }
+
+    /// Loads the CA certificate, and its key if that is in a file. Involves no key service.
+    pub(in crate::config) fn load_ca(&self, now: Timestamp) -> Result<CaCertificate, InvalidSetting> {
+        if let Key::File(key) = &self.key {
+            return Ok(self.file_signer(key, now)?.ca().clone());
+        }
+
         let (_, pems, current_index) = self.certificates();
-        let ca = CaCertificate::from_pem(&pems[current_index], now).map_err(at_key("signer"))?;
-        Ok(signer::Signer::remote(ca, service))
+        CaCertificate::from_pem(&pems[current_index], now).map_err(at_key("signer"))
+    }
+
+    fn file_signer(&self, key: &File, now: Timestamp) -> Result<signer::Signer, InvalidSetting> {
+        let ca_pem = self.certificates.text.split(KEY_HEADER_PREFIX).next();
+        signer::Signer::from_pem(ca_pem.unwrap_or_default(), &key.text, now).map_err(at_key("signer.file"))
     }
 
     /// Returns the certificates of the previous, the current and all newer keys, each with its position relative to the current key.

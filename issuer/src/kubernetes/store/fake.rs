@@ -29,6 +29,8 @@ pub(crate) struct FakeApiServer {
     is_cut_off: Arc<AtomicBool>,
 }
 
+type OtherClient = Arc<dyn Fn(&mut FakeState, &str) + Send + Sync>;
+
 #[derive(Default)]
 pub(crate) struct FakeState {
     pub(crate) objects: BTreeMap<String, Value>,
@@ -44,6 +46,10 @@ pub(crate) struct FakeState {
     pub(crate) broken: bool,
     /// Fails every request for these objects, each with its status code.
     pub(crate) failures: BTreeMap<&'static str, u16>,
+    /// Fails these requests, such as `PUT keys`, as an admission webhook can.
+    pub(crate) denied: Vec<&'static str>,
+    /// Another client, which acts after each request and is given its description.
+    pub(crate) after_request: Option<OtherClient>,
     /// Rejects watches and selectors, like an API server whose cache is not ready after startup or after a CRD is installed.
     pub(crate) initializing: bool,
     /// Makes reads take two seconds: one before the objects are read, and one before the response arrives.
@@ -106,7 +112,20 @@ impl FakeState {
         let path = path.trim_end_matches("/status");
         let name = path.rsplit('/').next().unwrap().to_owned();
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
-        self.requests.push(format!("{method} {name}"));
+        let request = format!("{method} {name}");
+        self.requests.push(request.clone());
+        if self.denied.contains(&request.as_str()) {
+            return failure_status(403, "the request was denied");
+        }
+
+        let response = self.execute(method, path, name, query, body);
+        if let Some(other_client) = self.after_request.clone() {
+            other_client(self, &request);
+        }
+        response
+    }
+
+    fn execute(&mut self, method: &str, path: &str, name: String, query: &str, body: Value) -> (u16, Value) {
         if let Some(&code) = self.failures.get(&*name) {
             return failure_status(code, "the request failed");
         }

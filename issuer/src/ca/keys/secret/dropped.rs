@@ -35,6 +35,11 @@ impl DroppedKeys {
         fingerprints.into_iter().any(|key| self.0.contains_key(&key))
     }
 
+    /// Whether a client CA or a marker key of this set was dropped.
+    pub(super) fn is_in(&self, entries: &Entries) -> bool {
+        self.contains_any(entries.fingerprints())
+    }
+
     pub(crate) fn last_write_back(&self) -> Option<(Timestamp, &str)> {
         let (time, writer) = self.0.get(WRITE_BACK)?.split_once(' ')?;
         Some((Timestamp::parse_rfc3339(time)?, writer))

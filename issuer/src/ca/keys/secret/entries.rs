@@ -1,4 +1,4 @@
-//! The entries of the Secret that holds the keys, and how a damaged set of them is repaired.
+//! The entries of the Secret that holds the keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -7,10 +7,13 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE64;
 use gatepass_core::policy::key_rotation::Rotation;
+use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::ids::base32;
 use gatepass_core::token::marker::MarkerKey;
+use gatepass_text::Reader;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use rcgen::KeyPair;
@@ -19,6 +22,7 @@ use rustls_pki_types::pem::PemObject as _;
 use x509_cert::Certificate;
 use zeroize::Zeroizing;
 
+use crate::ca::keys::{GenerateError, generate};
 use crate::ca::pki;
 
 pub(crate) const CA_CERTIFICATE: &str = "ca.crt";
@@ -29,6 +33,25 @@ pub(crate) const DIRECT_MODE_CA: &str = "gatepass-ca.crt";
 /// The current step of a rotation, and the keys that do not sign.
 pub(crate) const ROTATION: &str = "rotation.json";
 pub(crate) const SIGNING: [&str; 3] = [CA_CERTIFICATE, CA_KEY, MARKER_KEY];
+/// The entries that the issuer creates.
+const OWN: [&str; 14] = [
+    CA_CERTIFICATE,
+    CA_KEY,
+    MARKER_KEY,
+    DIRECT_MODE_CA,
+    ROTATION,
+    "serving-ca.crt",
+    "serving-ca.key",
+    "services.crt",
+    "services.key",
+    "webhook-ca.crt",
+    "webhooks.crt",
+    "webhooks.key",
+    "authorize.kubeconfig",
+    "audit.kubeconfig",
+];
+/// Placeholder for the issuer's address in the webhook kubeconfigs. An operator replaces it.
+const ADDRESS_PLACEHOLDER: &str = "ADDRESS";
 /// Starts the name of every local file that is not an entry. Kubernetes allows no entry with this prefix.
 const RESERVED_PREFIX: &str = "..";
 
@@ -39,6 +62,18 @@ pub(crate) struct Entries(pub(crate) BTreeMap<String, ByteString>);
 impl Entries {
     pub(crate) fn of(secret: &Secret) -> Self {
         Self(secret.data.clone().unwrap_or_default())
+    }
+
+    /// The keys of a new installation.
+    pub(super) fn generate(now: Timestamp) -> Result<Self, GenerateError> {
+        let mut entries = Self::default();
+        for file in generate(ADDRESS_PLACEHOLDER, now, &SystemRandom::new())? {
+            entries.set(
+                file.name.trim_start_matches("apiserver/"),
+                file.content.as_bytes(),
+            );
+        }
+        Ok(entries)
     }
 
     pub(crate) fn read(directory: &Path) -> io::Result<Self> {
@@ -62,10 +97,11 @@ impl Entries {
         entries.try_for_each(|(name, content)| replace_file(&directory.join(name), &content.0))
     }
 
-    /// Empty if the entry is missing.
+    /// The entry as the loader reads it. Empty if it is missing or is not text.
     pub(crate) fn text(&self, name: &str) -> String {
         let content = self.0.get(name).map(|content| &content.0[..]);
-        String::from_utf8_lossy(content.unwrap_or_default()).into_owned()
+        let text = Reader::SMALL.lossy().decode(content.unwrap_or_default());
+        text.unwrap_or_default().as_str().to_owned()
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {
@@ -76,10 +112,8 @@ impl Entries {
         self.0.insert(name.to_owned(), ByteString(content.into()));
     }
 
-    fn copy(&mut self, name: &str, from: &Self) {
-        if let Some(content) = from.0.get(name) {
-            self.set(name, content.0.clone());
-        }
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     pub(crate) fn rotation(&self) -> Rotation {
@@ -95,51 +129,35 @@ impl Entries {
             .collect()
     }
 
-    /// Whether an entry exists, holds a key if its name says so, and matches the certificate of the same name.
-    pub(super) fn is_usable(&self, name: &str) -> bool {
-        let first_key = |name| fingerprints(&self.text(name)).into_iter().next();
-        let certificate = certificate_of(name);
-        if !certificate.ends_with(".crt") {
-            return self.has(name);
+    /// Replaces all entries that the issuer creates or is configured with, and keeps the others.
+    pub(super) fn with_own_entries_of(&self, mut other: Self, configured: &BTreeSet<String>) -> Self {
+        // A sync that empties the Secret does not mean to remove anything.
+        if self.is_empty() {
+            return other;
         }
-        first_key(name).is_some_and(|key| !self.has(&certificate) || first_key(&certificate) == Some(key))
+
+        let is_own = |name: &String| OWN.contains(&name.as_str()) || configured.contains(name);
+        other.0.retain(|name, _| is_own(name));
+        other
+            .0
+            .extend(self.0.clone().into_iter().filter(|(name, _)| !is_own(name)));
+        other
     }
 
-    /// Returns these entries, with those of `spare` in place of `required` ones that are missing or unusable.
-    pub(super) fn repaired(&self, spare: &Self, required: &BTreeSet<String>) -> Self {
-        let is_lost = |name: &str| !self.has(name) && spare.has(name);
-        // The loss of a required entry is an accident, and so is the loss of others with it. Any other removal is deliberate.
-        let is_accident = self.0.is_empty() || required.iter().any(|name| is_lost(name));
-        let is_affected = |name: &&String| *name != ROTATION && (is_accident || required.contains(*name));
-        let mut repaired = self.clone();
-        // In alphabetical order, each certificate is restored before its key is compared with it.
-        for name in spare.0.keys().filter(is_affected) {
-            if !repaired.is_usable(name) && (is_lost(name) || spare.is_usable(name)) {
-                repaired.copy(name, spare);
-                if !repaired.is_usable(name) {
-                    repaired.copy(&certificate_of(name), spare);
-                }
-            }
+    /// Replaces the client CA and the marker key, and forgets the keys of a rotation.
+    pub(super) fn with_signing_keys_of(&self, other: &Self) -> Self {
+        let mut entries = self.clone();
+        entries.0.remove(ROTATION);
+        for name in SIGNING.into_iter().chain([DIRECT_MODE_CA]) {
+            entries.set(name, other.text(name));
         }
-        // A rotation trusts further keys, so it returns only together with the keys that it was stored with.
-        if is_accident && is_lost(ROTATION) || repaired.text(MARKER_KEY) != self.text(MARKER_KEY) {
-            repaired.0.remove(ROTATION);
-            let is_spare = |name| repaired.text(name) == spare.text(name);
-            if is_spare(CA_KEY) && is_spare(MARKER_KEY) {
-                repaired.copy(ROTATION, spare);
-            }
-        }
-        repaired
+        entries
     }
 }
 
 pub(crate) fn parse_marker_key(text: &str) -> Option<MarkerKey> {
     let bytes = Zeroizing::new(BASE64.decode(text.trim_end().as_bytes()).ok()?);
     MarkerKey::new(&bytes)
-}
-
-fn certificate_of(name: &str) -> String {
-    name.replace(".key", ".crt")
 }
 
 /// Identifies the certificates' keys, the private key or the marker key in a file, whatever their encoding. A key pair has one fingerprint.
