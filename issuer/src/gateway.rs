@@ -61,10 +61,9 @@ pub(crate) use rejection::Rejection;
 
 /// Timeout for access reviews that the gateway sends to the API server.
 const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many short requests, and how many watches and followed logs, each get a dedicated connection to the API server. That costs the API
-/// server less CPU time, but uses an outbound port and more memory, so further reads share HTTP/2 connections.
-const MAX_DEDICATED_REQUESTS: usize = 64;
-const MAX_DEDICATED_STREAMS: usize = 32;
+/// Maximum number of short (not long-running) requests that each have a dedicated connection to the API server. Further reads share HTTP/2
+/// connections, because each dedicated connection uses an outbound port.
+const MAX_DEDICATED_CONNECTIONS: usize = 64;
 /// How often open requests are reauthorized.
 const REAUTHORIZE_INTERVAL: Duration = Duration::from_millis(250);
 /// How often idle sessions are removed from the activity tracker.
@@ -77,9 +76,9 @@ pub struct Gateway {
     registry: Registry,
     /// Permits for authenticated connections. These have a separate limit, so that they cannot use up the connections that logins need.
     connection_slots: Arc<Semaphore>,
-    /// Permits for dedicated connections, each held until its response is complete. Streams have their own, because they stay open.
-    pub(crate) dedicated_requests: Arc<Semaphore>,
-    pub(crate) dedicated_streams: Arc<Semaphore>,
+    /// Permits for [`MAX_DEDICATED_CONNECTIONS`]. A short request holds one until its response is complete. A read without a permit shares
+    /// an HTTP/2 connection.
+    pub(crate) dedicated_slots: Arc<Semaphore>,
     /// Limits the memory that recorded shells use.
     pub(crate) recording_budget: recording::Budget,
 }
@@ -113,8 +112,7 @@ impl Gateway {
             api_server,
             registry: Registry::new(max_stream_age),
             connection_slots: Arc::new(Semaphore::new(max_connections)),
-            dedicated_requests: Arc::new(Semaphore::new(MAX_DEDICATED_REQUESTS)),
-            dedicated_streams: Arc::new(Semaphore::new(MAX_DEDICATED_STREAMS)),
+            dedicated_slots: Arc::new(Semaphore::new(MAX_DEDICATED_CONNECTIONS)),
             recording_budget: recording::Budget::default(),
         }
     }

@@ -136,12 +136,8 @@ impl Pipeline<'_> {
         request: &mut Request,
         open_request: &OpenRequest,
     ) -> Option<OwnedSemaphorePermit> {
-        let permits = if open_request.is_long_running() {
-            &self.gateway.dedicated_streams
-        } else {
-            &self.gateway.dedicated_requests
-        };
-        let permit = Arc::clone(permits).try_acquire_owned().ok();
+        let permit = self.gateway.dedicated_slots.clone().try_acquire_owned().ok();
+        let permit = permit.filter(|_| !open_request.is_long_running());
         if permit.is_none() {
             request.extensions_mut().insert(AllowMultiplexing);
         }

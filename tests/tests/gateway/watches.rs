@@ -18,8 +18,6 @@ use crate::gateway::open_requests;
 
 static DIRS: TestDirs = TestDirs::new("watches");
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
-/// How many watches a replica gives a connection of their own.
-const DEDICATED_WATCHES: usize = 32;
 
 /// Alice, who may watch ConfigMaps through a gateway.
 struct Watcher {
@@ -64,11 +62,6 @@ impl Watcher {
         watches
     }
 
-    /// While the returned watches are open, further ones share connections.
-    fn occupy_dedicated_connections(&self) -> Vec<Response> {
-        self.open_watches(DEDICATED_WATCHES)
-    }
-
     fn assert_each_sees_change(&self, watches: &mut [Response]) {
         self.world.cluster.admin_ok(&["create", "configmap", "zzz-new"]);
         for watch in watches {
@@ -102,19 +95,12 @@ fn five_hundred_watches_share_five_connections() {
         .issuer
         .restart_with_env(&[("TOKIO_WORKER_THREADS", "1")]);
     let (cluster, issuer) = (&alice.world.cluster, &alice.world.issuer);
-    let at_start = cluster.connections();
-    let _dedicated = alice.occupy_dedicated_connections();
     let before = cluster.connections();
-    // A watch may reuse one of the issuer's idle connections.
-    assert!(
-        before - at_start > DEDICATED_WATCHES / 2,
-        "{at_start} to {before}"
-    );
     let open_500_watches = || (0..10).flat_map(|_| alice.open_watches(50)).collect::<Vec<_>>();
     // Open and close a first set. If closed watches kept their slots, the second set would need five more connections.
     drop(open_500_watches());
-    until("the first set is closed", || {
-        (open_requests(&issuer.metrics()) == DEDICATED_WATCHES).then_some(())
+    until("all watches are closed", || {
+        (open_requests(&issuer.metrics()) == 0).then_some(())
     });
     let mut watches = open_500_watches();
     // The issuer's own requests may have opened one or two more connections.
@@ -162,7 +148,6 @@ fn unread_watches_do_not_block_others() {
         );
         assert_eq!(created.expect("a response").status, 201);
     }
-    let _dedicated = alice.occupy_dedicated_connections();
     let mut watches = alice.open_watches(6);
     cluster.admin_ok(&["create", "configmap", "zzz-new"]);
     // While the first watch is read, the other five are not.
@@ -228,7 +213,6 @@ fn uncompressed_http2(headers: &[(&str, &[u8])]) -> Vec<u8> {
 fn malformed_request_does_not_close_other_watches() {
     let _runtime_guard = runtime().enter();
     let alice = Watcher::with_api_server_flags("unreadable", &[]);
-    let _dedicated = alice.occupy_dedicated_connections();
     let mut watches = alice.open_watches(1);
 
     let issuer = &alice.world.issuer;
@@ -266,7 +250,7 @@ fn malformed_request_does_not_close_other_watches() {
 fn warns_once_when_apiserver_lacks_http2() {
     let _runtime_guard = runtime().enter();
     let alice = Watcher::with_api_server_flags("http1", &["--disable-http2-serving"]);
-    alice.assert_each_sees_change(&mut alice.open_watches(DEDICATED_WATCHES + 3));
+    alice.assert_each_sees_change(&mut alice.open_watches(3));
     let log = alice.world.issuer.log();
     assert_eq!(log.matches("each watch needs its own connection").count(), 1);
 }

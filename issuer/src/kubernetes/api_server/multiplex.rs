@@ -1,5 +1,6 @@
-//! Multiplexes read requests over shared HTTP/2 connections. With one connection per request, a few IDEs would exhaust a node's
-//! outbound ports.
+//! Watches and followed logs share HTTP/2 connections, whose pings keep load balancers from closing
+//! them and reveal an API server that hangs. Bursts of other reads share them too, or a few IDEs
+//! would exhaust a node's outbound ports.
 //!
 //! Requests never block each other:
 //!

@@ -2,6 +2,7 @@
 
 mod credentials;
 mod delegation;
+mod pings;
 mod recording;
 mod records;
 mod renewals;
@@ -179,21 +180,17 @@ impl GatewayFixture {
 }
 
 #[tokio::test]
-async fn requests_and_streams_have_separate_dedicated_connections() {
+async fn only_short_requests_hold_dedicated_slots() {
     let fixture = GatewayFixture::new().await;
-    let gateway = &fixture.gateway;
-    let free = || {
-        [&gateway.dedicated_requests, &gateway.dedicated_streams].map(|permits| permits.available_permits())
-    };
+    let free_slots = || fixture.gateway.dedicated_slots.available_permits();
     let list = fixture.start_request(Request::get("/api/v1/pods"), &[]).await;
-    assert_eq!(free(), [63, 32]);
+    assert_eq!(free_slots(), 63);
+    list.into_body().collect().await.unwrap();
+    assert_eq!(free_slots(), 64);
     let watch = fixture
         .start_request(Request::get("/api/v1/pods?watch=1"), &[])
         .await;
-    assert_eq!((watch.status(), free()), (StatusCode::OK, [63, 31]));
-    list.into_body().collect().await.unwrap();
-    drop(watch);
-    assert_eq!(free(), [64, 32]);
+    assert_eq!((watch.status(), free_slots()), (StatusCode::OK, 64));
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ const STREAMING_TABLE_DURATION: Duration = Duration::from_secs(60);
 const CPU_TABLE_DURATION: Duration = Duration::from_secs(40);
 /// The values of `get-credential --credential` other than `both`, which kubectl uses.
 const OTHER_CREDENTIAL_FORMS: [&str; 2] = ["certificate", "token"];
-/// Enough watches that further ones share connections to the API server.
+/// The idle watches that share a connection to the API server with the measured one.
 const MANY_WATCHES: usize = 50;
 const CLIENTS: usize = 32;
 const REQUESTS_PER_CLIENT: usize = 25;
