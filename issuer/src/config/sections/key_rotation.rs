@@ -28,8 +28,8 @@ pub struct KeyRotation {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsupported {
     #[error(
-        "in direct mode, the API servers must trust a new client CA before the issuer signs with it. Add the new CA to their \
-         --client-ca-file, replace ca.crt and ca.key, then remove the old CA: see docs/keys.md#rotate-keys-by-hand"
+        "in direct mode, the API servers must trust a new client CA before the issuer signs with it: see \
+         docs/direct-mode.md#replace-the-client-ca"
     )]
     DirectMode,
     #[error(
@@ -110,7 +110,7 @@ impl Configuration {
         let mut marker_keys = self.marker.keys.iter();
         let rotation = marker_keys.find_map(|key| Rotation::parse(&self.rotation.text, &key.text));
         let mut rotation = rotation.unwrap_or_default();
-        // The Secret's own entries never reach this point, but the configuration may name other files.
+        // The configuration may name other files than the Secret's usual entries.
         let (_, cas, _) = self.signer.certificates();
         let files = cas.iter().chain(self.marker.keys.iter().map(|key| &*key.text));
         let files = files.map(String::as_str).chain(rotation.key_files());

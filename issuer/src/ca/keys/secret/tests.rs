@@ -1,19 +1,43 @@
 //! Replicas with real directories, and a fake API server that stores the Secret and the record of dropped keys.
 
+mod agreement;
+mod loading;
+
+use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE64;
+use futures_util::FutureExt as _;
 use gatepass_core::policy::key_rotation::{KeySet, Keys, Rotation, VerifyingKeys};
 use gatepass_core::timestamp::Timestamp;
 use rcgen::KeyPair;
 use serde_json::json;
 
-use super::entries::{CA_KEY, MARKER_KEY};
+use super::entries::{CA_KEY, MARKER_KEY, ROTATION, fingerprints};
+use super::plan::{EDIT_TIMEOUT, RESTORE_TIMEOUT};
 use super::*;
 use crate::ca::keys::generate_key_set;
 use crate::ca::pki;
-use crate::kubernetes::store::fake::FakeApiServer;
+use crate::ca::signer::Signer;
+use crate::config::key_loader::ConfiguredLoader;
+use crate::kubernetes::store::fake::{FakeApiServer, FakeState};
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_040);
 const RECORD: &str = "keys-dropped";
+const LAST_GOOD: &str = "keys-last-good";
+/// `DIR` stands for the replica's directory.
+const CONFIG: &str = "\
+apiVersion: gatepass.dev/v1alpha1
+kind: IssuerConfiguration
+cluster: {id: test, name: test, url: 'https://gatepass.test'}
+listen:
+  address: 127.0.0.1:0
+  healthAddress: 127.0.0.1:0
+  tls: {authority: DIR/serving-ca.crt, key: DIR/serving-ca.key}
+gateway: {}
+authentication: {jwt: []}
+signer: {file: {key: DIR/ca.key, certificate: DIR/ca.crt}}
+marker: {keys: [DIR/marker.key]}
+audit: {file: '-'}
+";
 const REQUIRED: [&str; 5] = [
     CA_CERTIFICATE,
     CA_KEY,
@@ -29,6 +53,7 @@ impl Cluster {
     fn new() -> Self {
         let cluster = Self(FakeApiServer::default());
         cluster.store(&Entries::default());
+        cluster.store_in(LAST_GOOD, &Entries::default());
         cluster
     }
 
@@ -40,30 +65,53 @@ impl Cluster {
         (cluster, replica, keys)
     }
 
+    /// Like `running`, with a Role that does not cover the last good set.
+    async fn running_with_earlier_role() -> (Self, Replica, Entries) {
+        let (cluster, replica, keys) = Self::running().await;
+        cluster.0.state().failures.insert(LAST_GOOD, 403);
+        (cluster, replica, keys)
+    }
+
     /// A replica with its own empty directory.
     fn replica(&self) -> Replica {
+        self.replica_with(CONFIG)
+    }
+
+    fn replica_with(&self, config: &str) -> Replica {
         let directory = tempfile::tempdir().unwrap();
-        let secret = KeySecret {
-            secrets: Api::default_namespaced(self.0.client()),
-            name: "keys".into(),
-            directory: directory.path().into(),
-            record: Record::new(self.0.client(), "keys", directory.path().into()),
-            required: Box::new(|| Some(REQUIRED.map(String::from).into())),
-            clock: Arc::new(|| NOW),
-            changed: Arc::default(),
-        };
+        let path = directory.path().to_owned();
+        let loader = ConfiguredLoader::new(&write_config(&path, config), &path).unwrap();
+        let secret = KeySecret::new(
+            self.0.client(),
+            "keys".into(),
+            path,
+            Box::new(loader),
+            Arc::new(|| NOW),
+        );
         Replica { secret, directory }
     }
 
     /// Writes the Secret as the tool `pipeline`.
     fn store(&self, entries: &Entries) {
+        self.store_in("keys", entries);
+    }
+
+    fn store_in(&self, name: &str, entries: &Entries) {
         let managed = json!([{"manager": "pipeline", "fieldsV1": {"f:data": {"f:marker.key": {}}}}]);
-        let secret = json!({"metadata": {"name": "keys", "managedFields": managed}, "data": entries.0});
-        self.0.state().insert("keys", secret);
+        let secret = json!({"metadata": {"name": name, "managedFields": managed}, "data": entries.0});
+        self.0.state().insert(name, secret);
     }
 
     fn stored(&self) -> Entries {
-        Entries::of(&serde_json::from_value(self.0.state().objects["keys"].clone()).unwrap())
+        self.entries_of("keys")
+    }
+
+    fn last_good(&self) -> Entries {
+        self.entries_of(LAST_GOOD)
+    }
+
+    fn entries_of(&self, name: &str) -> Entries {
+        Entries::of(&serde_json::from_value(self.0.state().objects[name].clone()).unwrap())
     }
 
     /// Does what `rotate --emergency` does in this replica's pod, and returns the new keys.
@@ -79,7 +127,17 @@ struct Replica {
     directory: tempfile::TempDir,
 }
 
+fn write_config(directory: &std::path::Path, config: &str) -> PathBuf {
+    let file = directory.join("..issuer.yaml");
+    std::fs::write(&file, config.replace("DIR", directory.to_str().unwrap())).unwrap();
+    file
+}
+
 impl Replica {
+    fn configure(&self, config: &str) {
+        write_config(self.directory.path(), config);
+    }
+
     async fn record_keys(&self, entries: &Entries) {
         self.secret.record.add_keys(entries, NOW).unwrap();
         self.secret.record.publish().await.ok();
@@ -87,7 +145,13 @@ impl Replica {
 
     /// One iteration of [`KeySecret::sync_forever`].
     async fn sync(&self) -> Entries {
-        self.secret.sync().await.unwrap();
+        let phase = if self.local().is_empty() {
+            Phase::Starting
+        } else {
+            Phase::Running
+        };
+        let result = tokio::time::timeout(Duration::from_mins(1), self.secret.sync(phase)).await;
+        result.unwrap().unwrap();
         self.secret.record.publish().await.ok();
         self.local()
     }
@@ -180,7 +244,9 @@ fn assert_only_signing_keys_are_new(new: &Entries, old: &Entries) {
             .iter()
             .all(|key| !old.fingerprints().contains(key))
     );
-    assert!(REQUIRED.iter().all(|name| new.is_usable(name)));
+    Signer::from_pem(&new.text(CA_CERTIFICATE), &new.text(CA_KEY), NOW).unwrap();
+    assert!(entries::parse_marker_key(&new.text(MARKER_KEY)).is_some());
+    assert_eq!(new.text(DIRECT_MODE_CA), new.text(CA_CERTIFICATE));
 }
 
 #[tokio::test(start_paused = true)]
@@ -204,6 +270,10 @@ async fn deliberate_changes_take_effect_at_once() {
         rotating.clone(),
         rotating.without(&["old-marker.key"]),
         keys.with(CA_CERTIFICATE, &both_cas),
+        keys.with(
+            "serving-ca.crt",
+            &(keys.text("serving-ca.crt") + &other.verifying.ca_certificate),
+        ),
         keys.with_ca(&other),
         keys.with(MARKER_KEY, &other.verifying.marker_key),
         keys.without(&["webhooks.key"]),
@@ -214,7 +284,7 @@ async fn deliberate_changes_take_effect_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restores_required_entries_and_those_lost_with_them() {
+async fn restores_missing_entries_at_once() {
     let (cluster, replica, keys) = Cluster::running().await;
     let keys = keys.rotating_to(new_keys());
     cluster.store(&keys);
@@ -234,23 +304,8 @@ async fn restores_required_entries_and_those_lost_with_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn does_not_restore_a_rotation_beside_other_keys() {
-    let (cluster, replica, keys) = Cluster::running().await;
-    let other = new_keys();
-    for replaced in [
-        keys.with_ca(&other),
-        keys.with(MARKER_KEY, &other.verifying.marker_key),
-    ] {
-        cluster.store(&keys.rotating_to(new_keys()));
-        replica.sync().await;
-        cluster.store(&replaced.without(&["serving-ca.key"]));
-        assert!(replica.sync().await == replaced);
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn new_replica_waits_for_a_running_one_to_repair_the_secret() {
-    let (cluster, running, keys) = Cluster::running().await;
+    let (cluster, running, keys) = Cluster::running_with_earlier_role().await;
     for damaged in [
         Entries::default(),
         keys.without(&["serving-ca.key"]),
@@ -275,17 +330,6 @@ async fn pair_can_be_replaced_in_two_writes() {
             .with(CA_CERTIFICATE, &other.verifying.ca_certificate),
     );
     assert!(replica.sync().await == keys.with_ca(&other));
-}
-
-#[tokio::test(start_paused = true)]
-async fn key_file_of_an_external_signer_can_be_removed() {
-    let (cluster, mut replica, keys) = Cluster::running().await;
-    replica.secret.required = Box::new(|| Some([CA_CERTIFICATE, MARKER_KEY].map(String::from).into()));
-    let switched = keys.with(CA_CERTIFICATE, &new_keys().verifying.ca_certificate);
-    for changed in [switched.clone(), switched.without(&[CA_KEY])] {
-        cluster.store(&changed);
-        assert!(replica.sync_without_delay().await == changed);
-    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -346,21 +390,21 @@ async fn source_with_new_signing_keys_takes_effect() {
 
 #[tokio::test(start_paused = true)]
 async fn new_replicas_replace_dropped_keys_that_no_peer_restores() {
-    let (cluster, running, old) = Cluster::running().await;
+    let (cluster, running, old) = Cluster::running_with_earlier_role().await;
     let keys = cluster.drop_keys(&running).await;
     cluster.store(&old);
     assert!(running.run_during(cluster.replica().sync()).await == keys);
 
     cluster.store(&old);
     let [first, second] = [(); 2].map(|()| cluster.replica());
-    let (is_new, new) = tokio::join!(first.secret.sync(), second.sync());
+    let (is_new, new) = tokio::join!(first.secret.sync(Phase::Starting), second.sync());
     assert!(!is_new.unwrap() && first.local() == new && cluster.stored() == new);
     assert_only_signing_keys_are_new(&new, &old);
 }
 
 #[tokio::test(start_paused = true)]
 async fn new_replica_generates_nothing_while_a_peer_and_a_tool_alternate() {
-    let (cluster, running, old) = Cluster::running().await;
+    let (cluster, running, old) = Cluster::running_with_earlier_role().await;
     let keys = cluster.drop_keys(&running).await;
     cluster.store(&old);
     let alternate = async {
@@ -385,7 +429,7 @@ async fn replica_completes_an_interrupted_emergency_rotation() {
 
 #[tokio::test(start_paused = true)]
 async fn lagging_replica_does_not_restore_dropped_keys() {
-    let (cluster, lagging, old) = Cluster::running().await;
+    let (cluster, lagging, old) = Cluster::running_with_earlier_role().await;
     let current = cluster.replica();
     let keys = cluster.drop_keys(&current).await;
     cluster.store(&Entries::default());
@@ -432,20 +476,51 @@ async fn hanging_write_to_the_record_does_not_delay_keys() {
 #[tokio::test(start_paused = true)]
 async fn copies_nothing_while_the_record_is_unavailable() {
     let (cluster, _, _) = Cluster::running().await;
-    cluster.0.state().failures.insert(RECORD, 500);
-    let replica = cluster.replica();
-    assert!(matches!(replica.secret.sync().await, Err(SecretError::Api(_))));
-    assert!(replica.local().0.is_empty());
+    for code in [401, 429, 500, 503] {
+        cluster.0.state().failures.insert(RECORD, code);
+        let replica = cluster.replica();
+        assert!(matches!(
+            replica.secret.sync(Phase::Starting).await,
+            Err(SecretError::Api(_))
+        ));
+        assert!(replica.local().is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn copies_nothing_while_its_copy_of_the_record_is_damaged() {
+    let (cluster, replica, old) = Cluster::running().await;
+    let keys = cluster.drop_keys(&replica).await;
+    std::fs::write(replica.directory.path().join("..dropped-keys"), "{").unwrap();
+    cluster.0.state().failures.insert(RECORD, 403);
+    cluster.store(&old);
+    assert!(matches!(
+        replica.secret.sync(Phase::Running).await,
+        Err(SecretError::Io(_))
+    ));
+    assert!(replica.local() == keys);
 }
 
 #[tokio::test(start_paused = true)]
 async fn works_with_the_role_of_an_earlier_chart() {
-    let (cluster, replica, old) = Cluster::running().await;
+    let (cluster, replica, old) = Cluster::running_with_earlier_role().await;
     cluster.0.state().failures.insert(RECORD, 403);
     let keys = cluster.drop_keys(&replica).await;
     assert!(cluster.replica().sync().await == keys);
     cluster.store(&old);
     assert!(replica.sync().await == keys);
+}
+
+#[test]
+fn fingerprints_ignore_how_a_file_was_saved() {
+    let keys = Entries::generate(NOW).unwrap();
+    for name in SIGNING {
+        for (form, bytes) in gatepass_text::saved_forms::of(&keys.text(name)) {
+            let mut saved = keys.clone();
+            saved.set(name, bytes);
+            assert_eq!(saved.fingerprints(), keys.fingerprints(), "{name}: {form}");
+        }
+    }
 }
 
 #[test]

@@ -1,0 +1,216 @@
+//! Which versions of the Secret a replica takes.
+
+use super::*;
+
+const POD_CA: &str = "podCertificates: {certificate: DIR/services.crt, key: DIR/services.key}\n";
+const WEBHOOKS: &str = "webhooks: {address: '127.0.0.1:0', clients: {ca: DIR/webhook-ca.crt, names: [a]}, \
+                        tls: {certificate: DIR/webhooks.crt, key: DIR/webhooks.key}}\n";
+
+impl Entries {
+    fn with_pair(&self, name: &str, key: KeyPair, created_at: Timestamp) -> Self {
+        let ca = pki::self_signed_ca(key, name, &[], created_at).unwrap();
+        self.with(&format!("{name}.crt"), &ca.pem())
+            .with(&format!("{name}.key"), &ca.key().serialize_pem())
+    }
+}
+
+impl Replica {
+    /// Skips the polls during the grace for edits, because loading keys is slow in a test build.
+    async fn sync_after_grace(&self) -> Entries {
+        let skip = async {
+            sleep(POLL_INTERVAL / 2).await;
+            tokio::time::advance(EDIT_TIMEOUT).await;
+        };
+        tokio::join!(self.sync(), skip).0
+    }
+}
+
+fn p256() -> KeyPair {
+    KeyPair::generate().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn restores_whatever_would_prevent_a_start() {
+    let (cluster, replica, keys) = Cluster::running().await;
+    replica.configure(&format!("{CONFIG}{POD_CA}{WEBHOOKS}"));
+    let keys = keys.with_pair("services", p256(), NOW);
+    cluster.store(&keys);
+    assert!(replica.sync_without_delay().await == keys);
+
+    let key_for = |algorithm| KeyPair::generate_for(algorithm).unwrap();
+    let long_ago = Timestamp::from_unix(1_000_000_000);
+    let mut binary = keys.clone();
+    binary.set(ROTATION, [0xff]);
+    for damaged in [
+        keys.with_pair("ca", key_for(&rcgen::PKCS_RSA_SHA256), NOW),
+        keys.with_pair("ca", key_for(&rcgen::PKCS_ECDSA_P384_SHA384), NOW),
+        keys.with_pair("ca", p256(), long_ago),
+        keys.with_pair("ca", p256(), NOW.add_seconds(3600)),
+        keys.with(CA_CERTIFICATE, &keys.text("webhooks.crt"))
+            .with(CA_KEY, &keys.text("webhooks.key")),
+        keys.with(MARKER_KEY, &keys.text(CA_KEY)),
+        keys.with_pair("serving-ca", p256(), long_ago),
+        keys.with("serving-ca.key", &keys.text(CA_KEY)),
+        keys.with(
+            "serving-ca.crt",
+            &(keys.text("serving-ca.crt") + &keys.text(CA_CERTIFICATE)[..100]),
+        ),
+        keys.with_pair("services", KeyPair::from_pem(&keys.text(CA_KEY)).unwrap(), NOW),
+        keys.with("webhook-ca.crt", &keys.text(CA_CERTIFICATE)),
+        keys.with("webhooks.key", &keys.text(CA_KEY)),
+        binary,
+    ] {
+        cluster.store(&damaged);
+        assert!(replica.sync_after_grace().await == keys && cluster.stored() == keys);
+    }
+    assert_eq!(replica.dropped_keys().last_write_back(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn restores_a_rotation_with_unusable_keys() {
+    let (cluster, replica, keys) = Cluster::running().await;
+    let mut next = new_keys();
+    next.verifying.ca_certificate.truncate(100);
+    cluster.store(&keys.rotating_to(next));
+    let started_at = Instant::now();
+    assert!(replica.sync().await == keys);
+    assert_eq!(started_at.elapsed(), EDIT_TIMEOUT);
+}
+
+#[tokio::test(start_paused = true)]
+async fn restores_all_own_entries_and_no_others() {
+    let (cluster, replica, keys) = Cluster::running().await;
+    replica.configure(&CONFIG.replace("DIR/marker.key", "DIR/marker.key, DIR/second.key"));
+    let keys = keys.with("second.key", &new_keys().verifying.marker_key);
+    cluster.store(&keys.with("changed", "1").with("removed", "1"));
+    replica.sync().await;
+
+    let with_notes = |keys: &Entries| keys.with("changed", "2").with("added", "2");
+    let other = Entries::generate(NOW).unwrap().rotating_to(new_keys());
+    for damaged in [with_notes(&other), Entries::default()] {
+        cluster.store(&damaged);
+        assert!(replica.sync().await == with_notes(&keys) && cluster.stored() == with_notes(&keys));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn invalid_configuration_changes_no_verdict() {
+    for invalid in [
+        "[".to_owned(),
+        format!("{CONFIG}limits: {{maxConnections: 0}}"),
+        format!("{CONFIG}breakGlass: [{{kit: missing}}]"),
+        CONFIG.replace("marker.key", "typo.key"),
+        CONFIG.replace("DIR/ca.key", "DIR/serving-ca.key"),
+    ] {
+        let (cluster, replica, keys) = Cluster::running().await;
+        replica.configure(&invalid);
+        let new = keys.with_ca(&new_keys());
+        for version in [
+            new.clone(),
+            new.without(&[MARKER_KEY]),
+            new.with(CA_KEY, "no key"),
+        ] {
+            cluster.store(&version);
+            assert!(
+                replica.sync_after_grace().await == new && cluster.stored() == new,
+                "{invalid}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_replica_with_an_invalid_configuration_changes_no_key() {
+    let (cluster, running, old) = Cluster::running().await;
+    let keys = cluster.drop_keys(&running).await;
+    for version in [&keys, &old, &Entries::default()] {
+        cluster.store(version);
+        cluster
+            .replica_with(&CONFIG.replace("marker.key", "typo.key"))
+            .sync()
+            .await;
+        assert!(cluster.stored() == keys && cluster.last_good() == keys);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unusable_version_never_becomes_the_last_good_set() {
+    let (cluster, _, keys) = Cluster::running().await;
+    let damaged = keys.with(CA_KEY, "no key");
+    cluster.store(&damaged);
+    cluster.replica_with(&format!("{CONFIG}{POD_CA}")).sync().await;
+    assert!(cluster.stored() == damaged && cluster.last_good() == keys);
+}
+
+#[tokio::test(start_paused = true)]
+async fn serving_certificate_outside_the_secret_is_not_judged() {
+    let (cluster, _, keys) = Cluster::running().await;
+    let replica = cluster.replica_with(&CONFIG.replace("DIR/serving-ca", "missing"));
+    assert!(replica.sync_without_delay().await == keys);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreachable_signer_needs_only_its_certificate() {
+    let (cluster, replica, keys) = Cluster::running().await;
+    replica.configure(&CONFIG.replace("{file: {key: DIR/ca.key", "{agent: {socket: missing"));
+    let switched = keys.with_ca(&new_keys()).without(&[CA_KEY]);
+    for version in [switched.clone(), switched.with(CA_CERTIFICATE, "no certificate")] {
+        cluster.store(&version);
+        assert!(replica.sync_after_grace().await == switched);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_replica_adds_a_missing_ca() {
+    let (cluster, running, keys) = Cluster::running().await;
+    let starting = cluster.replica_with(&format!("{CONFIG}{POD_CA}"));
+    assert!(starting.sync().await == keys);
+
+    let new = keys.with_pair("services", p256(), NOW);
+    let files =
+        ["services.crt", "services.key"].map(|name| (starting.directory.path().join(name), new.text(name)));
+    starting.secret.append_to_files(&files).await.unwrap();
+    assert!(starting.local() == new && running.sync().await == new);
+}
+
+#[tokio::test(start_paused = true)]
+async fn replica_with_expired_keys_undoes_no_edit() {
+    let (cluster, mut replica, keys) = Cluster::running().await;
+    let later = NOW.add_seconds(11 * 365 * 24 * 3600);
+    replica.secret.clock = Arc::new(move || later);
+    assert!(replica.sync_without_delay().await == keys);
+
+    let half = keys.with_pair("ca", p256(), later);
+    cluster.store(&half);
+    let result = replica.secret.sync(Phase::Running).await;
+    assert!(matches!(result, Err(SecretError::Unusable(_))));
+    assert!(cluster.stored() == half && replica.local() == keys);
+
+    let renewed = half.with_pair("serving-ca", p256(), later);
+    cluster.store(&renewed);
+    assert!(replica.sync().await == renewed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn gives_up_dropped_keys_although_no_set_loads() {
+    let (cluster, mut replica, old) = Cluster::running().await;
+    replica.secret.clock = Arc::new(|| NOW.add_seconds(11 * 365 * 24 * 3600));
+    replica.record_keys(&old).await;
+    let new = old.with_keys(&Keys::replace_all(new_keys()));
+    cluster.store(&new);
+    assert!(replica.sync_after_grace().await == new);
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropped_key_in_any_configured_entry_is_undone() {
+    let (cluster, replica, old) = Cluster::running().await;
+    let keys = cluster
+        .drop_keys(&replica)
+        .await
+        .with("second.key", &new_keys().verifying.marker_key);
+    replica.configure(&CONFIG.replace("DIR/marker.key", "DIR/marker.key, DIR/second.key"));
+    for version in [keys.clone(), keys.with("second.key", &old.text(MARKER_KEY))] {
+        cluster.store(&version);
+        assert!(replica.sync().await == keys);
+    }
+}
