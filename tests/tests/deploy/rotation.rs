@@ -268,8 +268,9 @@ fn dropped_keys_never_return() {
         let commands = commands.replace("--namespace gatepass", "--namespace dropped");
         release.shell(&format!("cd '{}'\n{commands}", dir.display()))
     };
-    let [back_up, restore] =
-        ["get secret", "--patch-file keys.json"].map(|text| block_with("docs/reference/keys.md", text));
+    let back_up = "kubectl --namespace gatepass get secret gatepass-keys -o json | jq '{data}' >keys.json";
+    let restore =
+        "kubectl --namespace gatepass patch secret gatepass-keys --type merge --patch-file keys.json";
     let rotate = block_with("docs/keys.md", "gatepass-issuer rotate");
     release.idp.set_user("dora", &json!({"groups": []}));
     let clients = Clients {
@@ -281,7 +282,7 @@ fn dropped_keys_never_return() {
     dora.whoami();
     let stolen = clients.certificate_client();
     run(&rotate);
-    run(&back_up);
+    run(back_up);
     let old_keys = release.keys();
 
     release.helm("upgrade", values);
@@ -305,7 +306,7 @@ fn dropped_keys_never_return() {
 
     // Restart one replica after the other.
     for pod in release.kubectl("get pods -o name").lines() {
-        run(&restore);
+        run(restore);
         release.kubectl(&format!("delete {pod}"));
         reject_stolen_until("the replica is replaced", &are_both_ready);
         assert_eq!(release.keys(), keys);
@@ -315,10 +316,12 @@ fn dropped_keys_never_return() {
         release.kubectl(CHECK).contains(r#"written by "kubectl-patch""#)
     });
 
-    // Restart both together.
+    // Restart both together, and lose the last good set meanwhile.
+    assert_eq!(release.get("secret gatepass-keys-last-good")["data"], keys);
     release.kubectl("scale deployment gatepass --replicas=0");
     release.wait_for_pods(0);
-    run(&restore);
+    release.kubectl(r#"patch secret gatepass-keys-last-good --type=merge --patch '{"data": null}'"#);
+    run(restore);
     release.kubectl("scale deployment gatepass --replicas=2");
     reject_stolen_until("both replicas are ready", &are_both_ready);
     reject_stolen_until("the user gets in", &gets_in);
