@@ -38,7 +38,7 @@ use kube::config::Kubeconfig;
 use kube::{Client, Config};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use tower::util::rng::{HasherRng, Rng as _};
+use tower::util::rng::{HasherRng, Rng};
 
 use crate::clock::Clock;
 use crate::https::error_chain;
@@ -90,6 +90,8 @@ pub struct Store {
     pending_writes: Mutex<Option<Vec<RevocationObject>>>,
     /// A logout holds one of these locks while it checks the limit and writes. All logouts of one user take the same lock.
     logout_locks: [tokio::sync::Mutex<()>; 32],
+    /// Varies the delay before a retry.
+    jitter: Mutex<Box<dyn Rng + Send>>,
 }
 
 /// Errors from creating the API server client.
@@ -152,6 +154,7 @@ impl Store {
             clock,
             pending_writes: Mutex::default(),
             logout_locks: Default::default(),
+            jitter: Mutex::new(Box::new(HasherRng::new())),
         }
     }
 
@@ -179,7 +182,7 @@ impl Store {
                     self.revocations.mark_disconnected(user_message(&error));
                     retry.log_once(&error);
                     // Add jitter, because all replicas lose the API server at the same time.
-                    let jitter = HasherRng::new().next_f64().midpoint(1.0);
+                    let jitter = lock(&self.jitter).next_f64().midpoint(1.0);
                     tokio::time::sleep(retry.delay.mul_f64(jitter)).await;
                 }
             }

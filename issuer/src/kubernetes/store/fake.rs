@@ -1,6 +1,7 @@
 //! A fake API server for tests. It checks resource versions and preconditions, and serves watches.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -18,6 +19,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
+use tower::util::rng::HasherRng;
 
 use super::{Store, WATCH_TIMEOUT};
 use crate::clock::Clock;
@@ -229,7 +231,12 @@ fn failure_status(code: u16, reason: &str) -> (u16, Value) {
 impl FakeApiServer {
     pub(crate) fn store(&self, revocations: &Arc<RevocationCache>, clock: Clock) -> Store {
         self.state().clock = Some(Arc::clone(&clock));
-        Store::with_client(self.client(), Arc::clone(revocations), clock)
+        // The same delays in every run, so that a failure can be repeated.
+        let jitter = HasherRng::with_hasher(BuildHasherDefault::<DefaultHasher>::new());
+        Store {
+            jitter: Mutex::new(Box::new(jitter)),
+            ..Store::with_client(self.client(), Arc::clone(revocations), clock)
+        }
     }
 
     pub(crate) fn client(&self) -> Client {

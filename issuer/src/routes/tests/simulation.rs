@@ -10,9 +10,10 @@ mod model;
 mod regressions;
 mod world;
 
-use std::cell::RefCell;
 use std::fmt::Write as _;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use proptest::test_runner::{Config, RngSeed, TestCaseError, TestError, TestRunner};
@@ -27,7 +28,8 @@ use model::Truth;
 const HISTORIES: u32 = 64;
 const MAX_EVENTS: usize = 40;
 
-/// Runs one seed, or as many as fit into `SIMULATION_MINUTES`, starting with `SIMULATION_SEED`.
+/// Runs the seed `SIMULATION_SEED`. With `SIMULATION_MINUTES`, each core runs further seeds for
+/// that long.
 #[test]
 fn generated_histories_agree_with_the_manual() {
     #[expect(
@@ -35,32 +37,49 @@ fn generated_histories_agree_with_the_manual() {
         reason = "these variables configure only this test"
     )]
     let number = |name| std::env::var(name).map_or(0, |value| value.parse::<u64>().unwrap());
-    let deadline = Instant::now() + Duration::from_secs(60 * number("SIMULATION_MINUTES"));
-    let totals = RefCell::new(Totals::default());
-    for seed in number("SIMULATION_SEED").. {
-        let mut runner = TestRunner::new(Config {
-            cases: HISTORIES,
-            rng_seed: RngSeed::Fixed(seed),
-            failure_persistence: None,
-            ..Config::default()
-        });
-        let result = runner.run(
-            &Generator::sequential_strategy(MAX_EVENTS / 2..=MAX_EVENTS),
-            |(_, events, progress)| {
-                let tally = run(&events, progress.as_deref()).map_err(TestCaseError::fail)?;
-                totals.borrow_mut().add(events.len(), tally);
-                Ok(())
-            },
-        );
-        if let Err(TestError::Fail(_, (_, events, _))) = &result {
-            panic!("seed {seed}: {}", describe(&shrink(events.clone())));
-        }
-        result.unwrap();
+    let minutes = number("SIMULATION_MINUTES");
+    let deadline = Instant::now() + Duration::from_mins(minutes);
+    let threads = if minutes == 0 {
+        1
+    } else {
+        thread::available_parallelism().unwrap().get()
+    };
+
+    let next_seed = AtomicU64::new(number("SIMULATION_SEED"));
+    let totals = Mutex::new(Totals::default());
+    let run_seeds = || loop {
+        run_seed(next_seed.fetch_add(1, Ordering::Relaxed), &totals);
         if Instant::now() >= deadline {
             break;
         }
+    };
+    thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(run_seeds);
+        }
+    });
+
+    totals.lock().unwrap().print();
+}
+
+fn run_seed(seed: u64, totals: &Mutex<Totals>) {
+    let mut runner = TestRunner::new(Config {
+        cases: HISTORIES,
+        rng_seed: RngSeed::Fixed(seed),
+        failure_persistence: None,
+        ..Config::default()
+    });
+    let histories = Generator::sequential_strategy(MAX_EVENTS / 2..=MAX_EVENTS);
+    let result = runner.run(&histories, |(_, events, progress)| {
+        let tally = run(&events, progress.as_deref()).map_err(TestCaseError::fail)?;
+        totals.lock().unwrap().add(events.len(), tally);
+        Ok(())
+    });
+
+    if let Err(TestError::Fail(_, (_, events, _))) = &result {
+        panic!("seed {seed}: {}", describe(&shrink(events.clone())));
     }
-    totals.borrow().print();
+    result.unwrap();
 }
 
 /// Runs a history on a paused clock, and counts in `progress` the events that it reaches.

@@ -13,7 +13,11 @@ pub(super) enum User {
 impl User {
     pub(super) const ALL: [Self; 3] = [Self::Ann, Self::Bob, Self::Kim];
 
-    /// The `sub` claim, which both providers also map to the UID.
+    /// The `sub` claim. Ann's is Bob's UID and his is hers, so confusing the two hits the wrong user.
+    pub(super) fn subject(self) -> &'static str {
+        if self == Self::Ann { "2" } else { "1" }
+    }
+
     pub(super) fn uid(self) -> &'static str {
         if self == Self::Bob { "2" } else { "1" }
     }
@@ -88,7 +92,9 @@ pub(super) enum Event {
     LogIn(Machine, Replica),
     Renew(Machine, Replica),
     RenewWithOldToken(Machine, Replica),
+    /// Follows a log.
     OpenStream(Machine, Replica),
+    OpenWatch(Machine, Replica),
     /// The machine keeps its session and credentials, as an attacker with a copy would.
     LogOut(Machine, Replica),
     Rename(User, &'static str),
@@ -97,6 +103,7 @@ pub(super) enum Event {
     Disable(User),
     Revoke(Target, Selection, i64),
     Block(Target, Selection, i64),
+    BlockExact(Target, Selection, i64),
     Retry,
     Unrevoke(Target, Selection),
     Restart(Replica),
@@ -116,6 +123,7 @@ impl fmt::Display for Event {
                 write!(f, "{machine} renews at {replica} with the ID token that it has")
             }
             Self::OpenStream(machine, replica) => write!(f, "{machine} opens a stream at {replica}"),
+            Self::OpenWatch(machine, replica) => write!(f, "{machine} opens a watch at {replica}"),
             Self::LogOut(machine, replica) => write!(f, "{machine} logs out at {replica}"),
             Self::Rename(user, name) => write!(f, "{user:?}'s account is renamed to {name}"),
             Self::Join(user, group) => write!(f, "{user:?} joins the group {group}"),
@@ -126,6 +134,9 @@ impl fmt::Display for Event {
             }
             Self::Block(target, selection, seconds) => {
                 write!(f, "the operator blocks {target} {selection} for {seconds} s")
+            }
+            Self::BlockExact(target, selection, seconds) => {
+                write!(f, "{}, with --exact", Self::Block(*target, *selection, *seconds))
             }
             Self::Retry => write!(
                 f,

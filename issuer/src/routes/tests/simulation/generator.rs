@@ -119,13 +119,15 @@ impl Generator {
             (6, log_in(user()).boxed()),
             (1 + 2 * streams, by_client(Event::Renew)),
             (1 + 4 * streams, by_client(Event::RenewWithOldToken)),
-            (1 + 8 * streams, by_client(Event::OpenStream)),
+            (1 + 4 * streams, by_client(Event::OpenStream)),
+            (4 * streams, by_client(Event::OpenWatch)),
             (other_targets, by_client(Event::LogOut)),
             (1 + 4 * names, rename.boxed()),
             (3 * streams, in_group(Event::Join)),
             (2 * streams, in_group(Event::Leave)),
             (streams * other_targets, user().prop_map(Event::Disable).boxed()),
-            (3 * names, command(name, Event::Block)),
+            (3 * names, command(name.clone(), Event::Block)),
+            (names, command(name, Event::BlockExact)),
             (other_targets, command(blockable, Event::Block)),
             (3 * other_targets, command(any_target.boxed(), Event::Revoke)),
             (2 * outages * names, Just(Event::Retry).boxed()),
@@ -145,9 +147,9 @@ impl Generator {
         let has_just_restarted = matches!(self.events.last(), Some(Event::Restart(_)));
         choices.extend(repeats.map(|repeats| (if has_just_restarted { 20 } else { 1 }, repeats)));
         let reversals = self.earlier(|event| match event {
-            Event::Revoke(target, selection, _) | Event::Block(target, selection, _) => {
-                Some(Event::Unrevoke(target, selection))
-            }
+            Event::Revoke(target, selection, _)
+            | Event::Block(target, selection, _)
+            | Event::BlockExact(target, selection, _) => Some(Event::Unrevoke(target, selection)),
             Event::CutOff(replica) => Some(Event::Reconnect(replica)),
             _ => None,
         });

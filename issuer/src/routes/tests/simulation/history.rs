@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
+use axum::http::StatusCode;
 use fakes::ClientSession;
 use gatepass_api::revocation::spread::ReportedAccount;
 use gatepass_api::revocation::{self as api, Subject};
 
 use super::event::{Cluster, Event, Machine, Replica, Selection, Target, User};
 use super::model::{Accounts, Claims, Command, Credential, Model, Revoked, Session, Stream, Truth};
-use super::world::{OpenStream, Token, World, provider};
+use super::world::{OpenStream, StreamKind, Token, World, provider};
 
 /// How often the model gave each verdict, by the kind of check.
 pub(super) type Tally = BTreeMap<(&'static str, Truth), u64>;
@@ -89,6 +90,8 @@ impl History {
     pub(super) async fn step(&mut self, event: Event) -> Result<(), String> {
         self.model.now = self.world.now();
         self.apply(event).await?;
+        self.check_refusals(event)?;
+
         self.world.wait(1).await;
         self.model.now = self.world.now();
         for (credential, token) in &self.credentials {
@@ -103,12 +106,34 @@ impl History {
                 )?;
             }
         }
-        for (stream, open) in &self.streams {
+        for (stream, open) in &mut self.streams {
             let subject = format_args!("of {} at {}", stream.credential.session.machine, stream.replica);
-            self.judge
-                .check("stream", subject, self.model.closes(stream), open.is_closed())?;
+            self.judge.check(
+                open.kind.name(),
+                subject,
+                self.model.closes(stream),
+                open.is_closed(),
+            )?;
         }
-        self.streams.retain(|(_, open)| !open.is_closed());
+        self.streams.retain_mut(|(_, open)| !open.is_closed());
+        Ok(())
+    }
+
+    /// A refusal must be a decision. Only a replica without revocations may be unavailable.
+    fn check_refusals(&self, event: Event) -> Result<(), String> {
+        let outage_status = match event {
+            // The protocol reports a logout that cannot be stored as `internal`.
+            Event::LogOut(..) => StatusCode::INTERNAL_SERVER_ERROR,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+
+        for (replica, status) in self.world.take_refusals() {
+            let is_decision = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+            let is_outage = status == outage_status && !self.model.is_connected(replica);
+            if !is_decision && !is_outage {
+                return Err(format!("{replica} responds with {status}"));
+            }
+        }
         Ok(())
     }
 
@@ -136,7 +161,12 @@ impl History {
                 }
             }
             Event::RenewWithOldToken(machine, replica) => self.request_certificate(machine, replica).await?,
-            Event::OpenStream(machine, replica) => self.open_stream(machine, replica).await?,
+            Event::OpenStream(machine, replica) => {
+                self.open_stream(machine, replica, StreamKind::Log).await?
+            }
+            Event::OpenWatch(machine, replica) => {
+                self.open_stream(machine, replica, StreamKind::Watch).await?
+            }
             Event::LogOut(machine, replica) => self.log_out(machine, replica).await?,
             Event::Rename(user, name) => {
                 if self.accounts.iter().all(|account| account.name != name) {
@@ -148,11 +178,14 @@ impl History {
             Event::Join(user, group) => drop(self.accounts[user as usize].groups.insert(group)),
             Event::Leave(user, group) => drop(self.accounts[user as usize].groups.remove(group)),
             Event::Disable(user) => self.accounts[user as usize].is_disabled = true,
-            Event::Revoke(target, selection, seconds) | Event::Block(target, selection, seconds) => {
+            Event::Revoke(target, selection, seconds)
+            | Event::Block(target, selection, seconds)
+            | Event::BlockExact(target, selection, seconds) => {
                 if let Some((revoked, target)) = self.resolve(target, selection) {
                     let command = Command {
                         target: revoked,
-                        is_block: matches!(event, Event::Block(..)),
+                        is_block: !matches!(event, Event::Revoke(..)),
+                        is_exact: matches!(event, Event::BlockExact(..)),
                         seconds,
                         clusters: selection.clusters(),
                         accounts: Accounts::default(),
@@ -249,11 +282,16 @@ impl History {
         Ok(())
     }
 
-    async fn open_stream(&mut self, machine: Machine, replica: Replica) -> Result<(), String> {
+    async fn open_stream(
+        &mut self,
+        machine: Machine,
+        replica: Replica,
+        kind: StreamKind,
+    ) -> Result<(), String> {
         let Some((credential, token)) = self.latest_credential(machine, &[replica.0]) else {
             return Ok(());
         };
-        let open = self.world.open_stream(token, replica).await;
+        let open = self.world.open_stream(token, replica, kind).await;
         let credential = credential.clone();
         let expected = self.model.refuses_request(&credential, replica);
         self.judge.check(
@@ -305,13 +343,7 @@ impl History {
         let reachable = self.reachable(&command.clusters);
         let (failed, accounts) = self
             .world
-            .revoke(
-                target.clone(),
-                command.is_block,
-                command.seconds,
-                &reachable,
-                &accounts,
-            )
+            .revoke(target.clone(), &command, &reachable, &accounts)
             .await;
         let has_succeeded = failed.is_empty() && reachable == command.clusters;
         let expected;
@@ -352,7 +384,7 @@ impl History {
             Target::Subject(user) => {
                 let subject = Subject {
                     issuer: provider(user).issuer().into(),
-                    subject: user.uid().into(),
+                    subject: user.subject().into(),
                 };
                 (Revoked::Subject(user), api::Target::Subject(subject))
             }

@@ -75,13 +75,15 @@ pub(super) type Accounts = [Truth; User::ALL.len()];
 pub(super) struct Command {
     pub(super) target: Revoked,
     pub(super) is_block: bool,
+    /// Changes no verdict, because no two names here are spellings of each other.
+    pub(super) is_exact: bool,
     pub(super) seconds: i64,
     pub(super) clusters: Vec<Cluster>,
     /// The accounts that a retry carries.
     pub(super) accounts: Accounts,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Revocation {
     cluster: Cluster,
     target: Revoked,
@@ -112,30 +114,36 @@ pub(super) struct Model {
     revocations: Vec<Revocation>,
     sightings: Vec<Sighting>,
     outages: BTreeMap<Replica, Outage>,
+    /// The revocations that each replica had when it was last cut off, and that still exist.
+    cached: BTreeMap<Replica, Vec<Revocation>>,
 }
 
 /// Verdicts.
 impl Model {
     /// Whether a replica refuses to issue a certificate. *How long access lasts.*
     pub(super) fn refuses_issuance(&self, session: &Session, replica: Replica) -> Truth {
-        let is_revoked = self.is_revoked(session, replica.0, None);
-        // *The failure policy*: the replica enforces the revocations that it already knows.
-        let is_revoked = if self.is_connected(replica) {
-            is_revoked
-        } else {
-            Maybe
-        };
-        is_revoked | self.is_too_old(session)
+        self.enforces(session, replica, None) | self.is_too_old(session)
     }
 
     /// Whether a replica refuses a new request. *Enforcement.*
     pub(super) fn refuses_request(&self, credential: &Credential, replica: Replica) -> Truth {
-        let is_denied = match self.outages.get(&replica) {
-            Some(Outage::Since(start)) => self.is_past(start + 10) | Maybe,
-            _ if !self.is_connected(replica) => Maybe,
-            _ => self.is_revoked(&credential.session, replica.0, Some(credential.id)),
+        let is_stale = match self.outages.get(&replica) {
+            Some(Outage::Since(start)) => self.is_past(start + 10),
+            _ => No,
         };
-        is_denied | (self.now >= credential.expires_at()).into()
+        let is_revoked = self.enforces(&credential.session, replica, Some(credential.id));
+        is_revoked | is_stale | (self.now >= credential.expires_at()).into()
+    }
+
+    /// *The failure policy*: a replica that is cut off enforces the revocations that it knows.
+    fn enforces(&self, session: &Session, replica: Replica, credential: Option<usize>) -> Truth {
+        if self.is_connected(replica) {
+            return self.is_revoked(session, replica.0, credential);
+        }
+
+        let cached = self.cached.get(&replica).into_iter().flatten();
+        let in_effect = cached.filter(|revocation| self.now < revocation.expires_at);
+        self.is_revoked_by(in_effect, session, credential) | Maybe
     }
 
     /// Whether the gateway has closed a stream. *How long access lasts*, and *Enforcement*.
@@ -161,16 +169,25 @@ impl Model {
         self.is_cut_off(replica).into()
     }
 
-    /// *Choose what to revoke.*
     fn is_revoked(&self, session: &Session, cluster: Cluster, credential: Option<usize>) -> Truth {
+        self.is_revoked_by(self.revocations_in(cluster), session, credential)
+    }
+
+    /// *Choose what to revoke.*
+    fn is_revoked_by<'a>(
+        &self,
+        revocations: impl Iterator<Item = &'a Revocation>,
+        session: &Session,
+        credential: Option<usize>,
+    ) -> Truth {
         let claims = &session.claims;
-        any(self.revocations_in(cluster).map(|revocation| {
+        any(revocations.map(|revocation| {
             let is_target = match revocation.target {
                 Revoked::Name(name) => claims.name == name,
                 Revoked::Subject(user) => claims.user == user,
                 Revoked::Uid(uid) => claims.user.uid() == uid,
                 Revoked::Group(group) => claims.groups.contains(group),
-                Revoked::Session(home, id) => (cluster, session.login_time) == (home, id),
+                Revoked::Session(home, id) => (revocation.cluster, session.login_time) == (home, id),
                 Revoked::Credential(id) => credential == Some(id),
             };
             let covers_login = revocation.is_block || session.login_time <= revocation.created_at + 60;
@@ -361,18 +378,30 @@ impl Model {
     }
 
     pub(super) fn unrevoke(&mut self, target: Revoked, cluster: Cluster) {
-        self.revocations
-            .retain(|revocation| (revocation.cluster, revocation.target) != (cluster, target));
+        for revocations in self.cached.values_mut().chain([&mut self.revocations]) {
+            revocations.retain(|revocation| (revocation.cluster, revocation.target) != (cluster, target));
+        }
     }
 
     /// A replica that restarts forgets everything. *Verdicts.*
     pub(super) fn restart(&mut self, replica: Replica) {
+        self.cached.remove(&replica);
         for sighting in &mut self.sightings {
             sighting.is_remembered &= sighting.replica != replica;
         }
     }
 
     pub(super) fn set_cut_off(&mut self, replica: Replica, is_cut_off: bool) {
+        if is_cut_off && self.is_connected(replica) {
+            let has_arrived = |revocation: &&Revocation| self.is_past(revocation.created_at) == Yes;
+            let known = self
+                .revocations_in(replica.0)
+                .filter(has_arrived)
+                .cloned()
+                .collect();
+            self.cached.insert(replica, known);
+        }
+
         if is_cut_off != self.is_cut_off(replica) {
             let outage = if is_cut_off {
                 Outage::Since

@@ -114,3 +114,13 @@ fn block_follows_an_account_that_takes_the_name_again() {
         LogIn(LAPTOP, NORTH),
     ]);
 }
+
+#[test]
+fn exact_block_fails_if_it_skips_an_account() {
+    replay(&[
+        LogIn(LAPTOP, NORTH),
+        Rename(Ann, "idp:zoe"),
+        LogIn(DESKTOP, SOUTH),
+        BlockExact(Name("idp:ann"), Everywhere, LONG),
+    ]);
+}

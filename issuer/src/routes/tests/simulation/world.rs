@@ -1,6 +1,7 @@
 //! Two clusters with two replicas each. The routers, the store, the gateway and the rules of `revoke` are real. The API servers, the
 //! identity providers, the network and the clock are fake.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use axum::Router;
 use axum::body::{Body, Bytes};
-use axum::http::{Request, Response};
+use axum::http::{Request, Response, StatusCode};
 use fakes::{ClientSession, Idp};
 use futures_util::future::join_all;
 use futures_util::{FutureExt as _, stream};
@@ -29,7 +30,7 @@ use tokio::time::{Instant, sleep};
 use tower::ServiceExt as _;
 
 use super::event::{Cluster, Replica, User};
-use super::model::Claims;
+use super::model::{Claims, Command};
 use crate::app::App;
 use crate::clock::Clock;
 use crate::config::active::ActiveConfig;
@@ -50,7 +51,7 @@ static CONFIGS: LazyLock<[Arc<ActiveConfig>; 2]> = LazyLock::new(|| {
     ["{streams: {requireRenewal: true, renewalGrace: 30s}}", "{}"].map(|gateway| {
         let issuer = TestIssuer::configured(|yaml| {
             let yaml = with_second_provider(&yaml)
-                .replace("claimMappings:", "claimMappings:\n      uid: {claim: sub}");
+                .replace("claimMappings:", "claimMappings:\n      uid: {claim: oid}");
             format!("{yaml}gateway: {gateway}\n")
         });
         issuer.app.config.load_full()
@@ -74,6 +75,7 @@ pub(super) struct World {
     api_servers: [FakeApiServer; 2],
     replicas: BTreeMap<Replica, Process>,
     revocation_count: usize,
+    refusals: RefCell<Vec<(Replica, StatusCode)>>,
 }
 
 /// A running replica. Dropping it stops its tasks.
@@ -92,16 +94,55 @@ pub(super) struct Token {
     pub(super) verified: GatewayCredential,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum StreamKind {
+    Log,
+    Watch,
+}
+
+impl StreamKind {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Log => "followed log",
+            Self::Watch => "watch",
+        }
+    }
+
+    fn path(self) -> &'static str {
+        match self {
+            Self::Log => "/api/v1/namespaces/shop/pods/web/log?follow=true",
+            Self::Watch => "/api/v1/namespaces/shop/pods?watch=true",
+        }
+    }
+}
+
 /// The client's end of a stream.
 pub(super) struct OpenStream {
+    pub(super) kind: StreamKind,
     connection: Connection,
-    _response: Response<Body>,
+    body: Body,
+    has_error_event: bool,
 }
 
 impl OpenStream {
-    pub(super) fn is_closed(&self) -> bool {
-        self.connection.cancel_handle().is_cancelled()
+    /// A followed log is cut off. A watch ends with an event that tells the user why.
+    pub(super) fn is_closed(&mut self) -> bool {
+        if self.kind == StreamKind::Log {
+            return self.connection.cancel_handle().is_cancelled();
+        }
+
+        if let Some(Some(Ok(frame))) = self.body.frame().now_or_never() {
+            let event: Value = serde_json::from_slice(frame.data_ref().unwrap()).unwrap();
+            self.has_error_event = event["type"] == "ERROR";
+        }
+        self.has_error_event
     }
+}
+
+fn endless_response() -> Response<Body> {
+    let body = Body::from_stream(stream::pending::<Result<Bytes, Infallible>>());
+    let response = Response::builder().header("content-type", "application/json");
+    response.body(body).unwrap()
 }
 
 pub(super) fn provider(user: User) -> &'static Idp {
@@ -114,8 +155,6 @@ impl Process {
         let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
         let store = Arc::new(link.store(&revocations, Arc::clone(clock)));
         let (app, _outbox) = App::new(config, revocations, store, AUDIT_LOG.clone(), Arc::clone(clock));
-        let endless_response =
-            || Response::new(Body::from_stream(stream::pending::<Result<Bytes, Infallible>>()));
         let gateway = Gateway::with_api_server(app.clone(), ApiServer::fake(endless_response), 1000, None);
         let gateway = Arc::new(gateway);
         let mut process = Self {
@@ -160,6 +199,7 @@ impl World {
             skipped,
             api_servers,
             revocation_count: 0,
+            refusals: RefCell::default(),
         }
     }
 
@@ -226,20 +266,27 @@ impl World {
         self.post(replica, "/v1/logout", &body, Some(key)).await.is_some()
     }
 
-    pub(super) async fn open_stream(&self, token: &Token, replica: Replica) -> Option<OpenStream> {
+    pub(super) async fn open_stream(
+        &self,
+        token: &Token,
+        replica: Replica,
+        kind: StreamKind,
+    ) -> Option<OpenStream> {
         let certificate = ClientCertificate {
             der: Box::default(),
             key_id: KEY_ID.clone(),
         };
         let connection = Connection::new(Some(certificate), None, CancelHandle::default());
-        let request = Request::get("/api/v1/namespaces/shop/pods/web/log?follow=true")
+        let request = Request::get(kind.path())
             .header("authorization", format!("Bearer {}", token.text))
             .extension(connection.clone())
             .extension(RemoteAddr(SocketAddr::from(([203, 0, 113, 9], 1234))));
         let response = self.send(replica, request.body(Body::empty()).unwrap()).await?;
         Some(OpenStream {
             connection,
-            _response: response,
+            kind,
+            body: response.into_body(),
+            has_error_event: false,
         })
     }
 
@@ -250,6 +297,11 @@ impl World {
         cluster
             .authorize_new_request(&token.verified, &app.revocations, (self.clock)())
             .is_err()
+    }
+
+    /// The status of each request that has failed since the previous call.
+    pub(super) fn take_refusals(&self) -> Vec<(Replica, StatusCode)> {
+        self.refusals.take()
     }
 
     async fn post(
@@ -277,7 +329,11 @@ impl World {
         // Keep the runtime busy. An idle one would advance the clock to the request's timeout while the audit log's thread is writing.
         loop {
             if let Some(Ok(response)) = response.as_mut().now_or_never() {
-                return Some(response).filter(|response| response.status().is_success());
+                if response.status().is_success() {
+                    return Some(response);
+                }
+                self.refusals.borrow_mut().push((replica, response.status()));
+                return None;
             }
             yield_now().await;
             std::thread::yield_now();
@@ -289,8 +345,8 @@ fn id_token(key: &ClientSession, claims: &Claims) -> String {
     let provider = provider(claims.user);
     let (_prefix, name) = claims.name.split_once(':').unwrap();
     let claims = json!({
-        "iss": provider.issuer(), "aud": CLIENT, "sub": claims.user.uid(), "iat": claims.issued_at, "exp": claims.issued_at + 3600,
-        "nonce": key.nonce(), "preferred_username": name, "groups": claims.groups,
+        "iss": provider.issuer(), "aud": CLIENT, "sub": claims.user.subject(), "iat": claims.issued_at, "exp": claims.issued_at + 3600,
+        "nonce": key.nonce(), "preferred_username": name, "groups": claims.groups, "oid": claims.user.uid(),
     });
     provider.sign("ES256", &claims)
 }
@@ -301,8 +357,7 @@ impl World {
     pub(super) async fn revoke(
         &mut self,
         target: Target,
-        is_block: bool,
-        seconds: i64,
+        command: &Command,
         clusters: &[Cluster],
         accounts: &[ReportedAccount],
     ) -> (Vec<Cluster>, Vec<ReportedAccount>) {
@@ -310,15 +365,15 @@ impl World {
         let spec = RevocationSpec {
             target,
             logged_in_before: None,
-            block_issuance: is_block,
+            block_issuance: command.is_block,
             reason: None,
-            expires_at: Some(Timestamp::from_unix(self.now() + seconds).to_rfc3339()),
+            expires_at: Some(Timestamp::from_unix(self.now() + command.seconds).to_rfc3339()),
         };
         let revocation = Revocation::new(format!("revocation-{}", self.revocation_count), spec);
         let revocations = [revocation.clone(), companion(&revocation)];
         let reports = clusters
             .iter()
-            .map(|cluster| self.create(*cluster, &revocations[..1], &[]));
+            .map(|cluster| self.create(*cluster, &revocations[..1], &[], command.is_exact));
         let reports = join_all(reports).await;
         let spread = Spread::new(
             &revocation.spec,
@@ -331,7 +386,11 @@ impl World {
                 .iter()
                 .zip(reports)
                 .map(async |(cluster, report)| match spread.is_needed(&report) {
-                    Ok(true) => self.create(*cluster, &revocations, &accounts).await.verdict,
+                    Ok(true) => {
+                        self.create(*cluster, &revocations, &accounts, command.is_exact)
+                            .await
+                            .verdict
+                    }
                     Ok(false) => report.verdict,
                     Err(verdict) => verdict,
                 });
@@ -349,6 +408,7 @@ impl World {
         cluster: Cluster,
         revocations: &[Revocation],
         accounts: &[ReportedAccount],
+        is_exact: bool,
     ) -> Report {
         let api_server = &self.api_servers[cluster as usize];
         let new = revocations.last().unwrap();
@@ -360,7 +420,7 @@ impl World {
         let statuses = revocations
             .iter()
             .map(async |revocation| store.settled_status(&revocation.metadata.name).await.unwrap());
-        Report::new(revocations, &join_all(statuses).await, accounts, false)
+        Report::new(revocations, &join_all(statuses).await, accounts, is_exact)
     }
 
     pub(super) fn unrevoke(&self, target: &Target, cluster: Cluster) {
