@@ -44,6 +44,8 @@ pub enum RecipientError {
     Unknown,
     #[error("a share file can be encrypted to keys or with a passphrase, but not both")]
     PassphraseWithKeys,
+    #[error("several keys are on one line; put each key on a line of its own, or repeat --holder")]
+    SeveralKeys,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -75,9 +77,13 @@ enum Key {
 
 impl Key {
     fn parse(text: &str) -> Result<Self, RecipientError> {
-        // Drop the comment that follows an OpenSSH key.
-        let parts: Vec<_> = text.split_whitespace().take(2).collect();
-        let text = parts.join(" ");
+        // Drop the comment that follows an OpenSSH key, unless it contains another key.
+        let words: Vec<_> = text.split_whitespace().collect();
+        if words.iter().filter(|word| resembles_key(word)).count() > 1 {
+            return Err(RecipientError::SeveralKeys);
+        }
+        let text = words[..words.len().min(2)].join(" ");
+
         // Try plugins last, because age parses any `age1name1…` as a plugin recipient.
         (text.parse().map(Self::X25519).ok())
             .or_else(|| text.parse().map(Self::Tag).ok())
@@ -101,6 +107,12 @@ impl Key {
             }
         })
     }
+}
+
+/// Whether a word is the base64 of an SSH key, or contains an age key.
+fn resembles_key(word: &str) -> bool {
+    const MIN_KEY_LENGTH: usize = 60;
+    word.len() >= MIN_KEY_LENGTH && (word.starts_with("AAAA") || word.contains("age1"))
 }
 
 impl fmt::Display for Key {

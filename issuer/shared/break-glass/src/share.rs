@@ -9,16 +9,17 @@ use std::{
 
 use age::{
     DecryptError, Decryptor, EncryptError, Encryptor,
-    armor::{ArmoredReader, ArmoredWriter, Format},
+    armor::{ArmoredWriter, Format},
     scrypt,
     secrecy::SecretString,
 };
-use data_encoding::HEXLOWER;
+use data_encoding::{BASE64, HEXLOWER};
 use frost_ed25519::keys::{KeyPackage, VerifyingShare};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::{
+    armor::normalize,
     encryption::{AGE_HEADER, MAX_WORK_FACTOR, Prompter, error_summary},
     kit::{Hash, Kit, KitError},
     name::{Escaped, Name},
@@ -39,6 +40,8 @@ pub enum ShareError {
     /// The file has no encrypted part.
     #[error("not a share file: expected a kit and a section that starts with {AGE_HEADER}")]
     NotAShare,
+    #[error("the encrypted part of the share file is incomplete or corrupted; use another copy")]
+    Damaged,
     /// The file is encrypted to another key.
     #[error(
         "none of the given keys can decrypt this share file; to list each holder's public keys, run: kubectl gatepass break-glass verify \
@@ -82,6 +85,51 @@ const WORK_FACTOR: u8 = if cfg!(test) { 10 } else { 18 };
 /// Minimum passphrase length. An attacker with a copy of the file can guess offline for years.
 const MIN_PASSPHRASE_LENGTH: usize = 12;
 
+const INTRODUCTION: &str = "The break-glass share of";
+const AGE_LABEL: &str = "AGE ENCRYPTED FILE";
+
+/// The size of an encrypted [`Plaintext`] with its authentication tag, less the holder's name.
+const PAYLOAD_SIZE: usize = 379;
+
+/// A share file that was checked as far as is possible without the holder's key.
+pub struct ShareFile {
+    pub kit: Kit,
+    ciphertext: Vec<u8>,
+}
+
+impl ShareFile {
+    /// Like a kit, the encrypted part may be quoted, indented, rewrapped or surrounded by notes.
+    pub fn parse(text: &str) -> Result<Self, ShareError> {
+        let kit = Kit::parse(text)?;
+
+        let text: String = text.chars().filter_map(normalize).collect();
+        let (_, body) = text
+            .split_once(&format!("-BEGIN {AGE_LABEL}-"))
+            .ok_or(ShareError::NotAShare)?;
+        let (body, _) = body
+            .split_once(&format!("-END {AGE_LABEL}"))
+            .ok_or(ShareError::Damaged)?;
+        let base64 = body.replace([' ', '>', '-'], "");
+        let ciphertext = BASE64
+            .decode(base64.as_bytes())
+            .map_err(|_| ShareError::Damaged)?;
+
+        // After age has read its header, the payload remains. A lost line shows only in its size.
+        let mut payload = ciphertext.as_slice();
+        Decryptor::new_buffered(&mut payload).map_err(|_| ShareError::Damaged)?;
+        let fits = |name: &Name| payload.len() == PAYLOAD_SIZE + name.as_str().len();
+        if !kit.holders().any(|(_, name)| fits(name)) {
+            return Err(ShareError::Damaged);
+        }
+        Ok(Self { kit, ciphertext })
+    }
+
+    /// Whether the text is a share file or a part of one, rather than a kit's own file.
+    pub fn resembles(text: &str) -> bool {
+        text.contains(INTRODUCTION) || text.contains(AGE_LABEL)
+    }
+}
+
 impl Share {
     pub(crate) fn new(kit: Kit, holder: Name, key: KeyPackage) -> Self {
         Self { kit, holder, key }
@@ -124,7 +172,7 @@ impl Share {
         let ciphertext = write().map_err(|error| encrypt_error(error.into()))?;
         let ciphertext = String::from_utf8(ciphertext).expect("armor is ASCII");
         Ok(format!(
-            "The break-glass share of {}. Only this holder can decrypt it. Keep this file and its key\n\
+            "{INTRODUCTION} {}. Only this holder can decrypt it. Keep this file and its key\n\
              where you can reach them during an identity provider outage. To approve a request, run:\n\
              kubectl gatepass break-glass approve --share THIS-FILE\n\n{}\n{ciphertext}",
             self.holder,
@@ -138,10 +186,9 @@ impl Share {
         keys: &[Box<dyn age::Identity>],
         prompter: &dyn Prompter,
     ) -> Result<Self, ShareError> {
-        let kit = Kit::parse(file)?;
-        let ciphertext = &file[file.find(AGE_HEADER).ok_or(ShareError::NotAShare)?..];
-        let decryptor =
-            Decryptor::new_buffered(ArmoredReader::new(ciphertext.as_bytes())).map_err(decrypt_error)?;
+        let ShareFile { kit, ciphertext } = ShareFile::parse(file)?;
+
+        let decryptor = Decryptor::new_buffered(ciphertext.as_slice()).map_err(decrypt_error)?;
         let reader = if decryptor.is_scrypt() {
             let mut passphrase = prompter
                 .prompt_secret("passphrase for the share file")
