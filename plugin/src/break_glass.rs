@@ -6,7 +6,7 @@
 //!
 //! [`kits`] stores the public kits, [`shares`] decrypts share files, [`terminal`] prompts the holders, and [`log_file`] records each
 //! ceremony. [`health`] reports problems before an emergency: [`route`] and [`probe`] check that a server accepts the kit's CA, and
-//! [`kubeconfig_entry`] checks that kubectl would use the session. [`clocks`] chooses the time for a certificate, and [`evidence`] tells a
+//! [`kubeconfig_entry`] writes a kubeconfig for the session. [`clocks`] chooses the time for a certificate, and [`evidence`] tells a
 //! gateway who signed and why.
 
 pub mod clocks;
@@ -15,9 +15,11 @@ pub mod error;
 pub mod evidence;
 pub mod files;
 pub mod health;
+pub mod hints;
 pub mod kits;
 pub mod kubeconfig_entry;
 pub mod log_file;
+mod permissions;
 pub mod probe;
 pub mod route;
 

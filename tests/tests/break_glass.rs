@@ -2,6 +2,7 @@
 
 mod age_plugins;
 mod drill;
+mod files;
 mod fleet;
 mod gateway;
 mod key_exposure;

@@ -5,7 +5,10 @@ use std::{cmp::Reverse, collections::HashMap};
 use gatepass_break_glass::{kit::Kit, request::format_time};
 use time::{Duration, OffsetDateTime};
 
-use super::route::{Problem, Route, Verdict};
+use super::{
+    hints::REPLACE_KIT,
+    route::{Problem, Route, Verdict},
+};
 
 /// The shortest certificate is valid from five minutes before its request until five minutes after it. This leaves a minute to spare.
 const MAX_SKEW: Duration = Duration::minutes(4);
@@ -55,7 +58,7 @@ fn verdict_at(time: OffsetDateTime, reference_time: OffsetDateTime, route: &Rout
     if time >= validity.end || !route.is_gateway && time < validity.start {
         Verdict::Refuses(Problem::new(
             format!("{clock}, when the kit's CA is not valid"),
-            "correct that clock if it is wrong, or create a new kit: kubectl gatepass break-glass init --rotate",
+            format!("correct that clock if it is wrong, or {REPLACE_KIT}"),
         ))
     } else if agree(time, reference_time) {
         Verdict::Accepts

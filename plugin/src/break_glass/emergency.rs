@@ -4,10 +4,11 @@ use gatepass_break_glass::kit::Kit;
 
 use super::{
     error::{BreakGlassError, OPEN_COMMAND},
+    hints::OPT_IN,
     kits::KitStore,
     kubeconfig_entry,
     probe::{self, Endpoint, PROBE_TIMEOUT},
-    route::{self, OPT_IN_REMEDY},
+    route,
     session::{EmergencySession, EmergencySessionStore, EmergencySessions},
 };
 use crate::{
@@ -65,48 +66,77 @@ pub fn credential(request: &CredentialRequest<'_>) -> Emergency {
     credential.map_or(Emergency::None, Emergency::Open)
 }
 
+fn is_outage(error: &Error) -> bool {
+    match error {
+        Error::Issuer(IssuerError::Refused(refusal)) => refusal.problem.code.status() >= 500,
+        Error::Issuer(IssuerError::Unreachable(..) | IssuerError::Outage(..)) => true,
+        Error::Oidc(error) => error.kind == ErrorKind::Outage,
+        _ => false,
+    }
+}
+
 impl CredentialRequest<'_> {
     /// Adds break-glass to the error's hint if the error may indicate an outage and the cluster's kit is stored on this machine. A missing
     /// issuer becomes "no emergency session is open", because a kubeconfig that is only for break-glass has no issuer.
     pub fn suggest_break_glass(&self, error: Error) -> Error {
-        let has_no_issuer = matches!(error, Error::Settings(SettingsError::NoIssuer));
-        let is_outage = match &error {
-            Error::Issuer(IssuerError::Refused(refusal)) => refusal.problem.code.status() >= 500,
-            Error::Issuer(error) => matches!(error, IssuerError::Unreachable(..) | IssuerError::Outage(..)),
-            Error::Oidc(error) => error.kind == ErrorKind::Outage,
-            _ => has_no_issuer,
-        };
-        let is_same_url =
-            |a: Option<&str>, b: Option<&str>| a.zip(b).is_some_and(|(a, b)| kubeconfig::same_url(a, b));
-        let issuer = self.settings.issuer.as_ref().map(IssuerUrl::as_str);
-        let kits = is_outage
-            .then(|| KitStore::new(self.paths).usable().ok())
-            .flatten();
-        let kits = kits.unwrap_or_default();
-        let kit = kits.iter().find(|kit| {
-            kit.server().is_some_and(|server| {
-                is_same_url(self.server, Some(&server.url))
-                    || is_same_url(issuer, Some(server.issuer.as_ref().unwrap_or(&server.url)))
-            })
-        });
-        let name = |kit: &Kit| Escaped(&kit.payload().cluster).to_string();
-        let instruction = match (kit, issuer.and(kits.iter().find(|kit| kit.payload().fleet))) {
-            (Some(kit), _) if has_no_issuer => return BreakGlassError::NoSessionForCluster(name(kit)).into(),
-            _ if issuer.is_some_and(|issuer| self.has_session_for(issuer)) => return error,
-            (Some(_), _) => "run".into(),
-            (None, Some(fleet)) => format!(
-                "and this cluster belongs to the fleet {}, switch to its context and run",
-                name(fleet)
-            ),
-            (None, None) => return error,
-        };
-        let suggestion = format!("if you still cannot log in, {instruction}: {OPEN_COMMAND}");
-        let hints: Vec<_> = error.hint().into_iter().chain([suggestion]).collect();
-        BreakGlassError::Outage {
-            message: error.to_string(),
-            hint: hints.join("\n        "),
+        if matches!(error, Error::Settings(SettingsError::NoIssuer)) {
+            return match self.stored_kits().iter().find(|kit| self.is_cluster_of(kit)) {
+                Some(kit) => {
+                    BreakGlassError::NoSessionForCluster(Escaped(&kit.payload().cluster).to_string()).into()
+                }
+                None => error,
+            };
         }
-        .into()
+        if !is_outage(&error) {
+            return error;
+        }
+        let Some(suggestion) = self.suggestion() else {
+            return error;
+        };
+
+        let hint = match error.hint() {
+            Some(hint) => format!("{hint}\n        {suggestion}"),
+            None => suggestion,
+        };
+        let message = error.to_string();
+        BreakGlassError::Outage { message, hint }.into()
+    }
+
+    /// How to open an emergency session. `None` if one is already open, or if there is no kit.
+    fn suggestion(&self) -> Option<String> {
+        let issuer = self.settings.issuer.as_ref()?;
+        if self.has_session_for(issuer.as_str()) {
+            return None;
+        }
+
+        let kits = self.stored_kits();
+        if kits.iter().any(|kit| self.is_cluster_of(kit)) {
+            return Some(format!("if you still cannot log in, run: {OPEN_COMMAND}"));
+        }
+
+        let fleet = kits.iter().find(|kit| kit.payload().fleet)?;
+        Some(format!(
+            "if you still cannot log in, and this cluster belongs to the fleet {}, switch to its context and run: {OPEN_COMMAND}",
+            Escaped(&fleet.payload().cluster)
+        ))
+    }
+
+    fn stored_kits(&self) -> Vec<Kit> {
+        KitStore::new(self.paths).usable().unwrap_or_default()
+    }
+
+    fn is_cluster_of(&self, kit: &Kit) -> bool {
+        let Some(server) = kit.server() else {
+            return false;
+        };
+
+        let kit_issuer = server.issuer.as_ref().unwrap_or(&server.url);
+        let issuer = self.settings.issuer.as_ref();
+        let has_issuer = issuer.is_some_and(|issuer| kubeconfig::same_url(issuer.as_str(), kit_issuer));
+        let has_server = self
+            .server
+            .is_some_and(|url| kubeconfig::same_url(url, &server.url));
+        has_issuer || has_server
     }
 
     fn at_gateway(&self, open: &[EmergencySession]) -> Emergency {
@@ -126,12 +156,17 @@ impl CredentialRequest<'_> {
             "kubectl-gatepass: the emergency session for {} is open but is not being used: the gateway does not accept certificates from \
              its break-glass kit\n  next: {}",
             Escaped(&session.cluster),
-            if session.is_for_fleet() {
-                OPT_IN_REMEDY.into()
-            } else {
-                kubeconfig_entry::remedy(None)
-            }
+            self.refusal_remedy(session)
         ))
+    }
+
+    fn refusal_remedy(&self, session: &EmergencySession) -> String {
+        if session.is_for_fleet() {
+            return OPT_IN.into();
+        }
+
+        let kit_arg = KitStore::new(self.paths).argument(session.kit_hash);
+        kubeconfig_entry::remedy(&kit_arg)
     }
 
     /// Whether the gateway would accept the session's certificate. An operator can add a kit to the gateway or remove it during an
@@ -164,7 +199,7 @@ impl CredentialRequest<'_> {
         let proxy = self.proxy_url.map(Into::into);
         let endpoint =
             Endpoint::from_kubeconfig(&server, self.server_ca.clone(), self.tls_server_name, proxy);
-        let response = block_on(probe::probe_issuer(&endpoint, PROBE_TIMEOUT));
+        let response = block_on(probe::probe(&endpoint, PROBE_TIMEOUT));
         matches!(response, Ok(Ok(response)) if response.is_gateway && response.issuer.as_deref() == issuer)
     }
 

@@ -101,7 +101,7 @@ pub enum BreakGlassError {
     /// The logs failed verification.
     #[error("the break-glass logs contain entries that need investigation; see above")]
     SuspiciousLog,
-    #[error("failed to read the server from kubectl's current context: {0}")]
+    #[error("failed to read the server from the kubeconfig context: {0}")]
     Context(String),
 }
 
@@ -123,6 +123,8 @@ impl CommandError for BreakGlassError {
             Self::File { source, .. } if source.kind() == ErrorKind::NotFound => {
                 "check the path; a relative path starts at the current directory".into()
             }
+            // These messages already say what to do.
+            Self::File { source, .. } if matches!(source.kind(), ErrorKind::InvalidData | ErrorKind::FileTooLarge) => return None,
             Self::File { .. } | Self::Directory(_) => {
                 "check free space and write permissions, or choose another directory: --out for the output of `init`, \
                  XDG_CONFIG_HOME for kits, XDG_STATE_HOME for emergency sessions and the log"

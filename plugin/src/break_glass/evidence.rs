@@ -1,24 +1,32 @@
 //! The requests that `open` makes with a new certificate. It sends a gateway the proof of who signed and why, for its audit log, and checks
 //! that the certificate grants access. Access does not depend on either request.
 
-use std::time::Duration;
+use std::{future::ready, time::Duration};
 
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use gatepass_api::{Code, Problem, path};
 use gatepass_break_glass::log::Event;
-use reqwest::{StatusCode, header::CONTENT_TYPE};
+use reqwest::{Client, StatusCode, header::CONTENT_TYPE};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::route::{self, Route};
+use super::{
+    hints::BIND_GROUP,
+    permissions,
+    route::{self, Route},
+};
 use crate::{
     http::{self, HttpError, Trust},
     text::escape::Escaped,
 };
 
 const RULES_REVIEW_PATH: &str = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
+const ACCESS_REVIEW_PATH: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+const MAX_CONCURRENT_REVIEWS: usize = 8;
 
-/// The session is already usable, but the user is waiting for the prompt.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// The session is already usable, but the user is waiting for the prompt. In direct mode, an
+/// access review takes six seconds while the issuer hangs.
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for a server that did not respond to its probe.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -39,15 +47,17 @@ pub enum RequestError {
     Unsupported,
     #[error("{} ({status})", Escaped(message))]
     Refused { status: StatusCode, message: String },
-    #[error("the session has no permissions for the whole cluster or in the namespace default")]
+    #[error(
+        "the session has no permissions for the whole cluster or in the namespace default, except those of every user"
+    )]
     NoPermissions,
 }
 
 impl From<RequestError> for route::Problem {
     fn from(error: RequestError) -> Self {
         let remedy = match error {
-            RequestError::NoPermissions => route::BIND_REMEDY,
-            _ => "check the gateway and its API server; the session works there once they recover",
+            RequestError::NoPermissions => BIND_GROUP,
+            _ => "check the API server and any gateway in front of it; the session works once they recover",
         };
         Self::new(error.to_string(), remedy)
     }
@@ -56,49 +66,81 @@ impl From<RequestError> for route::Problem {
 impl Evidence<'_> {
     /// Succeeds only if the gateway has written the record.
     pub async fn send(&self, gateway: &Route) -> Result<(), RequestError> {
-        self.post(gateway, path::BREAK_GLASS_EVIDENCE, &self.event)
+        let connection = self.connect(gateway)?;
+        connection
+            .post(path::BREAK_GLASS_EVIDENCE, &self.event)
             .await
             .map(drop)
     }
 
-    /// Succeeds only if a request with the certificate reaches the API server, and the session has more permissions than every user has.
+    /// Succeeds only if a request with the certificate reaches the API server, and the session has
+    /// more permissions than every user has.
     pub async fn check_access(&self, route: &Route) -> Result<(), RequestError> {
-        let review = json!({"spec": {"namespace": "default"}});
-        let review = self.post(route, RULES_REVIEW_PATH, &review).await?;
-        let review: Value = serde_json::from_slice(&review).unwrap_or_default();
-        let rules = review["status"]["resourceRules"].as_array().into_iter().flatten();
-        rules
-            .flat_map(|rule| rule["resources"].as_array().into_iter().flatten())
-            .filter_map(Value::as_str)
-            // Every user may create SelfSubjectReviews and the like.
-            .any(|resource| !resource.starts_with("selfsubject"))
-            .then_some(())
-            .ok_or(RequestError::NoPermissions)
+        let connection = self.connect(route)?;
+        let review = connection.review(permissions::everything()).await?;
+        if review["status"]["allowed"] == true {
+            return Ok(());
+        }
+
+        let review = json!({"spec": {"namespace": permissions::NAMESPACE}});
+        let rules = connection.post(RULES_REVIEW_PATH, &review).await?;
+        let reviews = stream::iter(permissions::listed_in(&rules))
+            .map(|action| connection.review(action))
+            .buffer_unordered(MAX_CONCURRENT_REVIEWS);
+        let has_permissions = reviews.try_any(|review| ready(permissions::is_granted_to_session(&review)));
+        if has_permissions.await? {
+            return Ok(());
+        }
+        Err(RequestError::NoPermissions)
     }
 
-    async fn post(&self, route: &Route, path: &str, body: &impl Serialize) -> Result<Vec<u8>, RequestError> {
+    fn connect(&self, route: &Route) -> Result<Connection, RequestError> {
         let endpoint = &route.endpoint;
         let trust = Trust::only(endpoint.ca.as_deref());
         let identity = Some((self.certificate, self.key));
         let (client, base) =
             http::client_with_identity(&endpoint.url, endpoint.route.as_ref(), trust, identity)?;
-        let exchange = async {
-            let body = serde_json::to_vec(body).expect("a request serializes to JSON");
-            let request = client.post(format!("{base}{path}")).body(body);
-            let response = request.header(CONTENT_TYPE, "application/json").send().await?;
-            Ok::<_, HttpError>((response.status(), http::read(response).await?))
-        };
+
         let timeout = if route.time.is_some() {
             TIMEOUT
         } else {
             RETRY_TIMEOUT
         };
-        let (status, body) = tokio::time::timeout(timeout, exchange)
+        Ok(Connection {
+            client,
+            base,
+            timeout,
+        })
+    }
+}
+
+/// A client that presents the session's certificate by one route.
+struct Connection {
+    client: Client,
+    base: String,
+    timeout: Duration,
+}
+
+impl Connection {
+    async fn review(&self, action: Value) -> Result<Value, RequestError> {
+        let review = json!({"spec": {"resourceAttributes": action}});
+        self.post(ACCESS_REVIEW_PATH, &review).await
+    }
+
+    async fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, RequestError> {
+        let exchange = async {
+            let body = serde_json::to_vec(body).expect("a request serializes to JSON");
+            let request = self.client.post(format!("{}{path}", self.base)).body(body);
+            let response = request.header(CONTENT_TYPE, "application/json").send().await?;
+            Ok::<_, HttpError>((response.status(), http::read(response).await?))
+        };
+        let (status, body) = tokio::time::timeout(self.timeout, exchange)
             .await
             .map_err(|_| RequestError::Timeout)??;
         if status.is_success() {
-            return Ok(body);
+            return Ok(serde_json::from_slice(&body).unwrap_or_default());
         }
+
         let message = match serde_json::from_slice::<Problem>(&body) {
             Ok(problem) if problem.code == Code::NotFound => return Err(RequestError::Unsupported),
             Ok(problem) => problem.detail,

@@ -9,28 +9,56 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use gatepass_text::Reader;
 use zeroize::Zeroizing;
 
 use super::error::BreakGlassError;
 use crate::os::files::{open_regular, parent_dir, persist, sync_parent_dir};
 
-/// Maximum file size in bytes, chosen to fit large logs. Kits, share files and keys are much smaller.
-const MAX_FILE_SIZE: u64 = 16 * 1024 * 1024;
+/// The maximum file size, chosen to fit large logs. Kits, share files and keys are much smaller.
+const MAX_FILE_MIB: u64 = 16;
+const READER: Reader = Reader::up_to_mib(MAX_FILE_MIB);
 
-/// Reads a user-specified file that may contain a secret.
-pub(crate) fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, BreakGlassError> {
-    let bytes = File::open(path).and_then(read_limited);
-    bytes.map_err(|source| file_error(path, source))
-}
+/// The start of a key file that is encrypted with a passphrase and is not text.
+const AGE_BINARY_HEADER: &[u8] = b"age-encryption.org/";
 
-/// Reads a user-specified text file.
+/// Reads a kit, a share file, public keys or a CA. Notes around them may be in a legacy encoding.
 pub(crate) fn read_text(path: &Path) -> Result<String, BreakGlassError> {
-    decode_utf8(path, &read(path)?)
+    public_text(path, READER.lossy().read(path))
 }
 
 pub(crate) fn read_regular_text(path: &Path) -> Result<String, BreakGlassError> {
-    let bytes = open_regular(path, OpenOptions::new().read(true)).and_then(read_limited);
-    decode_utf8(path, &bytes.map_err(|source| file_error(path, source))?)
+    let file = open_regular(path, OpenOptions::new().read(true));
+    public_text(path, file.and_then(|file| READER.lossy().read_from(file)))
+}
+
+/// Reads another machine's log. A replaced character would look like a forgery, so it is an error.
+pub(crate) fn read_log(path: &Path) -> Result<String, BreakGlassError> {
+    public_text(path, READER.read(path))
+}
+
+fn public_text(path: &Path, text: io::Result<Zeroizing<String>>) -> Result<String, BreakGlassError> {
+    let mut text = text.map_err(|source| file_error(path, source))?;
+    Ok(std::mem::take(&mut *text))
+}
+
+/// Reads a private key in the form that age's parsers need.
+pub(crate) fn read_private_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, BreakGlassError> {
+    let read = || {
+        // The extra byte lets `decode` see that the file is too large.
+        let mut bytes = Zeroizing::new(Vec::new());
+        File::open(path)?
+            .take(MAX_FILE_MIB * 1024 * 1024 + 1)
+            .read_to_end(&mut bytes)?;
+        if bytes.starts_with(AGE_BINARY_HEADER) {
+            return Ok(bytes);
+        }
+
+        let text = READER.lossy().decode(&bytes)?;
+        let lines: Vec<_> = text.trim().lines().flat_map(|line| [line.trim(), "\n"]).collect();
+        Ok(Zeroizing::new(lines.concat().into_bytes()))
+    };
+    read().map_err(|source| file_error(path, source))
 }
 
 /// Reads at most `limit` bytes of a regular file that may contain a secret.
@@ -39,20 +67,6 @@ pub(crate) fn read_regular(path: &Path, limit: u64) -> io::Result<Zeroizing<Vec<
     let file = open_regular(path, OpenOptions::new().read(true))?;
     file.take(limit).read_to_end(&mut bytes)?;
     Ok(bytes)
-}
-
-fn read_limited(file: impl Read) -> io::Result<Zeroizing<Vec<u8>>> {
-    let mut bytes = Zeroizing::new(Vec::new());
-    file.take(MAX_FILE_SIZE + 1).read_to_end(&mut bytes)?;
-    match bytes.len() as u64 > MAX_FILE_SIZE {
-        true => Err(io::Error::other("the file is too large")),
-        false => Ok(bytes),
-    }
-}
-
-fn decode_utf8(path: &Path, bytes: &[u8]) -> Result<String, BreakGlassError> {
-    let text = String::from_utf8(bytes.to_vec());
-    text.map_err(|_| file_error(path, io::Error::other("the file is not UTF-8 text")))
 }
 
 /// Checks that a directory is writable, so that a failure surfaces before the holders are prompted.

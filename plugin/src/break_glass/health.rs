@@ -1,25 +1,19 @@
 //! The health of the kits on this machine, as `break-glass status` and `doctor` report it.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
 use gatepass_break_glass::{kit::Kit, log, name::Name};
 use serde::Serialize;
 
 use time::{Duration, OffsetDateTime};
 
-use super::{
-    error::BreakGlassError,
-    kits::KitStore,
-    log_file,
-    route::{Problem, Routes, Verdict},
-};
+use super::{error::BreakGlassError, hints::REPLACE_KIT, kits::KitStore, log_file, route::Problem};
 use crate::{
-    config::settings::Settings,
     os::paths::Paths,
-    text::{
-        escape::{Escaped, argument},
-        hints::SETUP_HINT,
-    },
+    text::escape::{Escaped, argument},
 };
 
 pub struct KitHealth {
@@ -28,8 +22,17 @@ pub struct KitHealth {
     pub kit: Result<Kit, String>,
     /// Each holder's latest verified drill, according to the local log.
     pub drills: BTreeMap<Name, OffsetDateTime>,
-    /// The servers that were probed, and whether each accepts the kit's certificates; `None` if no server was probed.
-    pub routes: Option<Routes>,
+    /// Empty if no server was probed.
+    pub readiness: Readiness,
+}
+
+/// What the probes of a kit's routes found.
+#[derive(Default)]
+pub struct Readiness {
+    /// The issuer URLs of the contexts whose server accepts the kit.
+    pub issuers: BTreeSet<String>,
+    pub problem: Option<(Severity, Problem)>,
+    pub missing_context: Option<Problem>,
 }
 
 /// A problem with a kit. It is unrelated to the findings that the issuer reports about certificates.
@@ -79,21 +82,9 @@ pub fn check_offline(paths: &Paths) -> Result<Vec<KitHealth>, BreakGlassError> {
             .unwrap_or_default(),
         path,
         kit: kit.map_err(|error| error.to_string()),
-        routes: None,
+        readiness: Readiness::default(),
     };
     Ok(kits.map(health).collect())
-}
-
-/// Checks the stored kits and probes whether their API servers and gateways accept them.
-pub async fn check_online(settings: &Settings, paths: &Paths) -> Result<Vec<KitHealth>, BreakGlassError> {
-    let mut reports = check_offline(paths)?;
-    for health in &mut reports {
-        if let Ok(kit) = &health.kit {
-            let kit_arg = argument(&health.path.to_string_lossy(), "KIT");
-            health.routes = Some(Routes::probe(kit, &kit_arg, settings, paths).await);
-        }
-    }
-    Ok(reports)
 }
 
 impl KitHealth {
@@ -159,42 +150,13 @@ impl KitHealth {
                 ),
                 false => (Severity::Failed, "its CA has expired".to_owned()),
             };
-            findings.push(finding(
-                severity,
-                with_kit_name(&message),
-                "kubectl gatepass break-glass init --rotate".into(),
-            ));
+            findings.push(finding(severity, with_kit_name(&message), REPLACE_KIT.into()));
         }
-        if let Some(routes) = &self.routes
-            && let Some((severity, problem)) = route_problem(kit, routes, &kit_arg)
-        {
+        if let Some((severity, problem)) = self.readiness.problem.clone() {
             findings.push(finding(severity, with_kit_name(&problem.reason), problem.remedy));
         }
         findings
     }
-}
-
-fn route_problem(kit: &Kit, routes: &Routes, kit_arg: &str) -> Option<(Severity, Problem)> {
-    let Some(first) = routes.all().first() else {
-        let reason = "no cluster is set up on this machine, so no gateway was checked";
-        return Some((Severity::Unknown, Problem::new(reason, SETUP_HINT)));
-    };
-    let problem = routes.problem()?;
-    // An API server that this machine cannot probe may still work from another network, even if the gateway refuses the kit. The severity
-    // therefore depends only on the server that the kit names.
-    Some(match first.verdict {
-        _ if kit.payload().fleet => (
-            Severity::Failed,
-            Problem::new(
-                "no gateway that this machine knows and can reach accepts the kit's certificates",
-                format!(
-                    "for each cluster's reason, run: kubectl gatepass break-glass drill --kit {kit_arg} --all-contexts"
-                ),
-            ),
-        ),
-        Verdict::Refuses(_) => (Severity::Failed, problem),
-        Verdict::Accepts | Verdict::Unknown(_) => (Severity::Unknown, problem),
-    })
 }
 
 #[cfg(test)]
@@ -241,7 +203,7 @@ pub(crate) mod tests {
             path: PathBuf::new(),
             kit: Ok(kit()),
             drills: ["alice", "bob"].map(|holder| (name(holder), NOW)).into(),
-            routes: Some(Verdict::Accepts.into()),
+            readiness: Readiness::default(),
         };
         let findings = |health: &KitHealth, days| {
             let findings = health.findings(NOW + Duration::days(days)).into_iter();
@@ -269,9 +231,9 @@ pub(crate) mod tests {
         assert_finding(&health, 0, Severity::Warning, "for 180 days: bob");
         health.drills.remove(&name("bob"));
         assert_finding(&health, 0, Severity::Warning, "in a drill yet: bob");
-        health.routes = Some(Verdict::Refuses(Problem::new("refused", "")).into());
+        health.readiness.problem = Some((Severity::Failed, Problem::new("refused", "")));
         assert_finding(&health, 0, Severity::Failed, "refused");
-        health.routes = Some(Verdict::Unknown(Problem::new("gone", "")).into());
+        health.readiness.problem = Some((Severity::Unknown, Problem::new("gone", "")));
         assert_finding(&health, 0, Severity::Unknown, "gone");
         health.kit = Err("changed".into());
         assert_eq!(

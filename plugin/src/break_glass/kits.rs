@@ -5,7 +5,10 @@ use std::{
     path::{self, Path, PathBuf},
 };
 
-use gatepass_break_glass::{kit::Kit, request::format_time};
+use gatepass_break_glass::{
+    kit::{Hash, Kit},
+    request::format_time,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -42,14 +45,14 @@ impl KitStore {
 
     /// Returns the kit in the file at `path` if one is given, or else the stored kit. Prompts the user if several are stored.
     pub fn select(&self, path: Option<&Path>, terminal: &CeremonyTerminal) -> Result<Kit, BreakGlassError> {
-        self.select_preferring(path, |_| true, terminal)
+        self.select_best(path, |_| 0, terminal)
     }
 
-    /// Like [`Self::select`], but ignores the other stored kits if any is preferred.
-    pub fn select_preferring(
+    /// Like [`Self::select`], but considers only the stored kits with the highest rank.
+    pub fn select_best<R: Ord>(
         &self,
         path: Option<&Path>,
-        is_preferred: impl Fn(&Kit) -> bool,
+        rank: impl Fn(&Kit) -> R,
         terminal: &CeremonyTerminal,
     ) -> Result<Kit, BreakGlassError> {
         if let Some(path) = path {
@@ -62,16 +65,17 @@ impl KitStore {
                 Err(error) => last_error = error,
             }
         }
-        if kits.iter().any(&is_preferred) {
-            kits.retain(is_preferred);
+        if let Some(best) = kits.iter().map(&rank).max() {
+            kits.retain(|kit| rank(kit) == best);
         }
+
         if kits.len() > 1 {
             terminal.say("Several kits are stored on this machine:");
             for (kit, number) in kits.iter().zip(1..) {
                 let payload = kit.payload();
-                let kind = if payload.fleet { " (fleet)" } else { "" };
+                let scope = kit.server().map_or("fleet", |server| &server.url);
                 let description = format!(
-                    "{}{kind}, created {} UTC, CA ID {}",
+                    "{} ({scope}), created {} UTC, CA ID {}",
                     payload.cluster,
                     format_time(payload.created),
                     kit.ca_id()
@@ -111,6 +115,15 @@ impl KitStore {
 
     pub fn usable(&self) -> Result<Vec<Kit>, BreakGlassError> {
         Ok(self.all()?.into_iter().filter_map(|(_, kit)| kit.ok()).collect())
+    }
+
+    /// The path of a stored kit, quoted for a suggested command, or a placeholder.
+    pub fn argument(&self, hash: Hash) -> String {
+        let mut stored = self.all().into_iter().flatten();
+        match stored.find(|(_, kit)| kit.as_ref().is_ok_and(|kit| kit.hash() == hash)) {
+            Some((path, _)) => escape::argument(&path.to_string_lossy(), "KIT"),
+            None => "KIT".into(),
+        }
     }
 
     pub fn save(&self, kit: &Kit) -> Result<PathBuf, BreakGlassError> {
@@ -157,7 +170,7 @@ pub fn read(path: &Path) -> Result<Kit, BreakGlassError> {
     parse(path, &read_text(path)?)
 }
 
-fn parse(path: &Path, text: &str) -> Result<Kit, BreakGlassError> {
+pub(super) fn parse(path: &Path, text: &str) -> Result<Kit, BreakGlassError> {
     Kit::parse(text).map_err(|source| BreakGlassError::Kit {
         path: path.to_owned(),
         source,

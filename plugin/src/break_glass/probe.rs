@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-use gatepass_api::gateway::MESSAGE_PREFIX;
 use gatepass_api::path;
 use gatepass_break_glass::kit::pinned_ca;
 use reqwest::header;
@@ -16,6 +15,7 @@ use url::Url;
 
 use super::session::EmergencySession;
 use crate::{
+    clients::kubeconfig::same_url,
     http::{self, HttpError, Trust},
     os::runtime::block_on,
     text::escape::Escaped,
@@ -41,6 +41,17 @@ impl Endpoint {
             ca: ca.map(Into::into),
             route: None,
         }
+    }
+
+    /// Whether the server has this URL, as its address or as the name that TLS verifies.
+    pub fn is_for(&self, url: &str) -> bool {
+        let has_address = |route: &http::Route| same_url(route.server.as_str(), url);
+        same_url(&self.url, url) || self.route.as_ref().is_some_and(has_address)
+    }
+
+    pub fn is_same_route(&self, other: &Self) -> bool {
+        let detour = |endpoint: &Self| endpoint.route.clone().map(|route| (route.server, route.proxy));
+        same_url(&self.url, &other.url) && self.ca == other.ca && detour(self) == detour(other)
     }
 
     /// How kubectl reaches the server of a kubeconfig's cluster entry.
@@ -91,7 +102,7 @@ impl ProbeError {
 pub struct ProbeResponse {
     /// Whether the response came from a gateway. It is false for an API server, and for an issuer in direct mode.
     pub is_gateway: bool,
-    /// The issuer's own URL, in a response to [`probe_issuer`].
+    /// The issuer's own URL, if the server is an issuer.
     pub issuer: Option<String>,
     /// The `Date` header. TLS authenticates the server, but nothing checks that its time is correct.
     pub unverified_time: Option<OffsetDateTime>,
@@ -127,22 +138,9 @@ impl ProbeResponse {
     }
 }
 
-/// Requests `<server>/version` without a credential, trusting only `ca` (PEM), or the system's CAs if `ca` is `None`. Any HTTP status is
-/// treated as a successful probe.
-pub async fn probe(server: &str, ca: Option<&str>) -> Result<ProbeResponse, ProbeError> {
-    probe_within(&Endpoint::new(server, ca), "/version", PROBE_TIMEOUT).await
-}
-
-/// Like [`probe`], but also asks an issuer for its own URL.
-pub async fn probe_issuer(issuer: &Endpoint, timeout: Duration) -> Result<ProbeResponse, ProbeError> {
-    probe_within(issuer, path::CLUSTER, timeout).await
-}
-
-async fn probe_within(
-    endpoint: &Endpoint,
-    path: &str,
-    timeout: Duration,
-) -> Result<ProbeResponse, ProbeError> {
+/// Requests the issuer's description of its cluster, without a credential. Any HTTP status is a
+/// successful probe, including an API server's refusal.
+pub async fn probe(endpoint: &Endpoint, timeout: Duration) -> Result<ProbeResponse, ProbeError> {
     let server = &endpoint.url;
     if !is_plain_https(server) {
         return Err(ProbeError::Url(server.clone()));
@@ -154,13 +152,13 @@ async fn probe_within(
     let (client, base) =
         client.map_err(|error| ProbeError::Ca(escaped_url(), Escaped(error.to_string()).to_string()))?;
     let probe = async {
-        let response = client.get(format!("{base}{path}")).send().await?;
+        let response = client.get(format!("{base}{}", path::CLUSTER)).send().await?;
         let date = response.headers().get(header::DATE);
         let date = date.and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
         let body = http::read(response).await.unwrap_or_default();
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         Ok::<_, HttpError>(ProbeResponse {
-            is_gateway: is_from_gateway(&body),
+            is_gateway: body["gateway"].is_object(),
             issuer: body["url"].as_str().map(Into::into),
             unverified_time: date.map(Into::into),
             client_cas: recorder
@@ -176,15 +174,6 @@ async fn probe_within(
         url: escaped_url(),
         source,
     })
-}
-
-/// Every release of the gateway refuses an anonymous request with a `Status` whose message starts with `Gatepass: `. In
-/// the description of its cluster, a gateway has the member `gateway`.
-fn is_from_gateway(body: &Value) -> bool {
-    body["gateway"].is_object()
-        || body["message"]
-            .as_str()
-            .is_some_and(|message| message.starts_with(MESSAGE_PREFIX))
 }
 
 /// Makes one last request with the certificate when the session is closed, only to produce an audit event. An API server drops events that

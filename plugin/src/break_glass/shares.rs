@@ -1,21 +1,48 @@
 //! Decrypts the share files of the holders at this terminal.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use gatepass_break_glass::{
     encryption::{self, Prompter},
-    share::{Share, ShareError},
+    kit::Kit,
+    share::{Share, ShareError, ShareFile},
 };
 
 use super::{
     error::BreakGlassError,
-    files::{read, read_text},
-    kits::ShareFiles,
+    files::{read_private_key, read_text},
+    kits::{self, ShareFiles},
     terminal::CeremonyTerminal,
 };
 
 /// The number of decryption attempts per holder. Retries are allowed so that one typo does not abort the ceremony for everyone.
 const MAX_ATTEMPTS: usize = 5;
+
+/// Returns the kit of a share file, and fails unless the encrypted part can be read too.
+pub fn read_kit(path: &Path) -> Result<Kit, BreakGlassError> {
+    parse_kit(path, &read_text(path)?)
+}
+
+/// Like [`read_kit`], but also accepts a kit's own file. Also returns whether it is a share file.
+pub fn read_kit_or_share(path: &Path) -> Result<(Kit, bool), BreakGlassError> {
+    let text = read_text(path)?;
+    let has_share_name = path.extension().is_some_and(|extension| extension == "share");
+    if has_share_name || ShareFile::resembles(&text) {
+        return Ok((parse_kit(path, &text)?, true));
+    }
+    Ok((kits::parse(path, &text)?, false))
+}
+
+fn parse_kit(path: &Path, text: &str) -> Result<Kit, BreakGlassError> {
+    let file = ShareFile::parse(text).map_err(|source| BreakGlassError::Share {
+        path: path.to_owned(),
+        source,
+    })?;
+    Ok(file.kit)
+}
 
 /// Decrypts a share file, and prompts the holder for a missing key or passphrase. Also returns `files`, with the key paths replaced if the
 /// holder entered one.
@@ -81,7 +108,7 @@ fn decrypt_with_any_key(
     let mut last_error = None;
     let mut keys = Vec::new();
     for path in &files.identities {
-        match read(path) {
+        match read_private_key(path) {
             Ok(key) => keys.push((path, key)),
             Err(error) => last_error = Some(error),
         }
@@ -111,3 +138,6 @@ pub fn share_files(share: PathBuf, identities: &[PathBuf]) -> ShareFiles {
         identities: identities.to_vec(),
     }
 }
+
+#[cfg(test)]
+mod tests;

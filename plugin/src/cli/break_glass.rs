@@ -18,7 +18,8 @@ pub enum BreakGlassCommand {
     ///
     /// Your own key share is used first, if its path is saved on this machine, followed by the shares of holders who are with you. Other
     /// holders approve on their own machines: send them the printed request through any chat, and read them the six verification words in a
-    /// call. During the emergency session, kubectl uses the certificate automatically and prints a notice each time.
+    /// call. The output ends with a kubectl command that uses the session. If no route gives access, the session stays open,
+    /// and the exit code is 1.
     ///
     /// With a fleet kit, one ceremony covers the selected contexts, or else the current context. If a selected cluster is unreachable or
     /// grants no access, the session still opens for the others, and the exit code is 1.
@@ -32,8 +33,8 @@ pub enum BreakGlassCommand {
     Close,
     /// Rehearse `open` without granting access
     ///
-    /// Proves that each participant can use their share. Fails unless a server would accept the certificate and its group is bound to a
-    /// role. With a fleet kit, checks and reports each selected cluster.
+    /// Proves that each participant can use their share. Fails unless the kit's server would accept the certificate and its group is
+    /// bound to a role. Starts no login. With a fleet kit, checks and reports each selected cluster.
     Drill(DrillArgs),
     /// Show kits, emergency sessions, and the holders who are due for a drill
     Status(StatusArgs),
@@ -62,7 +63,7 @@ impl BreakGlassCommand {
 const INIT_HELP: &str = "\
 Each holder sends you a public key, which is used to encrypt their share file:
   age1…                      the public key that age-keygen prints
-  'ssh-ed25519 AAAA…'        an SSH public key (Ed25519 or RSA), or the path of its .pub file
+  'ssh-ed25519 AAAA…'        an SSH public key (Ed25519 or RSA), or a .pub file with one key on each line
   age1yubikey1…              the key of an age plugin, which must be installed in PATH
   passphrase                 a last resort: the holder types a passphrase on this machine
 
@@ -103,7 +104,7 @@ pub struct OpenArgs {
     /// Certificate lifetime, from 10m to 1h, counted from five minutes before the request
     #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse, default_value = "1h")]
     pub duration: Duration,
-    /// The clusters of a fleet.
+    /// The contexts to use.
     #[command(flatten)]
     pub clusters: ClusterArgs,
 }
@@ -113,15 +114,15 @@ pub struct DrillArgs {
     /// Options shared with `open`.
     #[command(flatten)]
     pub ceremony: CeremonyArgs,
-    /// The clusters of a fleet.
+    /// The contexts to use.
     #[command(flatten)]
     pub clusters: ClusterArgs,
 }
 
-/// Selects the clusters for a fleet kit.
+/// Selects the contexts for a ceremony.
 #[derive(Clone, Debug, Args)]
 pub struct ClusterArgs {
-    /// With a fleet kit, the kubeconfig context to use [default: the current context]
+    /// Kubeconfig context to use [default: the contexts of the kit's cluster; with a fleet kit, the current context]
     #[arg(long, value_name = "NAME")]
     pub context: Option<String>,
     /// Several contexts.
@@ -156,17 +157,20 @@ pub struct InitArgs {
     /// Create a kit with this display name for a fleet; each gateway opts in to it, and each certificate lists the gateways that it is for
     #[arg(long, value_name = "NAME", conflicts_with_all = ["cluster", "server", "server_ca", "issuer"])]
     pub fleet: Option<String>,
-    /// Display name of the cluster [default: the name of the current context's cluster]
+    /// Kubeconfig context to read the server, its CA and the issuer from [default: the current context]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["fleet", "server"])]
+    pub context: Option<String>,
+    /// Name of the cluster that holders see [default: the name that --issuer has on this machine, or that of the context's cluster]
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// URL of the API server or of the gateway [default: from the current context]
+    /// URL of the API server or of the gateway [default: from the context]
     #[arg(long, value_name = "URL", requires = "server_ca")]
     pub server: Option<String>,
-    /// PEM file with the CA that signed the certificate of --server [default: from the current context]
+    /// PEM file with the CA that signed the certificate of --server [default: from the context]
     #[arg(long, value_name = "FILE", requires = "server")]
     pub server_ca: Option<PathBuf>,
     /// URL of the cluster's issuer; during an emergency session, contexts that use this issuer get the emergency certificate instead
-    /// [default: from the current context]
+    /// [default: from the context]
     #[arg(long, value_name = "URL")]
     pub issuer: Option<String>,
     /// Create a new CA for a cluster or fleet that already has a kit on this machine, to change holders or replace lost shares

@@ -127,23 +127,6 @@ impl Config {
         Ok(serde_json::from_value(context_entries(None).await?)?)
     }
 
-    /// Whether any context uses this plugin for the given API server or issuer. Contexts that connect through the gateway of `issuer` are
-    /// ignored.
-    pub fn uses_plugin_for(&self, server: &str, issuer: Option<&str>) -> bool {
-        let mut contexts = self
-            .contexts
-            .iter()
-            .filter_map(|entry| self.user_and_cluster(&entry.context));
-        contexts.any(|(user, cluster)| {
-            let issuers = user.issuer(cluster).zip(issuer);
-            let gets_cluster_info = user.exec.as_ref().is_some_and(|exec| exec.provide_cluster_info);
-            user.uses_plugin()
-                && !issuer.is_some_and(|issuer| cluster.is_behind(issuer))
-                && (gets_cluster_info && same_url(&cluster.server, server)
-                    || issuers.is_some_and(|(context_issuer, issuer)| same_url(context_issuer, issuer)))
-        })
-    }
-
     /// The names of the contexts that use this plugin with the given issuer and profile. `settings` supplies the defaults for
     /// contexts that omit them.
     pub(crate) fn contexts_for_issuer(
@@ -166,19 +149,6 @@ impl Config {
             .filter(is_match)
             .map(|entry| entry.name.clone())
             .collect()
-    }
-
-    /// The name of a context whose server or issuer has one of these URLs. Prefers the current context, and then one that uses this plugin.
-    pub(crate) fn context_for(&self, urls: &[&str]) -> Option<&str> {
-        let candidates = self.contexts.iter().filter_map(|NamedContext { name, context }| {
-            let (user, cluster) = self.user_and_cluster(context)?;
-            let mut own_urls = user.issuer(cluster).into_iter().chain([&*cluster.server]);
-            let preference = (self.current_context.as_ref() == Some(name), user.uses_plugin());
-            own_urls
-                .any(|own| urls.iter().any(|url| same_url(own, url)))
-                .then_some((preference, name.as_str()))
-        });
-        candidates.max().map(|(_, name)| name)
     }
 
     /// The issuer of the first context, if that context uses this plugin. Meant for a kubeconfig that has only one context.
@@ -364,50 +334,36 @@ mod tests {
     }
 
     #[test]
-    fn finds_plugin_context_by_server_or_issuer() {
-        const ISSUER: &str = "https://issuer.example.com/";
-        let exec = |args: Value, env: Value| json!({"command": "/usr/bin/kubectl-gatepass", "args": args, "env": env, "provideClusterInfo": true});
-        let default_exec = || exec(json!(["get-credential"]), Value::Null);
-        let extension = json!([{"name": EXTENSION, "extension": {"issuer": "https://issuer.example.com"}}]);
-        let other_server = "https://elsewhere.example.com";
-        assert!(config(default_exec(), Value::Null).uses_plugin_for("https://api.example.com:6443/", None));
-        assert!(!config(default_exec(), Value::Null).uses_plugin_for(other_server, Some(ISSUER)));
-        assert!(config(default_exec(), extension).uses_plugin_for(other_server, Some(ISSUER)));
-        for (args, env) in [
-            (json!(["get-credential", "--issuer", ISSUER]), json!(null)),
-            (
-                json!(["get-credential", format!("--issuer={ISSUER}")]),
-                json!(null),
-            ),
-            (
-                json!(["get-credential"]),
-                json!([{"name": "GATEPASS_ISSUER", "value": ISSUER}]),
-            ),
+    fn finds_the_issuer_of_a_plugin_context() {
+        const ISSUER: &str = "https://issuer.example.com";
+        let issuer = |exec: Value, extension: Value| {
+            let mut config = config(exec, extension);
+            config.contexts.retain(|context| context.name == "prod");
+            config.only_issuer()
+        };
+        let exec = |key: &str, value: Value| {
+            let mut exec = json!({"command": "/usr/bin/kubectl-gatepass", "args": ["get-credential"], "provideClusterInfo": true});
+            exec[key] = value;
+            exec
+        };
+
+        for exec in [
+            exec("args", json!(["get-credential", "--issuer", ISSUER])),
+            exec("args", json!(["get-credential", format!("--issuer={ISSUER}")])),
+            exec("env", json!([{"name": "GATEPASS_ISSUER", "value": ISSUER}])),
         ] {
-            let config = config(exec(args.clone(), env), Value::Null);
-            assert!(config.uses_plugin_for(other_server, Some(ISSUER)), "{args}");
-            assert!(
-                !config.uses_plugin_for(other_server, Some("https://another.example.com")),
-                "{args}"
-            );
+            assert_eq!(issuer(exec, Value::Null).as_deref(), Some(ISSUER));
         }
-        // This context's server is the issuer itself, so it connects through the gateway and is ignored.
-        let gateway_config = config(
-            default_exec(),
-            json!([{"name": EXTENSION, "extension": {"issuer": "https://api.example.com:6443"}}]),
-        );
-        assert!(!gateway_config.uses_plugin_for(other_server, Some("https://api.example.com:6443")));
-        let mut without_cluster_info = default_exec();
-        without_cluster_info["provideClusterInfo"] = json!(false);
-        assert!(
-            !config(without_cluster_info, Value::Null).uses_plugin_for("https://api.example.com:6443", None)
-        );
-        let mut login_exec = default_exec();
-        login_exec["args"] = json!(["login"]);
-        assert!(!config(login_exec, Value::Null).uses_plugin_for("https://api.example.com:6443", None));
-        let mut kubelogin_exec = default_exec();
-        kubelogin_exec["command"] = json!("kubelogin");
-        assert!(!config(kubelogin_exec, Value::Null).uses_plugin_for("https://api.example.com:6443", None));
+
+        let extension = json!([{"name": EXTENSION, "extension": {"issuer": ISSUER}}]);
+        for (exec, expected) in [
+            (exec("env", Value::Null), Some(ISSUER)),
+            (exec("provideClusterInfo", json!(false)), None),
+            (exec("args", json!(["login"])), None),
+            (exec("command", json!("kubelogin")), None),
+        ] {
+            assert_eq!(issuer(exec, extension.clone()).as_deref(), expected);
+        }
     }
 
     #[test]
@@ -484,6 +440,6 @@ mod tests {
     fn empty_kubeconfig_does_not_use_plugin() {
         let empty = json!({"kind": "Config", "clusters": null, "users": null, "contexts": null});
         let empty: Config = serde_json::from_value(empty).unwrap();
-        assert!(!empty.uses_plugin_for("https://api.example.com", None));
+        assert_eq!(empty.only_issuer(), None);
     }
 }

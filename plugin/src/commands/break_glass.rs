@@ -2,19 +2,23 @@
 //!
 //! [`init`] creates a kit and its share files. [`open`] and [`approve`] are the requester's and the approver's sides of a ceremony,
 //! the exchange in which a quorum of holders signs a request. [`close`] ends emergency sessions early. [`status`], [`report`] and
-//! [`verify`] inspect kits and logs. [`targets`] and [`fleet`] probe and report the clusters that a ceremony is for, and [`rbac`]
-//! checks their bindings.
+//! [`verify`] inspect kits and logs.
+//!
+//! [`selection`] finds a kit's contexts, [`targets`] probes their routes, and [`rbac`] checks their
+//! bindings. [`outcomes`] reports the results for a ceremony, and [`readiness`] for `status`.
 
 mod approve;
 mod close;
 mod cluster;
 mod core_dump;
-mod fleet;
 mod init;
 mod open;
+mod outcomes;
 mod rbac;
+pub mod readiness;
 mod report;
 mod runbook;
+mod selection;
 mod status;
 mod targets;
 mod verify;

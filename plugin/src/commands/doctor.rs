@@ -18,9 +18,10 @@ use time::OffsetDateTime;
 
 use crate::{
     auth::context::stored_session,
-    break_glass::{health::check_online, session::EmergencySessionStore},
+    break_glass::session::EmergencySessionStore,
     cli::{DoctorArgs, OutputFormat},
     clients::kubeconfig::{Config, same_url},
+    commands::break_glass::readiness::check_online,
     config::{
         settings::{Environment, Settings},
         trusted_issuers::{TrustedIssuer, TrustedIssuersFile},
@@ -147,7 +148,7 @@ pub async fn doctor(
         .iter()
         .filter(|trusted| !sessions_by_profile(trusted, store.as_ref(), now).is_empty());
     let logged_in_issuers: Vec<_> = logged_in_issuers.map(|trusted| trusted.url.as_str()).collect();
-    let kit_statuses = check_online(settings, paths).await;
+    let kit_statuses = check_online(settings, env, paths).await;
     let kits = (kit_statuses.iter().flatten()).filter_map(|health| health.kit.as_ref().ok());
     let break_glass_servers: Vec<_> = kits
         .filter_map(|kit| kit.server().filter(|server| server.issuer.is_none()))
@@ -174,7 +175,7 @@ pub async fn doctor(
     results.extend(kubeconfig_results);
     let emergency_sessions = EmergencySessionStore::new(paths).list(now);
     results.extend(match &kit_statuses {
-        Ok(kit_statuses) => break_glass::check(kit_statuses, &emergency_sessions, config.as_ref().ok(), now),
+        Ok(kit_statuses) => break_glass::check(kit_statuses, &emergency_sessions, now),
         Err(error) => vec![CheckResult::failed(
             "break-glass",
             error.to_string(),

@@ -181,6 +181,14 @@ impl Participant {
         run
     }
 
+    /// Runs the last line of the output of `open`, which must use the emergency session.
+    pub fn run_suggested_command(&self, output: &str) {
+        let command = output.trim().lines().last().expect("a line");
+        let run = self.machine.run(self.machine.command("sh").args(["-c", command]));
+        let user = format!("break-glass:{}", self.name);
+        assert!(run.expect_ok().stdout.contains(&user), "{output}");
+    }
+
     /// Starts an interactive shell, for typing the commands of a runbook.
     pub fn shell(&self) -> Terminal {
         let mut command = self.machine.command("sh");

@@ -182,6 +182,17 @@ impl Quorum {
     }
 }
 
+/// The error of an `open` that has started its session, when no route gives access.
+pub const OPEN_WITHOUT_ACCESS: &str = "the emergency session is open, but does not grant access now";
+
+impl CommandOutput {
+    /// Asserts the result of a complete ceremony for an unreachable cluster.
+    #[track_caller]
+    pub fn expect_open_without_access(self) -> Self {
+        self.expect_refused(&[OPEN_WITHOUT_ACCESS])
+    }
+}
+
 impl Issuer {
     /// Sets `breakGlass` in the running issuer's configuration, and waits for the reload.
     pub fn trust_kits(&self, kits: &Value) {

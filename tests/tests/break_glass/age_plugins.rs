@@ -2,7 +2,9 @@
 
 use e2e::break_glass::age_plugin::{install_fake, install_pq, stanza_body};
 use e2e::break_glass::participant::{KeyKind, Participant};
-use e2e::break_glass::quorum::{OPEN_ARGS, PASSPHRASE_PROMPTS, Quorum, YES, emergency_sessions};
+use e2e::break_glass::quorum::{
+    OPEN_ARGS, OPEN_WITHOUT_ACCESS, PASSPHRASE_PROMPTS, Quorum, YES, emergency_sessions,
+};
 use e2e::system::terminal::{Input, Terminal};
 use e2e::system::test_dirs::TestDirs;
 
@@ -62,9 +64,8 @@ fn post_quantum_share_decrypts_once_plugin_is_installed() {
     ceremony.wait_for("private key that decrypts ");
     install_pq(&quorum.participant("alice").machine);
     ceremony.type_line("key.txt");
-    ceremony
-        .answer_prompts(&[&[YES], &PASSPHRASE_PROMPTS[..]].concat())
-        .expect_ok();
+    let result = ceremony.answer_prompts(&[&[YES], &PASSPHRASE_PROMPTS[..]].concat());
+    assert!(result.output.contains(OPEN_WITHOUT_ACCESS), "{}", result.output);
     assert_eq!(emergency_sessions(quorum.participant("alice")).len(), 1);
 }
 
@@ -108,9 +109,8 @@ fn tolerates_failing_or_hostile_plugin() {
     ceremony.type_line("");
     ceremony.wait_for(&format!("{ESCAPED_TEXT}: "));
     ceremony.type_secret(PIN);
-    let result = ceremony
-        .answer_prompts(&[("bob: do you agree", Input::Line("yes"))])
-        .expect_ok();
+    let result = ceremony.answer_prompts(&[("bob: do you agree", Input::Line("yes"))]);
+    assert!(result.output.contains(OPEN_WITHOUT_ACCESS), "{}", result.output);
     for forbidden_text in [PIN, "\u{1b}[2J", "\u{202e}", "\u{9b}"] {
         assert!(
             !result.output.contains(forbidden_text),

@@ -3,7 +3,7 @@
 use std::fs;
 
 use e2e::break_glass::participant::{KeyKind, Participant};
-use e2e::break_glass::quorum::{OPEN_ARGS, Quorum};
+use e2e::break_glass::quorum::{OPEN_ARGS, Quorum, install_kit};
 use e2e::client::machine::{CommandOutput, Machine};
 use e2e::idp::Idp;
 use e2e::issuer::{Issuer, IssuerSetup};
@@ -64,7 +64,7 @@ impl Site {
     }
 }
 
-/// Ignores line breaks, because a fleet's report is wrapped.
+/// Ignores line breaks, because the report is wrapped.
 #[track_caller]
 fn assert_says(run: &CommandOutput, expected: &str) {
     let words: Vec<_> = run.stderr.split_whitespace().collect();
@@ -79,6 +79,9 @@ fn fails_unless_the_group_is_bound_to_a_role() {
     admin("delete clusterrolebinding gatepass-break-glass");
     site.assert_drills_pass("not checked, because you may not read");
 
+    // What every user may do is not emergency access.
+    admin("create clusterrole all --verb=list,create --resource=namespaces,pods/log");
+    admin("create clusterrolebinding all --clusterrole=all --group=system:authenticated");
     admin("create clusterrolebinding alice --clusterrole=cluster-admin --user=alice");
     until("the binding takes effect", || {
         let can_i = cluster.admin(&["auth", "can-i", "list", "clusterrolebindings", "--as=alice"]);
@@ -109,6 +112,41 @@ fn fails_unless_the_group_is_bound_to_a_role() {
     for quorum in &site.quorums {
         quorum.run_ceremony(&OPEN_ARGS).expect_ok();
     }
+}
+
+#[test]
+fn context_selects_the_kit_of_its_cluster() {
+    let dir = DIRS.dir("two-kits");
+    let idp = Idp::start(&dir.join("idp"));
+    let [eu, us] = ["eu", "us"].map(|name| start_gateway(&dir, name, &idp, DIRS.shared_cluster()));
+    let (alice, bob) = set_up_holders(&dir, &idp, &[(&eu, "prod"), (&us, "prod")]);
+    let quorum = Quorum::create_by_holder(alice, vec![bob], &["--context=eu"]);
+    eu.trust_kits(&json!([{"kit": quorum.file}]));
+    let alice = quorum.participant("alice");
+    alice
+        .run(&["open", "--reason=outage", "--context=us"])
+        .expect_refused(&["no usable context us"]);
+
+    install_kit(alice, &Quorum::new(&dir.join("other")).file);
+    assert_row(
+        &quorum.run_ceremony(&["drill", "--context=eu"]).expect_ok(),
+        "eu",
+        "ready",
+    );
+}
+
+#[test]
+fn starts_no_login() {
+    let site = Site::start("logged-out", DIRS.shared_cluster());
+    for quorum in &site.quorums {
+        let machine = &quorum.participant("alice").machine;
+        machine.gatepass(&["logout"]).expect_ok();
+        machine.configure(|config| config["browserWithoutTerminal"] = true.into());
+    }
+
+    let issued_before = site.gateway.issued_count();
+    site.assert_drills_pass("not checked, because you are not logged in");
+    assert_eq!(site.gateway.issued_count(), issued_before);
 }
 
 #[test]

@@ -383,17 +383,22 @@ fn chart_configures_kit_with_its_binding() {
     let objects = render(&[fleet_kit_flag, opt_in]).expect("valid values");
     assert!(objects.contains("- fleet: true\n"), "{objects}");
 
-    // The manual's command for joining a fleet keeps the cluster's own kit.
+    // The manual's values for joining a fleet keep the cluster's own kit.
     let page = fs::read_to_string(root().join("docs/break-glass.md")).expect("the page exists");
-    let flags = page
-        .lines()
-        .find(|line| line.contains("fleet=true"))
-        .expect("a command");
-    let flags = flags
-        .replace("acme-5e6f7a8b", "fleet")
-        .replace("-1a2b3c4d", "")
-        .replace('\'', "");
-    let objects = render(&flags.split_whitespace().collect::<Vec<_>>()).expect("valid values");
+    let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("yaml\n"));
+    let mut values = blocks
+        .find(|block| block.contains("fleet: true"))
+        .expect("values")
+        .to_owned();
+    for (placeholder, file) in [
+        ("FLEET-KIT-FILE-CONTENTS", "fleet.kit"),
+        ("KIT-FILE-CONTENTS", "prod.kit"),
+    ] {
+        let kit = fs::read_to_string(dir.join(file)).expect("the file exists");
+        values = values.replace(placeholder, &kit.trim().replace('\n', "\n    "));
+    }
+    fs::write(dir.join("values.yaml"), values).expect("the directory is writable");
+    let objects = render(&["--values=values.yaml"]).expect("valid values");
     assert_eq!(objects.matches("BEGIN GATEPASS KIT").count(), 2, "{objects}");
 
     for (values, expected) in [

@@ -135,7 +135,7 @@ fn ca_key_never_appears_in_files_or_memory() {
         "Bob's process must not contain another holder's share"
     );
     requester.send(&quorum.approve_request("carol", &request).1);
-    requester.finish().expect_ok();
+    requester.finish().expect_open_without_access();
     quorum.participant("alice").run(&["close"]).expect_ok();
 
     // Local ceremony: one process has a quorum of shares, but still not the key.
@@ -148,7 +148,7 @@ fn ca_key_never_appears_in_files_or_memory() {
     requester.wait_for("bob: do you agree");
     assert_key_absent("local open", requester.pid(), &key, &[alice_share, bob_share]);
     requester.send("yes");
-    requester.finish().expect_ok();
+    requester.finish().expect_open_without_access();
 
     // Search every file that any participant's process wrote.
     let written_files = list_files(&dir);

@@ -76,7 +76,8 @@ fn drill_verifies_shares_without_granting_access() {
     };
     assert!(faults(alice).contains("a drill yet: carol"), "{}", faults(alice));
     let mut open = alice.start_in_terminal(&OPEN_ARGS);
-    open.wait_for("The certificate would not grant access: the API server does not accept the kit's certificates. Ask the quorum anyway? [yes/no]");
+    open.wait_for("FAILS: the API server does not accept the kit's certificates");
+    open.wait_for("Ask the quorum anyway? [yes/no]");
     open.type_line("no");
     assert!(!open.finish().status.success());
     alice.run(&["status"]).expect_refused(&["1 of the checks failed"]);
@@ -86,7 +87,7 @@ fn drill_verifies_shares_without_granting_access() {
     cluster.bind_break_glass();
     let output = run_drill("carol", true);
     assert!(
-        output.contains("Permissions: cluster-admin, in the whole cluster"),
+        output.contains("permissions: cluster-admin, in the whole cluster"),
         "{output}"
     );
     alice.configure_cluster(cluster, "https://localhost:1");

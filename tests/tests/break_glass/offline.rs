@@ -26,7 +26,6 @@ static DIRS: TestDirs = TestDirs::new("offline");
 /// The URL of an issuer that is down.
 const UNREACHABLE_ISSUER: &str = "https://localhost:1";
 const HOUR: i64 = 3600;
-const NO_CONTEXT_WARNING: &str = "no kubeconfig context runs kubectl-gatepass for https://";
 
 /// Asserts that kubectl authenticates as the user who opened the emergency session, and that every command prints the session's notice.
 fn assert_access(participant: &Participant) {
@@ -123,7 +122,7 @@ fn local_quorum_grants_access_until_expiry_or_close() {
         open_result.output
     );
     assert!(
-        !open_result.output.contains(NO_CONTEXT_WARNING),
+        open_result.output.contains("kubectl --context=here auth whoami"),
         "{}",
         open_result.output
     );
@@ -141,7 +140,7 @@ fn local_quorum_grants_access_until_expiry_or_close() {
         .run(&["close"])
         .expect_refused(&["no emergency session is open"]);
 
-    // If the kubeconfig does not use the plugin, the suggested commands give access.
+    // If the kubeconfig does not use the plugin, the suggested command gives access.
     let original_kubeconfig = alice.machine.read_kubeconfig();
     let mut kubelogin_kubeconfig = original_kubeconfig.clone();
     kubelogin_kubeconfig["users"][0]["user"]["exec"]["command"] = json!("kubelogin");
@@ -150,20 +149,7 @@ fn local_quorum_grants_access_until_expiry_or_close() {
         .start_in_terminal(&open_args)
         .answer_prompts(&answers)
         .expect_ok();
-    let (_, next_step) = open_result
-        .output
-        .split_once(NO_CONTEXT_WARNING)
-        .expect("the warning is printed");
-    let (_, next_step) = next_step.split_once("next: ").expect("a next step is printed");
-    let commands: Vec<_> = next_step.split('`').skip(1).step_by(2).collect();
-    let [write_command, kubectl_command] = commands[..] else {
-        panic!("expected two commands in backticks: {next_step}");
-    };
-    let mut shell = alice.machine.command("sh");
-    let run = alice
-        .machine
-        .run(shell.args(["-ec", &format!("{write_command}\n{kubectl_command}")]));
-    assert!(run.expect_ok().stderr.contains("BREAK-GLASS: "));
+    alice.run_suggested_command(&open_result.output);
     alice.machine.write_kubeconfig(&original_kubeconfig);
 
     // A second emergency session replaces the first, and the output shows the first session's credential ID.

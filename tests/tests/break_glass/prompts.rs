@@ -87,7 +87,7 @@ fn ceremony_recovers_from_invalid_input() {
     assert_eq!(emergency_sessions(alice), [Value::Null; 0]);
     let (_, response) = quorum.approve_request("bob", &current_request);
     requester.send(&response);
-    requester.finish().expect_ok();
+    requester.finish().expect_open_without_access();
     assert_eq!(emergency_sessions(alice).len(), 1);
 }
 
@@ -233,7 +233,7 @@ fn approver_with_clock_skew_must_confirm_time() {
             }
             requester.send(&bob.next_message());
         }
-        requester.finish().expect_ok();
+        requester.finish().expect_open_without_access();
     }
 }
 
@@ -248,7 +248,7 @@ fn unusable_log_does_not_block_ceremony() {
     let (approver, response) = quorum.approve_request("bob", &requester.next_message());
     requester.send(&response);
     approver.finish().expect_ok();
-    requester.finish().expect_ok();
+    requester.finish().expect_open_without_access();
     let report = bob
         .run(&["report"])
         .expect_refused(&["need investigation"])
@@ -277,7 +277,7 @@ fn broken_config_or_store_does_not_lose_signature() {
     requester.wait_for("Try again? (If you answer no, the signed certificate is lost.) [yes/no]");
     fs::remove_file(&secrets_dir).expect("Alice's directory is writable");
     requester.send("yes");
-    requester.finish().expect_ok();
+    requester.finish().expect_open_without_access();
     assert_eq!(emergency_sessions(alice).len(), 1);
 }
 
@@ -341,7 +341,7 @@ fn aborted_init_leaves_no_files() {
     // Replacing the CA requires `--rotate`, and the output mentions the old kit.
     creator
         .run(&init_args)
-        .expect_refused(&["already has a kit for prod", "--rotate"]);
+        .expect_refused(&["already has a kit for prod", "--rotate", "break-glass/prod-"]);
     init_args.push("--rotate");
     let rotate_output = creator
         .start_in_terminal(&init_args)

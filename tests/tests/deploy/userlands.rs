@@ -171,5 +171,5 @@ fn check_break_glass_approval(world: &World, userland: &Userland) {
     let output = approver.finish().expect_ok().output;
     let response_start = output.find("-----BEGIN GATEPASS ANSWER").expect("a response");
     requester.send(&output[response_start..]);
-    requester.finish().expect_ok();
+    requester.finish().expect_open_without_access();
 }

@@ -65,10 +65,15 @@ fn reads_pipes_but_not_oversized_files() {
     let oversized = dir.path().join("long");
     File::create(&oversized)
         .unwrap()
-        .set_len(MAX_FILE_SIZE + 1)
+        .set_len(MAX_FILE_MIB * 1024 * 1024 + 1)
         .unwrap();
-    for result in [read_text(&oversized), read_regular_text(&oversized)] {
-        assert!(result.unwrap_err().to_string().contains("too large"));
+    for error in [
+        read_text(&oversized).err(),
+        read_regular_text(&oversized).err(),
+        read_log(&oversized).err(),
+        read_private_key(&oversized).err(),
+    ] {
+        assert!(error.unwrap().to_string().contains("limit of 16 MiB"));
     }
 }
 

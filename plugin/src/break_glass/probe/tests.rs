@@ -78,7 +78,7 @@ fn start_api_server(server_ca: &Ca, client_cas: Option<&[&Ca]>, response: &'stat
             return;
         };
         let request = String::from_utf8_lossy(&request[..length]).into_owned();
-        assert!(request.starts_with("GET /version HTTP/1.1\r\n"), "{request}");
+        assert!(request.starts_with("GET /v1/cluster HTTP/1.1\r\n"), "{request}");
         assert!(!request.to_lowercase().contains("authorization"), "{request}");
         stream.write_all(response.as_bytes()).unwrap();
         stream.conn.send_close_notify();
@@ -92,7 +92,7 @@ const UNAUTHORIZED: &str =
     "HTTP/1.1 401 Unauthorized\r\nDate: Sun, 22 Nov 2026 02:03:04 GMT\r\nContent-Length: 0\r\n\r\n";
 
 fn probe_blocking(url: &str, ca: &Ca) -> Result<ProbeResponse, ProbeError> {
-    block_on(probe(url, Some(&ca.pem))).unwrap()
+    block_on(probe(&Endpoint::new(url, Some(&ca.pem)), PROBE_TIMEOUT)).unwrap()
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn times_out_on_silent_server() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());
     let endpoint = Endpoint::new(&url, Some(&ca.pem));
-    let probe_future = probe_within(&endpoint, "/version", Duration::from_millis(200));
+    let probe_future = probe(&endpoint, Duration::from_millis(200));
     let error = block_on(probe_future).unwrap().unwrap_err();
     assert!(matches!(error, ProbeError::Timeout { .. }), "{error}");
 }
@@ -176,7 +176,11 @@ fn rejects_invalid_url_or_ca() {
         assert!(matches!(error, ProbeError::Url(_)), "{url:?}");
         assert!(crate::text::escape::is_plain(&error.to_string()), "{error}");
     }
-    let result = block_on(probe("https://127.0.0.1:1", Some("no PEM"))).unwrap();
+    let result = block_on(probe(
+        &Endpoint::new("https://127.0.0.1:1", Some("no PEM")),
+        PROBE_TIMEOUT,
+    ))
+    .unwrap();
     assert!(matches!(result, Err(ProbeError::Ca(..))));
 }
 

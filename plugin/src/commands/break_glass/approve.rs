@@ -18,7 +18,7 @@ use super::{
 use crate::{
     break_glass::{
         error::BreakGlassError,
-        kits::{self, KitStore, ShareFiles},
+        kits::{KitStore, ShareFiles},
         shares,
     },
     cli::break_glass::ApproveArgs,
@@ -90,7 +90,7 @@ fn available_shares(
 ) -> Result<Vec<(Kit, ShareFiles)>, BreakGlassError> {
     if let Some(path) = &args.share {
         let share_files = shares::share_files(path.clone(), &args.identities);
-        return Ok(vec![(kits::read(path)?, share_files)]);
+        return Ok(vec![(shares::read_kit(path)?, share_files)]);
     }
     let kits = KitStore::new(ctx.paths);
     let stored_kits = kits.usable()?.into_iter();

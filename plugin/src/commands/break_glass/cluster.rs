@@ -1,11 +1,11 @@
-//! Reads the cluster of kubectl's current context.
+//! Reads the cluster of a kubeconfig context.
 
 use data_encoding::BASE64;
 use gatepass_break_glass::kit::{SYSTEM_CAS, Server};
 
 use crate::{
     break_glass::{error::BreakGlassError, files::read_text},
-    clients::kubeconfig::{Config, NamedCluster},
+    clients::kubeconfig::{Config, NamedCluster, context_entries},
     config::settings::certificates_without,
     os::runtime::block_on,
 };
@@ -16,12 +16,15 @@ pub struct ClusterEntry {
 }
 
 impl ClusterEntry {
-    /// Runs kubectl to read the current context's entry. `proxy_ca` is removed from a gateway's CA bundle, because a kit is shared and must
+    /// Runs kubectl to read a context's entry. `proxy_ca` is removed from a gateway's CA bundle, because a kit is shared and must
     /// not make other users trust the TLS-inspecting proxy that this machine uses.
-    pub fn current(proxy_ca: Option<&str>) -> Result<Self, BreakGlassError> {
-        let config = block_on(Config::current());
+    pub fn read(context: Option<&str>, proxy_ca: Option<&str>) -> Result<Self, BreakGlassError> {
+        let config = block_on(context_entries(context));
         let config = config.map_err(|error| BreakGlassError::Context(error.to_string()))?;
         let config = config.map_err(|error| BreakGlassError::Context(error.to_string()))?;
+        let config =
+            serde_json::from_value(config).map_err(|error| BreakGlassError::Context(error.to_string()))?;
+
         Self::from_config(config, proxy_ca)
     }
 

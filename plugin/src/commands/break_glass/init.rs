@@ -1,10 +1,6 @@
-//! `init`: creates a kit and its share files from the command line and kubectl's current context.
+//! `init`: creates a kit and its share files from the command line and a kubeconfig context.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{fs, path::PathBuf, sync::Arc};
 
 use gatepass_break_glass::{
     encryption::{Prompter, Recipients},
@@ -12,6 +8,7 @@ use gatepass_break_glass::{
     kit::{Holder, Kit, Server},
     log::Event,
     name::Name,
+    request::format_time,
 };
 use rand_core::OsRng;
 
@@ -20,10 +17,12 @@ use crate::{
     break_glass::{
         error::BreakGlassError,
         files::{check_writable, read_text, write_new},
+        hints::{ADD_KIT, BIND_GROUP, OPT_IN, trust_kit_ca},
         kits::{KitStore, file_name},
     },
     cli::break_glass::InitArgs,
-    clients::kubeconfig::same_url,
+    clients::kubeconfig::{same_url, server_url},
+    config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile},
     text::escape::{self, Escaped, argument},
 };
 
@@ -37,19 +36,8 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
         .as_mut()
         .and_then(|Server { url, issuer, .. }| issuer.take_if(|issuer| same_url(issuer, url)));
     spec.check()?;
-    let stored_kits = kits
-        .all()?
-        .into_iter()
-        .filter_map(|(path, kit)| Some((path, kit.ok()?)));
-    let previous_kits: Vec<_> = stored_kits
-        .filter(|(_, kit)| kit.payload().cluster == spec.cluster)
-        .collect();
-    if !previous_kits.is_empty() && !args.rotate {
-        return Err(BreakGlassError::Usage(format!(
-            "this machine already has a kit for {}; to change holders or replace lost shares, create a new CA with --rotate",
-            Escaped(&spec.cluster)
-        )));
-    }
+    let previous_kits = previous_kits(&kits, &spec, args.rotate)?;
+
     terminal.say(
         "An attacker could have sent you a key in a holder's name. Call each holder and compare the keys. To get the fingerprint of an \
          SSH key, run `ssh-keygen -lf FILE.pub`. For any other key longer than 100 characters, run `printf %s KEY | sha256sum`.",
@@ -60,6 +48,7 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
             return Err(BreakGlassError::Declined);
         }
     }
+
     let (kit, shares) = generate(spec, &mut OsRng)?;
     // Encrypt all shares before writing any file, so that an interrupted `init` leaves nothing behind.
     let prompter = Arc::clone(terminal) as Arc<dyn Prompter>;
@@ -72,23 +61,56 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
             .map_err(|source| BreakGlassError::Encrypt { name, source })?;
         files.push((path, text));
     }
+
     write_all(&files)?;
-    let path = kits.save(&kit)?;
+    kits.save(&kit)?;
     ctx.log_event(Event::Made {
         kit: kit.hash(),
         cluster: kit.payload().cluster.clone(),
     });
-    terminal.say(&next_steps(&kit, gateway_url.is_some(), &path, &files));
+
+    let is_trusted_issuer = |server: &Server| trusted_issuer(&server.url, ctx).is_some();
+    let is_for_gateway = gateway_url.is_some() || kit.server().is_some_and(is_trusted_issuer);
+    terminal.say(&next_steps(&kit, is_for_gateway, &files));
     for (path, previous_kit) in previous_kits {
         terminal.say(&format!(
-            "\nThe previous kit still grants access while it is listed in the issuer's `breakGlass` setting, or while its CA (ID {}) is in \
-             the API server's client CA bundle. After a successful drill with the new kit, remove the previous kit from both places, have \
-             the holders delete its share files, and delete {}.",
+            "\nThe previous kit still grants access wherever a gateway lists it or an API server trusts its CA (ID {}). If the new kit \
+             replaces it, run a drill, remove the previous kit as docs/break-glass.md#replace-a-kit describes, and delete {}.",
             previous_kit.ca_id(),
             escape::path(&path)
         ));
     }
     Ok(())
+}
+
+/// The stored kits that the new one may replace. Without `--rotate`, it is an error if one has the
+/// same name, server and CA. The name alone is not enough: kubeadm calls each cluster `kubernetes`.
+fn previous_kits(
+    kits: &KitStore,
+    spec: &KitSpec,
+    rotate: bool,
+) -> Result<Vec<(PathBuf, Kit)>, BreakGlassError> {
+    let mut previous = Vec::new();
+    for (path, kit) in kits.all()? {
+        let Ok(kit) = kit else { continue };
+        let has_name = kit.payload().cluster == spec.cluster;
+        if has_name && kit.server() == spec.server.as_ref() && !rotate {
+            return Err(BreakGlassError::Usage(format!(
+                "no kit was created, because this machine already has a kit for {}, created {} UTC. To replace it, repeat the \
+                 command with --rotate; if it is left from an earlier installation, delete {}",
+                Escaped(&spec.cluster),
+                format_time(kit.payload().created),
+                escape::path(&path)
+            )));
+        }
+
+        let servers = kit.server().zip(spec.server.as_ref());
+        let has_url = servers.is_some_and(|(old, new)| same_url(&old.url, &new.url));
+        if has_url || has_name && rotate {
+            previous.push((path, kit));
+        }
+    }
+    Ok(previous)
 }
 
 /// Writes all files. If one fails, removes those already written.
@@ -104,50 +126,71 @@ fn write_all(files: &[(PathBuf, String)]) -> Result<(), BreakGlassError> {
     Ok(())
 }
 
-fn next_steps(
-    kit: &Kit,
-    is_for_gateway: bool,
-    stored_kit_path: &Path,
-    files: &[(PathBuf, String)],
-) -> String {
-    let share_paths = files[1..]
+/// Each command names the kit, because another one may be stored on this machine.
+fn next_steps(kit: &Kit, is_for_gateway: bool, files: &[(PathBuf, String)]) -> String {
+    let kit_arg = argument(&files[0].0.to_string_lossy(), "KIT");
+    let share_paths: Vec<_> = files[1..]
         .iter()
-        .map(|(path, _)| format!("  {}", escape::path(path)));
-    let share_paths: Vec<_> = share_paths.collect();
-    let set_kit = format!(
-        "or add this to `helm upgrade`. Helm replaces the whole list, so pass each kit that must keep working too, with its own \
-         index:\n     --set-file 'breakGlass[0].kit'={}",
-        argument(&files[0].0.to_string_lossy(), "KIT")
-    );
-    let trust_step = if kit.payload().fleet {
-        format!(
-            "opt in at each gateway: add the kit with `fleet: true` to `breakGlass` in issuer.yaml,\n     {set_kit} --set \
-             'breakGlass[0].fleet=true'"
-        )
+        .map(|(path, _)| format!("       {}", escape::path(path)))
+        .collect();
+    let mut steps = vec![format!(
+        "give each holder only their own share file, then delete it from this machine:\n{}\n     Holders must be able to reach \
+         their share file and its key while your identity provider is down.",
+        share_paths.join("\n")
+    )];
+
+    let is_fleet = kit.payload().fleet;
+    if is_fleet {
+        steps.push(format!("at each gateway, {OPT_IN}"));
     } else if is_for_gateway {
-        format!("configure the gateway with the kit: add it to `breakGlass` in issuer.yaml,\n     {set_kit}")
+        steps.push(ADD_KIT.into());
     } else {
-        "bind the group gatepass:break-glass to a ClusterRole (see deploy/break-glass in the Gatepass repository), and append the output \
-         of this command to the API server's --client-ca-file:\n     kubectl gatepass break-glass verify --ca"
-            .into()
-    };
-    let selection = if kit.payload().fleet {
-        " --all-contexts"
-    } else {
-        ""
-    };
+        steps.extend([
+            format!("unless the kit's server is a gateway, {}", trust_kit_ca(&kit_arg)),
+            format!("if the cluster has a gateway, {ADD_KIT}"),
+            BIND_GROUP.into(),
+            format!(
+                "write a kubeconfig that connects to the kit's server: kubectl gatepass break-glass verify {kit_arg} --kubeconfig \
+                 >break-glass.kubeconfig"
+            ),
+        ]);
+    }
+
+    let selection = if is_fleet { " --all-contexts" } else { "" };
+    steps.extend([
+        format!("run drills until every holder has taken part in one: kubectl gatepass break-glass drill --kit {kit_arg}{selection}"),
+        format!("print the emergency runbook: kubectl gatepass break-glass verify {kit_arg} --print"),
+        format!(
+            "send the kit, which is not secret, to everyone who may need emergency access. They store it with: kubectl gatepass \
+             break-glass verify {} --keep",
+            file_name(kit, "kit")
+        ),
+    ]);
+
+    let steps: Vec<_> = steps
+        .iter()
+        .zip(1..)
+        .map(|(step, number)| format!("  {number}. {step}"))
+        .collect();
     format!(
-        "\nCreated the kit for {}. These verification words identify it:\n\n    {}\n\nNext steps:\n  1. give each holder only their \
-         own share file, then delete it from this machine:\n{}\n     Holders must be able to reach their share file and its key while \
-         your identity provider is down.\n  2. {trust_step}\n  3. run drills until every holder has taken part in one: kubectl gatepass \
-         break-glass drill{selection}\n  4. print the emergency runbook: kubectl gatepass break-glass \
-         verify --print\nThe kit is not secret. Anyone who may need emergency access should store a copy: \
-         kubectl gatepass break-glass verify {} --keep",
+        "\nCreated the kit for {} in {kit_arg}. These verification words identify it:\n\n    {}\n\nNext steps:\n{}",
         Escaped(&kit.payload().cluster),
         kit.words(),
-        share_paths.join("\n"),
-        argument(&stored_kit_path.to_string_lossy(), "KIT"),
+        steps.join("\n")
     )
+}
+
+fn trusted_issuer(url: &str, ctx: &BreakGlassContext<'_>) -> Option<TrustedIssuer> {
+    let trusted = TrustedIssuersFile::new(ctx.paths.state_dir()).all().ok()?;
+    trusted.into_iter().find(|issuer| same_url(&issuer.url, url))
+}
+
+/// The name by which users know an issuer's cluster. An administrator's context has another one.
+fn name_for_users(issuer: &str, ctx: &BreakGlassContext<'_>) -> Option<String> {
+    match trusted_issuer(issuer, ctx) {
+        Some(trusted) => Some(trusted.cluster_name),
+        None => Some(server_url(issuer)?.host_str()?.to_owned()),
+    }
 }
 
 fn kit_spec(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, BreakGlassError> {
@@ -156,15 +199,20 @@ fn kit_spec(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, Bre
         None => {
             let ClusterEntry { name, mut server } = cluster_entry(args, ctx)?;
             server.issuer = args.issuer.clone().or(server.issuer);
-            (args.cluster.clone().unwrap_or(name), Some(server))
+            let issuer_name = args
+                .issuer
+                .as_ref()
+                .and_then(|issuer| name_for_users(issuer, ctx));
+            (args.cluster.clone().or(issuer_name).unwrap_or(name), Some(server))
         }
     };
+
     let mut holders: Vec<(Name, Vec<String>)> = Vec::new();
     for text in &args.holders {
-        let (name, key) = parse_holder(text)?;
+        let (name, keys) = parse_holder(text)?;
         match holders.iter_mut().find(|(other, _)| *other == name) {
-            Some((_, keys)) => keys.push(key),
-            None => holders.push((name, vec![key])),
+            Some((_, earlier_keys)) => earlier_keys.extend(keys),
+            None => holders.push((name, keys)),
         }
     }
     let holders = holders
@@ -185,7 +233,7 @@ fn kit_spec(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, Bre
 /// With `--server`, the cluster comes from the command line instead of kubectl's context.
 fn cluster_entry(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<ClusterEntry, BreakGlassError> {
     let (Some(url), Some(ca_file)) = (&args.server, &args.server_ca) else {
-        return ClusterEntry::current(ctx.settings.proxy_ca.as_deref());
+        return ClusterEntry::read(args.context.as_deref(), ctx.settings.proxy_ca.as_deref());
     };
     let server = Server {
         url: url.clone(),
@@ -197,8 +245,8 @@ fn cluster_entry(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<Cluster
     Ok(ClusterEntry { name, server })
 }
 
-/// Parses `NAME=KEY`. A key that ends in `.pub` is the path of a file that contains the key.
-fn parse_holder(text: &str) -> Result<(Name, String), BreakGlassError> {
+/// Parses `NAME=KEY`. A key that ends in `.pub` is the path of a file with a key on each line.
+fn parse_holder(text: &str) -> Result<(Name, Vec<String>), BreakGlassError> {
     let Some((name, key)) = text.split_once('=') else {
         return Err(BreakGlassError::Usage(format!(
             "invalid holder {}: expected NAME=KEY",
@@ -206,10 +254,24 @@ fn parse_holder(text: &str) -> Result<(Name, String), BreakGlassError> {
         )));
     };
     let name = Name::try_from(name.to_owned())?;
-    match key.ends_with(".pub") {
-        true => Ok((name, read_text(key.as_ref())?.trim().to_owned())),
-        false => Ok((name, key.to_owned())),
+
+    let text = if key.ends_with(".pub") {
+        read_text(key.as_ref())?
+    } else {
+        key.to_owned()
+    };
+    let lines = text.split(['\n', '\r']).map(str::trim);
+    let keys: Vec<_> = lines
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .map(str::to_owned)
+        .collect();
+    if keys.is_empty() {
+        return Err(BreakGlassError::Usage(format!(
+            "--holder {name}={} contains no public key",
+            Escaped(key)
+        )));
     }
+    Ok((name, keys))
 }
 
 #[cfg(test)]

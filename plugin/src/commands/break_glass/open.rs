@@ -19,8 +19,9 @@ use rand_core::OsRng;
 use time::Duration;
 
 use super::{
-    BreakGlassContext,
-    targets::{Targets, select_kit},
+    BreakGlassContext, outcomes,
+    selection::{self, Selection},
+    targets::Targets,
 };
 use crate::{
     break_glass::{
@@ -36,7 +37,7 @@ use crate::{
     cli::break_glass::{CeremonyArgs, DrillArgs, OpenArgs},
     error::{Error, with_hint},
     keys::CredentialKey,
-    os::paths::create_private_dir,
+    os::{paths::create_private_dir, runtime::block_on},
     store::Store,
     text::escape::{self, Escaped},
 };
@@ -47,28 +48,34 @@ const FLEET_PROBE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(
 /// Requests a certificate from a quorum and opens an emergency session with it.
 pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl Write) -> Result<(), Error> {
     let terminal = &ctx.terminal;
-    let kit = select_kit(&args.ceremony, &args.clusters, ctx)?;
+    let (kit, selection) = selection::select(&args.ceremony, &args.clusters, ctx)?;
+    let kit_arg = kit_argument(&kit, &args.ceremony, ctx);
     let requester = ctx.participant_name(args.ceremony.by.as_deref())?;
     let reason = parse_reason(&args.reason)?;
     let seconds = u32::try_from(args.duration.whole_seconds()).unwrap_or_default();
     if !LIFETIMES.contains(&args.duration) {
         return Err(BreakGlassError::Usage("--for must be between 10m and 1h".into()).into());
     }
-    let mut targets = Targets::probe(&kit, &args.ceremony, &args.clusters, FLEET_PROBE_TIMEOUT, ctx)?;
-    let offset = clock_offset(&targets.reconcile_clocks(&kit, ctx.clock.now()), ctx);
-    if let Some(blocker) = targets.begin_open(ctx)
-        && !terminal.prompt_yes_no(&format!(
-            "The certificate would not grant access: {blocker}. Ask the quorum anyway?"
-        ))?
-    {
+
+    let timeout = if kit.payload().fleet {
+        FLEET_PROBE_TIMEOUT
+    } else {
+        PROBE_TIMEOUT
+    };
+    let (targets, offset) = probe(&kit, &kit_arg, &selection, timeout, ctx)?;
+    let issuers = targets.issuers()?;
+    outcomes::print_probes(&targets, ctx);
+    let question = "The certificate would not grant access now: no route is ready. Ask the quorum anyway?";
+    if targets.is_blocked() && !terminal.prompt_yes_no(question)? {
         return Err(BreakGlassError::Declined.into());
     }
+
     let sessions = EmergencySessionStore::new(ctx.paths);
     let previous_sessions = sessions.list(ctx.clock.now()).open;
     // A session that also covers other clusters of the fleet stays open.
     let previous_sessions: Vec<_> = previous_sessions
         .into_iter()
-        .filter(|session| session.is_signed_by(&kit) && targets.issuers().covers(&session.issuers))
+        .filter(|session| session.is_signed_by(&kit) && issuers.covers(&session.issuers))
         .collect();
     for session in &previous_sessions {
         let question = format!(
@@ -80,6 +87,7 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
             return Err(BreakGlassError::Declined.into());
         }
     }
+
     let key = CredentialKey::generate()?;
     let kind = RequestKind::Certificate {
         reason,
@@ -89,10 +97,11 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
     let proposal = Proposal {
         requester: &requester,
         kind,
-        issuers: targets.issuers(),
+        issuers,
         offset,
     };
     let grant = run_ceremony(&kit, &proposal, &args.ceremony, ctx, out)?;
+
     let certificate = grant.certificate.as_ref().expect("a certificate was requested");
     let mut session = EmergencySession::new(
         &kit,
@@ -103,6 +112,7 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
     )?;
     session.issuers = proposal.issuers;
     session.contexts = targets.contexts();
+
     // Do not discard the signed certificate just because the keyring is locked or the disk is full.
     let mut store = ctx.settings.store(ctx.paths);
     while let Err(error) = sessions.open(&session, &key.pem(), store.as_ref()) {
@@ -118,9 +128,10 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
             return Err(error);
         };
     }
+
     terminal.say(&format!(
-        "\nEmergency session started: you are {USER_PREFIX}{requester} until {} UTC. kubectl uses the session automatically and prints a \
-         notice each time.\n  credential ID   {}\n  when done       kubectl gatepass break-glass close{}",
+        "\nEmergency session started: you are {USER_PREFIX}{requester} until {} UTC.\n  credential ID   {}\n  \
+         when done       kubectl gatepass break-glass close{}",
         format_time(session.not_after),
         certificate.credential_id,
         if session.is_for_fleet() {
@@ -129,6 +140,7 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
             String::new()
         }
     ));
+
     // The new session's key may have gone to a file, but the keys of earlier sessions are in the configured store.
     let store = ctx.settings.store(ctx.paths);
     for session in previous_sessions {
@@ -142,12 +154,13 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
             session.revoke_command()
         ));
     }
+
     let evidence = Evidence {
         event: Event::from(&grant),
         certificate: &certificate.pem,
         key: &key.pem(),
     };
-    targets.finish_open(&kit, &evidence, &args.ceremony, ctx)
+    outcomes::finish_open(&targets, &evidence, ctx)
 }
 
 /// Rehearses a ceremony and checks that emergency access would work.
@@ -156,24 +169,55 @@ pub(super) fn drill(
     ctx: &BreakGlassContext<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
-    let kit = select_kit(&args.ceremony, &args.clusters, ctx)?;
+    let (kit, selection) = selection::select(&args.ceremony, &args.clusters, ctx)?;
+    let kit_arg = kit_argument(&kit, &args.ceremony, ctx);
     let requester = ctx.participant_name(args.ceremony.by.as_deref())?;
+
     // `open` stores the session in this directory.
     create_private_dir(&ctx.paths.break_glass_dir())?;
     check_writable(&ctx.paths.break_glass_dir())?;
-    let mut targets = Targets::probe(&kit, &args.ceremony, &args.clusters, PROBE_TIMEOUT, ctx)?;
+
+    let (targets, offset) = probe(&kit, &kit_arg, &selection, PROBE_TIMEOUT, ctx)?;
     let proposal = Proposal {
         requester: &requester,
         kind: RequestKind::Drill {},
-        issuers: targets.issuers(),
-        offset: clock_offset(&targets.reconcile_clocks(&kit, ctx.clock.now()), ctx),
+        issuers: targets.issuers()?,
+        offset,
     };
     let grant = run_ceremony(&kit, &proposal, &args.ceremony, ctx, out)?;
     ctx.terminal.say(&format!(
         "\nDRILL: signing succeeded, and no access was granted. {} have proven that they can use their shares.",
         Name::join(&grant.holders)
     ));
-    targets.finish_drill(&kit, &args.ceremony, ctx)
+
+    outcomes::finish_drill(&targets, ctx)
+}
+
+/// The kit's path, quoted for the commands in remedies.
+fn kit_argument(kit: &Kit, args: &CeremonyArgs, ctx: &BreakGlassContext<'_>) -> String {
+    match &args.kit {
+        Some(path) => escape::argument(&path.to_string_lossy(), "KIT"),
+        None => KitStore::new(ctx.paths).argument(kit.hash()),
+    }
+}
+
+/// Probes the kit's routes, and returns them with the result of [`clock_offset`].
+fn probe<'a>(
+    kit: &'a Kit,
+    kit_arg: &'a str,
+    selection: &'a Selection,
+    timeout: std::time::Duration,
+    ctx: &BreakGlassContext<'_>,
+) -> Result<(Targets<'a>, Duration), Error> {
+    let mut targets = block_on(Targets::probe(kit, kit_arg, selection, timeout))?;
+    if targets.all.iter().all(|target| target.route.is_err()) {
+        outcomes::print_probes(&targets, ctx);
+        let message = "none of the selected contexts can use a fleet kit; see above";
+        return Err(BreakGlassError::Usage(message.into()).into());
+    }
+
+    let offset = clock_offset(&targets.reconcile_clocks(ctx.clock.now()), ctx);
+    Ok((targets, offset))
 }
 
 fn parse_reason(input: &str) -> Result<Reason, BreakGlassError> {
@@ -191,12 +235,8 @@ fn parse_reason(input: &str) -> Result<Reason, BreakGlassError> {
 fn clock_offset(route: &Route, ctx: &BreakGlassContext<'_>) -> Duration {
     let (now, server) = (ctx.clock.now(), route.noun());
     let Some(server_time) = route.time else {
-        let cause = route
-            .verdict
-            .problem()
-            .map_or("no Date header", |problem| &problem.reason);
         ctx.terminal.say(&format!(
-            "The {server} did not report its time ({cause}), so this machine's clock is used: {} UTC.",
+            "No server reported its time, so this machine's clock is used: {} UTC.",
             format_time(now)
         ));
         return Duration::ZERO;

@@ -1,4 +1,5 @@
 //! Checks that the break-glass group is bound to a role. A drill has no certificate, so this runs kubectl with the user's own credentials.
+//! It starts no login, because a drill rehearses an outage of the identity provider.
 
 use std::time::Duration;
 
@@ -7,13 +8,31 @@ use gatepass_break_glass::certificate::GROUP;
 use serde_json::Value;
 use url::Url;
 
+use super::{
+    BreakGlassContext,
+    targets::{Target, Targets},
+};
 use crate::{
-    break_glass::route::{BIND_REMEDY, Problem},
-    clients::kubectl::{self, KubectlError},
+    auth::batch::Batch,
+    break_glass::{hints::BIND_GROUP, route::Problem},
+    clients::{
+        kubeconfig::same_url,
+        kubectl::{self, KubectlError},
+    },
+    commands::{
+        fleet::contexts::Context,
+        get_credential::invocation::Services,
+        lend::ancestor,
+        setup::kubeconfig::{Kubeconfig, List},
+    },
+    config::trusted_issuers::TrustedIssuersFile,
+    error::Error,
+    os::terminal::Terminal,
+    store::{Store, StoreError},
     text::escape::{Escaped, argument},
 };
 
-/// Long enough for a login, and for the ten retries after which kubectl reports that a gateway is unavailable.
+/// Long enough for the ten retries after which kubectl reports that a gateway is unavailable.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why kubectl could not read an object.
@@ -42,7 +61,7 @@ impl Failure {
         } else if ["ServiceUnavailable", "InternalError", "Timeout"]
             .into_iter()
             .any(has_reason)
-            || stderr.contains(&Code::RevocationViewStale.to_string())
+            || says_revocations_are_stale(stderr)
         {
             Self::Unavailable
         } else {
@@ -51,28 +70,141 @@ impl Failure {
     }
 }
 
-/// Describes the group's permissions in the context's cluster, or why they were not checked.
-pub(super) async fn check(context: &str) -> Result<String, Problem> {
+pub(super) struct BindingCheck<'a> {
+    targets: &'a Targets<'a>,
+    ctx: &'a BreakGlassContext<'a>,
+    store: Result<Store, StoreError>,
+    /// Lets the clusters of a fleet share one refresh of the session.
+    batch: Option<Batch>,
+}
+
+enum Binding {
+    /// Describes the group's permissions.
+    Found(String),
+    /// Says why the bindings could not be read.
+    NotChecked(String),
+}
+
+impl<'a> BindingCheck<'a> {
+    pub(super) fn new(targets: &'a Targets<'a>, ctx: &'a BreakGlassContext<'a>) -> Self {
+        let issuers = targets
+            .all
+            .iter()
+            .filter_map(|target| target.context?.invocation()?.settings.issuer.as_ref());
+        let file = TrustedIssuersFile::new(ctx.paths.state_dir());
+        Self {
+            targets,
+            ctx,
+            store: ctx.settings.store(ctx.paths),
+            batch: Batch::new(file, &issuers.collect::<Vec<_>>()).ok(),
+        }
+    }
+
+    /// Describes the group's permissions in the target's cluster, or why they were not checked.
+    pub(super) async fn check(&self, target: &Target<'_>) -> Result<String, Problem> {
+        let reachable_context = || {
+            let mut reachable = self.targets.all.iter().filter(|other| other.has_responded());
+            reachable.find_map(|other| other.context)
+        };
+        let mut binding = match target.context.or_else(reachable_context) {
+            Some(context) => self.check_with_session(context).await?,
+            None => Binding::NotChecked("no context for this cluster works without a login".into()),
+        };
+
+        if let Binding::NotChecked(_) = binding
+            && let Some(context) = self.static_context()
+        {
+            binding = check_with_kubectl(&context).await?;
+        }
+
+        Ok(match binding {
+            Binding::Found(description) => description,
+            Binding::NotChecked(cause) => format!("not checked, because {cause}"),
+        })
+    }
+
+    pub(super) fn finish(self) {
+        if let Some(batch) = self.batch {
+            batch.finish();
+        }
+    }
+
+    /// Gets the credential first, because kubectl would start a login if there is none.
+    async fn check_with_session(&self, context: &Context) -> Result<Binding, Problem> {
+        let (Some(invocation), Some(batch), Ok(())) =
+            (context.invocation(), &self.batch, ancestor::refuse_descendant())
+        else {
+            return Ok(Binding::NotChecked(
+                "your login session cannot be used here".into(),
+            ));
+        };
+        let services = Services {
+            paths: self.ctx.paths,
+            store: self.store.as_ref(),
+            clock: self.ctx.clock,
+            ui: &Terminal::NON_INTERACTIVE,
+        };
+
+        match invocation.credential(services, batch).await {
+            Ok(_) => check_with_kubectl(&context.name).await,
+            Err(Error::LoginRequired { .. }) => Ok(Binding::NotChecked("you are not logged in".into())),
+            Err(error) if !invocation.is_direct() && says_revocations_are_stale(&error.to_string()) => {
+                Err(unavailable(&error))
+            }
+            Err(error) => Ok(Binding::NotChecked(format!("you have no credential: {error}"))),
+        }
+    }
+
+    /// A context for the kit's server that runs no credential plugin, such as an administrator's.
+    fn static_context(&self) -> Option<String> {
+        let server = self.targets.kit.server()?;
+        let kubeconfig = Kubeconfig::read(None, self.ctx.env).ok()?;
+        let entry = |list, name: &Value| {
+            let mut entries = kubeconfig.entries(list).into_iter();
+            entries.find_map(|(entry_name, entry)| (name == entry_name).then_some(entry))
+        };
+
+        kubeconfig
+            .entries(List::Contexts)
+            .into_iter()
+            .find_map(|(name, context)| {
+                let url = entry(List::Clusters, &context["cluster"])?["server"].as_str()?;
+                let user = entry(List::Users, &context["user"])?;
+                (same_url(url, &server.url) && user["exec"].is_null()).then(|| name.to_owned())
+            })
+    }
+}
+
+async fn check_with_kubectl(context: &str) -> Result<Binding, Problem> {
     match find_binding(context).await {
-        Ok(Some(description)) => Ok(description),
+        Ok(Some(description)) => Ok(Binding::Found(description)),
         Ok(None) => Err(Problem::new(
             format!(
                 "the group {GROUP} is not bound to a role that exists and has rules, so an emergency session would have no permissions"
             ),
-            BIND_REMEDY,
+            BIND_GROUP,
         )),
         Err(error) => match Failure::classify(&error) {
-            Failure::Unavailable => Err(Problem::new(
-                format!("the cluster does not serve requests: {error}"),
-                "check the gateway and its API server, and complete any login that kubectl has started",
-            )),
-            Failure::Forbidden => Ok("not checked, because you may not read bindings and roles".into()),
-            Failure::NotFound | Failure::Other => Ok(format!(
-                "not checked, because this command fails: kubectl get clusterrolebindings --context={}",
+            Failure::Unavailable => Err(unavailable(&error)),
+            Failure::Forbidden => Ok(Binding::NotChecked("you may not read bindings and roles".into())),
+            Failure::NotFound | Failure::Other => Ok(Binding::NotChecked(format!(
+                "this command fails: kubectl get clusterrolebindings --context={}",
                 argument(context, "CONTEXT")
-            )),
+            ))),
         },
     }
+}
+
+/// A gateway in this state refuses emergency sessions too.
+fn says_revocations_are_stale(message: &str) -> bool {
+    message.contains(&Code::RevocationViewStale.to_string())
+}
+
+fn unavailable(error: &dyn std::error::Error) -> Problem {
+    Problem::new(
+        format!("the cluster does not serve requests: {error}"),
+        "check the API server and any gateway in front of it",
+    )
 }
 
 /// Describes the first binding that gives the group any permissions.

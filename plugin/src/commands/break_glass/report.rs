@@ -8,7 +8,7 @@ use super::BreakGlassContext;
 use crate::{
     break_glass::{
         error::BreakGlassError,
-        files::read_text,
+        files::read_log,
         kits::{self, KitStore},
         log_file,
     },
@@ -27,7 +27,7 @@ pub(super) fn report(
     let mut report = log::Report::default();
     report.add("this machine", &log_file::read(ctx.paths)?, &kits);
     for path in &args.logs {
-        report.add(&path.display().to_string(), &read_text(path)?, &kits);
+        report.add(&path.display().to_string(), &read_log(path)?, &kits);
     }
     write!(out, "{report}").map_err(BreakGlassError::Output)?;
     match report.findings().is_empty() {

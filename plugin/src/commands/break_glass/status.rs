@@ -7,10 +7,10 @@ use gatepass_break_glass::{kit::Kit, request::format_time};
 use serde_json::json;
 use time::OffsetDateTime;
 
-use super::BreakGlassContext;
+use super::{BreakGlassContext, readiness::check_online};
 use crate::{
     break_glass::{
-        health::{KitHealth, Severity, check_online},
+        health::{KitHealth, Severity},
         session::{EmergencySessionStore, EmergencySessions},
     },
     cli::break_glass::StatusArgs,
@@ -27,7 +27,7 @@ pub(super) fn status(
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let now = ctx.clock.now();
-    let kit_statuses = block_on(check_online(&ctx.settings, ctx.paths))??;
+    let kit_statuses = block_on(check_online(&ctx.settings, ctx.env, ctx.paths))??;
     let sessions = EmergencySessionStore::new(ctx.paths).list(now);
     let value = json!({
         "kits": kit_statuses.iter().map(|health| json!({
@@ -64,12 +64,10 @@ pub(super) fn status(
     }
 }
 
-/// The trusted issuers that accept a fleet kit. `None` for other kits.
+/// The gateways that accept a fleet kit. `None` for other kits.
 fn fleet_gateways(health: &KitHealth) -> Option<Vec<&str>> {
     let is_fleet = health.kit.as_ref().is_ok_and(|kit| kit.payload().fleet);
-    let routes = health.routes.as_ref().filter(|_| is_fleet)?;
-    let urls = routes.accepting().map(|route| route.endpoint.url.as_str());
-    Some(urls.collect())
+    is_fleet.then(|| health.readiness.issuers.iter().map(String::as_str).collect())
 }
 
 fn render_text(kit_statuses: &[KitHealth], sessions: &EmergencySessions, now: OffsetDateTime) -> String {

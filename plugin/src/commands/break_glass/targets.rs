@@ -1,205 +1,264 @@
-//! The clusters that `open` or `drill` is for: the kit's own cluster, or a selection from a fleet.
+//! A kit is probed by the route of each context that would use its certificate, and a kit for one
+//! cluster also by its own server and CA. `open` needs access to each cluster by any route, and a
+//! drill needs the server that the kit was made for to accept it by the route that kubectl takes.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use gatepass_break_glass::{issuers::Issuers, kit::Kit};
+use gatepass_break_glass::{
+    issuers::Issuers,
+    kit::{Kit, Server, pinned_ca},
+};
 use time::OffsetDateTime;
 
-use super::{BreakGlassContext, fleet::Fleet, rbac};
+use super::selection::{self, Selection};
 use crate::{
     break_glass::{
         clocks,
         error::BreakGlassError,
-        evidence::{Evidence, RequestError},
-        kits::KitStore,
         kubeconfig_entry,
-        route::{Problem, Route, Routes, Verdict},
+        probe::Endpoint,
+        route::{Problem, Route, Verdict},
     },
-    cli::break_glass::{CeremonyArgs, ClusterArgs},
-    clients::kubeconfig::Config,
-    error::Error,
-    os::{parallel::for_each_cluster, runtime::block_on},
-    text::escape::{self, Escaped},
+    clients::kubeconfig::same_url,
+    commands::{fleet::contexts::Context, get_credential::invocation::Invocation},
+    os::parallel::for_each_cluster,
+    text::{escape::Escaped, hints::SETUP_HINT},
 };
 
-pub(super) enum Targets {
-    Cluster(Routes),
-    Fleet(Fleet),
+/// The probed routes of a kit.
+pub(super) struct Targets<'a> {
+    pub(super) kit: &'a Kit,
+    /// The kit's path, quoted for the commands in remedies.
+    pub(super) kit_arg: &'a str,
+    pub(super) all: Vec<Target<'a>>,
 }
 
-/// Selects the kit. If the user has selected contexts, it must be a fleet kit.
-pub(super) fn select_kit(
-    args: &CeremonyArgs,
-    clusters: &ClusterArgs,
-    ctx: &BreakGlassContext<'_>,
-) -> Result<Kit, BreakGlassError> {
-    let fits = |kit: &Kit| kit.payload().fleet || !clusters.is_set();
-    let kit = KitStore::new(ctx.paths).select_preferring(args.kit.as_deref(), fits, &ctx.terminal)?;
-    if !fits(&kit) {
-        return Err(BreakGlassError::Usage(format!(
-            "the kit is only for the cluster {}, so contexts cannot be selected; remove the selection, or use a kit from `init --fleet`",
-            Escaped(&kit.payload().cluster)
-        )));
-    }
-    Ok(kit)
+pub(super) struct Target<'a> {
+    /// The context's name, or the URL of the kit's server.
+    pub(super) name: &'a str,
+    /// `None` for the server and CA that the kit records.
+    pub(super) context: Option<&'a Context>,
+    /// An error means that the certificate cannot cover this context.
+    pub(super) route: Result<Route, Problem>,
+    /// Whether a drill fails if this route does.
+    pub(super) is_required: bool,
 }
 
-impl Targets {
-    /// `fleet_timeout` limits how long one unreachable cluster holds up the others.
-    pub(super) fn probe(
-        kit: &Kit,
-        args: &CeremonyArgs,
-        clusters: &ClusterArgs,
-        fleet_timeout: Duration,
-        ctx: &BreakGlassContext<'_>,
-    ) -> Result<Self, Error> {
-        let kit_arg = args.kit.as_ref().map_or("KIT".into(), |path| {
-            escape::argument(&path.to_string_lossy(), "KIT")
-        });
-        if kit.payload().fleet {
-            return Fleet::probe(kit, &kit_arg, clusters, fleet_timeout, ctx).map(Self::Fleet);
+impl<'a> Targets<'a> {
+    /// Probes all routes in parallel. `timeout` limits how long one route holds up the others.
+    pub(super) async fn probe(
+        kit: &'a Kit,
+        kit_arg: &'a str,
+        selection: &'a Selection,
+        timeout: Duration,
+    ) -> Self {
+        let candidates = match kit.server() {
+            Some(server) => Candidate::for_cluster(server, selection),
+            None => selection.contexts.iter().map(Candidate::from).collect(),
+        };
+        let probe = async |candidate: &Candidate<'a>| {
+            let target = Target {
+                name: candidate.name,
+                context: candidate.context,
+                route: candidate.probe(kit, kit_arg, timeout).await,
+                is_required: kit.payload().fleet,
+            };
+            (target, Instant::now())
+        };
+
+        let mut all = Vec::new();
+        for (mut target, probed_at) in for_each_cluster(&candidates, probe).await {
+            // Time has passed while slower servers were probed.
+            if let Ok(Route { time: Some(time), .. }) = &mut target.route {
+                *time = time.saturating_add(probed_at.elapsed().try_into().unwrap_or_default());
+            }
+            all.push(target);
         }
-        let routes = block_on(Routes::probe(kit, &kit_arg, &ctx.settings, ctx.paths))?;
-        Ok(Self::Cluster(routes))
+
+        if let Some(server) = kit.server() {
+            mark_required(&mut all, server, selection);
+            all.retain(|target| target.is_required || target.belongs_to(server));
+        }
+        Self { kit, kit_arg, all }
     }
 
-    pub(super) fn issuers(&self) -> Issuers {
-        match self {
-            Self::Cluster(_) => Issuers::default(),
-            Self::Fleet(fleet) => fleet.issuers.clone(),
-        }
+    /// The issuers that a fleet's certificate lists. They include those that failed their probe,
+    /// which may recover during the session.
+    pub(super) fn issuers(&self) -> Result<Issuers, BreakGlassError> {
+        let issuers = self.listed().filter_map(Target::issuer).map(str::to_owned);
+        Ok(Issuers::try_from(issuers.collect::<Vec<_>>())?)
     }
 
+    /// The contexts of [`Self::issuers`].
     pub(super) fn contexts(&self) -> Vec<String> {
-        match self {
-            Self::Cluster(_) => Vec::new(),
-            Self::Fleet(fleet) => fleet.contexts(),
+        self.listed().map(|target| target.name.into()).collect()
+    }
+
+    fn listed(&self) -> impl Iterator<Item = &Target<'a>> {
+        self.all
+            .iter()
+            .filter(|target| self.is_fleet() && target.route.is_ok())
+    }
+
+    pub(super) fn is_fleet(&self) -> bool {
+        self.kit.payload().fleet
+    }
+
+    /// See [`clocks::reconcile`]. At least one target must have a route.
+    pub(super) fn reconcile_clocks(&mut self, local_time: OffsetDateTime) -> Route {
+        let routes = self.all.iter_mut().flat_map(|target| &mut target.route);
+        clocks::reconcile(routes.collect(), self.kit, local_time)
+    }
+
+    /// Whether no route accepts the kit, and at least one is known not to work.
+    pub(super) fn is_blocked(&self) -> bool {
+        !self.all.iter().any(Target::accepts) && self.all.iter().any(Target::refuses)
+    }
+
+    /// The problem that no context would use the certificate of a kit for one cluster.
+    pub(super) fn missing_context(&self) -> Option<Problem> {
+        let server = self.kit.server()?;
+        if self.all.iter().any(|target| target.context.is_some()) {
+            return None;
+        }
+
+        let reason = format!(
+            "no kubeconfig context runs kubectl-gatepass for {}, so kubectl may not use an emergency session for {}",
+            Escaped(&server.url),
+            Escaped(&self.kit.payload().cluster)
+        );
+        Some(Problem::new(reason, kubeconfig_entry::remedy(self.kit_arg)))
+    }
+}
+
+/// Marks the context that the user named, and one route to the kit's server: that of the current
+/// context, else of another context, else the kit's own.
+fn mark_required(targets: &mut [Target<'_>], server: &Server, selection: &Selection) {
+    for target in targets.iter_mut() {
+        target.is_required = selection.is_explicit && target.context.is_some();
+    }
+
+    let to_server = targets.iter_mut().filter(|target| target.leads_to(server));
+    let preferred = to_server.max_by_key(|target| {
+        let is_current = selection.current.as_deref() == Some(target.name);
+        (target.context.is_some(), is_current, target.accepts())
+    });
+    preferred.expect("the kit's server is a candidate").is_required = true;
+}
+
+impl Target<'_> {
+    pub(super) fn problem(&self) -> Option<&Problem> {
+        match &self.route {
+            Ok(route) => route.verdict.problem(),
+            Err(problem) => Some(problem),
         }
     }
 
-    /// See [`clocks::reconcile`].
-    pub(super) fn reconcile_clocks(&mut self, kit: &Kit, local_time: OffsetDateTime) -> Route {
-        let routes = match self {
-            Self::Cluster(routes) => routes.all_mut().iter_mut().collect(),
-            Self::Fleet(fleet) => fleet.routes_mut(),
-        };
-        clocks::reconcile(routes, kit, local_time)
+    pub(super) fn accepts(&self) -> bool {
+        self.problem().is_none()
     }
 
-    /// Reports a fleet's probes before the ceremony. Returns the reason if the certificate would grant no access at all.
-    pub(super) fn begin_open(&self, ctx: &BreakGlassContext<'_>) -> Option<String> {
-        match self {
-            Self::Cluster(routes) => routes.blocker().map(|problem| problem.reason),
-            Self::Fleet(fleet) => {
-                ctx.terminal.say("Selected clusters:");
-                let failed = fleet.report_probes(&ctx.terminal);
-                (failed == fleet.len()).then(|| "no selected cluster is ready".into())
-            }
+    pub(super) fn refuses(&self) -> bool {
+        match &self.route {
+            Ok(route) => matches!(route.verdict, Verdict::Refuses(_)),
+            Err(_) => true,
         }
     }
 
-    /// Sends the evidence to the gateways, and tries the certificate. Call this only when the session is usable.
-    pub(super) fn finish_open(
-        &self,
-        kit: &Kit,
-        evidence: &Evidence<'_>,
-        args: &CeremonyArgs,
-        ctx: &BreakGlassContext<'_>,
-    ) -> Result<(), Error> {
-        let routes = match self {
-            Self::Cluster(routes) => routes,
-            Self::Fleet(fleet) => {
-                ctx.terminal.say("\nClusters:");
-                return fleet.send_evidence(evidence, &ctx.terminal);
-            }
-        };
-        let gateways: Vec<_> = routes.all().iter().filter(|route| route.is_gateway).collect();
-        let send = async |gateway: &&Route| {
-            let url = Escaped(&gateway.endpoint.url);
-            match evidence.send(gateway).await {
-                Ok(()) => format!("The audit log of {url} has the reason and the holders."),
-                Err(error) => {
-                    format!("NOTE: the audit log of {url} may lack the reason and the holders: {error}")
-                }
-            }
-        };
-        for message in block_on(for_each_cluster(&gateways, send)).unwrap_or_default() {
-            ctx.terminal.say(&message);
-        }
-        warn_about_kubeconfig(kit, routes, args, ctx);
-        let Some(route) = routes.accepting().next() else {
-            return Ok(());
-        };
-        match block_on(evidence.check_access(route))? {
-            Ok(()) => {}
-            Err(error @ RequestError::Timeout) => ctx
-                .terminal
-                .say(&format!("NOTE: access was not checked: {error}")),
-            Err(error) => {
-                let Problem { reason, remedy } = error.into();
-                return Err(BreakGlassError::NoAccess { reason, remedy }.into());
-            }
-        }
-        Ok(())
+    pub(super) fn has_responded(&self) -> bool {
+        self.route.as_ref().is_ok_and(|route| route.time.is_some())
     }
 
-    /// Reports whether a real certificate would have granted access.
-    pub(super) fn finish_drill(
-        &self,
-        kit: &Kit,
-        args: &CeremonyArgs,
-        ctx: &BreakGlassContext<'_>,
-    ) -> Result<(), Error> {
-        let routes = match self {
-            Self::Cluster(routes) => routes,
-            Self::Fleet(fleet) => return fleet.report_drill(&ctx.terminal),
+    pub(super) fn issuer(&self) -> Option<&str> {
+        selection::issuer_of(self.context?)
+    }
+
+    /// A gateway that the kit does not name is in the kit's cluster only if it accepts the kit.
+    fn belongs_to(&self, server: &Server) -> bool {
+        self.accepts()
+            || self
+                .context
+                .is_none_or(|context| selection::matches(context, server))
+    }
+
+    /// Whether this route ends at the kit's server, possibly through a tunnel.
+    fn leads_to(&self, server: &Server) -> bool {
+        let (Some(context), Ok(route)) = (self.context, &self.route) else {
+            return self.context.is_none();
         };
-        let route_problem = routes.problem();
-        if route_problem.is_none() {
-            for route in routes.all() {
-                ctx.terminal.say(&describe_route(route));
-            }
+        if route.endpoint.is_for(&server.url) {
+            return true;
         }
-        let permissions = block_on(check_permissions(kit, routes))?;
-        ctx.terminal.say(&match &permissions {
-            Ok(description) => format!("Permissions: {description}"),
-            Err(_) if route_problem.is_none() => "Permissions: FAILS".into(),
-            Err(Problem { reason, remedy }) => format!("Permissions: FAILS: {reason}\n  next: {remedy}"),
-        });
-        warn_about_kubeconfig(kit, routes, args, ctx);
-        match route_problem.or(permissions.err()) {
-            Some(Problem { reason, remedy }) => Err(BreakGlassError::NotReady { reason, remedy }.into()),
-            None => Ok(()),
+
+        let is_kit_for_gateway = self.issuer().is_some_and(|issuer| same_url(issuer, &server.url));
+        let is_same_kind = is_kit_for_gateway != bypasses_gateway(context, route);
+        is_same_kind && selection::matches(context, server)
+    }
+}
+
+/// In a kubeconfig, a second load balancer looks like an API server, so the probe decides.
+fn bypasses_gateway(context: &Context, route: &Route) -> bool {
+    context.invocation().is_some_and(Invocation::is_direct) && !route.is_gateway
+}
+
+/// A [`Target`] before its probe.
+struct Candidate<'a> {
+    name: &'a str,
+    context: Option<&'a Context>,
+    endpoint: Result<Endpoint, Problem>,
+}
+
+impl<'a> From<&'a Context> for Candidate<'a> {
+    fn from(context: &'a Context) -> Self {
+        let endpoint = context.endpoint();
+        Self {
+            name: &context.name,
+            context: Some(context),
+            endpoint: endpoint.map_err(|error| Problem::new(error.to_string(), SETUP_HINT)),
         }
     }
 }
 
-/// Uses a context of the kit's cluster, which the current context may not be.
-async fn check_permissions(kit: &Kit, routes: &Routes) -> Result<String, Problem> {
-    let urls = routes.all().iter().map(|route| route.endpoint.url.as_str());
-    let urls: Vec<_> = urls
-        .chain(kit.server().and_then(|server| server.issuer.as_deref()))
-        .collect();
-    let config = Config::read().await.ok();
-    match config.as_ref().and_then(|config| config.context_for(&urls)) {
-        Some(context) => rbac::check(context).await,
-        None => Ok("not checked, because kubectl has no context for this cluster".into()),
-    }
-}
+impl<'a> Candidate<'a> {
+    /// One candidate for each distinct route, because many contexts differ only in the namespace.
+    fn for_cluster(server: &'a Server, selection: &'a Selection) -> Vec<Self> {
+        let contexts = selection.for_cluster(server).into_iter().map(Self::from);
+        let own = Self {
+            name: &server.url,
+            context: None,
+            endpoint: Ok(Endpoint::new(&server.url, pinned_ca(&server.ca))),
+        };
 
-fn describe_route(route: &Route) -> String {
-    match &route.verdict {
-        Verdict::Accepts => format!(
-            "The {} {} accepts the kit's certificates.",
-            route.noun(),
-            Escaped(&route.endpoint.url)
-        ),
-        Verdict::Refuses(problem) | Verdict::Unknown(problem) => format!("NOTE: {}.", problem.reason),
+        let mut candidates: Vec<Self> = Vec::new();
+        for candidate in contexts.chain([own]) {
+            if !candidates.iter().any(|other| other.has_route_of(&candidate)) {
+                candidates.push(candidate);
+            }
+        }
+        candidates
     }
-}
 
-fn warn_about_kubeconfig(kit: &Kit, routes: &Routes, args: &CeremonyArgs, ctx: &BreakGlassContext<'_>) {
-    if let Some(warning) = kubeconfig_entry::warning(kit, routes, args.kit.as_deref()) {
-        ctx.terminal.say(&warning);
+    fn has_route_of(&self, other: &Self) -> bool {
+        matches!((&self.endpoint, &other.endpoint), (Ok(own), Ok(other)) if own.is_same_route(other))
+    }
+
+    async fn probe(&self, kit: &Kit, kit_arg: &str, timeout: Duration) -> Result<Route, Problem> {
+        let endpoint = self.endpoint.as_ref().map_err(Clone::clone)?;
+        let issuer = self.context.and_then(selection::issuer_of);
+        let is_fleet = kit.payload().fleet;
+        if is_fleet {
+            let issuer = issuer.ok_or_else(Problem::no_gateway)?;
+            Issuers::try_from(vec![issuer.to_owned()])
+                .map_err(|error| Problem::new(error.to_string(), SETUP_HINT))?;
+        }
+
+        let route = Route::probe(endpoint, issuer, kit, kit_arg, timeout).await;
+        let is_api_server = self
+            .context
+            .is_some_and(|context| bypasses_gateway(context, &route));
+        if is_fleet && is_api_server {
+            return Err(Problem::no_gateway());
+        }
+        Ok(route)
     }
 }

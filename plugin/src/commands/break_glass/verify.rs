@@ -2,11 +2,11 @@
 
 use std::io::Write;
 
-use gatepass_break_glass::{kit::Kit, request::format_time};
+use gatepass_break_glass::{kit::Kit, name::Name, request::format_time};
 
 use super::{BreakGlassContext, runbook};
 use crate::{
-    break_glass::{error::BreakGlassError, kits::KitStore, kubeconfig_entry},
+    break_glass::{error::BreakGlassError, kits::KitStore, kubeconfig_entry, shares},
     cli::break_glass::VerifyArgs,
     text::escape::{self, Escaped},
 };
@@ -14,32 +14,43 @@ use crate::{
 const FLEET_CA_QUESTION: &str = "This kit is for a fleet, and API servers reject its certificates. Adding its CA to an API server would \
      only let a quorum with a modified program act as any user there. Print the CA certificate anyway?";
 
+const SHARE_NOTE: &str = "\nThe encrypted share is well-formed. Only a drill proves that it is unchanged and that your key decrypts it.\n";
+
 pub(super) fn verify(
     args: &VerifyArgs,
     ctx: &BreakGlassContext<'_>,
     out: &mut impl Write,
 ) -> Result<(), BreakGlassError> {
     let kits = KitStore::new(ctx.paths);
-    let kit = kits.select(args.kit.as_deref(), &ctx.terminal)?;
+    let (kit, is_share) = match &args.kit {
+        Some(path) => shares::read_kit_or_share(path)?,
+        None => (kits.select(None, &ctx.terminal)?, false),
+    };
+
     let text = if args.print {
         runbook::render(&kit, ctx.clock.now())
     } else if args.ca {
         if kit.payload().fleet && !ctx.terminal.prompt_yes_no(FLEET_CA_QUESTION)? {
             return Err(BreakGlassError::Declined);
         }
+        if args.kit.is_none() {
+            ctx.terminal.say(&format!(
+                "This is the CA of the stored kit for {}, created {} UTC and held by {}.",
+                Escaped(&kit.payload().cluster),
+                format_time(kit.payload().created),
+                Name::join(kit.holders().map(|(_, name)| name))
+            ));
+        }
         kit.certificate_pem()
     } else if args.kubeconfig {
-        let Some(server) = kit.server() else {
-            return Err(BreakGlassError::Usage(
-                "a fleet kit names no server; use the contexts that `kubectl gatepass setup` writes".into(),
-            ));
-        };
-        escape::yaml(&kubeconfig_entry::generate(&kit.payload().cluster, server))
-            .map_err(BreakGlassError::Output)?
+        kubeconfig_entry::to_yaml(&kit)?
+    } else if is_share {
+        describe(&kit) + SHARE_NOTE
     } else {
         describe(&kit)
     };
     write!(out, "{text}").map_err(BreakGlassError::Output)?;
+
     if args.keep {
         let path = kits.save(&kit)?;
         ctx.terminal.say(&format!(

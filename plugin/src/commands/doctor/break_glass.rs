@@ -6,10 +6,8 @@ use super::CheckResult;
 use crate::{
     break_glass::{
         health::{KitHealth, Severity},
-        kubeconfig_entry,
         session::EmergencySessions,
     },
-    clients::kubeconfig::Config,
     text::escape::Escaped,
 };
 
@@ -19,7 +17,6 @@ const CHECK: &str = "break-glass";
 pub(super) fn check(
     kit_statuses: &[KitHealth],
     sessions: &EmergencySessions,
-    config: Option<&Config>,
     now: OffsetDateTime,
 ) -> Vec<CheckResult> {
     let mut results = Vec::new();
@@ -40,10 +37,7 @@ pub(super) fn check(
     for health in kit_statuses {
         let findings = health.findings(now);
         if let Ok(kit) = &health.kit {
-            let routes_and_config = health.routes.as_ref().zip(config);
-            match routes_and_config.and_then(|(routes, config)| {
-                kubeconfig_entry::problem(kit, routes, config, Some(&health.path))
-            }) {
+            match health.readiness.missing_context.clone() {
                 Some(problem) => results.push(CheckResult::warning(CHECK, problem.reason, problem.remedy)),
                 None if findings.is_empty() => {
                     let mut message = format!("the kit for {} is ready", Escaped(&kit.payload().cluster));

@@ -147,17 +147,12 @@ pub fn select(
             opaque.push((name, &entry(&clusters, &context["cluster"])["server"]));
             continue;
         };
-        let build_target = || {
-            let mut cluster = kubeconfig.cluster(context["cluster"].as_str().unwrap_or_default())?;
-            let server = read_server(&mut cluster, user, connection)?;
-            let invocation = Invocation::from_kubeconfig(&exec, &cluster, env, config_file.clone())?;
-            Ok::<_, Error>(Target {
-                emergency_credential: emergency_credential(&invocation),
-                invocation,
-                server,
-            })
-        };
-        match build_target() {
+        let target = Target::read(&kubeconfig, context, user, &exec, connection, env, config_file);
+        let target = target.map(|target| Target {
+            emergency_credential: emergency_credential(&target.invocation),
+            ..target
+        });
+        match target {
             // Skip a break-glass-only context unless the user named it, because it has no credential without an emergency session.
             Ok(Target {
                 invocation,
@@ -195,6 +190,46 @@ pub fn select(
     match selected.is_empty() {
         true => Err(SelectionError::NoMatch.into()),
         false => Ok((selected, skipped)),
+    }
+}
+
+/// Returns every context that runs this plugin, including those that are only for break-glass.
+pub fn all(kubeconfig: &Kubeconfig, env: &Environment, config_file: &ConfigFile) -> Vec<Context> {
+    let users: HashMap<_, _> = kubeconfig.entries(List::Users).into_iter().collect();
+    let connection = ConnectionArgs::default();
+
+    let mut contexts = Vec::new();
+    for (name, context) in kubeconfig.entries(List::Contexts) {
+        let user = entry(&users, &context["user"]);
+        if is_gatepass(&Value::Null, user, &[])
+            && let Some(exec) = unwrapped_exec(user)
+        {
+            contexts.push(Context {
+                name: name.into(),
+                target: Target::read(kubeconfig, context, user, &exec, &connection, env, config_file),
+            });
+        }
+    }
+    contexts
+}
+
+impl Target {
+    fn read(
+        kubeconfig: &Kubeconfig,
+        context: &Value,
+        user: &Value,
+        exec: &Value,
+        connection: &ConnectionArgs,
+        env: &Environment,
+        config_file: &ConfigFile,
+    ) -> Result<Self, Error> {
+        let mut cluster = kubeconfig.cluster(context["cluster"].as_str().unwrap_or_default())?;
+        let server = read_server(&mut cluster, user, connection)?;
+        Ok(Self {
+            invocation: Invocation::from_kubeconfig(exec, &cluster, env, config_file.clone())?,
+            server,
+            emergency_credential: None,
+        })
     }
 }
 
@@ -287,10 +322,9 @@ impl Context {
         self.invocation()?.settings.issuer.as_ref()
     }
 
-    /// The context's issuer, and how kubectl reaches its server. `None` if the context has no issuer.
-    pub fn issuer_and_server(&self) -> Result<Option<(&IssuerUrl, Endpoint)>, &Error> {
-        let target = self.target.as_ref()?;
-        Ok(self.issuer().map(|issuer| (issuer, target.server.endpoint())))
+    /// How kubectl reaches the context's server.
+    pub fn endpoint(&self) -> Result<Endpoint, &Error> {
+        Ok(self.target.as_ref()?.server.endpoint())
     }
 
     /// Runs `task` with this context's credential, and after a 401 once more with a renewed one.

@@ -3,10 +3,12 @@
 use e2e::break_glass::participant::{KeyKind, Participant};
 use e2e::break_glass::piped_process::PipedProcess;
 use e2e::break_glass::quorum::{OPEN_ARGS, Quorum, emergency_sessions, path_arg};
+use e2e::net::http::free_port;
 use e2e::world::World;
 use serde_json::{Value, json};
 
 use super::DIRS;
+use crate::break_glass::fleet::assert_row;
 
 /// Alice logs in and creates a kit with these arguments. She and Bob hold its shares.
 fn make_kit(world: &World, args: &[&str]) -> Quorum {
@@ -124,12 +126,16 @@ fn api_server_kit_works_at_gateway_once_listed() {
     let world = World::behind_gateway(&DIRS, "existing-kit");
     let quorum = make_api_server_kit(&world, &["--issuer", &world.issuer.url]);
     let alice = quorum.participant("alice");
-    quorum.run_ceremony(&["drill"]).expect_refused(&[
-        "the API server does not accept",
-        &format!("the gateway {} does not accept the kit's", world.issuer.url),
-    ]);
+    let drill = quorum
+        .run_ceremony(&["drill"])
+        .expect_refused(&["the API server does not accept"]);
+    assert_row(
+        &drill,
+        "here",
+        &format!("NOTE: the gateway {} does not accept the kit's", world.issuer.url),
+    );
     quorum.grant_access_to(&world.cluster);
-    quorum.run_ceremony(&OPEN_ARGS).expect_ok();
+    alice.run_suggested_command(&quorum.run_ceremony(&OPEN_ARGS).expect_ok().stderr);
     // Only the API server trusts the kit so far, so kubectl uses Alice's normal login at the gateway.
     let whoami = alice
         .machine
@@ -146,6 +152,112 @@ fn api_server_kit_works_at_gateway_once_listed() {
     alice.kubectl_in_emergency_session(&["get", "secrets"]);
     alice.configure_cluster(&world.cluster, &world.issuer.url);
     alice.kubectl_in_emergency_session(&["get", "secrets"]);
+}
+
+#[test]
+fn api_server_kit_is_ready_only_if_that_server_accepts_it() {
+    let mut world = World::behind_gateway(&DIRS, "issuer-outage");
+    let alice = Participant::on_machine(world.machine_via_gateway("alice"), "alice", KeyKind::X25519);
+    alice.machine.whoami();
+    let kubectl_config = |args: &[&str]| alice.machine.kubectl(&[&["config"], args].concat()).expect_ok();
+    let ca = path_arg(&world.cluster.ca_file());
+    kubectl_config(&[
+        "set-cluster",
+        "kubernetes",
+        "--server",
+        &world.cluster.url,
+        "--certificate-authority",
+        &ca,
+    ]);
+    kubectl_config(&["set-context", "admin", "--cluster=kubernetes"]);
+
+    let bob = Participant::new(&world.dir, "bob", KeyKind::X25519);
+    let quorum = Quorum::create_by_holder(
+        alice,
+        vec![bob],
+        &["--context=admin", "--issuer", &world.issuer.url],
+    );
+    let alice = quorum.participant("alice");
+    assert_eq!(quorum.kit().payload().cluster, "issuer-outage");
+    for step in ["#trust-a-ca", "to `breakGlass`", ".kit --kubeconfig"] {
+        assert!(quorum.output.contains(step), "{step}: {}", quorum.output);
+    }
+
+    // The gateway alone gives access, but does not cover an outage of the issuer.
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    quorum
+        .run_ceremony(&["drill"])
+        .expect_refused(&["the API server does not accept", "create a kit for it alone"]);
+    assert_eq!(doctor_check(alice, "break-glass")["state"], "failed");
+    alice.run_suggested_command(&quorum.run_ceremony(&OPEN_ARGS).expect_ok().stderr);
+    alice.run(&["close"]).expect_ok();
+
+    quorum.grant_access_to(&world.cluster);
+    world.issuer.shut_down();
+    quorum.run_ceremony(&["drill"]).expect_ok();
+    quorum
+        .run_ceremony(&["drill", "--context=here"])
+        .expect_refused(&["would not grant access: the gateway "]);
+    alice.run_suggested_command(&quorum.run_ceremony(&OPEN_ARGS).expect_ok().stderr);
+}
+
+#[test]
+fn kit_is_probed_by_the_route_of_its_context() {
+    let world = World::behind_gateway(&DIRS, "context-route");
+    // As during a replacement of the serving CA, only the context has the CA that is in use.
+    let other_ca = path_arg(&world.cluster.ca_file());
+    let quorum = make_kit(
+        &world,
+        &[
+            "--cluster=here",
+            "--server",
+            &world.issuer.url,
+            "--server-ca",
+            &other_ca,
+        ],
+    );
+    let alice = quorum.participant("alice");
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    assert!(!quorum.output.contains("#trust-a-ca"), "{}", quorum.output);
+
+    alice
+        .machine
+        .kubectl(&["config", "rename-context", "here", "my prod"])
+        .expect_ok();
+    alice
+        .run(&["drill", "--context=here"])
+        .expect_refused(&["no usable context here"]);
+    quorum.run_ceremony(&["drill", "--context=my prod"]).expect_ok();
+    alice.run_suggested_command(&quorum.run_ceremony(&OPEN_ARGS).expect_ok().stderr);
+}
+
+#[test]
+fn open_falls_back_to_the_kits_server() {
+    let world = World::behind_gateway(&DIRS, "fallback");
+    let quorum = make_kit(&world, &[]);
+    let alice = quorum.participant("alice");
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    let open_and_use = || {
+        alice.run_suggested_command(&quorum.run_ceremony(&OPEN_ARGS).expect_ok().stderr);
+        alice.run(&["close"]).expect_ok();
+    };
+
+    let retired_proxy = format!("--proxy-url=http://127.0.0.1:{}", free_port());
+    alice
+        .machine
+        .kubectl(&["config", "set-cluster", "here", &retired_proxy])
+        .expect_ok();
+    quorum
+        .run_ceremony(&["drill"])
+        .expect_refused(&["the context's proxy-url"]);
+    alice.run(&["status"]).expect_refused(&["1 of the checks failed"]);
+    open_and_use();
+
+    let kubeconfig = alice.machine.dir.join("kubeconfig");
+    std::fs::write(&kubeconfig, "{").expect("the file is writable");
+    open_and_use();
+    std::fs::remove_file(&kubeconfig).expect("the file exists");
+    open_and_use();
 }
 
 #[test]

@@ -1,0 +1,259 @@
+//! Reports each route of a kit before a ceremony, after `open` and after a drill, and decides
+//! whether the command succeeds.
+
+use super::{
+    BreakGlassContext,
+    rbac::BindingCheck,
+    targets::{Target, Targets},
+};
+use crate::{
+    break_glass::{
+        error::BreakGlassError,
+        evidence::{Evidence, RequestError},
+        kubeconfig_entry,
+        route::{Problem, Verdict},
+    },
+    commands::get_credential::invocation::Services,
+    error::Error,
+    os::{
+        parallel::{for_each_cluster, for_each_cluster_up_to},
+        runtime::block_on,
+        terminal::DeferredUi,
+    },
+    text::escape::{Escaped, argument},
+};
+
+const MAX_KUBECTL_PROCESSES: usize = 8;
+
+/// What to report about one route.
+type Outcome = Result<String, Problem>;
+
+/// Prints whether each route would accept the certificate.
+pub(super) fn print_probes(targets: &Targets<'_>, ctx: &BreakGlassContext<'_>) {
+    let outcomes: Vec<_> = targets.all.iter().map(probe_outcome).collect();
+    ctx.terminal.say("Routes:");
+    print(targets, &outcomes, ctx);
+}
+
+fn probe_outcome(target: &Target<'_>) -> Outcome {
+    let route = target.route.as_ref().map_err(Clone::clone)?;
+    match route.verdict.problem() {
+        Some(problem) => Err(problem.clone()),
+        None => Ok(format!(
+            "ready: the {} accepts the kit's certificates",
+            route.noun()
+        )),
+    }
+}
+
+/// Reports whether a real certificate would have granted access.
+pub(super) fn finish_drill(targets: &Targets<'_>, ctx: &BreakGlassContext<'_>) -> Result<(), Error> {
+    let bindings = BindingCheck::new(targets, ctx);
+    let check = async |target: &Target<'_>| {
+        let probe = probe_outcome(target);
+        let is_reachable = target.accepts() || target.has_responded();
+        if !(target.is_required && is_reachable) {
+            return probe;
+        }
+
+        // Report both problems at once, because each drill needs the holders.
+        match (probe, bindings.check(target).await) {
+            (Ok(ready), Ok(permissions)) => Ok(format!("{ready}\npermissions: {permissions}")),
+            (Err(route), Err(binding)) => Err(route.and(&binding)),
+            (Err(problem), Ok(_)) | (Ok(_), Err(problem)) => Err(problem),
+        }
+    };
+    let outcomes = block_on(for_each_cluster_up_to(MAX_KUBECTL_PROCESSES, &targets.all, check))?;
+    bindings.finish();
+
+    print(targets, &outcomes, ctx);
+    if let Some(Problem { reason, remedy }) = targets.missing_context() {
+        ctx.terminal.say(&format!("WARNING: {reason}\n  next: {remedy}"));
+    }
+
+    let failures = failures(targets, &outcomes);
+    let Some(Problem { reason, remedy }) = failures.first().cloned() else {
+        return Ok(());
+    };
+    if targets.is_fleet() {
+        let (failed, total) = (failures.len(), outcomes.len());
+        return Err(BreakGlassError::FleetNotReady { failed, total }.into());
+    }
+    Err(BreakGlassError::NotReady { reason, remedy }.into())
+}
+
+/// Tries the open session by each route, sends the evidence to the gateways, and prints a command
+/// that uses the session.
+pub(super) fn finish_open(
+    targets: &Targets<'_>,
+    evidence: &Evidence<'_>,
+    ctx: &BreakGlassContext<'_>,
+) -> Result<(), Error> {
+    let try_route = async |target: &Target<'_>| {
+        let route = target.route.as_ref().map_err(Clone::clone)?;
+        if !route.is_gateway {
+            return open_outcome(&route.verdict, evidence.check_access(route).await, None);
+        }
+
+        let (access, record) = tokio::join!(evidence.check_access(route), evidence.send(route));
+        open_outcome(&route.verdict, access, Some(record))
+    };
+    let mut outcomes = block_on(for_each_cluster(&targets.all, try_route))?;
+    let command = first_working_command(targets, &mut outcomes, ctx);
+
+    ctx.terminal.say(if targets.is_fleet() {
+        "\nClusters:"
+    } else {
+        "\nRoutes:"
+    });
+    print(targets, &outcomes, ctx);
+    if let Some(command) = &command {
+        ctx.terminal.say(&format!(
+            "\nTo use the session, run kubectl like this:\n  {command}"
+        ));
+    }
+
+    let failures = failures(targets, &outcomes);
+    let Some(Problem { reason, remedy }) = failures.first().cloned() else {
+        return Ok(());
+    };
+    if targets.is_fleet() {
+        let (failed, total) = (failures.len(), outcomes.len());
+        return Err(BreakGlassError::FleetIncomplete { failed, total }.into());
+    }
+    if command.is_some() {
+        return Ok(());
+    }
+
+    let required = targets.all.iter().find(|target| target.is_required);
+    if let Some(Ok(command)) = required.map(|target| kubectl_command(target, targets, ctx)) {
+        ctx.terminal.say(&format!(
+            "\nOnce the problem is fixed, try this without a new ceremony:\n  {command}"
+        ));
+    }
+    Err(BreakGlassError::NoAccess { reason, remedy }.into())
+}
+
+/// A missing record is not a failure, because the user still has access.
+fn open_outcome(
+    probe: &Verdict,
+    access: Result<(), RequestError>,
+    record: Option<Result<(), RequestError>>,
+) -> Outcome {
+    match (access, record) {
+        (Ok(()), None) => Ok("open".into()),
+        (Ok(()), Some(Ok(()))) => Ok("open; its audit log has the reason and the holders".into()),
+        (Ok(()), Some(Err(error))) => Ok(format!(
+            "open; WARNING: its audit log may lack the reason and the holders: {error}"
+        )),
+        (Err(error @ RequestError::NoPermissions), _) => Err(error.into()),
+        (Err(error), _) => Err(probe.problem().cloned().unwrap_or_else(|| error.into())),
+    }
+}
+
+/// Also turns the outcome of an open route into a failure if kubectl cannot use that route.
+fn first_working_command(
+    targets: &Targets<'_>,
+    outcomes: &mut [Outcome],
+    ctx: &BreakGlassContext<'_>,
+) -> Option<String> {
+    for (target, outcome) in targets.all.iter().zip(outcomes) {
+        if outcome.is_err() {
+            continue;
+        }
+        if !gets_certificate(target, ctx) {
+            *outcome = Err(Problem::new(
+                "the server accepts the session, but kubectl does not get its certificate in this context",
+                "kubectl gatepass doctor",
+            ));
+            continue;
+        }
+
+        match kubectl_command(target, targets, ctx) {
+            Ok(command) => return Some(command),
+            Err(problem) => *outcome = Err(problem),
+        }
+    }
+    None
+}
+
+/// Asks the code that serves kubectl whether the context gets an emergency certificate.
+fn gets_certificate(target: &Target<'_>, ctx: &BreakGlassContext<'_>) -> bool {
+    let Some(invocation) = target.context.and_then(|context| context.invocation()) else {
+        return true;
+    };
+
+    let store = ctx.settings.store(ctx.paths);
+    let services = Services {
+        paths: ctx.paths,
+        store: store.as_ref(),
+        clock: ctx.clock,
+        ui: &DeferredUi::new(false),
+    };
+    invocation.emergency_credential(services).is_some()
+}
+
+/// For the kit's own server, this writes the kubeconfig that the command needs.
+fn kubectl_command(
+    target: &Target<'_>,
+    targets: &Targets<'_>,
+    ctx: &BreakGlassContext<'_>,
+) -> Result<String, Problem> {
+    if target.context.is_some() {
+        return Ok(format!(
+            "kubectl --context={} auth whoami",
+            argument(target.name, "CONTEXT")
+        ));
+    }
+
+    let path = kubeconfig_entry::save(targets.kit, ctx.paths)
+        .map_err(|error| Problem::new(error.to_string(), kubeconfig_entry::remedy(targets.kit_arg)))?;
+    let path = argument(&path.to_string_lossy(), "FILE");
+    Ok(format!("kubectl --kubeconfig={path} auth whoami"))
+}
+
+/// The problems of the required routes.
+fn failures(targets: &Targets<'_>, outcomes: &[Outcome]) -> Vec<Problem> {
+    let required = targets
+        .all
+        .iter()
+        .zip(outcomes)
+        .filter(|(target, _)| target.is_required);
+    required
+        .filter_map(|(_, outcome)| outcome.clone().err())
+        .collect()
+}
+
+fn print(targets: &Targets<'_>, outcomes: &[Outcome], ctx: &BreakGlassContext<'_>) {
+    for (target, outcome) in targets.all.iter().zip(outcomes) {
+        let label = if target.is_required { "FAILS" } else { "NOTE" };
+        let text = match outcome {
+            Ok(text) => text.clone(),
+            Err(Problem { reason, remedy }) => format!("{label}: {reason}\nnext: {remedy}"),
+        };
+        let name = match target.context {
+            Some(_) => Escaped(target.name).to_string(),
+            None => format!("{} (from the kit, without a context)", Escaped(target.name)),
+        };
+        ctx.terminal.print_table(&[(&name, text)]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_missing_access_is_a_failure() {
+        let timeout = || Err(RequestError::Timeout);
+        let unrecorded = open_outcome(&Verdict::Accepts, Ok(()), Some(timeout()));
+        assert!(unrecorded.unwrap().contains("WARNING"));
+        assert!(open_outcome(&Verdict::Accepts, timeout(), Some(Ok(()))).is_err());
+
+        let refused = Verdict::Refuses(Problem::new("down", ""));
+        assert!(
+            open_outcome(&refused, Ok(()), Some(Ok(()))).is_ok(),
+            "the gateway has recovered"
+        );
+    }
+}

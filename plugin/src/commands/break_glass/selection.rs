@@ -1,0 +1,184 @@
+//! Selects the kit and the kubeconfig contexts for a ceremony. This uses neither the keyring nor
+//! the identity provider, and ignores unreadable state, because none of them may block access.
+
+use gatepass_break_glass::kit::{Kit, Server};
+
+use super::BreakGlassContext;
+use crate::{
+    break_glass::{error::BreakGlassError, kits::KitStore},
+    cli::{
+        ConnectionArgs,
+        break_glass::{CeremonyArgs, ClusterArgs},
+    },
+    clients::kubeconfig::same_url,
+    commands::{
+        fleet::contexts::{self, Context},
+        setup::kubeconfig::Kubeconfig,
+    },
+    config::{
+        settings::{ConfigFile, Environment},
+        trusted_issuers::TrustedIssuersFile,
+    },
+    error::Error,
+    text::escape::Escaped,
+};
+
+#[derive(Default)]
+pub(super) struct Selection {
+    pub(super) contexts: Vec<Context>,
+    /// The name of kubectl's current context.
+    pub(super) current: Option<String>,
+    /// Whether the user chose these contexts.
+    pub(super) is_explicit: bool,
+}
+
+impl Selection {
+    /// Every context that runs this plugin, starting with the current one.
+    pub(super) fn all(env: &Environment, file: &ConfigFile) -> Self {
+        let Ok(kubeconfig) = Kubeconfig::read(None, env) else {
+            return Self::default();
+        };
+
+        let current = kubeconfig.current_context();
+        let mut contexts = contexts::all(&kubeconfig, env, file);
+        contexts.sort_by_key(|context| current != Some(context.name.as_str()));
+        Self {
+            contexts,
+            current: current.map(Into::into),
+            is_explicit: false,
+        }
+    }
+
+    /// The contexts that may use the certificate of a kit for this server.
+    pub(super) fn for_cluster(&self, server: &Server) -> Vec<&Context> {
+        // A gateway can also accept a kit that was made for its API server without `--issuer`.
+        let is_issuer_known =
+            server.issuer.is_some() || self.contexts.iter().any(|context| has_issuer(context, server));
+        let may_match = |context: &&Context| {
+            matches(context, server) || !is_issuer_known && connects_straight_to_gateway(context)
+        };
+        self.contexts.iter().filter(may_match).collect()
+    }
+}
+
+pub(super) fn issuer_of(context: &Context) -> Option<&str> {
+    Some(context.invocation()?.settings.issuer.as_ref()?.as_str())
+}
+
+/// Whether the context has the kit's issuer or server.
+pub(super) fn matches(context: &Context, server: &Server) -> bool {
+    has_issuer(context, server)
+        || context
+            .endpoint()
+            .is_ok_and(|endpoint| endpoint.is_for(&server.url))
+}
+
+fn has_issuer(context: &Context, server: &Server) -> bool {
+    issuer_of(context).is_some_and(|issuer| same_url(issuer, server.issuer.as_ref().unwrap_or(&server.url)))
+}
+
+fn connects_straight_to_gateway(context: &Context) -> bool {
+    let (Some(issuer), Ok(endpoint)) = (issuer_of(context), context.endpoint()) else {
+        return false;
+    };
+    endpoint.route.is_none() && endpoint.is_for(issuer)
+}
+
+pub(super) fn select(
+    args: &CeremonyArgs,
+    clusters: &ClusterArgs,
+    ctx: &BreakGlassContext<'_>,
+) -> Result<(Kit, Selection), Error> {
+    let mut selection = Selection::all(ctx.env, &ctx.settings.file);
+    let kit = select_kit(args, clusters, &selection, ctx)?;
+    let Some(server) = kit.server() else {
+        return Ok((kit, select_fleet(clusters, ctx)?));
+    };
+
+    let cluster = Escaped(&kit.payload().cluster);
+    if clusters.selection.is_set() {
+        return Err(usage(format!(
+            "the kit is only for the cluster {cluster}; select its context with --context, or use a kit from `init --fleet`"
+        )));
+    }
+    let Some(name) = &clusters.context else {
+        return Ok((kit, selection));
+    };
+
+    let problem = format!(
+        "no usable context {} runs kubectl-gatepass for the kit's cluster {cluster}",
+        Escaped(name)
+    );
+    let is_for_cluster = selection
+        .for_cluster(server)
+        .iter()
+        .any(|context| context.name == *name);
+    if selection.contexts.is_empty() {
+        ctx.terminal
+            .say(&format!("NOTE: {problem}, so the kit's server is used."));
+    } else if !is_for_cluster {
+        return Err(usage(format!(
+            "{problem}; omit --context, or select another kit with --kit"
+        )));
+    }
+
+    selection.contexts.retain(|context| context.name == *name);
+    selection.is_explicit = true;
+    Ok((kit, selection))
+}
+
+/// If the user has selected contexts, prefers a fleet kit, and then a kit for their cluster.
+fn select_kit(
+    args: &CeremonyArgs,
+    clusters: &ClusterArgs,
+    selection: &Selection,
+    ctx: &BreakGlassContext<'_>,
+) -> Result<Kit, BreakGlassError> {
+    let kits = KitStore::new(ctx.paths);
+    if !clusters.is_set() {
+        return kits.select(args.kit.as_deref(), &ctx.terminal);
+    }
+
+    let named = selection
+        .contexts
+        .iter()
+        .find(|context| clusters.context.as_ref() == Some(&context.name));
+    let rank = |kit: &Kit| {
+        let has_context = |server| named.is_some_and(|context| matches(context, server));
+        (kit.payload().fleet, kit.server().is_some_and(has_context))
+    };
+    kits.select_best(args.kit.as_deref(), rank, &ctx.terminal)
+}
+
+fn select_fleet(args: &ClusterArgs, ctx: &BreakGlassContext<'_>) -> Result<Selection, Error> {
+    let mut selection = args.selection.clone();
+    selection.contexts.extend(args.context.clone());
+    if !selection.is_set() {
+        let kubeconfig = Kubeconfig::read(None, ctx.env)?;
+        let current = kubeconfig.current_context().ok_or_else(|| {
+            usage("kubectl has no current context; select the clusters with --contexts, --selector or --all-contexts".into())
+        })?;
+        selection.contexts.push(current.into());
+    }
+
+    let trusted = TrustedIssuersFile::new(ctx.paths.state_dir()).all();
+    let issuers: Vec<_> = trusted.into_iter().flatten().map(|issuer| issuer.url).collect();
+    let connection = ConnectionArgs::default();
+    let (contexts, _) = contexts::select(
+        &selection,
+        &connection,
+        ctx.env,
+        &ctx.settings.file,
+        &issuers,
+        |_| None,
+    )?;
+    Ok(Selection {
+        contexts,
+        current: None,
+        is_explicit: true,
+    })
+}
+
+fn usage(message: String) -> Error {
+    BreakGlassError::Usage(message).into()
+}
