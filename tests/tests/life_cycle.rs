@@ -64,7 +64,7 @@ fn install(installation: &Installation) {
     let [install, bind, _] = steps("docs/quick-start.md", "## Install with Helm");
     installation.run_only_once(&install, "still in use");
     installation.run_only_once(&bind, "already exists");
-    assert!(installation.check().contains("Break-glass kits: none"));
+    assert!(installation.check().contains("the gateway has no kit"));
     installation.set_up_users();
 }
 

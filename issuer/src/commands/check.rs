@@ -2,6 +2,7 @@
 
 mod direct;
 mod extra;
+mod kits;
 mod provider;
 mod proxy;
 
@@ -101,6 +102,7 @@ pub async fn online(configuration: &Configuration, config: &RuntimeConfig, clock
     let other_results = issuer
         .into_iter()
         .chain(api_server)
+        .chain(kits::check(cluster))
         .chain(extra)
         .chain(store)
         .chain(signer)

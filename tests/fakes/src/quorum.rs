@@ -34,7 +34,8 @@ impl Quorum {
         Self::generate(None)
     }
 
-    fn generate(server: Option<Server>) -> Self {
+    /// Creates a kit for this server, or else for a fleet.
+    pub fn generate(server: Option<Server>) -> Self {
         let holder = |holder| Holder {
             name: parse_name(holder),
             lock: Recipients::parse(&["passphrase"]).expect("a valid recipient"),
