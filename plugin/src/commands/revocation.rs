@@ -118,7 +118,13 @@ pub fn revoke(
         .iter()
         .map(|target| build_revocation(command, target, clock.now()))
         .collect::<Result<Vec<_>, _>>()?;
-    create(command, &revocations)?;
+
+    let is_own_session = own_session::is_target(&targets, env, clock.now());
+    if is_own_session && !command.dry_run {
+        own_session::create(&command.connection, || create(command, &revocations))?;
+    } else {
+        create(command, &revocations)?;
+    }
     if command.dry_run {
         return Ok(());
     }
@@ -142,12 +148,7 @@ pub fn revoke(
             });
             return Err(RevocationError::ProbablyMissed { message, hint }.into());
         }
-        Verdict::Unconfirmed(_)
-            if own_session::is_target(&targets, env, clock.now())
-                && own_session::is_refused(&command.connection) =>
-        {
-            None
-        }
+        Verdict::Unconfirmed(_) if is_own_session && own_session::is_refused(&command.connection) => None,
         Verdict::Unconfirmed(why) => return Err(RevocationError::Unconfirmed { why, names }.into()),
         Verdict::Refused(why) => return Err(RevocationError::Refused(why).into()),
     };

@@ -1,6 +1,7 @@
 //! `revoke` and `unrevoke` in many contexts.
 
 mod accounts;
+mod self_revocation;
 
 use std::{io::Write, time::Duration};
 
@@ -79,11 +80,21 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
         .iter()
         .map(|target| build_revocation(command, target, fleet.clock.now()));
     let revocations: Vec<_> = revocations.collect::<Result<_, _>>()?;
+    let is_own_session = own_session::is_target(&targets, fleet.env, fleet.clock.now());
     let mut results = fleet.run(&command.selection, &command.connection, async |api: &Api| {
         if let Some(why) = typed::refusal(command, &targets) {
             return Ok(Reply::failure(Outcome::Refused, why, None));
         }
-        create(api, &revocations, &[], command.dry_run).await?;
+        let creation = create(api, &revocations, &[], command.dry_run);
+        if !is_own_session || command.dry_run {
+            creation.await?;
+        } else if !self_revocation::create(api, creation).await? {
+            return Ok(Reply::failure(
+                Outcome::Forbidden,
+                own_session::ALREADY_REFUSED.into(),
+                None,
+            ));
+        }
         if command.dry_run {
             return Ok(Reply::new(Outcome::Validated, affected(&revocations)));
         }
@@ -92,7 +103,6 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
     })?;
     let accounts = accounts::spread(command, &revocations[0], fleet, &mut results.rows)?;
     let is_unknown = is_unknown_everywhere(&results.rows);
-    let is_own_session = own_session::is_target(&targets, fleet.env, fleet.clock.now());
     for Row { cluster, reply, .. } in &mut results.rows {
         if is_own_session
             && reply.outcome == Outcome::Unconfirmed

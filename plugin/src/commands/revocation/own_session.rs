@@ -1,16 +1,20 @@
-//! An emergency session that revokes its own certificate cannot read the revocation's status. The cluster's refusal confirms it instead.
+//! An emergency session that revokes its own certificate cannot read the result. It has succeeded
+//! if the cluster accepted the session before, and now refuses it as revoked.
 
 use std::{path::PathBuf, process::Stdio};
 
 use gatepass_api::gateway::{MESSAGE_PREFIX, REVOKED_MESSAGE};
-use gatepass_api::revocation::Target;
+use gatepass_api::revocation::{API_VERSION, PLURAL, Target, verdict::SETTLE_TIME};
 use time::OffsetDateTime;
 
-use super::kubectl;
+use super::{RevocationError, kubectl, run_kubectl};
 use crate::{
     break_glass::session::EmergencySessionStore, cli::ConnectionArgs, config::settings::Environment,
     os::paths::Paths,
 };
+
+pub const ALREADY_REFUSED: &str = "the cluster already refuses this context's credential as revoked; to add a \
+                                   revocation, use another credential";
 
 /// Whether the only target is the certificate of an emergency session that is open on this machine.
 pub fn is_target(targets: &[Target], env: &Environment, now: OffsetDateTime) -> bool {
@@ -26,6 +30,34 @@ pub fn is_target(targets: &[Target], env: &Environment, now: OffsetDateTime) -> 
 /// Whether a cluster's error says that the client's credential is revoked.
 pub fn says_revoked(message: &str) -> bool {
     message.contains(&format!("{MESSAGE_PREFIX}{REVOKED_MESSAGE}"))
+}
+
+/// Calls `create`. The revocation may close the very request that creates it, which is no failure.
+pub(super) fn create(
+    connection: &ConnectionArgs,
+    create: impl FnOnce() -> Result<(), RevocationError>,
+) -> Result<(), RevocationError> {
+    // This differs from the request of `is_refused`, because an API server caches its decisions.
+    let path = format!("/apis/{API_VERSION}/{PLURAL}?limit=1");
+    let mut list = kubectl(connection, &["get", "--raw", &path]);
+    let had_access = run_kubectl(list.stdout(Stdio::null())).is_ok();
+
+    let Err(error) = create() else {
+        return Ok(());
+    };
+
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the next request may reach a slower replica"
+    )]
+    std::thread::sleep(SETTLE_TIME);
+    if !is_refused(connection) {
+        return Err(error);
+    }
+    if !had_access {
+        return Err(RevocationError::Refused(ALREADY_REFUSED.into()));
+    }
+    Ok(())
 }
 
 /// Whether the cluster refuses kubectl's credential as revoked.

@@ -104,15 +104,10 @@ fn session_can_revoke_its_own_certificate() {
         quorum.run_ceremony(&OPEN_ARGS).expect_ok();
         let sessions = emergency_sessions(alice);
         let id = sessions[0]["credentialId"].as_str().expect("a string");
-        let revoke = alice
+        alice
             .machine
-            .gatepass(&["revoke", "--credential-id", id, selection]);
-        // Rarely, the revocation closes the request that creates it. The command cannot tell that from an earlier refusal, so it fails.
-        let output = format!("{}{}", revoke.stdout, revoke.stderr);
-        let is_create_refused = output.contains("access was revoked")
-            && !output.contains("unconfirmed")
-            && !output.contains(" created");
-        assert!(revoke.ok || is_create_refused, "{output}");
+            .gatepass(&["revoke", "--credential-id", id, selection])
+            .expect_ok();
         alice
             .machine
             .kubectl(&["get", "--raw=/api/v1/secrets"])
