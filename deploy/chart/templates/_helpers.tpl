@@ -87,7 +87,7 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{- end }}
 {{- range $name, $pem := dict "idp.ca" .Values.idp.ca "tls.ca" .Values.tls.ca "terminatingProxy.publicCA" (.Values.terminatingProxy).publicCA }}
 {{- if and $pem (not (contains "-----BEGIN CERTIFICATE-----" $pem)) }}
-{{- fail (printf "%s contains no PEM certificate: pass the CA's file with --set-file %s=ca.crt" $name $name) }}
+{{- fail (printf "%s contains no PEM certificate: paste the certificate itself into your values file, as a block after `|`" $name) }}
 {{- end }}
 {{- if and $pem (contains "PRIVATE KEY-----" $pem) }}
 {{- fail (printf "%s contains a private key, which the chart would expose in a ConfigMap: pass only the certificate" $name) }}
@@ -98,7 +98,7 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{- fail "notifications.secret must be the name of a Secret that contains the webhook's URL under the key `url`. See docs/notifications.md" }}
 {{- end }}
 {{- if and .ca (not (contains "-----BEGIN CERTIFICATE-----" .ca)) }}
-{{- fail "notifications.ca contains no PEM certificate: pass the CA's file with --set-file notifications.ca=ca.crt" }}
+{{- fail "notifications.ca contains no PEM certificate: paste the certificate itself into your values file, as a block after `|`" }}
 {{- end }}
 {{- end }}
 {{- range $name := list "commonLabels" "podLabels" }}
@@ -140,7 +140,7 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{- end }}
 {{- range $position, $entry := .Values.breakGlass }}
 {{- if not (contains "BEGIN GATEPASS KIT" $entry.kit) }}
-{{- fail (printf "breakGlass[%d].kit must be the contents of the .kit file that `kubectl gatepass break-glass init` wrote: pass the file with --set-file 'breakGlass[%d].kit=FILE'" $position $position) }}
+{{- fail (printf "breakGlass[%d].kit must be the contents of the .kit file that `kubectl gatepass break-glass init` wrote: paste them into your values file, as a block after `kit: |`" $position) }}
 {{- end }}
 {{- if contains "BEGIN AGE ENCRYPTED FILE" $entry.kit }}
 {{- fail (printf "breakGlass[%d].kit is a share file, which contains part of the break-glass private key and must not be stored in the cluster: pass the public .kit file instead" $position) }}
@@ -149,7 +149,7 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{- $encoded := splitList "BEGIN GATEPASS KIT" $entry.kit | last | regexFind "eyJ[^-]*" | nospace | replace ">" "" }}
 {{- $payload := (b64dec $encoded | fromJson).payload | default "{}" | fromJson }}
 {{- if and $payload.fleet (not $entry.fleet) }}
-{{- fail (printf "breakGlass[%d].kit is for a fleet: to give its holders emergency access to this cluster too, add --set 'breakGlass[%d].fleet=true'" $position $position) }}
+{{- fail (printf "breakGlass[%d].kit is for a fleet: to give its holders emergency access to this cluster too, add `fleet: true` to that entry" $position) }}
 {{- end }}
 {{- if and $payload.server $entry.fleet }}
 {{- fail (printf "breakGlass[%d].kit is for a single cluster: remove breakGlass[%d].fleet, or create a kit with `kubectl gatepass break-glass init --fleet NAME`" $position $position) }}
@@ -159,7 +159,7 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{- fail "web.enabled needs the gateway and a certificate that browsers trust: leave apiServer empty, and set tls.secret, tls.issuerRef or terminatingProxy" }}
 {{- end }}
 {{- if gt (len (omit (.Values.signer | default dict) "switchedAt")) 1 }}
-{{- fail "signer: set only one of agent, vault and aws. To remove the previous signer, set it to null, as in --set signer.vault=null" }}
+{{- fail "signer: set only one of agent, vault and aws. Remove the previous signer from your values: see docs/keys.md#change-the-signer" }}
 {{- end }}
 {{- if and (.Values.keyRotation).interval (or .Values.apiServer (omit (.Values.signer | default dict) "switchedAt")) }}
 {{- fail "keyRotation needs the gateway and a CA key in the chart's Secret: with apiServer or signer, remove it and follow docs/keys.md#rotate-keys-by-hand" }}

@@ -404,7 +404,7 @@ fn chart_configures_kit_with_its_binding() {
     for (values, expected) in [
         (&[fleet_kit_flag][..], "is for a fleet"),
         (&[kit_flag, opt_in], "is for a single cluster"),
-        (&["--set=breakGlass[0].kit=prod.kit"], "--set-file"),
+        (&["--set=breakGlass[0].kit=prod.kit"], "paste them"),
         (&["--set-file=breakGlass[0].kit=alice.share"], "share file"),
         (
             &[kit_flag, "--set=apiServer=https://api.example.com"],

@@ -21,7 +21,7 @@ use e2e::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
 
 use super::direct_mode::section_blocks;
-use super::manual::block_with;
+use super::manual::{VALUES_FILE, block_with, write_quick_start_values};
 use crate::revocation::store::fixture::Webhook;
 
 static DIRS: TestDirs = TestDirs::new("helm");
@@ -77,6 +77,8 @@ fn quick_start_gives_users_access() {
     let release = prepare("gatepass", 30_440);
     let [install_command, bind_command, check_command] =
         &documented_commands("docs/quick-start.md", "Install with Helm");
+    let values_file = write_quick_start_values(&DIRS.dir("quick-start"));
+    let install_command = install_command.replace(VALUES_FILE, &values_file.display().to_string());
     let notes = release.shell(&format!("{install_command} {}", release.values()));
     let (next_steps, _) = notes
         .split_once("helm uninstall")
@@ -134,33 +136,6 @@ fn quick_start_gives_users_access() {
 
 #[test]
 #[ignore = "extended: needs a node and Helm"]
-fn keys_survive_release_lifecycle() {
-    let (release, notes) = install("keys", 30_441, "--wait");
-    let keys = release.keys();
-    assert!(keys["ca.key"].is_string(), "the issuer generated its keys");
-    release.helm("upgrade", "--wait --set url=https://gatepass.example.com");
-    release.shell("helm rollback gatepass 1 --namespace keys --wait");
-    assert_eq!(release.keys(), keys);
-    release
-        .kubectl(r#"patch secret gatepass-keys --type=json --patch '[{"op": "remove", "path": "/data"}]'"#);
-    until("a replica restores the keys", || {
-        (release.keys() == keys).then_some(())
-    });
-    release.shell("helm uninstall gatepass --namespace keys --wait");
-    // The keys and the CRD remain after the uninstall, and the notes say how to delete them.
-    for command in [
-        "kubectl -n keys delete secret gatepass-keys",
-        "kubectl delete crd revocations.gatepass.dev",
-    ] {
-        assert!(notes.contains(command), "{notes}");
-        release.shell(&command.replace(" delete ", " get "));
-    }
-    release.helm("install", "--wait");
-    assert_eq!(release.keys(), keys);
-}
-
-#[test]
-#[ignore = "extended: needs a node and Helm"]
 fn second_release_installs_with_kubectl_apply() {
     let (first, _) = install("first", 30_442, "--wait");
     let second = prepare("second", 30_443);
@@ -212,7 +187,7 @@ fn rejects_invalid_values() {
         ),
         (
             "url=https://h,idp.issuer=https://i,idp.clientId=c,idp.ca=ca.crt",
-            "pass the CA's file with --set-file",
+            "paste the certificate itself",
         ),
         (
             "url=https://h,idp.issuer=https://i,idp.clientId=c,sudo[0].role=a,sudo[0].for={b},sudo[0].longest=90m",

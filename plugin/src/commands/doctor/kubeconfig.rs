@@ -260,7 +260,7 @@ fn interpret_whoami(context: &str, uses_gateway: bool, output: Result<Vec<u8>, K
         }
         false => {
             "run `kubectl gatepass setup` again to repair the kubeconfig entry; if that does not help, ask your platform team whether \
-             the API server trusts the issuer's CA (--client-ca-file)"
+             the API server trusts the issuer's CA (docs/direct-mode.md#trust-a-ca)"
         }
     };
     let context = Escaped(context);
