@@ -1,9 +1,11 @@
 //! Access to the Kubernetes API.
 //!
 //! - `api_server` manages the connections that the gateway and the issuer's own clients use.
+//! - `kubeconfig` reads kubeconfig files.
 //! - [`store`] reads, watches and writes the custom resources `Revocation` and `SudoRequest`.
 //! - `webhook_probe` tests whether the API server calls the authorization webhook.
 
 pub(crate) mod api_server;
+pub(crate) mod kubeconfig;
 pub mod store;
 pub(crate) mod webhook_probe;

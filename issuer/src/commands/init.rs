@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use aws_lc_rs::rand::SecureRandom;
 use gatepass_api::ApiServer;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_text::Reader;
 
 use crate::ca::keys::{self, GenerateError, OutputFile};
 use crate::ca::pki;
@@ -133,8 +134,11 @@ fn run_blocking<T>(future: impl Future<Output = T>) -> Result<T, InitError> {
 }
 
 fn read_ca_bundle(path: &Path) -> Result<String, InitError> {
-    let bytes = fs::read(path).map_err(|error| InitError::Io(path.to_owned(), error))?;
-    pki::extract_certificates(&bytes).ok_or_else(|| InitError::NoCertificate(path.to_owned()))
+    let text = Reader::SMALL
+        .lossy()
+        .read(path)
+        .map_err(|error| InitError::Io(path.to_owned(), error))?;
+    pki::extract_certificates(text.as_bytes()).ok_or_else(|| InitError::NoCertificate(path.to_owned()))
 }
 
 fn write_files(dir: &Path, outputs: &[OutputFile]) -> Result<(), InitError> {

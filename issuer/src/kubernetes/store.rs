@@ -34,7 +34,6 @@ use futures_util::TryStreamExt as _;
 use gatepass_api::revocation::KIND;
 use gatepass_core::policy::revocation::{RevocationCache, RevocationView};
 use kube::api::{ListParams, WatchParams};
-use kube::config::Kubeconfig;
 use kube::{Client, Config};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -123,7 +122,7 @@ struct RetryState {
 /// Loads the client configuration from the kubeconfig, or from the pod's service account if there is none.
 pub async fn client_config(kubeconfig: Option<&Path>) -> Result<Config, ConnectError> {
     match kubeconfig {
-        Some(path) => Ok(api_server::config_from_kubeconfig(Kubeconfig::read_from(path)?).await?),
+        Some(path) => Ok(api_server::config_from_kubeconfig(super::kubeconfig::read(path)?).await?),
         None => Ok(Config::incluster()?),
     }
 }

@@ -10,6 +10,7 @@ use gatepass_api::ApiServer;
 use gatepass_api::revocation::KIND;
 use gatepass_core::policy::authorize::BREAK_GLASS_GROUP;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_text::Reader;
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::ServiceAccount;
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding};
@@ -23,7 +24,7 @@ use zeroize::Zeroizing;
 use crate::ca::pki;
 use crate::cli::InitArgs;
 use crate::https::error_chain;
-use crate::kubernetes::{api_server, store};
+use crate::kubernetes::{api_server, kubeconfig, store};
 
 const REVOCATION_CRD: &str = include_str!("../../../../deploy/chart/crds/revocations.yaml");
 const SUDO_REQUEST_CRD: &str = include_str!("../../../../deploy/chart/crds/sudorequests.yaml");
@@ -54,8 +55,8 @@ pub enum ClusterError {
          certificate-authority instead"
     )]
     InsecureTls,
-    #[error("--kubeconfig: failed to read the cluster's CA file: {0}")]
-    CaFile(io::Error),
+    #[error("--kubeconfig: failed to read the cluster's CA file {0}: {1}")]
+    CaFile(String, io::Error),
     /// The TLS library does not support X.509 version 1 certificates.
     #[error(
         "{}: the client certificate is X.509 version 1, which `init` does not support. Reissue it with an extension (`openssl x509 -req \
@@ -96,7 +97,7 @@ pub(super) async fn prepare(
     options: &InitArgs,
     now: Timestamp,
 ) -> Result<PreparedCluster, ClusterError> {
-    let kubeconfig = Kubeconfig::read_from(admin_kubeconfig)?;
+    let kubeconfig = kubeconfig::read(admin_kubeconfig)?;
     let cluster = current_cluster(&kubeconfig)?;
     let ca = cluster.certificate_authority_data.as_deref().unwrap_or_default();
     let ca = BASE64.decode(ca.as_bytes()).unwrap_or_default();
@@ -156,10 +157,11 @@ fn current_cluster(kubeconfig: &Kubeconfig) -> Result<Cluster, ClusterError> {
         return Err(ClusterError::InsecureTls);
     }
     if let Some(file) = cluster.certificate_authority.take() {
-        let pem = std::fs::read(file).map_err(ClusterError::CaFile)?;
+        let pem = Reader::SMALL.lossy().read(Path::new(&file));
+        let pem = pem.map_err(|error| ClusterError::CaFile(file, error))?;
         cluster
             .certificate_authority_data
-            .get_or_insert_with(|| BASE64.encode(&pem));
+            .get_or_insert_with(|| BASE64.encode(pem.as_bytes()));
     }
     Ok(cluster)
 }

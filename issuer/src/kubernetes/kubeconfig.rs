@@ -1,0 +1,69 @@
+//! Reads a kubeconfig file. `Kubeconfig::read_from` has no size limit, and accepts fewer encodings.
+
+use std::path::Path;
+
+use gatepass_text::Reader;
+use kube::config::{Kubeconfig, KubeconfigError};
+
+/// As in kubectl, paths in the file are relative to its directory.
+pub(crate) fn read(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
+    let text = Reader::LARGE
+        .read(path)
+        .map_err(|error| KubeconfigError::ReadConfig(error, path.to_owned()))?;
+    let mut kubeconfig = Kubeconfig::from_yaml(&text)?;
+
+    let mut files: Vec<&mut String> = Vec::new();
+    for cluster in kubeconfig
+        .clusters
+        .iter_mut()
+        .filter_map(|named| named.cluster.as_mut())
+    {
+        files.extend(&mut cluster.certificate_authority);
+    }
+    for user in kubeconfig
+        .auth_infos
+        .iter_mut()
+        .filter_map(|named| named.auth_info.as_mut())
+    {
+        files.extend(&mut user.client_certificate);
+        files.extend(&mut user.client_key);
+        files.extend(&mut user.token_file);
+        // A command without a slash is looked up in PATH.
+        let command = user.exec.as_mut().and_then(|exec| exec.command.as_mut());
+        files.extend(command.filter(|command| command.contains('/')));
+    }
+
+    let directory = path.parent().unwrap_or(Path::new(""));
+    for file in files {
+        *file = directory.join(file.as_str()).display().to_string();
+    }
+    Ok(kubeconfig)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const TEXT: &str = "\
+clusters:
+- {name: a, cluster: {certificate-authority: ca.crt}}
+users:
+- {name: a, user: {client-certificate: a.crt, client-key: a.key, tokenFile: token}}
+- {name: b, user: {client-key: /b.key, exec: {command: aws}}}
+- {name: c, user: {exec: {command: bin/login}}}
+";
+
+    #[test]
+    fn reads_saved_forms_as_kube_reads_the_original() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, TEXT).unwrap();
+        let expected = json!(Kubeconfig::read_from(&file).unwrap());
+
+        for (form, bytes) in gatepass_text::saved_forms::of(TEXT) {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(json!(read(file.path()).expect(form)), expected, "{form}");
+        }
+    }
+}
