@@ -68,7 +68,12 @@ impl Store {
 
     /// Remembers a user. If their username is blocked, the block is extended to their account.
     fn record_user(&self, sighting: &Sighting<'_>, cluster: &Cluster) {
-        if self.observations.seen().add(sighting, cluster.prefixes()) {
+        let is_new = {
+            let mut seen = self.observations.seen();
+            seen.providers = cluster.providers().map(str::to_owned).collect();
+            seen.add(sighting, cluster.prefixes())
+        };
+        if is_new {
             self.mark_outdated(self.blocks_of(sighting.username));
         }
     }

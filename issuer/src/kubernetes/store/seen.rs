@@ -46,6 +46,8 @@ pub(super) struct Seen {
     accounts: HashMap<String, NamedAccount>,
     /// The configured username and group prefixes, in lower case.
     prefixes: BTreeSet<String>,
+    /// The identity providers that were trusted at the latest sighting.
+    pub(super) providers: Vec<String>,
     /// Hashes of the latest session IDs and credential IDs. When `ids` is full, it replaces `older_ids`.
     ids: HashSet<u64>,
     older_ids: HashSet<u64>,

@@ -253,10 +253,12 @@ impl Replica<'_> {
             .reported_accounts
             .iter()
             .any(|reported| reported.account() == account);
-        // Another cluster can report any mixture of IDs, and the webhook cannot compare providers.
+        // Another cluster can report any mixture of IDs, and the webhook cannot tell the trusted
+        // providers apart.
+        let ignores_provider = self.is_direct && self.seen.providers.contains(&account.provider);
         let would_be_denied = move |other: &Account| {
             (other.has_id(&account.uid) || other.has_id(&account.subject_id))
-                && (self.is_direct || other.provider == account.provider)
+                && (ignores_provider || other.provider == account.provider)
         };
         self.seen.accounts().filter(move |seen| {
             matches!(object.target(), Some(Target::User(name)) if *name != seen.username)

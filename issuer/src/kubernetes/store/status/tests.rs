@@ -376,8 +376,10 @@ fn reported_account_cannot_lock_out_a_known_user() {
         ("7,https://idp.test,x", false, true),
         ("x,https://other.test,7", true, true),
         ("x,https://other.test,7", false, false),
+        ("x,https://untrusted.test,7", true, false),
     ] {
         let mut fixture = Fixture::with_reported(reported);
+        fixture.replicas[1].providers = vec![PROVIDER.into(), "https://other.test".into()];
         fixture.is_direct = is_direct;
         fixture.add(
             1,
@@ -393,6 +395,24 @@ fn reported_account_cannot_lock_out_a_known_user() {
             "{reported}"
         );
     }
+}
+
+/// This is the annotation as 9b9d6cfb stored it. That release accepted any subject ID.
+#[test]
+fn blocks_stored_reported_accounts() {
+    let accounts =
+        r#"["wgpt3ylysjjcwdof44ls52t7nq,https://idp.test,cn=bob,dc=a","00u1,https://idp.test,00u1"]"#;
+    let mut fixture = Fixture::block("bob");
+    fixture.object["metadata"]["annotations"] = json!({"gatepass.dev/accounts": accounts});
+
+    let blocked: Vec<_> = fixture.settle().accounts.iter().map(Account::to_string).collect();
+    assert_eq!(
+        blocked,
+        [
+            "UID 00u1 at https://idp.test",
+            "UID cn=bob,dc=a at https://idp.test (subject ID wgpt3ylysjjcwdof44ls52t7nq)"
+        ]
+    );
 }
 
 #[test]
