@@ -16,7 +16,6 @@ use crate::{
         attempts::Attempts,
         background,
         cache::{self, Cached},
-        context::AuthContext,
         login,
     },
     break_glass::emergency::{self, Emergency},
