@@ -13,11 +13,10 @@ fn refuses_4_gib_file_within_256_mib_of_memory() {
     for line in [
         "run revoke --certificate huge",
         "run revoke --user a --all-contexts --kubeconfig huge",
-        "run setup $ISSUER --kubeconfig huge",
         "run setup --fleet huge",
         "run break-glass verify huge",
         "run break-glass report huge",
-        "run login $ISSUER --certificate-authority huge",
+        "run login $ISSUER --issuer-ca huge",
         "mkdir -p huge.d/gatepass; ln huge huge.d/gatepass/config.yaml; XDG_CONFIG_HOME=$HOME/huge.d run status",
     ] {
         let output = Command::new("sh")

@@ -106,13 +106,20 @@ fn loads_saved_forms_of_every_file() {
     let paths = std::fs::read_dir(&fixture.dir)
         .unwrap()
         .map(|entry| entry.unwrap().path());
+    let mut files_by_form = std::collections::BTreeMap::<_, Vec<_>>::new();
     for path in paths.filter(|path| path.is_file()) {
         for (form, bytes) in gatepass_text::saved_forms::of(&std::fs::read_to_string(&path).unwrap()) {
-            std::fs::write(&path, bytes).unwrap();
-            assert_eq!(trust().expect(form), expected, "{path:?}: {form}");
-            assert!(Configuration::read_without_files(&config).is_ok(), "{form}");
-            Configuration::read_authenticators(&config).expect(form);
+            files_by_form.entry(form).or_default().push((path.clone(), bytes));
         }
+    }
+
+    for (form, files) in files_by_form {
+        for (path, bytes) in files {
+            std::fs::write(path, bytes).unwrap();
+        }
+        assert_eq!(trust().expect(form), expected, "{form}");
+        assert!(Configuration::read_without_files(&config).is_ok(), "{form}");
+        Configuration::read_authenticators(&config).expect(form);
     }
 }
 

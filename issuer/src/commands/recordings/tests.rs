@@ -472,7 +472,7 @@ async fn reads_stored_sample() {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/commands/recordings/tests/sample");
     insta::assert_snapshot!(stdout_of(&sample, "list").await, @r#"
     ID                               DURATION  USER  POD               RESULT  ROLE   REASON  COMMAND
-    2026-12-28T082931Z-f8cd9df056cd  2s        rosa  default/recorded  exit 7  debug  INC-42  sh -c "printf '\\\\342\\\\202'; sleep 0.2; printf '\\\\254\\\\n'; echo resize no…
+    2026-12-28T082931Z-f8cd9df056cd  2s        rosa  default/recorded  exit 7  debug  INC-42  sh -c "printf '\\342\\202'; sleep 0.2; printf '\\254\\n'; echo resize now\nuntil…
     "#);
     let cast = stdout_of(&sample, "export -o asciicast --audit-log DIR/audit").await;
     let (header, events) = cast.split_once('\n').unwrap();
@@ -518,12 +518,13 @@ async fn reads_stored_sample_with_binary_data() {
 #[tokio::test]
 async fn refuses_times_that_would_be_misread() {
     let fixture = Fixture::new();
+    fixture.add_finished("a");
     for (flags, cause) in [
         ("--since 08:00:00", r#"it is "08:00:00""#),
         ("--until 17:30:00", "--until must be"),
         ("--until +1h", "--until must be"),
         ("--since 2025-03-18T08:00:00", "--since must be"),
-        ("--since 12h\r", r#""12h\r""#),
+        ("--since 12h\u{200b}", r#""12h\u{200b}""#),
         ("--since 1d --until 7d", "later than --until"),
     ] {
         let (result, ..) = run_recordings(fixture.dir.path(), &format!("list {flags}")).await;

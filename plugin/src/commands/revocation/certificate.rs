@@ -211,7 +211,6 @@ mod tests {
         for blocks in [
             &[][..],
             &[("PRIVATE KEY", b"k" as &[u8])],
-            &[("CERTIFICATE", b"junk")],
             &[("CERTIFICATE", &ca_der())],
         ] {
             let error = targets_from_pem(blocks).unwrap_err().to_string();
@@ -258,7 +257,8 @@ mod tests {
     #[test]
     fn damaged_certificate_is_not_skipped() {
         let pem = leaf_pem();
-        for damaged in [&pem[..200], &pem.replacen("MI", "M…", 1)] {
+        let junk = pem::encode(&pem::Pem::new("CERTIFICATE", *b"junk"));
+        for damaged in [&pem[..200], &pem.replacen("MI", "M…", 1), &junk] {
             let result = targets_from(format!("{pem}{damaged}\n{pem}"));
             assert!(matches!(
                 result,

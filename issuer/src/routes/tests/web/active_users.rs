@@ -109,18 +109,18 @@ async fn escapes_names_on_the_page() {
 async fn escapes_viewer_and_suggested_names() {
     let issuer = issuer();
     let (url, _) = start_api_server(&issuer).await;
-    let login = ExchangeRequest::with_claims(json!({"sub": "pia", "preferred_username": "pia<i>"}));
+    let login = ExchangeRequest::with_claims(json!({"sub": "pia", "preferred_username": "pia<i>a"}));
     issuer.exchange(&login).await.assert_issued();
     let mut auditor = Browser::visit(&issuer, &url, "auditor<i>").await;
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let auditor_page = auditor.open("/v1/people").await;
-    let (_, warning_page) = carol.block("pia<i>", "same-origin").await;
+    let (_, warning_page) = carol.block("pia<i>a", "same-origin").await;
     assert!(
         auditor_page.contains("logged in as idp:auditor&lt;i&gt;"),
         "{auditor_page}"
     );
     assert!(
-        warning_page.contains("access as idp:pia&lt;i&gt;"),
+        warning_page.contains("access as idp:pia&lt;i&gt;a"),
         "{warning_page}"
     );
 }

@@ -12,7 +12,7 @@ fn refuses_4_gib_file_within_256_mib_of_memory() {
     for line in [
         "run check --config huge",
         "run init --dir b --kubeconfig huge",
-        "run init --dir c --idp https://idp.test --client-id c --idp-ca huge",
+        "run init --dir c --idp https://idp.test --client-id c --username-claim sub --idp-ca huge",
         "run whois --config huge -",
         "run init --dir a && run whois --config a/issuer.yaml huge",
         "run recordings list --storage $HOME --identity huge",
