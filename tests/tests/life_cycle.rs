@@ -282,6 +282,9 @@ fn back_up_uninstall_and_restore(installation: &Installation) {
         steps("docs/backup.md", "## Restore").map(|step| format!("backup='{backup}'\n{step}"));
     for target in ["an empty cluster", "a running installation"] {
         for step in [&stop, &keys, &revocations] {
+            installation
+                .try_run(&step.replace(backup, "mistyped"))
+                .expect_refused(&["mistyped"]);
             installation.run(step);
         }
         assert_eq!(installation.get("pods")["items"], json!([]));
