@@ -7,6 +7,7 @@ use std::time::Duration;
 use e2e::client::machine::{Machine, kubeconfig};
 use e2e::idp::Keycloak;
 use e2e::issuer::{Issuer, IssuerSetup, client_config};
+use e2e::system::clock::Clock;
 use e2e::system::paths::unix_time;
 use e2e::system::process::{until, within};
 use e2e::system::terminal::Terminal;
@@ -192,18 +193,18 @@ fn next_command_starts_process_if_none_works() {
 
 #[test]
 fn older_process_renews_beside_broken_newer_one() {
-    let mut world = World::with_clock(&DIRS, "broken-newer", 0);
-    world.issuer.shut_down();
-    world
-        .issuer
-        .edit(|config| config["gateway"] = json!({"streams": {"requireRenewal": true}}));
-    world.issuer.start_again();
-    let clock = world.clock.as_ref().expect("the world has a clock");
+    let world = World::with_setup(&DIRS, "broken-newer", |setup| {
+        setup.edit(|config| config["gateway"] = json!({"streams": {"requireRenewal": true}}));
+    });
+    // Only the client's clock jumps, or the gateway would find its revocations stale.
+    let clock = Clock::new(&world.dir, 0);
     let skip_to_renewal = |number: i64| clock.set(number * 520);
 
     world.idp.set_user("olga", &json!({}));
     allow_watches(&world.cluster, "olga");
-    let olga = world.machine_via_gateway("olga");
+    let olga = Machine::without_desktop(&world.dir.join("olga"), "olga", &world.idp, Some(&clock));
+    olga.trust_issuer(&world.issuer);
+    olga.write_kubeconfig(&kubeconfig(vec![world.issuer.gateway_entry("here")]));
     olga.whoami();
     let older = background_process(&olga);
 
@@ -238,7 +239,7 @@ fn older_process_renews_beside_broken_newer_one() {
     let due = credential_id();
     skip_to_renewal(2);
     until("the older process has stored a new credential", || {
-        (credential_id() != due).then_some(())
+        Some(credential_id()).filter(|id| id.is_string() && *id != due)
     });
     assert!(is_running(older) && is_running(newer));
 
