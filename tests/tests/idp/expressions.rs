@@ -37,7 +37,7 @@ const USERNAMES: [&str; 22] = [
     "string(int(claims.id))",
     "'%s:%s'.format([claims.email.find('^[^@]+'), claims.sub.split(':', 2)[0].replace('a', 'b', 1)])",
     "'in:' + claims.groups.join('+')",
-    "'upn' in claims ? claims.?upn.value() : claims.sub",
+    "claims.?upn.hasValue() ? claims.?upn.value() : claims.sub",
     "claims.email_verified == true ? claims.email : claims.sub",
     "dyn(claims.amr).exists(a, a == 'mfa') ? 'strong:' + claims.sub : claims.sub",
     "claims.sub.upperAscii().trim()",

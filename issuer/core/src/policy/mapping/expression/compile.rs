@@ -282,10 +282,6 @@ impl Rewriter {
             });
         }
 
-        if name == op::IN && as_string_literal(&call.args[0]).is_some() && self.is_variable(&call.args[1]) {
-            let variable = call.args.remove(1);
-            return self.rewrite_member(functions::HAS, variable, call.args.remove(0));
-        }
         if MEMBER_OPERATORS.contains(&name) {
             let key = call.args.remove(1);
             return self.rewrite_member(name, call.args.remove(0), key);
