@@ -227,8 +227,19 @@ fn values_of_f24d16de_render_the_same_objects() {
             let holds_keys =
                 |object: &Value| object["metadata"]["name"].to_string().contains("gatepass-keys");
             objects.retain(|object| !holds_keys(object) && object["kind"] != "Role");
+            objects.iter_mut().for_each(remove_direct_mode_additions);
             objects
         });
         assert_eq!(before, after, "{values}");
+    }
+}
+
+/// Direct mode has since gained the permission to probe its webhook, and keeps the webhooks' Service.
+fn remove_direct_mode_additions(object: &mut Value) {
+    if let Some(Value::Array(rules)) = object.get_mut("rules") {
+        rules.retain(|rule| rule["resources"] != json!(["subjectaccessreviews"]));
+    }
+    if object["kind"] == "Service" && object["metadata"]["name"] == "gatepass-webhooks" {
+        object["metadata"]["annotations"] = Value::Null;
     }
 }
