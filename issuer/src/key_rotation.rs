@@ -161,7 +161,7 @@ impl Installation {
     /// find dropped keys and replace them.
     async fn drop_keys(&self, snapshot: &Snapshot, now: Timestamp) -> Result<(), SecretError> {
         let last_good = LastGood::new(self.secrets.clone(), &self.secret_name);
-        if let Some(saved) = last_good.read().await {
+        if let Ok(saved) = last_good.read().await {
             self.record.add_keys(&saved.entries(), now)?;
         }
         self.record.add_keys(&Entries::of(&snapshot.secret), now)?;

@@ -30,7 +30,7 @@ use crate::kubernetes::store::error_message;
 use crate::sync::lock;
 use dropped::{DroppedKeys, Record};
 use entries::{CA_CERTIFICATE, DIRECT_MODE_CA, Entries, SIGNING};
-use last_good::{LastGood, SaveOutcome, SavedSet};
+use last_good::{LastGood, SaveOutcome, SavedSet, Unavailable};
 use plan::{Action, Candidates, Plan, Problem};
 
 /// The directory in the pod that the Secret is copied to.
@@ -53,6 +53,10 @@ pub enum SecretError {
         "neither the Secret named by --keys nor the last good keys can be loaded, so correct the Secret: {0}"
     )]
     Unusable(String),
+    #[error(
+        "the Secret named by --keys is empty, and the last good keys could not be read; check the API server"
+    )]
+    LastGoodUnknown,
 }
 
 /// The code that loads the configured keys.
@@ -220,8 +224,15 @@ impl KeySecret {
         // Keys are recorded before they are replaced, so a record that is read last is complete.
         let dropped = self.record.load().await?;
         let local = Entries::read(&self.directory)?;
+
+        // Generated keys would later overwrite what may be the only copy of the real ones.
+        let has_no_keys = local.is_empty() && Entries::of(&secret).is_empty();
+        if has_no_keys && matches!(saved, Err(Unavailable::RequestFailed)) {
+            return Err(SecretError::LastGoodUnknown);
+        }
+
         Ok(Observation {
-            saved,
+            saved: saved.ok(),
             secret,
             dropped,
             local,

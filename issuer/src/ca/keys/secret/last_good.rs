@@ -42,6 +42,13 @@ impl SavedSet {
     }
 }
 
+pub(crate) enum Unavailable {
+    /// The Secret is missing or forbidden, as with an earlier chart.
+    NotInstalled,
+    /// The Secret may hold keys.
+    RequestFailed,
+}
+
 #[derive(PartialEq)]
 pub(super) enum SaveOutcome {
     Saved,
@@ -59,7 +66,7 @@ impl LastGood {
         }
     }
 
-    pub(crate) async fn read(&self) -> Option<SavedSet> {
+    pub(crate) async fn read(&self) -> Result<SavedSet, Unavailable> {
         self.attempt(self.secrets.get(&self.name)).await.map(SavedSet)
     }
 
@@ -75,20 +82,23 @@ impl LastGood {
         secret.annotations_mut().insert(SOURCE_ANNOTATION.into(), uid);
 
         match self.attempt(replace(&self.secrets, &secret)).await {
-            Some(true) => {
+            Ok(true) => {
                 self.has_warned.store(false, Ordering::Relaxed);
                 SaveOutcome::Saved
             }
-            Some(false) => SaveOutcome::Conflict,
-            None => SaveOutcome::Unavailable,
+            Ok(false) => SaveOutcome::Conflict,
+            Err(_) => SaveOutcome::Unavailable,
         }
     }
 
-    async fn attempt<T>(&self, request: impl Future<Output = kube::Result<T>>) -> Option<T> {
-        let error = match timeout(REQUEST_TIMEOUT, request).await {
-            Ok(Ok(response)) => return Some(response),
-            Ok(Err(error)) => error_message(&error),
-            Err(_) => "the request timed out".to_owned(),
+    async fn attempt<T>(&self, request: impl Future<Output = kube::Result<T>>) -> Result<T, Unavailable> {
+        let (cause, error) = match timeout(REQUEST_TIMEOUT, request).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(kube::Error::Api(status))) if matches!(status.code, 403 | 404) => {
+                (Unavailable::NotInstalled, status.message)
+            }
+            Ok(Err(error)) => (Unavailable::RequestFailed, error_message(&error)),
+            Err(_) => (Unavailable::RequestFailed, "the request timed out".to_owned()),
         };
 
         if !self.has_warned.swap(true, Ordering::Relaxed) {
@@ -99,6 +109,6 @@ impl LastGood {
                  Secret is missing or forbidden, apply the current chart"
             );
         }
-        None
+        Err(cause)
     }
 }

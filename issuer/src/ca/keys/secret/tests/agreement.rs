@@ -193,3 +193,25 @@ async fn gives_up_dropped_keys_during_an_edit() {
     assert_only_signing_keys_are_new(&keys, &old);
     assert!(second.sync_without_delay().await == keys);
 }
+
+#[tokio::test(start_paused = true)]
+async fn generates_nothing_while_the_last_good_set_is_unknown() {
+    let (cluster, _, keys) = Cluster::running().await;
+    cluster.store(&Entries::default());
+    cluster.0.state().failures.insert(LAST_GOOD, 500);
+
+    let result = cluster.replica().secret.sync(Phase::Starting).await;
+    assert!(matches!(result, Err(SecretError::LastGoodUnknown)));
+
+    cluster.0.state().failures.clear();
+    assert!(cluster.replica().sync().await == keys);
+}
+
+#[tokio::test(start_paused = true)]
+async fn generates_first_keys_with_an_earlier_chart() {
+    for code in [403, 404] {
+        let cluster = Cluster::new();
+        cluster.0.state().failures.insert(LAST_GOOD, code);
+        assert!(!cluster.replica().sync().await.is_empty());
+    }
+}
