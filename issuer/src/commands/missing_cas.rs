@@ -110,10 +110,32 @@ fn new_pod_ca(configuration: &Configuration, now: Timestamp) -> Result<Vec<(Path
 }
 
 fn append(path: &Path, text: &str) -> io::Result<()> {
+    let is_utf16 = fs::read(path).is_ok_and(|bytes| bytes.contains(&0));
+    if is_utf16 {
+        return Err(io::Error::other(
+            "cannot add a certificate to a UTF-16 file: save it as UTF-8",
+        ));
+    }
+
     fs::OpenOptions::new()
         .append(true)
         .create(true)
         .mode(0o600)
         .open(path)?
         .write_all(text.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leaves_utf16_file_unchanged() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let utf16 = b"\xff\xfe#\0\n\0";
+        fs::write(&file, utf16).unwrap();
+
+        assert!(append(file.path(), "certificate").is_err());
+        assert_eq!(fs::read(&file).unwrap(), utf16);
+    }
 }
