@@ -21,10 +21,12 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// Whether the server responds to a request for `/api` with a 401. A failure is no rejection.
 pub(super) async fn is_rejected(ctx: &AuthContext<'_>, info: &ExecInfo, credential: &ExecCredential) -> bool {
     let request = async {
-        let server = match kubectl_server(info) {
-            Some(server) => server,
-            None => published_server(ctx).await?,
-        };
+        // Trust no more than kubectl does. Where it needs a proxy's CA, the kubeconfig has it.
+        if let Some(server) = kubectl_server(info) {
+            return request_api(server, None, credential).await;
+        }
+
+        let server = published_server(ctx).await?;
         request_api(server, ctx.settings.proxy_ca.clone(), credential).await
     };
 

@@ -347,3 +347,14 @@ fn deletes_revoked_credential_without_starting_login() {
     assert!(ctx.credential().is_none() && ctx.session().unwrap().is_some());
     assert_eq!(client.home.ui.output(), "");
 }
+
+#[test]
+fn probe_trusts_no_proxy_that_kubectl_would_refuse() {
+    let mut client = Client::new(&[401]);
+    let other_ca = BASE64.encode(fake_server(Vec::new()).ca.as_bytes());
+    client.entry["certificate-authority-data"] = other_ca.into();
+    client.home.settings.proxy_ca = Some(client.cluster.ca.clone());
+
+    assert_eq!(client.call_twice().unwrap(), "old");
+    assert_eq!(client.requests(), [0, 0]);
+}
