@@ -55,6 +55,10 @@ impl Selection {
         let is_issuer_known =
             server.issuer.is_some() || self.contexts.iter().any(|context| has_issuer(context, server));
         let may_match = |context: &&Context| {
+            // The plugin then recognizes the cluster only by its issuer.
+            if !context.provides_cluster_info() {
+                return has_issuer(context, server);
+            }
             matches(context, server) || !is_issuer_known && connects_straight_to_gateway(context)
         };
         self.contexts.iter().filter(may_match).collect()
@@ -113,7 +117,11 @@ pub(super) fn select(
         .for_cluster(server)
         .iter()
         .any(|context| context.name == *name);
-    if selection.contexts.is_empty() {
+    let is_broken = selection
+        .contexts
+        .iter()
+        .any(|context| context.name == *name && context.endpoint().is_err());
+    if is_broken || selection.contexts.is_empty() {
         ctx.terminal
             .say(&format!("NOTE: {problem}, so the kit's server is used."));
     } else if !is_for_cluster {
@@ -127,7 +135,8 @@ pub(super) fn select(
     Ok((kit, selection))
 }
 
-/// If the user has selected contexts, prefers a fleet kit, and then a kit for their cluster.
+/// If the user has selected contexts, prefers a fleet kit, and then a kit for their cluster. An
+/// API server accepts only its own kit, so that one comes first for a direct context.
 fn select_kit(
     args: &CeremonyArgs,
     clusters: &ClusterArgs,
@@ -143,9 +152,14 @@ fn select_kit(
         .contexts
         .iter()
         .find(|context| clusters.context.as_ref() == Some(&context.name));
+    let is_direct = named
+        .and_then(Context::invocation)
+        .is_some_and(|invocation| invocation.is_direct());
+
     let rank = |kit: &Kit| {
         let has_context = |server| named.is_some_and(|context| matches(context, server));
-        (kit.payload().fleet, kit.server().is_some_and(has_context))
+        let is_own = kit.server().is_some_and(has_context);
+        (is_own && is_direct, kit.payload().fleet, is_own)
     };
     kits.select_best(args.kit.as_deref(), rank, &ctx.terminal)
 }

@@ -49,6 +49,7 @@ pub struct Context {
 struct Target {
     invocation: Invocation,
     server: Server,
+    provides_cluster_info: bool,
     emergency_credential: Option<ExecCredential>,
 }
 
@@ -228,6 +229,7 @@ impl Target {
         Ok(Self {
             invocation: Invocation::from_kubeconfig(exec, &cluster, env, config_file.clone())?,
             server,
+            provides_cluster_info: exec["provideClusterInfo"] == true,
             emergency_credential: None,
         })
     }
@@ -310,6 +312,13 @@ fn impersonation_headers(user: &Value, connection: &ConnectionArgs) -> Option<He
 }
 
 impl Context {
+    /// Whether kubectl tells the plugin this context's server and CA.
+    pub fn provides_cluster_info(&self) -> bool {
+        self.target
+            .as_ref()
+            .is_ok_and(|target| target.provides_cluster_info)
+    }
+
     pub fn invocation(&self) -> Option<&Invocation> {
         self.try_invocation().ok()
     }

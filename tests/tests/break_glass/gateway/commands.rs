@@ -197,6 +197,53 @@ fn api_server_kit_is_ready_only_if_that_server_accepts_it() {
 }
 
 #[test]
+fn open_avoids_contexts_that_cannot_use_the_session() {
+    let world = World::behind_gateway(&DIRS, "unusable-contexts");
+    let ca = path_arg(&world.cluster.ca_file());
+    let quorum = make_kit(
+        &world,
+        &[
+            "--cluster=api",
+            "--server",
+            &world.cluster.url,
+            "--server-ca",
+            &ca,
+        ],
+    );
+    quorum.grant_access_to(&world.cluster);
+
+    // `plain` tells the plugin nothing about its cluster, and `broken` has lost its CA file.
+    let alice = quorum.participant("alice");
+    let kubectl_config = |args: &[&str]| alice.machine.kubectl(&[&["config"], args].concat()).expect_ok();
+    kubectl_config(&["delete-context", "here"]);
+    kubectl_config(&[
+        "set-credentials",
+        "plain",
+        "--exec-command=kubectl-gatepass",
+        "--exec-arg=get-credential",
+        "--exec-api-version=client.authentication.k8s.io/v1beta1",
+    ]);
+    for (name, ca) in [("plain", ca.as_str()), ("broken", "/missing/ca.crt")] {
+        kubectl_config(&[
+            "set-cluster",
+            name,
+            "--server",
+            &world.cluster.url,
+            "--certificate-authority",
+            ca,
+        ]);
+        kubectl_config(&["set-context", name, "--cluster", name, "--user=plain"]);
+    }
+    kubectl_config(&["use-context", "plain"]);
+
+    for flags in [&[][..], &["--context=broken"]] {
+        let opened = quorum.run_ceremony(&[&OPEN_ARGS[..], flags].concat()).expect_ok();
+        alice.run_suggested_command(&opened.stderr);
+        alice.run(&["close"]).expect_ok();
+    }
+}
+
+#[test]
 fn kit_is_probed_by_the_route_of_its_context() {
     let world = World::behind_gateway(&DIRS, "context-route");
     // As during a replacement of the serving CA, only the context has the CA that is in use.

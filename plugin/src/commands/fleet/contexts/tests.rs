@@ -16,6 +16,7 @@ async fn list(client: &Client, emergency_credential: Option<ExecCredential>) -> 
         headers: HeaderMap::new(),
     };
     let target = Ok(Target {
+        provides_cluster_info: true,
         invocation: client.invocation(),
         server,
         emergency_credential,
