@@ -289,7 +289,10 @@ fn direct_mode_notes_configure_revocation_webhook() {
     assert_eq!(read("authorization.yaml"), "edited");
 
     // The files stay valid after a reinstall.
-    release.shell("helm uninstall gatepass --namespace direct --cascade foreground --wait");
+    release.shell("helm uninstall gatepass --namespace direct --wait");
+    until("the old pods are gone", || {
+        release.kubectl("get pods -o name").is_empty().then_some(())
+    });
     release.shell(&install);
 
     // The Service's cluster IP is not reachable from the test, so forward a local port to it.
