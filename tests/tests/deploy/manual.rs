@@ -80,7 +80,7 @@ fn published_chart_installs_and_upgrades() {
             )
         };
         let outputs = run(
-            r#"mkdir -p built/linux-amd64 && echo placeholder >built/linux-amd64/gatepass-issuer
+            r#"mkdir -p built/linux-amd64 && echo placeholder | tee built/linux-amd64/{gatepass-issuer,THIRD-PARTY-NOTICES.txt}
             REPOSITORY=https://example.com/gatepass "$ROOT/tests/unprivileged" deploy/release/publish built ghcr.io/OWNER"#,
         );
         let digest = outputs
