@@ -1,4 +1,4 @@
-//! The counterpart of [`own_session::create`] for a cluster that is called without kubectl.
+//! The counterpart of [`own_session`] for a cluster that is called without kubectl.
 
 use crate::commands::{
     fleet::api::{Api, ApiError, revocations_path},
