@@ -111,7 +111,7 @@ fn rejects_routes_that_cannot_work() {
         ),
         (
             with_terminating_proxy(json!({"terminatingProxy": {"publicCA": "ca.crt"}})),
-            "--set-file",
+            "paste the certificate itself",
         ),
         (
             with_terminating_proxy(json!({"terminatingProxy": {"publicCA": ca.pem() + &ca.server().key}})),
