@@ -157,10 +157,12 @@ impl Drop for Desktop {
 /// and then, except with [`Browser::Idle`], passes it to `bin/simulated-user`.
 pub(super) fn write_browser(dir: &Path, user: &str, idp: &Provider, browser: Browser) {
     let path = search_path();
+    // Search the PATH, because a test may switch to a user who cannot read this interpreter.
+    let python_dir = python().parent().expect("the interpreter is in a directory");
     // The script needs only the standard library, and -S saves the time to scan the installed packages.
     let script = format!(
-        "{} -S {}",
-        quote_path(python()),
+        r#"env PATH={}:"$PATH" python3 -S {}"#,
+        quote_path(python_dir),
         quote_path(&asset("idp/browser-http.py"))
     );
     let browser_command = match browser {
