@@ -1,13 +1,15 @@
-//! Compares in-process issuance with the sum of its cryptographic primitives, using the same library.
+//! Compares in-process issuance with the sum of its cryptographic primitives, using the same
+//! library.
 //!
-//! Each result is a ratio of medians from one run, with the candidates interleaved. Times are this thread's CPU time if the kernel reports
-//! it. Absolute times are meaningless on a shared machine.
+//! Each result is a ratio of medians from one run, with the candidates interleaved. Times are this
+//! thread's CPU time if the kernel reports it. Absolute times are meaningless on a shared machine.
 
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{
-    self, ECDSA_P256_SHA256_ASN1, ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair, ParsedPublicKey,
+    self, ECDSA_P256_SHA256_ASN1, ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair,
+    ParsedPublicKey,
 };
 use fakes::{ClientSession, CsrKey, Idp, SigningKey};
 use futures_util::FutureExt;
@@ -23,7 +25,8 @@ use serde_json::json;
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const ROUNDS: usize = 11;
-/// The kernel accounts CPU time in ticks of a few milliseconds. A batch is long enough to make that error negligible.
+/// The kernel accounts CPU time in ticks of a few milliseconds. A batch is long enough to make that
+/// error negligible.
 const BATCH_SIZE: u32 = 1000;
 
 struct Request {
@@ -31,8 +34,10 @@ struct Request {
     proof: String,
 }
 
-/// Claim mappings that are equivalent to the ones from `init`, written as CEL expressions, plus a validation rule.
-const EXPRESSIONS: &str = "    claimValidationRules: [{expression: claims.exp - claims.iat <= 86400}]
+/// Claim mappings that are equivalent to the ones from `init`, written as CEL expressions, plus a
+/// validation rule.
+const EXPRESSIONS: &str =
+    "    claimValidationRules: [{expression: claims.exp - claims.iat <= 86400}]
     claimMappings:
       username: {expression: claims.preferred_username}
       groups: {expression: \"claims.?groups.orValue([])\"}
@@ -69,15 +74,20 @@ fn issuer_config(has_expressions: bool) -> RuntimeConfig {
             .split_once("    claimMappings:\n")
             .expect("a `claimMappings` key");
         let (_, after) = after.split_once("    clients:").expect("a `clients` key");
-        std::fs::write(&config_path, format!("{before}{EXPRESSIONS}    clients:{after}"))
-            .expect("the file is writable");
+        std::fs::write(
+            &config_path,
+            format!("{before}{EXPRESSIONS}    clients:{after}"),
+        )
+        .expect("the file is writable");
     }
     RuntimeConfig::load(&config_path, NOW).expect("a configuration")
 }
 
 fn build_request(cluster: &Cluster, idp: &Idp, with_login_token: bool) -> Request {
     let session = ClientSession::new(NOW.to_unix().unsigned_abs());
-    let groups: Vec<String> = (0..20).map(|n| format!("engineering-team-{n:0>10}")).collect();
+    let groups: Vec<String> = (0..20)
+        .map(|n| format!("engineering-team-{n:0>10}"))
+        .collect();
     let mut claims = json!({
         "iss": "https://idp.test", "aud": "gatepass", "sub": "0f1e2d3c-4b5a-6978-8796-a5b4c3d2e1f0", "iat": NOW,
         "exp": NOW.add_seconds(3600), "nonce": session.nonce(), "preferred_username": "alice@example.com", "groups": groups,
@@ -95,11 +105,16 @@ fn build_request(cluster: &Cluster, idp: &Idp, with_login_token: bool) -> Reques
     Request { body, proof }
 }
 
-/// Returns the mean CPU time of `work` on this thread, or the wall-clock time if the kernel does not report CPU time.
+/// Returns the mean CPU time of `work` on this thread, or the wall-clock time if the kernel does
+/// not report CPU time.
 fn mean_cpu_time(work: impl Fn()) -> Duration {
     let cpu_time = || {
         let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-        text.split(' ').next()?.parse().ok().map(Duration::from_nanos)
+        text.split(' ')
+            .next()?
+            .parse()
+            .ok()
+            .map(Duration::from_nanos)
     };
     let (start, cpu_before) = (Instant::now(), cpu_time());
     (0..BATCH_SIZE).for_each(|_| work());
@@ -134,9 +149,12 @@ impl<'a> Candidate<'a> {
 
 #[expect(clippy::print_stdout, reason = "a benchmark's output is its purpose")]
 fn main() {
-    let RuntimeConfig { cluster, signer, .. } = issuer_config(false);
     let RuntimeConfig {
-        cluster: cel_cluster, ..
+        cluster, signer, ..
+    } = issuer_config(false);
+    let RuntimeConfig {
+        cluster: cel_cluster,
+        ..
     } = issuer_config(true);
     let idp = Idp::new("https://idp.test");
     let keys: KeySets = vec![Some(
@@ -175,16 +193,25 @@ fn main() {
     };
     let rsa_signature = {
         let mut signature = vec![0; rsa.public_modulus_len()];
-        rsa.sign(&signature::RSA_PKCS1_SHA256, &random, message, &mut signature)
-            .expect("signing");
+        rsa.sign(
+            &signature::RSA_PKCS1_SHA256,
+            &random,
+            message,
+            &mut signature,
+        )
+        .expect("signing");
         signature
     };
-    let rsa_key =
-        ParsedPublicKey::new(&signature::RSA_PKCS1_2048_8192_SHA256, rsa.public_key()).expect("a key");
+    let rsa_key = ParsedPublicKey::new(&signature::RSA_PKCS1_2048_8192_SHA256, rsa.public_key())
+        .expect("a key");
     let p256 = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).expect("a key");
     let p256_signature = p256.sign(&random, message).expect("signing");
     let p256_point = p256.public_key().as_ref();
-    let rsa_verify = || rsa_key.verify_sig(message, &rsa_signature).expect("a signature");
+    let rsa_verify = || {
+        rsa_key
+            .verify_sig(message, &rsa_signature)
+            .expect("a signature")
+    };
     let p256_verify = || {
         // The proof and the CSR contain new keys, so key parsing is part of the verification cost.
         let key = ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, p256_point).expect("a key");

@@ -1,8 +1,9 @@
-//! Compares the throughput of the authorization webhook, with a million revocations, to that of the same server returning a constant. Also
-//! measures the memory that the revocations use, and the lookup time for three numbers of revocations.
+//! Compares the throughput of the authorization webhook, with a million revocations, to that of the
+//! same server returning a constant. Also measures the memory that the revocations use, and the
+//! lookup time for three numbers of revocations.
 //!
-//! One thread serves and another sends requests, over persistent mutual TLS connections. Rounds are interleaved, and only the ratio is
-//! meaningful.
+//! One thread serves and another sends requests, over persistent mutual TLS connections. Rounds are
+//! interleaved, and only the ratio is meaningful.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -67,7 +68,8 @@ fn main() {
     }
 
     let dir = tempfile::tempdir().expect("a temporary directory");
-    // Creating the API server client needs a runtime, although the benchmark never uses that client.
+    // Creating the API server client needs a runtime, although the benchmark never uses that
+    // client.
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build()
@@ -75,8 +77,10 @@ fn main() {
     let (app, webhooks, client) = runtime.block_on(build_issuer(dir.path()));
     app.revocations.update(|current_view| *current_view = view);
     app.revocations.mark_synced(NOW);
-    let constant_router =
-        Router::new().route("/v1/authorize", post(async |_body: axum::body::Bytes| "hello"));
+    let constant_router = Router::new().route(
+        "/v1/authorize",
+        post(async |_body: axum::body::Bytes| "hello"),
+    );
     let servers = [
         ("webhook, a million revocations", webhooks_router(app)),
         ("the same server returning a constant", constant_router),
@@ -109,7 +113,8 @@ fn main() {
             rates[rates.len() / 2]
         });
         println!(
-            "{connections} connections: the webhook reaches {:.0} % of the constant server's rate (goal: 60 %)",
+            "{connections} connections: the webhook reaches {:.0} % of the constant server's rate \
+             (goal: 60 %)",
             medians[0] / medians[1] * 100.0
         );
     }
@@ -159,14 +164,21 @@ async fn build_issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
         .install_default()
         .expect("no other provider is installed");
     let config = RuntimeConfig::load(&dir.join("issuer.yaml"), NOW).expect("a configuration");
-    let webhooks = config.webhooks.clone().expect("`init` configures the webhooks");
+    let webhooks = config
+        .webhooks
+        .clone()
+        .expect("`init` configures the webhooks");
     let client = Client {
         tls: tls_connector(dir),
         request: review_request(),
     };
     let keys = JwksSources::new(config.cluster.idps()).expect("no provider is configured");
-    let active_config = Arc::new(ArcSwap::from_pointee(ActiveConfig::new(config, Arc::new(keys))));
-    let audit_file = std::fs::File::create(dir.join("audit.jsonl")).expect("the directory is writable");
+    let active_config = Arc::new(ArcSwap::from_pointee(ActiveConfig::new(
+        config,
+        Arc::new(keys),
+    )));
+    let audit_file =
+        std::fs::File::create(dir.join("audit.jsonl")).expect("the directory is writable");
     let kubeconfig = dir.join("nobody.kubeconfig");
     let anonymous_kubeconfig = r#"{"current-context": "c", "clusters": [{"name": "c", "cluster": {"server": "http://127.0.0.1:1"}}],
         "users": [{"name": "u", "user": {}}], "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}]}"#;
@@ -183,7 +195,8 @@ async fn build_issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
 }
 
 fn tls_connector(dir: &std::path::Path) -> TlsConnector {
-    let read_file = |name: &str| std::fs::read_to_string(dir.join(name)).expect("`init` writes the file");
+    let read_file =
+        |name: &str| std::fs::read_to_string(dir.join(name)).expect("`init` writes the file");
     let kubeconfig: serde_json::Value =
         serde_saphyr::from_str(&read_file("apiserver/authorize.kubeconfig")).expect("a kubeconfig");
     let decode_field = |entry: &serde_json::Value, key: &str| {
@@ -196,9 +209,12 @@ fn tls_connector(dir: &std::path::Path) -> TlsConnector {
     );
     let mut roots = RootCertStore::empty();
     let ca = CertificateDer::from_pem_slice(&decode_field(cluster, "certificate-authority-data"));
-    roots.add(ca.expect("a certificate")).expect("a certificate");
-    let certificate = CertificateDer::from_pem_slice(&decode_field(user, "client-certificate-data"))
+    roots
+        .add(ca.expect("a certificate"))
         .expect("a certificate");
+    let certificate =
+        CertificateDer::from_pem_slice(&decode_field(user, "client-certificate-data"))
+            .expect("a certificate");
     let key = PrivateKeyDer::from_pem_slice(&decode_field(user, "client-key-data")).expect("a key");
     let config = ClientConfig::builder()
         .with_root_certificates(roots)
@@ -220,7 +236,10 @@ fn review_request() -> Vec<u8> {
     });
     let body = review.to_string();
     format!(
-        "POST /v1/authorize?timeout=3s HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+        "POST /v1/authorize?timeout=3s HTTP/1.1\r\n\
+         Host: localhost\r\nContent-Type: application/json\r\n\
+         Content-Length: {}\r\n\r\n\
+         {body}",
         body.len()
     )
     .into_bytes()
@@ -234,7 +253,9 @@ fn spawn_server(router: Router, webhooks: &Webhooks) -> std::net::SocketAddr {
     let listener = runtime
         .block_on(TcpListener::bind("127.0.0.1:0"))
         .expect("loopback has a free port");
-    let address = listener.local_addr().expect("a bound listener has an address");
+    let address = listener
+        .local_addr()
+        .expect("a bound listener has an address");
     let tls = Arc::new(ArcSwap::new(Arc::clone(&webhooks.tls)));
     let limits = Limits {
         max_connections: 1024,
@@ -259,7 +280,11 @@ fn spawn_server(router: Router, webhooks: &Webhooks) -> std::net::SocketAddr {
 }
 
 /// Returns the responses per second and the latency of each.
-fn run_load(address: std::net::SocketAddr, client: &Arc<Client>, connections: usize) -> (f64, Vec<Duration>) {
+fn run_load(
+    address: std::net::SocketAddr,
+    client: &Arc<Client>,
+    connections: usize,
+) -> (f64, Vec<Duration>) {
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build()
@@ -272,12 +297,24 @@ fn run_load(address: std::net::SocketAddr, client: &Arc<Client>, connections: us
                 .expect("the server accepts connections");
             stream.set_nodelay(true).expect("TCP_NODELAY is supported");
             let name = ServerName::try_from("localhost").expect("a valid server name");
-            streams.push(client.tls.connect(name, stream).await.expect("a TLS handshake"));
+            streams.push(
+                client
+                    .tls
+                    .connect(name, stream)
+                    .await
+                    .expect("a TLS handshake"),
+            );
         }
         let started = Instant::now();
         let tasks: Vec<_> = streams
             .into_iter()
-            .map(|stream| tokio::spawn(send_until(stream, Arc::clone(client), started + ROUND_DURATION)))
+            .map(|stream| {
+                tokio::spawn(send_until(
+                    stream,
+                    Arc::clone(client),
+                    started + ROUND_DURATION,
+                ))
+            })
             .collect();
         let mut latencies = Vec::new();
         for task in tasks {
@@ -329,7 +366,12 @@ fn is_complete(response: &[u8]) -> bool {
     let head = String::from_utf8_lossy(&response[..head_end]).to_ascii_lowercase();
     let content_length = head
         .lines()
-        .find_map(|line| line.strip_prefix("content-length:")?.trim().parse::<usize>().ok())
+        .find_map(|line| {
+            line.strip_prefix("content-length:")?
+                .trim()
+                .parse::<usize>()
+                .ok()
+        })
         .expect("a Content-Length header");
     response.len() >= head_end + 4 + content_length
 }

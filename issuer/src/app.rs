@@ -61,17 +61,27 @@ impl App {
 
     /// Whether the rate limit allows another log line of this kind.
     pub(crate) fn may_log(&self, kind: &'static str) -> bool {
-        self.audit.rate_limiter.allow(kind, (self.clock)()).is_some()
+        self.audit
+            .rate_limiter
+            .allow(kind, (self.clock)())
+            .is_some()
     }
 
-    /// Reports the findings in `analysis` that are new, and sends a notification if one of them is the use of a break-glass certificate.
-    pub(crate) fn report_findings(&self, event: &Event<'_>, analysis: &Analysis<'_>, now: Timestamp) {
+    /// Reports the findings in `analysis` that are new, and sends a notification if one of them is
+    /// the use of a break-glass certificate.
+    pub(crate) fn report_findings(
+        &self,
+        event: &Event<'_>,
+        analysis: &Analysis<'_>,
+        now: Timestamp,
+    ) {
         if self
             .findings
             .report(event, analysis, now)
             .contains(&Finding::BreakGlassUsed)
         {
-            self.notifier.break_glass_used(event, analysis.credential_id, now);
+            self.notifier
+                .break_glass_used(event, analysis.credential_id, now);
         }
     }
 }

@@ -1,7 +1,9 @@
 //! Certificate authorities and their keys.
 //!
-//! - [`signer`] signs users' client certificates with a key in a file, an SSH agent or a key service.
-//! - [`keys`] generates an installation's long-lived keys and shares them between replicas through a Secret.
+//! - [`signer`] signs users' client certificates with a key in a file, an SSH agent or a key
+//!   service.
+//! - [`keys`] generates an installation's long-lived keys and shares them between replicas through
+//!   a Secret.
 //! - [`publish`] publishes the serving CA for ingress controllers.
 //! - `pods` signs PodCertificateRequests with a separate CA.
 //! - `pki` creates CA and TLS certificates, and reads PEM files.

@@ -9,10 +9,12 @@ use clap::{Args, Parser, Subcommand};
 use gatepass_api::fleet::{check_label_key, check_label_value};
 use url::Url;
 
-/// Issues short-lived Kubernetes credentials to users who log in with an OpenID Connect identity provider.
+/// Issues short-lived Kubernetes credentials to users who log in with an OpenID Connect identity
+/// provider.
 ///
-/// To get started, run `gatepass-issuer init --gateway --dir gatepass --cluster NAME --url URL --kubeconfig FILE --idp URL --client-id ID
-/// --username-claim CLAIM --groups-claim CLAIM`. It prints the next steps.
+/// To get started, run `gatepass-issuer init --gateway --dir gatepass --cluster NAME --url URL
+/// --kubeconfig FILE --idp URL --client-id ID --username-claim CLAIM --groups-claim CLAIM`. It
+/// prints the next steps.
 #[derive(Debug, Parser)]
 #[command(
     name = "gatepass-issuer",
@@ -30,51 +32,62 @@ pub struct Cli {
 pub enum Command {
     /// Create an initial configuration with its keys and certificates, and print the next steps.
     ///
-    /// Use this for an issuer that runs outside the cluster; to run it inside, install the Helm chart. `init` never overwrites a file.
-    /// If you pass --url, the generated files already contain the right addresses, so you can start the issuer. Without --gateway, also
-    /// copy the `apiserver` directory to the control plane nodes. Only this cluster's API server should trust the generated CA, `ca.crt`.
+    /// Use this for an issuer that runs outside the cluster; to run it inside, install the Helm
+    /// chart. `init` never overwrites a file. If you pass --url, the generated files already
+    /// contain the right addresses, so you can start the issuer. Without --gateway, also copy the
+    /// `apiserver` directory to the control plane nodes. Only this cluster's API server should
+    /// trust the generated CA, `ca.crt`.
     Init(Box<InitArgs>),
     /// Run the issuer until SIGTERM or SIGINT.
     ///
-    /// If the configuration is invalid, `serve` reports the error and does not start. Logs go to standard error as JSON lines, and audit
-    /// records go to `audit.file`. On SIGTERM or SIGINT, the issuer finishes in-flight requests before it exits. It reloads a changed
-    /// configuration, certificate or key within seconds, or immediately on SIGHUP.
+    /// If the configuration is invalid, `serve` reports the error and does not start. Logs go to
+    /// standard error as JSON lines, and audit records go to `audit.file`. On SIGTERM or SIGINT,
+    /// the issuer finishes in-flight requests before it exits. It reloads a changed configuration,
+    /// certificate or key within seconds, or immediately on SIGHUP.
     Serve {
         #[command(flatten)]
         from: ConfigArgs,
-        /// Name of the Secret that holds the keys, in the namespace of the issuer's pod. If the Secret is empty, `serve` generates the
-        /// keys. It copies them to /run/gatepass, where the configuration can refer to them.
+        /// Name of the Secret that holds the keys, in the namespace of the issuer's pod. If the
+        /// Secret is empty, `serve` generates the keys. It copies them to /run/gatepass, where the
+        /// configuration can refer to them.
         #[arg(long, value_name = "SECRET")]
         keys: Option<String>,
-        /// Name of both a Secret and a ConfigMap that exist in the namespace of the issuer's pod. `serve` copies the CA certificate from
-        /// `listen.tls.authority` to the ca.crt key of each, so that an ingress controller can verify the issuer.
+        /// Name of both a Secret and a ConfigMap that exist in the namespace of the issuer's pod.
+        /// `serve` copies the CA certificate from `listen.tls.authority` to the ca.crt key of each,
+        /// so that an ingress controller can verify the issuer.
         #[arg(long, value_name = "NAME")]
         publish_ca: Option<String>,
         /// Log level: error, warn, info, debug or trace.
         #[arg(long, value_name = "LEVEL", default_value = "info")]
         log: tracing::Level,
     },
-    /// Print the certificate of the CA that signs user certificates. If the CA key is in an SSH agent, Vault or AWS KMS and has no
-    /// certificate yet, this command creates one and appends it to the certificate file that is configured in `signer`.
+    /// Print the certificate of the CA that signs user certificates. If the CA key is in an SSH
+    /// agent, Vault or AWS KMS and has no certificate yet, this command creates one and appends it
+    /// to the certificate file that is configured in `signer`.
     Ca(ConfigArgs),
     /// Validate a configuration and the files that it refers to.
     Check {
         #[command(flatten)]
         from: ConfigArgs,
-        /// Also probe the services that logins and kubectl depend on: the identity providers, the issuer's own URL and the API server.
-        /// Prints one line for each check, with a suggested fix if it fails. Makes no changes, except that it writes one small test object
-        /// to `recording.storage`.
+        /// Also probe the services that logins and kubectl depend on: the identity providers, the
+        /// issuer's own URL and the API server. Prints one line for each check, with a suggested
+        /// fix if it fails. Makes no changes, except that it writes one small test object to
+        /// `recording.storage`.
         #[arg(long)]
         online: bool,
     },
-    /// Rotate the client CA and the marker key in the Helm chart's Secret. Run it in one of the issuer's pods.
+    /// Rotate the client CA and the marker key in the Helm chart's Secret. Run it in one of the
+    /// issuer's pods.
     ///
-    /// No request fails, and no watch or shell is closed. The command succeeds once every replica signs with the new keys, and the replicas
-    /// remove the old keys after `session.maxAge`. It refuses in direct mode, with an external signer, and if you manage the keys yourself.
+    /// No request fails, and no watch or shell is closed. The command succeeds once every replica
+    /// signs with the new keys, and the replicas remove the old keys after `session.maxAge`. It
+    /// refuses in direct mode, with an external signer, and if you manage the keys yourself.
     Rotate(RotateArgs),
-    /// Preview the username and groups that a configuration maps a user to, and the result of each rule.
+    /// Preview the username and groups that a configuration maps a user to, and the result of each
+    /// rule.
     ///
-    /// The issuer does not need to be running. Without a file, this opens your browser to log in at the identity provider.
+    /// The issuer does not need to be running. Without a file, this opens your browser to log in at
+    /// the identity provider.
     Whois {
         #[command(flatten)]
         from: ConfigArgs,
@@ -86,15 +99,17 @@ pub enum Command {
     },
     /// Print a kubeconfig to distribute to users. They also need to install `kubectl-gatepass`.
     Kubeconfig(ConfigArgs),
-    /// Print this cluster's entry for a fleet file, which lists the clusters that users can set up with one command.
+    /// Print this cluster's entry for a fleet file, which lists the clusters that users can set up
+    /// with one command.
     ///
-    /// The entry is a YAML list item with the cluster's name, the issuer's URL and, if the issuer uses a private CA, the hash of that CA.
-    /// Append it to the file's `clusters` list. Users pass that file to `kubectl gatepass setup --fleet`.
+    /// The entry is a YAML list item with the cluster's name, the issuer's URL and, if the issuer
+    /// uses a private CA, the hash of that CA. Append it to the file's `clusters` list. Users pass
+    /// that file to `kubectl gatepass setup --fleet`.
     FleetEntry(FleetEntryArgs),
     /// List, replay and export recorded `kubectl exec` and `attach` sessions.
     ///
-    /// These commands need read access to the directory or bucket with the recordings and an auditor's private key, but no configuration
-    /// and no access to the cluster.
+    /// These commands need read access to the directory or bucket with the recordings and an
+    /// auditor's private key, but no configuration and no access to the cluster.
     #[command(subcommand)]
     Recordings(Box<recordings::RecordingsCommand>),
 }
@@ -112,11 +127,13 @@ pub struct ConfigArgs {
 pub struct RotateArgs {
     #[command(flatten)]
     pub from: ConfigArgs,
-    /// Remove the old keys at once, as after a theft. This ends every credential, open shell, watch and `sudo` grant, so use a kubeconfig
-    /// that does not go through the gateway. Sessions stay valid. The serving CA is not replaced.
+    /// Remove the old keys at once, as after a theft. This ends every credential, open shell, watch
+    /// and `sudo` grant, so use a kubeconfig that does not go through the gateway. Sessions stay
+    /// valid. The serving CA is not replaced.
     #[arg(long)]
     pub emergency: bool,
-    /// How long to wait for the replicas. After that, the command fails and names those that are behind, and the rotation continues.
+    /// How long to wait for the replicas. After that, the command fails and names those that are
+    /// behind, and the rotation continues.
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]
     pub timeout: u64,
 }
@@ -126,8 +143,8 @@ pub struct RotateArgs {
 pub struct FleetEntryArgs {
     #[command(flatten)]
     pub from: ConfigArgs,
-    /// Name of the cluster in the fleet file, which is also the name of its kubeconfig context. Defaults to `cluster.name` in the
-    /// configuration.
+    /// Name of the cluster in the fleet file, which is also the name of its kubeconfig context.
+    /// Defaults to `cluster.name` in the configuration.
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
     /// Label by which users can select the cluster, such as `env=prod`. Can be repeated.
@@ -151,45 +168,57 @@ pub struct InitArgs {
     /// Name of the cluster. The cluster ID is this name plus a random suffix.
     #[arg(long, value_name = "NAME", default_value = "demo")]
     pub cluster: String,
-    /// The HTTPS URL at which users reach the issuer. Without it, the issuer is reachable only from this machine.
+    /// The HTTPS URL at which users reach the issuer. Without it, the issuer is reachable only from
+    /// this machine.
     #[arg(long, value_name = "URL")]
     pub url: Option<Url>,
-    /// Address and port to listen on for clients. Defaults to 0.0.0.0 and the port of --url, or to 127.0.0.1:8443 without --url.
+    /// Address and port to listen on for clients. Defaults to 0.0.0.0 and the port of --url, or to
+    /// 127.0.0.1:8443 without --url.
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<SocketAddr>,
-    /// Address and port to listen on for the API server's authorization and audit webhooks. Defaults to 0.0.0.0:8444, or to
-    /// 127.0.0.1:8444 without --url.
+    /// Address and port to listen on for the API server's authorization and audit webhooks.
+    /// Defaults to 0.0.0.0:8444, or to 127.0.0.1:8444 without --url.
     #[arg(long, value_name = "ADDRESS")]
     pub webhook_listen: Option<SocketAddr>,
-    /// An administrator's kubeconfig. `init` uses it once, to install the Revocation CRD and to create a service account that can read
-    /// and write revocations.
+    /// An administrator's kubeconfig. `init` uses it once, to install the Revocation CRD and to
+    /// create a service account that can read and write revocations.
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// Proxy users' requests through the issuer. The API server then needs no extra flags, and a revocation also closes open watches
-    /// and shells.
+    /// Proxy users' requests through the issuer. The API server then needs no extra flags, and a
+    /// revocation also closes open watches and shells.
     #[arg(long, requires = "kubeconfig", conflicts_with = "api_server")]
     pub gateway: bool,
-    /// Whether to grant the gateway Kubernetes' constrained impersonation permissions instead of the unrestricted `impersonate` verb.
-    /// Defaults to true if the API server's version, or the version that it emulates, is 1.36 or later.
+    /// Whether to grant the gateway Kubernetes' constrained impersonation permissions instead of
+    /// the unrestricted `impersonate` verb. Defaults to true if the API server's version, or the
+    /// version that it emulates, is 1.36 or later.
     #[arg(long, value_name = "BOOL", requires = "gateway")]
     pub constrained_impersonation: Option<bool>,
     /// The API server URL to put in users' kubeconfigs. Defaults to the one in --kubeconfig.
     #[arg(long, value_name = "URL")]
     pub api_server: Option<String>,
-    /// The directory on the control plane nodes to which you will copy the generated `apiserver` directory.
+    /// The directory on the control plane nodes to which you will copy the generated `apiserver`
+    /// directory.
     #[arg(long, value_name = "DIR", default_value = "/etc/kubernetes/gatepass")]
     pub apiserver_dir: PathBuf,
-    /// Fail closed: deny all Gatepass certificates while revocations cannot be read or the issuer is unreachable.
+    /// Fail closed: deny all Gatepass certificates while revocations cannot be read or the issuer
+    /// is unreachable.
     #[arg(long)]
     pub strict: bool,
     /// The identity provider's OIDC issuer URL, exactly as in the `iss` claim of its tokens.
-    #[arg(long, value_name = "URL", requires = "client_id", requires = "username_claim")]
+    #[arg(
+        long,
+        value_name = "URL",
+        requires = "client_id",
+        requires = "username_claim"
+    )]
     pub idp: Option<String>,
-    /// The OAuth client ID registered for Gatepass at the identity provider. No API server or other application may accept it as an
-    /// audience, because a stolen ID token could then be used there.
+    /// The OAuth client ID registered for Gatepass at the identity provider. No API server or other
+    /// application may accept it as an audience, because a stolen ID token could then be used
+    /// there.
     #[arg(long, value_name = "ID", requires = "idp")]
     pub client_id: Option<String>,
-    /// PEM file with the CA certificates to trust for the identity provider. Defaults to the system's trust store.
+    /// PEM file with the CA certificates to trust for the identity provider. Defaults to the
+    /// system's trust store.
     #[arg(long, value_name = "FILE", requires = "idp")]
     pub idp_ca: Option<PathBuf>,
     /// ID token claim to use as the username, such as `preferred_username` or `email`.

@@ -17,7 +17,10 @@ pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 )]
 pub fn now() -> Timestamp {
     // A clock before 1970 makes every token "not yet valid".
-    Timestamp::from_unix(0) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    Timestamp::from_unix(0)
+        + SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
 }
 
 /// Parses a duration such as `90s` or `1d12h`. A day is 24 hours.

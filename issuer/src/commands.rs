@@ -1,6 +1,7 @@
 //! The subcommands of `gatepass-issuer`. [`run`] dispatches them and implements the short ones.
 //!
-//! - `serve` starts the listeners and background tasks. Before that, `missing_cas` creates the CA certificates that do not exist yet.
+//! - `serve` starts the listeners and background tasks. Before that, `missing_cas` creates the CA
+//!   certificates that do not exist yet.
 //! - [`init`] writes an initial configuration with its keys.
 //! - [`check`] probes the services that logins depend on.
 //! - `rotate` starts a key rotation, and waits for the replicas.
@@ -21,12 +22,17 @@ use std::io::{self, BufWriter, IsTerminal as _, Write};
 use std::sync::Arc;
 
 use aws_lc_rs::rand::SystemRandom;
+use check::CheckResult;
+use fleet_entry::FleetEntryError;
 use gatepass_core::timestamp::Timestamp;
+use init::InitError;
+use recordings::{Console, RecordingsError};
 use tokio::runtime::Runtime;
 use tracing_subscriber::Layer as _;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
+use whois::WhoisError;
 
 use crate::ca::keys::secret::SecretError;
 use crate::ca::publish::PublishError;
@@ -36,11 +42,6 @@ use crate::config::{ConfigError, Configuration, InvalidSetting, RuntimeConfig};
 use crate::key_rotation::RotationError;
 use crate::kubernetes::store::ConnectError;
 use crate::oidc::jwks::{ClientError, JwksSources};
-use check::CheckResult;
-use fleet_entry::FleetEntryError;
-use init::InitError;
-use recordings::{Console, RecordingsError};
-use whois::WhoisError;
 
 /// A command failure, which `main` prints.
 #[derive(Debug, thiserror::Error)]
@@ -60,17 +61,20 @@ pub enum CommandError {
     /// The HTTPS client for an identity provider could not be built.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// A client for the API server could not be built from `revocation.kubeconfig` or the pod's service account.
+    /// A client for the API server could not be built from `revocation.kubeconfig` or the pod's
+    /// service account.
     #[error("revocation: {0}")]
     Store(#[from] ConnectError),
     /// `check` found problems and has already printed them.
     #[error("{0} of the checks failed")]
     ChecksFailed(usize),
     #[error(
-        "failed to initialize TLS, because another crypto provider is already installed: this is a bug, please report it"
+        "failed to initialize TLS, because another crypto provider is already installed: this is a \
+         bug, please report it"
     )]
     CryptoProvider,
-    /// A background task stopped. The process exits so that its supervisor (such as the kubelet) restarts it.
+    /// A background task stopped. The process exits so that its supervisor (such as the kubelet)
+    /// restarts it.
     #[error("a background task stopped unexpectedly: this is a bug, please report it")]
     TaskStopped,
     #[error(transparent)]
@@ -164,10 +168,11 @@ pub fn run(
         }
         Command::Kubeconfig(from) => {
             let cluster = RuntimeConfig::load(&from.config, clock())?.cluster;
-            let reason = "cluster.apiServer is missing: to generate a kubeconfig, set it to the API server's URL and CA, or enable \
-                           `gateway`";
-            let text = render_kubeconfig(&cluster)
-                .ok_or_else(|| ConfigError::new(&from.config, InvalidSetting::without_key(reason)))?;
+            let reason = "cluster.apiServer is missing: to generate a kubeconfig, set it to the \
+                API server's URL and CA, or enable `gateway`";
+            let text = render_kubeconfig(&cluster).ok_or_else(|| {
+                ConfigError::new(&from.config, InvalidSetting::without_key(reason))
+            })?;
             write_stdout(text.as_bytes())
         }
         Command::FleetEntry(args) => {
@@ -197,7 +202,8 @@ pub fn run(
                 publish_ca,
                 Arc::new(clock.clone()),
             ));
-            // Do not wait for threads: a thread that is blocked on a disk or a pipe would keep the process from exiting.
+            // Do not wait for threads: a thread that is blocked on a disk or a pipe would keep the
+            // process from exiting.
             runtime.shutdown_background();
             result
         }
@@ -232,7 +238,8 @@ fn log_to_stderr(level: tracing::Level) {
     let filter = Targets::new()
         .with_default(tracing::Level::WARN)
         .with_target("gatepass_issuer", level)
-        // The issuer already logs the errors that kube_client returns, so they would otherwise appear twice.
+        // The issuer already logs the errors that kube_client returns, so they would otherwise
+        // appear twice.
         .with_target("kube_client", LevelFilter::OFF);
     let json_layer = tracing_subscriber::fmt::layer()
         .json()

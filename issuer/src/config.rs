@@ -1,13 +1,17 @@
-//! The configuration. [`Configuration`] is `issuer.yaml` as plain data, and [`RuntimeConfig`] holds the objects that are built from it.
+//! The configuration. [`Configuration`] is `issuer.yaml` as plain data, and [`RuntimeConfig`] holds
+//! the objects that are built from it.
 //!
-//! Request handlers use the [`active`] configuration, which [`reload`] replaces when a file changes. [`kubeconfig`] renders the kubeconfig
-//! and the setup command for users, and `headlamp` loads the dashboard's files.
+//! Request handlers use the [`active`] configuration, which [`reload`] replaces when a file
+//! changes. [`kubeconfig`] renders the kubeconfig and the setup command for users, and `headlamp`
+//! loads the dashboard's files.
 //!
 //! # Adding a key
 //!
-//! 1. Add the field in `config/file.rs`, or in its module in `config/sections/`. Its doc comment becomes the description in the schema.
+//! 1. Add the field in `config/file.rs`, or in its module in `config/sections/`. Its doc comment
+//!    becomes the description in the schema.
 //! 2. Validate it in `config/build.rs`, and test that in `config/tests.rs`.
-//! 3. Run `cargo test -p gatepass-issuer`, which updates `config.schema.json`, and commit the result.
+//! 3. Run `cargo test -p gatepass-issuer`, which updates `config.schema.json`, and commit the
+//!    result.
 
 pub mod active;
 mod authenticators;

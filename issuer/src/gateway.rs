@@ -1,7 +1,9 @@
-//! The gateway: a reverse proxy that authenticates each request and impersonates its user at the API server.
+//! The gateway: a reverse proxy that authenticates each request and impersonates its user at the
+//! API server.
 //!
-//! Clients authenticate with a token, a client certificate or both ([`gatepass_core::flows::credential`]), and browsers with a cookie.
-//! Open requests are reauthorized several times a second, so a revocation also closes watches and shells.
+//! Clients authenticate with a token, a client certificate or both
+//! ([`gatepass_core::flows::credential`]), and browsers with a cookie. Open requests are
+//! reauthorized several times a second, so a revocation also closes watches and shells.
 //!
 //! | module | contents |
 //! |---|---|
@@ -29,8 +31,6 @@ mod rejection;
 mod shell_closer;
 mod watch_closer;
 
-pub(crate) use headers::websocket_accept;
-
 use std::error::Error;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -41,11 +41,17 @@ use axum::extract::Request;
 use axum::http::header::UPGRADE;
 use axum::http::{Extensions, HeaderMap};
 use axum::response::Response;
+pub(crate) use credential_source::CredentialSource;
 use gatepass_api::people::Activity;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::request_info::{DecodedPath, RequestInfo};
+pub(crate) use headers::websocket_accept;
 use http_body_util::BodyExt as _;
+use open_request::{MAX_PATH_LEN, OpenRequest};
+use pipeline::Pipeline;
+use registry::Registry;
+pub(crate) use rejection::Rejection;
 use tokio::sync::Semaphore;
 use tokio::time::{interval, timeout};
 
@@ -53,16 +59,12 @@ use crate::app::App;
 use crate::https::error_chain;
 use crate::kubernetes::api_server::{ApiServer, was_not_sent};
 use crate::server::{Connection, RemoteAddr};
-pub(crate) use credential_source::CredentialSource;
-use open_request::{MAX_PATH_LEN, OpenRequest};
-use pipeline::Pipeline;
-use registry::Registry;
-pub(crate) use rejection::Rejection;
 
 /// Timeout for access reviews that the gateway sends to the API server.
 const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of short (not long-running) requests that each have a dedicated connection to the API server. Further reads share HTTP/2
-/// connections, because each dedicated connection uses an outbound port.
+/// Maximum number of short (not long-running) requests that each have a dedicated connection to the
+/// API server. Further reads share HTTP/2 connections, because each dedicated connection uses an
+/// outbound port.
 const MAX_DEDICATED_CONNECTIONS: usize = 64;
 /// How often open requests are reauthorized.
 const REAUTHORIZE_INTERVAL: Duration = Duration::from_millis(250);
@@ -74,10 +76,11 @@ pub struct Gateway {
     app: App,
     api_server: ApiServer,
     registry: Registry,
-    /// Permits for authenticated connections. These have a separate limit, so that they cannot use up the connections that logins need.
+    /// Permits for authenticated connections. These have a separate limit, so that they cannot use
+    /// up the connections that logins need.
     connection_slots: Arc<Semaphore>,
-    /// Permits for [`MAX_DEDICATED_CONNECTIONS`]. A short request holds one until its response is complete. A read without a permit shares
-    /// an HTTP/2 connection.
+    /// Permits for [`MAX_DEDICATED_CONNECTIONS`]. A short request holds one until its response is
+    /// complete. A read without a permit shares an HTTP/2 connection.
     pub(crate) dedicated_slots: Arc<Semaphore>,
     /// Limits the memory that recorded shells use.
     pub(crate) recording_budget: recording::Budget,
@@ -117,14 +120,16 @@ impl Gateway {
         }
     }
 
-    /// Whether a request should be proxied to the API server. The issuer itself serves `/v1/…` and `/ui`, which Kubernetes does not use. It
-    /// also serves a landing page at `/` if the request has no credential.
+    /// Whether a request should be proxied to the API server. The issuer itself serves `/v1/…` and
+    /// `/ui`, which Kubernetes does not use. It also serves a landing page at `/` if the request
+    /// has no credential.
     pub(crate) fn is_for_api_server(request: &Request) -> bool {
         let path = request.uri().path();
         let is_for_issuer = path.starts_with("/v1/")
             || path.starts_with("/ui/")
             || path == "/ui"
-            || path == "/" && !CredentialSource::has_credential(request.headers(), request.extensions());
+            || path == "/"
+                && !CredentialSource::has_credential(request.headers(), request.extensions());
         !is_for_issuer
     }
 
@@ -154,14 +159,15 @@ impl Gateway {
         let info = RequestInfo::parse(method.as_str(), &path, url.query().unwrap_or_default());
         let is_long_running = request.headers().contains_key(UPGRADE) || info.is_stream();
         let stream_path = is_long_running.then(|| sanitize(info.path, MAX_PATH_LEN).into_owned());
-        // Register the request before anything reaches the API server, so that access reviews also count against the user's limit and are
-        // cancelled by a revocation.
+        // Register the request before anything reaches the API server, so that access reviews also
+        // count against the user's limit and are cancelled by a revocation.
         let cancel_handle = connection.cancel_handle().clone();
         let now = (self.app.clock)();
         let (registration, denial) =
             self.registry
                 .add(Arc::clone(&credential), cancel_handle, stream_path, now)?;
-        let open_request = OpenRequest::new(Arc::clone(&self), registration, &request, &info, remote);
+        let open_request =
+            OpenRequest::new(Arc::clone(&self), registration, &request, &info, remote);
         let pipeline = Pipeline {
             gateway: &self,
             credential: &credential,
@@ -177,15 +183,18 @@ impl Gateway {
         }
     }
 
-    /// Authenticates a request, and checks that its user still has access. Also counts the connection against the gateway's and the user's
-    /// connection limits.
+    /// Authenticates a request, and checks that its user still has access. Also counts the
+    /// connection against the gateway's and the user's connection limits.
     pub(crate) fn authenticate(
         &self,
         headers: &HeaderMap,
         extensions: &Extensions,
         source: CredentialSource,
     ) -> Result<Arc<GatewayCredential>, Rejection> {
-        let (cluster, now) = (Arc::clone(&self.app.config.load().cluster), (self.app.clock)());
+        let (cluster, now) = (
+            Arc::clone(&self.app.config.load().cluster),
+            (self.app.clock)(),
+        );
         let (connection, RemoteAddr(remote)) = peer(extensions)?;
         let credential = source.credential(headers, &connection, &cluster, now)?;
         if connection.take_credential_change() {
@@ -193,13 +202,17 @@ impl Gateway {
         }
         match credential.origin {
             Origin::Login(_) => {}
-            Origin::Emergency(_) => break_glass::report_use(&self.app, &credential, headers, remote, now),
+            Origin::Emergency(_) => {
+                break_glass::report_use(&self.app, &credential, headers, remote, now)
+            }
         }
         cluster
             .authorize_new_request(&credential, &self.app.revocations, now)
             .map_err(Rejection::from)
             .inspect_err(|rejection| self.record_denial(&credential, remote, rejection))?;
-        self.app.activity.record_request(&credential, remote.ip(), now);
+        self.app
+            .activity
+            .record_request(&credential, remote.ip(), now);
         if !connection.cancel_handle().is_authenticated() {
             let user_slot = if connection.is_shared() {
                 Arc::default()
@@ -207,7 +220,8 @@ impl Gateway {
                 self.registry.count_connection(&credential)?
             };
             let slot = Arc::clone(&self.connection_slots).try_acquire_owned();
-            connection.mark_authenticated(slot.map_err(|_| Rejection::connection_limit())?, user_slot);
+            connection
+                .mark_authenticated(slot.map_err(|_| Rejection::connection_limit())?, user_slot);
         }
         if connection.is_shared() {
             connection.reassign_user_slot(|| self.registry.count_shared_connection(&credential));
@@ -216,7 +230,12 @@ impl Gateway {
         Ok(credential)
     }
 
-    fn record_denial(&self, credential: &GatewayCredential, remote: SocketAddr, rejection: &Rejection) {
+    fn record_denial(
+        &self,
+        credential: &GatewayCredential,
+        remote: SocketAddr,
+        rejection: &Rejection,
+    ) {
         if rejection.is_denial {
             self.app.activity.record_refusal(
                 &credential.identity.username,
@@ -259,8 +278,10 @@ impl Gateway {
 
     /// Periodically closes open requests that are no longer authorized. Never returns.
     pub async fn reauthorize_streams(self: Arc<Self>) {
-        let (mut reauthorize_timer, mut sweep_timer) =
-            (interval(REAUTHORIZE_INTERVAL), interval(IDLE_SWEEP_INTERVAL));
+        let (mut reauthorize_timer, mut sweep_timer) = (
+            interval(REAUTHORIZE_INTERVAL),
+            interval(IDLE_SWEEP_INTERVAL),
+        );
         let Self { app, registry, .. } = &*self;
         loop {
             tokio::select! {
@@ -272,7 +293,9 @@ impl Gateway {
 }
 
 /// Applies `REVIEW_TIMEOUT` to the gateway's own access reviews.
-async fn with_review_timeout<T>(review: impl Future<Output = Result<T, Rejection>>) -> Result<T, Rejection> {
+async fn with_review_timeout<T>(
+    review: impl Future<Output = Result<T, Rejection>>,
+) -> Result<T, Rejection> {
     let result = timeout(REVIEW_TIMEOUT, review).await;
     result.map_err(|_| Rejection::unreachable().retryable())?
 }
@@ -280,7 +303,9 @@ async fn with_review_timeout<T>(review: impl Future<Output = Result<T, Rejection
 fn peer(extensions: &Extensions) -> Result<(Connection, RemoteAddr), Rejection> {
     let peer = extensions.get().cloned().zip(extensions.get().copied());
     peer.ok_or_else(|| {
-        Rejection::bad_request("internal error: the gateway cannot identify the request's connection")
+        Rejection::bad_request(
+            "internal error: the gateway cannot identify the request's connection",
+        )
     })
 }
 
@@ -346,12 +371,14 @@ mod tests {
             }
             cluster.authorize(&credential, &app.revocations, NOW)
         };
-        let aged =
-            |seconds: i64| authorize(&|login| login.login_time = login.login_time.add_seconds(-seconds));
+        let aged = |seconds: i64| {
+            authorize(&|login| login.login_time = login.login_time.add_seconds(-seconds))
+        };
         assert_eq!(aged(12 * 3600 - 1), Ok(()));
         assert_eq!(aged(12 * 3600), Err(AccessDenied::SessionExpired));
         let scope = |until: Timestamp| json!({"purpose": {"by": "claude", "until": until}, "session": "a-b"});
-        let lent = |until| authorize(&|login| login.scope = serde_json::from_value(scope(until)).unwrap());
+        let lent =
+            |until| authorize(&|login| login.scope = serde_json::from_value(scope(until)).unwrap());
         assert_eq!(lent(NOW.add_seconds(1)), Ok(()));
         assert_eq!(lent(NOW), Err(CredentialError::ScopeExpired.into()));
         let removed = authorize(&|login| login.provider = "https://removed.test".into());

@@ -1,4 +1,5 @@
-//! The HTTPS client for identity providers, signers, webhooks and the `check` command. It enforces timeouts and does not follow redirects.
+//! The HTTPS client for identity providers, signers, webhooks and the `check` command. It enforces
+//! timeouts and does not follow redirects.
 
 use std::error::Error;
 use std::iter::successors;
@@ -25,7 +26,8 @@ pub(crate) enum ClientError {
 pub(crate) fn proxy() -> Proxy {
     #[expect(
         clippy::disallowed_methods,
-        reason = "reqwest would otherwise read these variables itself, and interpret them differently"
+        reason = "reqwest would otherwise read these variables itself, and interpret them \
+                  differently"
     )]
     Proxy::new(|name| std::env::var(name).ok())
 }
@@ -33,7 +35,8 @@ pub(crate) fn proxy() -> Proxy {
 /// Returns a builder for a client that trusts the system's CAs.
 pub(crate) fn client_builder() -> reqwest::ClientBuilder {
     let proxy = proxy();
-    let proxy_for_url = move |url: &reqwest::Url| proxy.to(url.host_str()?, url.port_or_known_default()?);
+    let proxy_for_url =
+        move |url: &reqwest::Url| proxy.to(url.host_str()?, url.port_or_known_default()?);
     reqwest::Client::builder()
         .proxy(reqwest::Proxy::custom(proxy_for_url))
         .https_only(true)
@@ -44,7 +47,8 @@ pub(crate) fn client_builder() -> reqwest::ClientBuilder {
         .user_agent(USER_AGENT)
 }
 
-/// Builds a client that trusts only the CAs in `ca_bundle` (PEM), or the system's CAs if that is `None`.
+/// Builds a client that trusts only the CAs in `ca_bundle` (PEM), or the system's CAs if that is
+/// `None`.
 pub(crate) fn client(ca_bundle: Option<&str>) -> Result<reqwest::Client, ClientError> {
     let mut builder = client_builder();
     if let Some(pem) = ca_bundle {
@@ -55,5 +59,8 @@ pub(crate) fn client(ca_bundle: Option<&str>) -> Result<reqwest::Client, ClientE
 
 pub(crate) fn error_chain(error: &dyn Error) -> String {
     let chain = successors(Some(error), |&error| error.source());
-    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    chain
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(": ")
 }

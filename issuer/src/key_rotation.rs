@@ -1,8 +1,10 @@
-//! Rotates the client CA and the marker key in the chart's Secret. [`gatepass_core::policy::key_rotation`] describes the steps.
+//! Rotates the client CA and the marker key in the chart's Secret.
+//! [`gatepass_core::policy::key_rotation`] describes the steps.
 //!
-//! There is no leader. The Secret holds all state, each write is conditional on its resource version, and any replica takes the next step.
-//! Replicas report the keys that they have loaded in an annotation of the Secret. The list of pods determines who must report, because a
-//! replica that is terminating, is not ready or cannot read the Secret may still serve requests.
+//! There is no leader. The Secret holds all state, each write is conditional on its resource
+//! version, and any replica takes the next step. Replicas report the keys that they have loaded in
+//! an annotation of the Secret. The list of pods determines who must report, because a replica that
+//! is terminating, is not ready or cannot read the Secret may still serve requests.
 
 mod snapshot;
 
@@ -15,6 +17,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{Api, ListParams, ResourceExt as _};
 use kube::config::InClusterError;
 use kube::{Client, Config};
+use snapshot::Snapshot;
 use tokio::time::{Instant, sleep};
 
 use crate::ca::keys::secret::dropped::Record;
@@ -26,14 +29,13 @@ use crate::clock::Clock;
 use crate::config::active::SharedConfig;
 use crate::config::sections::key_rotation::{LoadedKeys, Unsupported};
 use crate::kubernetes::store::error_message;
-use snapshot::Snapshot;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a step may be delayed before that is logged, and the interval between such warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// The chart sets these variables. Unlike flags and configuration keys, they also reach `kubectl exec`, and issuers before 4af98a7a ignore
-/// them.
+/// The chart sets these variables. Unlike flags and configuration keys, they also reach
+/// `kubectl exec`, and issuers before 4af98a7a ignore them.
 const VARIABLES: [&str; 3] = [
     "GATEPASS_KEYS_SECRET",
     "GATEPASS_POD_SELECTOR",
@@ -46,53 +48,65 @@ pub enum RotationError {
     #[error("cannot rotate the keys: {0}")]
     Unsupported(#[from] Unsupported),
     #[error(
-        "key rotation requires a pod of this release's Helm chart, which sets {}: upgrade the chart, or follow \
-         docs/keys.md#rotate-keys-by-hand",
+        "key rotation requires a pod of this release's Helm chart, which sets {}: upgrade the \
+         chart, or follow docs/keys.md#rotate-keys-by-hand",
         VARIABLES.join(", ")
     )]
     NoChart,
     #[error("key rotation requires the issuer to run in a pod: {0}")]
     NoPod(#[from] InClusterError),
-    #[error("failed to list the issuer's pods or to access the Secret that holds the keys: {}", error_message(.0))]
+    #[error(
+        "failed to list the issuer's pods or to access the Secret that holds the keys: {}",
+        error_message(.0)
+    )]
     Api(#[from] kube::Error),
     #[error(transparent)]
     Generate(#[from] GenerateError),
     #[error(transparent)]
     Record(#[from] SecretError),
     #[error(
-        "every replica rejects the old keys, but an old copy of the Secret could bring them back: {0}. Upgrade the chart if its Role is \
-         older, and keep this pod running: it retries until the keys are recorded"
+        "every replica rejects the old keys, but an old copy of the Secret could bring them back: \
+         {0}. Upgrade the chart if its Role is older, and keep this pod running: it retries until \
+         the keys are recorded"
     )]
     Unrecorded(SecretError),
     #[error("the Secret that holds the keys has no valid entry {0}: restore it from a backup")]
     MissingEntry(&'static str),
     #[error(
-        "this pod does not have the labels {0}, so the replicas cannot be listed: restore the labels that the chart sets"
+        "this pod does not have the labels {0}, so the replicas cannot be listed: restore the \
+         labels that the chart sets"
     )]
     NotListed(String),
     #[error(
-        "the rotation is at the step `{step}`, which these pods have not loaded: {}. Check their logs, or delete them. Pods of an earlier \
-         release must be upgraded. The rotation then continues by itself",
+        "the rotation is at the step `{step}`, which these pods have not loaded: {}. Check their \
+         logs, or delete them. Pods of an earlier release must be upgraded. The rotation then \
+         continues by itself",
         pods.join(", ")
     )]
-    Waiting { step: &'static str, pods: Vec<String> },
+    Waiting {
+        step: &'static str,
+        pods: Vec<String>,
+    },
     #[error(
-        "the previous rotation is still at the step `{0}`, so no new one was started. `gatepass-issuer check` shows its progress. If the \
-         keys were stolen, add --emergency"
+        "the previous rotation is still at the step `{0}`, so no new one was started. \
+         `gatepass-issuer check` shows its progress. If the keys were stolen, add --emergency"
     )]
     InProgress(&'static str),
     #[error(
-        "the keys in the Secret were replaced during the rotation: find out what wrote them, then run the command again"
+        "the keys in the Secret were replaced during the rotation: find out what wrote them, then \
+         run the command again"
     )]
     Superseded,
     #[error(
-        "the keys in the Secret were replaced during the rotation, so its result is unconfirmed. If a tool wrote the old keys back, \
-         the replicas replace them, and `gatepass-issuer check` names the tool: give it new keys, as in \
-         docs/reference/keys.md#dropped-keys. Otherwise, run the command again"
+        "the keys in the Secret were replaced during the rotation, so its result is unconfirmed. \
+         If a tool wrote the old keys back, the replicas replace them, and `gatepass-issuer check` \
+         names the tool: give it new keys, as in docs/reference/keys.md#dropped-keys. Otherwise, \
+         run the command again"
     )]
     EmergencySuperseded,
     #[error(
-        "timed out at the step `{0}`, which every pod has loaded. If `gatepass-issuer check` keeps showing it, check the pods' logs"
+        "timed out at the step `{0}`, which every pod has loaded. If `gatepass-issuer check` keeps \
+         showing it, check the pods' logs"
     )]
     Timeout(&'static str),
     #[error("other clients keep updating the Secret that holds the keys: run the command again")]
@@ -133,7 +147,11 @@ impl Installation {
     }
 
     /// Starts a rotation, or joins one that has yet to switch keys. Returns the new keys.
-    pub(crate) async fn start(&self, is_emergency: bool, now: Timestamp) -> Result<KeySet, RotationError> {
+    pub(crate) async fn start(
+        &self,
+        is_emergency: bool,
+        now: Timestamp,
+    ) -> Result<KeySet, RotationError> {
         for _ in 0..10 {
             let snapshot = self.read().await?;
             snapshot.check_manager()?;
@@ -144,7 +162,9 @@ impl Installation {
                     self.drop_keys(&snapshot, now).await?;
                     Keys::replace_all(new.clone())
                 }
-                Step::Trust { .. } | Step::Sign { .. } => return Ok(snapshot.keys.newest().clone()),
+                Step::Trust { .. } | Step::Sign { .. } => {
+                    return Ok(snapshot.keys.newest().clone());
+                }
                 _ => {
                     let started = snapshot.keys.clone().start(new.clone());
                     started.ok_or(RotationError::InProgress(step.name()))?
@@ -190,7 +210,10 @@ impl Installation {
         }
 
         let step = result?;
-        self.record.publish().await.map_err(RotationError::Unrecorded)?;
+        self.record
+            .publish()
+            .await
+            .map_err(RotationError::Unrecorded)?;
         Ok(step)
     }
 
@@ -209,7 +232,9 @@ impl Installation {
             let is_late = started_at.elapsed() >= timeout;
             match attempt.await {
                 Ok(step) if !step.waits_for_replicas() => return Ok(step),
-                Err(error) if is_late || matches!(error, RotationError::Superseded) => return Err(error),
+                Err(error) if is_late || matches!(error, RotationError::Superseded) => {
+                    return Err(error);
+                }
                 Ok(step) if is_late => return Err(RotationError::Timeout(step.name())),
                 Ok(_) | Err(_) => sleep(POLL_INTERVAL).await,
             }
@@ -242,14 +267,16 @@ impl Installation {
         }
     }
 
-    /// Reports the keys that this replica has loaded, and takes the next step if it is due. Makes no request while nothing is due.
+    /// Reports the keys that this replica has loaded, and takes the next step if it is due. Makes
+    /// no request while nothing is due.
     async fn reconcile(&self, loaded: &LoadedKeys, now: Timestamp) -> Result<(), RotationError> {
         let Some(action) = loaded.rotation.next_action(loaded.timing, now) else {
             return Ok(());
         };
         let fingerprint = loaded.fingerprint.clone()?;
         let mut snapshot = self.read().await?;
-        // The action applies only to the keys that it was derived from. A replica that is behind would otherwise repeat or skip a step.
+        // The action applies only to the keys that it was derived from. A replica that is behind
+        // would otherwise repeat or skip a step.
         if fingerprint != snapshot.fingerprint {
             return Ok(());
         }
@@ -277,8 +304,8 @@ impl Installation {
         Ok(())
     }
 
-    /// Fails if the current step waits for a replica. The pods are listed after the Secret was read, so a pod that is not listed yet
-    /// will start with these keys or later ones.
+    /// Fails if the current step waits for a replica. The pods are listed after the Secret was
+    /// read, so a pod that is not listed yet will start with these keys or later ones.
     async fn check_loaded(&self, snapshot: &Snapshot) -> Result<(), RotationError> {
         let step = &snapshot.keys.rotation.step;
         if !step.waits_for_replicas() {
@@ -305,14 +332,21 @@ impl Installation {
     }
 
     async fn read(&self) -> Result<Snapshot, RotationError> {
-        Snapshot::new(self.secrets.get(&self.secret_name).await?).map_err(RotationError::MissingEntry)
+        Snapshot::new(self.secrets.get(&self.secret_name).await?)
+            .map_err(RotationError::MissingEntry)
     }
 }
 
-/// Whether a pod has a node and has not finished. This includes pending pods, because a pod's status lags behind its containers.
+/// Whether a pod has a node and has not finished. This includes pending pods, because a pod's
+/// status lags behind its containers.
 fn may_be_running(pod: &Pod) -> bool {
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some())
+    let phase = pod
+        .status
+        .as_ref()
+        .and_then(|status| status.phase.as_deref());
+    pod.spec
+        .as_ref()
+        .is_some_and(|spec| spec.node_name.is_some())
         && !matches!(phase, Some("Succeeded" | "Failed"))
 }
 

@@ -1,8 +1,8 @@
-//! The Gatepass issuer. It exchanges OIDC ID tokens for short-lived Kubernetes client certificates, and runs an impersonating gateway
-//! in front of the API server.
+//! The Gatepass issuer. It exchanges OIDC ID tokens for short-lived Kubernetes client certificates,
+//! and runs an impersonating gateway in front of the API server.
 //!
-//! `gatepass-core` makes the decisions, and this crate does the I/O. Start at `routes/certificates.rs`, which verifies, decides, signs
-//! and audits one exchange.
+//! `gatepass-core` makes the decisions, and this crate does the I/O. Start at
+//! `routes/certificates.rs`, which verifies, decides, signs and audits one exchange.
 //!
 //! Each module depends only on those below it:
 //!

@@ -1,9 +1,11 @@
 //! Sends notifications about role requests and break-glass use to a webhook.
 //!
-//! Request handlers only put a message into a bounded queue, so a failing webhook cannot delay or block access.
+//! Request handlers only put a message into a bounded queue, so a failing webhook cannot delay or
+//! block access.
 //!
-//! Only one replica sends each message. For a role request, it is the replica whose write to the API server succeeded. Several replicas may
-//! see the same break-glass certificate, so each first tries to claim the message by creating a Kubernetes Event.
+//! Only one replica sends each message. For a role request, it is the replica whose write to the
+//! API server succeeded. Several replicas may see the same break-glass certificate, so each first
+//! tries to claim the message by creating a Kubernetes Event.
 //!
 //! | module | contents |
 //! |---|---|
@@ -19,17 +21,17 @@ mod webhook;
 
 use std::sync::Arc;
 
+pub use delivery::Outbox;
 use gatepass_api::sudo::SudoRequest;
 use gatepass_core::cluster::Cluster;
 use gatepass_core::policy::detection::Event;
 use gatepass_core::timestamp::Timestamp;
+use message::Message;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::config::active::SharedConfig;
 use crate::telemetry::metrics::{Metrics, NotificationOutcome};
-pub use delivery::Outbox;
-use message::Message;
 
 /// The capacity of each of the two queues.
 const QUEUE_SIZE: usize = 256;
@@ -40,7 +42,8 @@ pub struct Notifier {
     config: SharedConfig,
     metrics: Arc<Metrics>,
     sudo_queue: mpsc::Sender<(Instant, Message)>,
-    /// Break-glass messages have a separate queue, so that a flood of role requests cannot displace them.
+    /// Break-glass messages have a separate queue, so that a flood of role requests cannot displace
+    /// them.
     break_glass_queue: mpsc::Sender<(Instant, Message)>,
 }
 
@@ -64,14 +67,16 @@ impl Notifier {
         (notifier, outbox)
     }
 
-    /// Queues a notification for a role request that this replica has just stored as new, granted or denied. Other changes are ignored.
+    /// Queues a notification for a role request that this replica has just stored as new, granted
+    /// or denied. Other changes are ignored.
     pub(crate) fn role_request_stored(&self, request: &SudoRequest, now: Timestamp) {
         self.enqueue(&self.sudo_queue, |cluster| {
             Message::for_role(request, cluster, now)
         });
     }
 
-    /// Queues a notification for a break-glass certificate. Call it only when this replica first sees the certificate in use.
+    /// Queues a notification for a break-glass certificate. Call it only when this replica first
+    /// sees the certificate in use.
     pub(crate) fn break_glass_used(&self, event: &Event<'_>, credential_id: &str, now: Timestamp) {
         self.enqueue(&self.break_glass_queue, |cluster| {
             Some(Message::for_break_glass(event, credential_id, cluster, now))
@@ -93,7 +98,8 @@ impl Notifier {
             tracing::error!(
                 notification = message.kind.name(),
                 id = message.id,
-                "dropped a notification because the queue is full; check that the webhook is responding"
+                "dropped a notification because the queue is full; check that the webhook is \
+                 responding"
             );
         }
     }

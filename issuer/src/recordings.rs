@@ -1,7 +1,9 @@
-//! Session recordings at rest. The gateway writes them, and `gatepass-issuer recordings` reads them.
+//! Session recordings at rest. The gateway writes them, and `gatepass-issuer recordings` reads
+//! them.
 //!
-//! A recording is an asciicast v2 file that is split into segments at line boundaries. Each segment is a separate file that is encrypted
-//! with age, and the first contains only the header. Segments are never modified, so a recording stays readable if its replica is killed.
+//! A recording is an asciicast v2 file that is split into segments at line boundaries. Each segment
+//! is a separate file that is encrypted with age, and the first contains only the header. Segments
+//! are never modified, so a recording stays readable if its replica is killed.
 //!
 //! | module | contents |
 //! |---|---|

@@ -1,7 +1,9 @@
-//! The issuer's HTTP routes, with one module for each path or group of paths. Token verification and authorization are in `gatepass-core`.
+//! The issuer's HTTP routes, with one module for each path or group of paths. Token verification
+//! and authorization are in `gatepass-core`.
 //!
-//! All handlers share three modules: `body` reads request bodies, `request_context` verifies and audits requests that carry tokens, and
-//! `problem` writes error responses. The tests in `routes/tests/` go through the real router.
+//! All handlers share three modules: `body` reads request bodies, `request_context` verifies and
+//! audits requests that carry tokens, and `problem` writes error responses. The tests in
+//! `routes/tests/` go through the real router.
 
 mod audit_webhook;
 mod authorize_webhook;
@@ -31,18 +33,18 @@ use axum::{Extension, Router};
 use futures_util::FutureExt as _;
 use futures_util::future::Either;
 use gatepass_api::{Code, path};
+pub use health::{Health, health_router};
+use problem::Problem;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tower::{ServiceExt as _, service_fn};
 
 use crate::app::App;
 use crate::gateway::Gateway;
-use problem::Problem;
 
-pub use health::{Health, health_router};
-
-/// Builds the router for clients and identity providers. If there is a gateway, it forwards Kubernetes API requests to the API server. The
-/// other routes then run on the current runtime, because they verify signatures and evaluate CEL, which would stall a [worker](crate::workers).
+/// Builds the router for clients and identity providers. If there is a gateway, it forwards
+/// Kubernetes API requests to the API server. The other routes then run on the current runtime,
+/// because they verify signatures and evaluate CEL, which would stall a [worker](crate::workers).
 pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
     let routes = Router::new()
         .route("/", get(page::landing_page))
@@ -63,14 +65,15 @@ pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
             .route(renewals::LOCAL_PATH, post(renewals::renew_locally))
             .route(
                 path::BREAK_GLASS_EVIDENCE,
-                post(break_glass::record_evidence).layer(Extension(break_glass::Recorded::default())),
+                post(break_glass::record_evidence)
+                    .layer(Extension(break_glass::Recorded::default())),
             )
             .merge(web::routes())
             .layer(Extension(Arc::clone(gateway))),
         None => routes,
     };
-    let not_found_detail = "unknown path: this issuer serves /v1/cluster, /v1/authority, /v1/certificates, /v1/sudo, /v1/logout and \
-                            /v1/backchannel-logout";
+    let not_found_detail = "unknown path: this issuer serves /v1/cluster, /v1/authority, \
+        /v1/certificates, /v1/sudo, /v1/logout and /v1/backchannel-logout";
     let issuer_routes = with_common_layers(with_fallbacks(routes, not_found_detail), app);
     let Some(gateway) = gateway else {
         return issuer_routes;
@@ -87,7 +90,11 @@ pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
 }
 
 /// Handles a request on another runtime. Dropping the future cancels the request.
-fn respond_on(runtime: &Handle, routes: Router, request: Request) -> impl Future<Output = Response> + use<> {
+fn respond_on(
+    runtime: &Handle,
+    routes: Router,
+    request: Request,
+) -> impl Future<Output = Response> + use<> {
     let mut task = JoinSet::new();
     task.spawn_on(routes.oneshot(request), runtime);
     async move {
@@ -104,10 +111,13 @@ pub fn webhooks_router(app: App) -> Router {
     let routes = Router::new()
         .route(path::AUTHORIZE, post(authorize_webhook::authorize))
         .route(path::AUDIT, post(audit_webhook::receive).layer(slots));
-    let not_found_detail = "unknown path: this port serves only the API server webhooks /v1/authorize and /v1/audit; other clients must \
-                            connect to the issuer's `listen.address`";
+    let not_found_detail = "unknown path: this port serves only the API server webhooks \
+        /v1/authorize and /v1/audit; other clients must connect to the issuer's `listen.address`";
     let client_check = from_fn_with_state(app.clone(), authorize_webhook::require_allowed_client);
-    with_common_layers(with_fallbacks(routes, not_found_detail).layer(client_check), app)
+    with_common_layers(
+        with_fallbacks(routes, not_found_detail).layer(client_check),
+        app,
+    )
 }
 
 /// Adds error responses for unknown paths and methods.
@@ -117,7 +127,8 @@ fn with_fallbacks(routes: Router<App>, not_found_detail: &'static str) -> Router
         .method_not_allowed_fallback(async || {
             Problem::new(
                 Code::MethodNotAllowed,
-                "this path does not support the HTTP method; the `Allow` header lists the supported methods",
+                "this path does not support the HTTP method; the `Allow` header lists the \
+                 supported methods",
             )
         })
 }

@@ -17,6 +17,14 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use axum::Router;
+pub use connection::{CancelHandle, Connection};
+use handler::ConnectionHandler;
+use proxies::BodySlots;
+pub use proxies::{TerminatingProxies, TrustedProxies};
+pub use tls::{
+    AnyClientVerifier, ClientAuthMode, ClientCa, ClientCertificate, TlsError, TlsVersion,
+    server_config,
+};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -24,44 +32,42 @@ use tokio::time::Instant;
 use tokio_rustls::rustls::ServerConfig;
 
 use crate::workers::Workers;
-use handler::ConnectionHandler;
-use proxies::BodySlots;
 
-pub use connection::{CancelHandle, Connection};
-pub use proxies::{TerminatingProxies, TrustedProxies};
-pub use tls::{
-    AnyClientVerifier, ClientAuthMode, ClientCa, ClientCertificate, TlsError, TlsVersion, server_config,
-};
-
-/// Minimum age of a connection before it can be evicted. This leaves time for the handshake and a first request when thousands of clients
-/// reconnect after a restart.
+/// Minimum age of a connection before it can be evicted. This leaves time for the handshake and a
+/// first request when thousands of clients reconnect after a restart.
 const MIN_EVICTION_AGE: Duration = Duration::from_secs(1);
 
 /// Connection limits. Request limits are in [`gatepass_api::limit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum number of open connections. Further connections wait in the kernel's accept queue. Once a connection has
-    /// [authenticated](Connection::mark_authenticated), it counts against the gateway's limit instead.
+    /// Maximum number of open connections. Further connections wait in the kernel's accept queue.
+    /// Once a connection has [authenticated](Connection::mark_authenticated), it counts against the
+    /// gateway's limit instead.
     pub max_connections: usize,
-    /// Whether a new connection evicts the oldest unauthenticated one, instead of waiting, when `max_connections` is reached.
+    /// Whether a new connection evicts the oldest unauthenticated one, instead of waiting, when
+    /// `max_connections` is reached.
     pub evicts_unauthenticated: bool,
     pub handshake_timeout: Duration,
-    /// Timeout for reading request headers, which is also the idle timeout between requests. Connections that use the gateway or come from
-    /// a TLS-terminating proxy may get longer timeouts.
+    /// Timeout for reading request headers, which is also the idle timeout between requests.
+    /// Connections that use the gateway or come from a TLS-terminating proxy may get longer
+    /// timeouts.
     pub header_timeout: Duration,
-    /// Maximum lifetime of a connection, unless it has authenticated or comes from a TLS-terminating proxy. When it is reached, requests
-    /// in flight get `shutdown_timeout` to complete.
+    /// Maximum lifetime of a connection, unless it has authenticated or comes from a
+    /// TLS-terminating proxy. When it is reached, requests in flight get `shutdown_timeout` to
+    /// complete.
     pub max_connection_age: Duration,
     /// How long shutdown waits for requests in flight.
     pub shutdown_timeout: Duration,
 }
 
-/// The client's address, stored in each request's extensions. Behind a trusted proxy, it is the address that the proxy reported.
+/// The client's address, stored in each request's extensions. Behind a trusted proxy, it is the
+/// address that the proxy reported.
 #[derive(Clone, Copy, Debug)]
 pub struct RemoteAddr(pub SocketAddr);
 
-/// The common name of the client certificate, stored in each request's extensions. Only the webhook listener verifies that certificate. On
-/// the gateway's listener the client can choose any name, so never use it for authorization there.
+/// The common name of the client certificate, stored in each request's extensions. Only the webhook
+/// listener verifies that certificate. On the gateway's listener the client can choose any name, so
+/// never use it for authorization there.
 #[derive(Clone, Debug)]
 pub struct ClientName(pub Arc<str>);
 
@@ -84,7 +90,8 @@ impl Readiness {
 pub struct ListenerConfig {
     /// TLS settings for all peers except `terminating`.
     pub tls: Arc<ServerConfig>,
-    /// The peers that may send a PROXY protocol header. The address in the header is then used instead of the peer's address.
+    /// The peers that may send a PROXY protocol header. The address in the header is then used
+    /// instead of the peer's address.
     pub proxy_protocol: TrustedProxies,
     /// The proxies that terminate TLS in front of this listener.
     pub terminating: Option<TerminatingProxies>,
@@ -110,8 +117,9 @@ impl ListenerConfig {
 /// A listener's current configuration. New TLS settings affect only new connections.
 pub type SharedListenerConfig = Arc<ArcSwap<ListenerConfig>>;
 
-/// Serves `router` on `listener` until `shutdown` completes, then drains queued connections, handshakes and requests in flight. Connections
-/// run on `workers`. Without `tls` it serves plain HTTP, for health checks.
+/// Serves `router` on `listener` until `shutdown` completes, then drains queued connections,
+/// handshakes and requests in flight. Connections run on `workers`. Without `tls` it serves plain
+/// HTTP, for health checks.
 pub async fn serve(
     listener: TcpListener,
     tls: Option<SharedListenerConfig>,
@@ -138,7 +146,8 @@ pub async fn serve(
         () = shutdown => {}
         () = acceptor.run(&listener) => {}
     }
-    // Drain the kernel's accept queue first. Closing the listener would reset the connections in it.
+    // Drain the kernel's accept queue first. Closing the listener would reset the connections in
+    // it.
     while let Ok(Ok((stream, remote))) =
         tokio::time::timeout(Duration::from_millis(1), listener.accept()).await
     {
@@ -154,7 +163,9 @@ pub async fn serve(
         .await
         .is_err()
     {
-        tracing::warn!("aborted in-flight requests that did not finish within limits.shutdownTimeout");
+        tracing::warn!(
+            "aborted in-flight requests that did not finish within limits.shutdownTimeout"
+        );
     }
 }
 
@@ -163,7 +174,8 @@ struct Acceptor {
     slots: Arc<Semaphore>,
     workers: Workers,
     connections: JoinSet<()>,
-    /// Eviction candidates with their start times, oldest first. Some may have closed or authenticated since.
+    /// Eviction candidates with their start times, oldest first. Some may have closed or
+    /// authenticated since.
     eviction_queue: VecDeque<(Instant, CancelHandle)>,
 }
 
@@ -181,14 +193,16 @@ impl Acceptor {
                 Ok((stream, remote)) => self.spawn_connection(stream, remote, slot),
                 Err(error) => {
                     tracing::warn!(%error, "failed to accept a connection");
-                    // The likely cause is a lack of file descriptors, so an immediate retry would also fail.
+                    // The likely cause is a lack of file descriptors, so an immediate retry would
+                    // also fail.
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
             }
         }
     }
 
-    /// Evicts the oldest unauthenticated connection, so that anonymous clients cannot lock users out by holding connections open.
+    /// Evicts the oldest unauthenticated connection, so that anonymous clients cannot lock users
+    /// out by holding connections open.
     async fn evict_oldest(&mut self) {
         while let Some((accepted_at, oldest)) = self.eviction_queue.front() {
             if oldest.is_evictable() {
@@ -203,7 +217,12 @@ impl Acceptor {
         }
     }
 
-    fn spawn_connection(&mut self, stream: TcpStream, remote: SocketAddr, slot: OwnedSemaphorePermit) {
+    fn spawn_connection(
+        &mut self,
+        stream: TcpStream,
+        remote: SocketAddr,
+        slot: OwnedSemaphorePermit,
+    ) {
         let cancel_handle = CancelHandle::default();
         if self.eviction_queue.len() > 2 * self.handler.limits.max_connections {
             self.eviction_queue
@@ -214,7 +233,8 @@ impl Acceptor {
         let handler = self.handler.clone();
         let remote = proxies::canonical(remote);
         self.workers.spawn(&mut self.connections, async move {
-            // Register the socket with the worker's runtime, so that its events wake no other thread.
+            // Register the socket with the worker's runtime, so that its events wake no other
+            // thread.
             match stream.into_std().and_then(TcpStream::from_std) {
                 Ok(stream) => handler.serve(stream, remote, slot, cancel_handle).await,
                 Err(error) => tracing::warn!(%remote, %error, "failed to accept a connection"),

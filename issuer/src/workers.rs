@@ -1,8 +1,10 @@
 //! One single-threaded runtime for each core, for client connections.
 //!
-//! A response passes through up to three tasks. On a work-stealing runtime, each hand-over can wake another thread, which costs more than
-//! the work itself. A worker instead runs a client's connection and the API server connections that it uses on one thread. The price is
-//! that a worker must never block or compute for long, so logins and the issuer's other routes run on the main runtime.
+//! A response passes through up to three tasks. On a work-stealing runtime, each hand-over can wake
+//! another thread, which costs more than the work itself. A worker instead runs a client's
+//! connection and the API server connections that it uses on one thread. The price is that a worker
+//! must never block or compute for long, so logins and the issuer's other routes run on the main
+//! runtime.
 
 use std::cell::Cell;
 use std::sync::{Arc, Mutex};
@@ -15,11 +17,13 @@ use tokio::time::{Instant, sleep};
 
 use crate::sync::lock;
 
-/// The maximum number of workers. Each has its own connections to the API server, and this many serve more requests than an API server can.
+/// The maximum number of workers. Each has its own connections to the API server, and this many
+/// serve more requests than an API server can.
 const MAX_WORKERS: usize = 8;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// A worker is stuck if it has had no heartbeat for this long. Load alone does not cause that: a runtime fires its timers and polls its
-/// main future after every few dozen tasks, however many are waiting.
+/// A worker is stuck if it has had no heartbeat for this long. Load alone does not cause that: a
+/// runtime fires its timers and polls its main future after every few dozen tasks, however many are
+/// waiting.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 thread_local! {
@@ -31,8 +35,8 @@ pub(crate) fn current() -> usize {
     NUMBER.get()
 }
 
-/// One value for each worker, and one that all other threads share. A connection's task runs on the thread that opened it, so a pool for
-/// each worker keeps a response on one thread.
+/// One value for each worker, and one that all other threads share. A connection's task runs on the
+/// thread that opened it, so a pool for each worker keeps a response on one thread.
 pub(crate) struct PerWorker<T>([T; MAX_WORKERS + 1]);
 
 impl<T> PerWorker<T> {
@@ -88,8 +92,9 @@ impl Workers {
         }
     }
 
-    /// Starts a worker for each thread of the current runtime, whose size respects the container's CPU limit. Workers run until the process
-    /// exits, because a recording is still stored after its connection has closed.
+    /// Starts a worker for each thread of the current runtime, whose size respects the container's
+    /// CPU limit. Workers run until the process exits, because a recording is still stored after
+    /// its connection has closed.
     pub fn start() -> io::Result<Self> {
         let count = Handle::current().metrics().num_workers().min(MAX_WORKERS);
         let mut heartbeats = Heartbeats::default();
@@ -100,9 +105,13 @@ impl Workers {
         })
     }
 
-    /// Runs `task` on the worker that has the fewest tasks. A tie goes to the first, so a quiet replica keeps reusing that worker's
-    /// connections to the API server.
-    pub(crate) fn spawn(&self, tasks: &mut JoinSet<()>, task: impl Future<Output = ()> + Send + 'static) {
+    /// Runs `task` on the worker that has the fewest tasks. A tie goes to the first, so a quiet
+    /// replica keeps reusing that worker's connections to the API server.
+    pub(crate) fn spawn(
+        &self,
+        tasks: &mut JoinSet<()>,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
         let worker = self
             .runtimes
             .iter()
@@ -140,7 +149,8 @@ mod tests {
 
     use super::*;
 
-    /// Spawns a task that runs until the returned sender is dropped. Returns the number of its worker.
+    /// Spawns a task that runs until the returned sender is dropped. Returns the number of its
+    /// worker.
     async fn occupy(workers: &Workers, tasks: &mut JoinSet<()>) -> (usize, oneshot::Sender<()>) {
         let (report, number) = oneshot::channel();
         let (release, released) = oneshot::channel();

@@ -1,5 +1,5 @@
-//! Checks that modules have no import cycles, at every directory level. A module is a file together with the directory of the same name.
-//! Cargo already rules out cycles between crates.
+//! Checks that modules have no import cycles, at every directory level. A module is a file together
+//! with the directory of the same name. Cargo already rules out cycles between crates.
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
@@ -27,13 +27,16 @@ fn read_modules(dir: &Path, parent: &ModulePath, modules: &mut BTreeMap<ModulePa
         }
         let text = fs::read_to_string(&path).unwrap();
         let text = text.split("#[cfg(test)]\nmod tests").next().unwrap();
-        let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+        let code = text
+            .lines()
+            .filter(|line| !line.trim_start().starts_with("//"));
         modules.entry(module).or_default().extend(code);
     }
 }
 
-/// Parses the path at the start of `code`, resolves it against the current module, and adds the result to `referenced`. For example,
-/// `crate::a::{b, c::D}` adds two paths. Returns the remaining code.
+/// Parses the path at the start of `code`, resolves it against the current module, and adds the
+/// result to `referenced`. For example, `crate::a::{b, c::D}` adds two paths. Returns the remaining
+/// code.
 fn resolve_path<'a>(
     mut code: &'a str,
     mut module: ModulePath,
@@ -67,7 +70,10 @@ fn resolve_path<'a>(
 /// Returns the paths that a module refers to.
 fn referenced_paths(module: &ModulePath, code: &str) -> BTreeSet<ModulePath> {
     let mut referenced = BTreeSet::new();
-    for (offset, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
+    for (offset, _) in code
+        .match_indices("crate::")
+        .chain(code.match_indices("super::"))
+    {
         if !code[..offset].ends_with("::") {
             resolve_path(&code[offset..], module.clone(), &mut referenced);
         }
@@ -80,16 +86,30 @@ fn modules_have_no_import_cycles() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let workspace = fs::read_to_string(root.join("Cargo.toml")).unwrap();
     let (_, members) = workspace.split_once("\ndefault-members = [").unwrap();
-    let members = members.split(']').next().unwrap().split('"').skip(1).step_by(2);
+    let members = members
+        .split(']')
+        .next()
+        .unwrap()
+        .split('"')
+        .skip(1)
+        .step_by(2);
     let mut cycles = Vec::new();
     for member in members {
         let mut modules = BTreeMap::new();
-        read_modules(&root.join(member).join("src"), &ModulePath::new(), &mut modules);
+        read_modules(
+            &root.join(member).join("src"),
+            &ModulePath::new(),
+            &mut modules,
+        );
         // For each directory, collect the imports between its modules.
         let mut dirs = BTreeMap::<_, BTreeMap<_, BTreeSet<_>>>::new();
         for (importer, code) in &modules {
             for imported in referenced_paths(importer, code) {
-                let common_len = importer.iter().zip(&imported).take_while(|(a, b)| a == b).count();
+                let common_len = importer
+                    .iter()
+                    .zip(&imported)
+                    .take_while(|(a, b)| a == b)
+                    .count();
                 if importer.len() > common_len
                     && imported.len() > common_len
                     && modules.contains_key(&imported[..=common_len])
@@ -103,7 +123,8 @@ fn modules_have_no_import_cycles() {
             }
         }
         for (dir, mut remaining) in dirs {
-            // Repeatedly remove a module that cannot be in a cycle: it imports no remaining module, or no remaining module imports it.
+            // Repeatedly remove a module that cannot be in a cycle: it imports no remaining module,
+            // or no remaining module imports it.
             while let Some(acyclic_module) = remaining.keys().find(|name| {
                 !remaining[*name]
                     .iter()
@@ -119,7 +140,7 @@ fn modules_have_no_import_cycles() {
     }
     assert!(
         cycles.is_empty(),
-        "these modules import each other in a cycle. Move the shared code into a lower-level module, or pass it as an argument: \
-         {cycles:#?}"
+        "these modules import each other in a cycle. Move the shared code into a lower-level \
+         module, or pass it as an argument: {cycles:#?}"
     );
 }

@@ -1,4 +1,5 @@
-//! Checks that Markdown links, and references to documentation pages in any other file, point to existing files and headings.
+//! Checks that Markdown links, and references to documentation pages in any other file, point to
+//! existing files and headings.
 
 #![expect(clippy::unwrap_used, reason = "test helpers may panic")]
 
@@ -61,7 +62,9 @@ fn links(markdown: &str) -> Vec<String> {
     let text = prose_lines(markdown).collect::<Vec<_>>().join("\n");
     let text = Regex::new("`[^`\n]*`").unwrap().replace_all(&text, "code");
     let link = Regex::new(r#"(?m)(?:\]\(|^\[[^\]]+\]: +|\b(?:src|href)=")([^\s)"]+)"#).unwrap();
-    let targets = link.captures_iter(&text).map(|captures| captures[1].to_owned());
+    let targets = link
+        .captures_iter(&text)
+        .map(|captures| captures[1].to_owned());
     targets.filter(|target| !target.contains(':')).collect()
 }
 
@@ -81,19 +84,23 @@ fn markdown_links_resolve() {
     let mut broken = Vec::new();
     for (path, text) in text_files(root()) {
         if path.extension() == Some("md".as_ref()) {
-            let broken_links = links(&text).into_iter().filter(|link| !resolves(&path, link));
+            let broken_links = links(&text)
+                .into_iter()
+                .filter(|link| !resolves(&path, link));
             broken.extend(broken_links.map(|link| format!("{}: {link}", path.display())));
         }
     }
     assert!(broken.is_empty(), "{broken:#?}");
 }
 
-/// Comments, error messages and the chart refer to documentation pages by their path from the repository root.
+/// Comments, error messages and the chart refer to documentation pages by their path from the
+/// repository root.
 #[test]
 fn cited_pages_exist() {
-    let citation =
-        Regex::new(r"(?:^|[^\w/.-]|\.\./)((?:docs|deploy|issuer|plugin|tests)/[\w/-]+\.md(?:#[\w-]+)?)")
-            .unwrap();
+    let citation = Regex::new(
+        r"(?:^|[^\w/.-]|\.\./)((?:docs|deploy|issuer|plugin|tests)/[\w/-]+\.md(?:#[\w-]+)?)",
+    )
+    .unwrap();
     let (mut citation_count, mut broken) = (0, Vec::new());
     for (path, text) in text_files(root()) {
         for line in text.lines().filter(|line| line.contains(".md")) {
@@ -110,8 +117,9 @@ fn cited_pages_exist() {
 
 #[test]
 fn finds_links_outside_code() {
-    let page = "[a](a.md#b) [`c`](c.md \"title\") `[no](no.md)` [d](https://example.com) <img src=\"e.png\">\n\
-                ```\n[no](no.md)\n```\n[f]: f.md";
+    let page = "[a](a.md#b) [`c`](c.md \"title\") `[no](no.md)` [d](https://example.com) <img \
+                src=\"e.png\">\n```\n[no](no.md)\n\
+                ```\n[f]: f.md";
     assert_eq!(links(page), ["a.md#b", "c.md", "e.png", "f.md"]);
 }
 

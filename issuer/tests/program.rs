@@ -84,7 +84,10 @@ fn start_api_server() -> std::net::SocketAddr {
                 body = "";
             }
             let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", body.len());
-            if writer.write_all(format!("{head}{body}").as_bytes()).is_err() {
+            if writer
+                .write_all(format!("{head}{body}").as_bytes())
+                .is_err()
+            {
                 return;
             }
         }
@@ -150,7 +153,8 @@ fn rejects_invalid_config_before_listening() {
     for command in ["serve", "check"] {
         let (code, stdout, stderr) = run(&[command, "--config", &config]);
         assert_eq!((code, stdout.as_str()), (Some(1), ""));
-        let problem = format!("{config}: certificate.ttl: invalid value: string \"2h\", expected a duration");
+        let problem =
+            format!("{config}: certificate.ttl: invalid value: string \"2h\", expected a duration");
         assert!(stderr.contains(&problem), "{stderr}");
         assert!(!stderr.contains("listening"));
     }
@@ -160,7 +164,8 @@ fn rejects_invalid_config_before_listening() {
 fn check_rejects_overlapping_group_prefixes() {
     let dir = tempfile::tempdir().unwrap();
     let config = init(dir.path());
-    let mut yaml: Value = serde_saphyr::from_str(&std::fs::read_to_string(&config).unwrap()).unwrap();
+    let mut yaml: Value =
+        serde_saphyr::from_str(&std::fs::read_to_string(&config).unwrap()).unwrap();
     let provider = |name: &str| {
         let mappings = json!({"username": {"claim": "sub", "prefix": name}, "groups": {"claim": "groups", "prefix": ""}});
         json!({"issuer": {"url": format!("https://{name}.test"), "audiences": ["gatepass"]}, "claimMappings": mappings})
@@ -316,8 +321,8 @@ fn serves_until_sigterm_or_sigint() {
             "the health listener must not serve the API"
         );
         // The main listener accepts only TLS.
-        let plaintext_response =
-            TcpStream::connect(listening["address"].as_str().unwrap()).and_then(|mut stream| {
+        let plaintext_response = TcpStream::connect(listening["address"].as_str().unwrap())
+            .and_then(|mut stream| {
                 stream.write_all(b"GET /v1/cluster HTTP/1.1\r\nHost: h\r\n\r\n")?;
                 let mut response = Vec::new();
                 stream.read_to_end(&mut response).map(|_| response)

@@ -1,5 +1,6 @@
-//! Snapshots the issuer's error messages, so that other tests can assert on error codes instead of wording. To accept a change, run this
-//! test with `INSTA_UPDATE=always` and review the diff of `snapshots/`.
+//! Snapshots the issuer's error messages, so that other tests can assert on error codes instead of
+//! wording. To accept a change, run this test with `INSTA_UPDATE=always` and review the diff of
+//! `snapshots/`.
 
 use std::time::Duration;
 
@@ -18,7 +19,13 @@ use insta::assert_snapshot;
 
 /// Renders one line for each refusal: the HTTP status, the code and the message.
 fn render(refusals: impl IntoIterator<Item = impl Into<Refusal>>) -> String {
-    let line = |refusal: Refusal| format!("{} {}: {refusal}\n", refusal.code().status(), refusal.code());
+    let line = |refusal: Refusal| {
+        format!(
+            "{} {}: {refusal}\n",
+            refusal.code().status(),
+            refusal.code()
+        )
+    };
     refusals.into_iter().map(Into::into).map(line).collect()
 }
 
@@ -26,7 +33,14 @@ fn render(refusals: impl IntoIterator<Item = impl Into<Refusal>>) -> String {
 fn malformed_requests() {
     use request_body::Error::*;
     let duplicate = Json(strict_json::Error::Duplicate);
-    let bodies = render([duplicate, Null, Members, LogoutMembers, SudoMembers, LogoutForm]);
+    let bodies = render([
+        duplicate,
+        Null,
+        Members,
+        LogoutMembers,
+        SudoMembers,
+        LogoutForm,
+    ]);
     let csrs = render([
         csr::Error::BadSignature,
         csr::Error::NotP256,
@@ -61,7 +75,13 @@ fn id_tokens() {
 #[test]
 fn logout_tokens() {
     use logout_token::Error::*;
-    let refusals = [Type, Event, Nonce, Subject, TooOld(Duration::from_secs(900))];
+    let refusals = [
+        Type,
+        Event,
+        Nonce,
+        Subject,
+        TooOld(Duration::from_secs(900)),
+    ];
     assert_snapshot!(render(refusals));
 }
 
@@ -187,7 +207,10 @@ fn revocations_and_limits() {
     let refusals = [
         revoked(None),
         revoked(Some("laptop stolen")),
-        TooManyGroups { count: 2000, kib: 70 },
+        TooManyGroups {
+            count: 2000,
+            kib: 70,
+        },
         ForeignToken,
         TooManyLogouts,
         SessionExpiring,
@@ -199,7 +222,8 @@ fn revocations_and_limits() {
     assert_snapshot!(render(refusals));
 }
 
-/// kubectl prints these messages exactly as the gateway or the API server returns them, without a hint from the plugin.
+/// kubectl prints these messages exactly as the gateway or the API server returns them, without a
+/// hint from the plugin.
 #[test]
 fn gateway_credentials() {
     use CredentialError::*;

@@ -1,4 +1,5 @@
-//! tests/attacks.md maps each attack to the code that prevents it and to its tests. This check fails if a reference goes stale.
+//! tests/attacks.md maps each attack to the code that prevents it and to its tests. This check
+//! fails if a reference goes stale.
 
 use std::fs;
 use std::path::Path;
@@ -17,7 +18,8 @@ fn append_contents(path: &Path, text: &mut String) {
     }
 }
 
-/// Reads a directory, or a file together with the directory of the same name. Returns `None` if the path does not exist.
+/// Reads a directory, or a file together with the directory of the same name. Returns `None` if the
+/// path does not exist.
 fn read_reference(root: &Path, name: &str) -> Option<String> {
     let mut paths = BASE_DIRS.iter().map(|base| root.join(base).join(name));
     let path = paths.find(|path| path.exists())?;
@@ -30,7 +32,8 @@ fn read_reference(root: &Path, name: &str) -> Option<String> {
 #[test]
 fn attack_table_references_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let document = fs::read_to_string(root.join("tests/attacks.md")).expect("tests/attacks.md is readable");
+    let document =
+        fs::read_to_string(root.join("tests/attacks.md")).expect("tests/attacks.md is readable");
     let mut all_sources = String::new();
     for dir in ["issuer", "plugin", "tests"] {
         append_contents(&root.join(dir), &mut all_sources);
@@ -67,7 +70,8 @@ fn attack_table_references_exist() {
                     ", " | " and " => {}
                     _ => haystack = &all_sources,
                 }
-                // A test name may be abbreviated with an ellipsis. It must follow `fn `, unless its start is omitted.
+                // A test name may be abbreviated with an ellipsis. It must follow `fn `, unless its
+                // start is omitted.
                 let must_follow_fn = is_test && !name.starts_with('…');
                 let needle = format!(
                     "{}{}",

@@ -30,7 +30,10 @@ fn refuses_4_gib_file_within_256_mib_of_memory() {
             .unwrap();
 
         let message = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(matches!(output.status.code(), Some(1 | 2)), "{line}: {message}");
+        assert!(
+            matches!(output.status.code(), Some(1 | 2)),
+            "{line}: {message}"
+        );
         assert!(
             message.contains("huge") && message.contains("exceeds the limit"),
             "{line}: {message}"

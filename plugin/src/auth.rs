@@ -1,12 +1,15 @@
-//! Obtains credentials: short-lived client certificates, with a gateway token where the cluster has a gateway.
+//! Obtains credentials: short-lived client certificates, with a gateway token where the cluster has
+//! a gateway.
 //!
-//! The [`cache`] holds a [`credential`] that is usually still fresh. [`login`] starts a session at the identity provider, and [`renewal`]
-//! continues one. Both [`exchange`] the session's ID token for a [`certificate`], and [`store`] the result. They take their dependencies
-//! from a [`context`].
+//! The [`cache`] holds a [`credential`] that is usually still fresh. [`login`] starts a session at
+//! the identity provider, and [`renewal`] continues one. Both [`exchange`] the session's ID token
+//! for a [`certificate`], and [`store`] the result. They take their dependencies from a
+//! [`context`].
 //!
-//! [`attempts`] and the locks in [`crate::store::lock`] let concurrent processes share one login, one renewal and one error message. A
-//! [`batch`] renews the credentials of many clusters at once. On a remote host, `forwarded_sockets` finds the sockets that `kubectl
-//! gatepass ssh` has forwarded. [`streams`] and the [`background`] process keep renewing while shells are open.
+//! [`attempts`] and the locks in [`crate::store::lock`] let concurrent processes share one login,
+//! one renewal and one error message. A [`batch`] renews the credentials of many clusters at once.
+//! On a remote host, `forwarded_sockets` finds the sockets that `kubectl  gatepass ssh` has
+//! forwarded. [`streams`] and the [`background`] process keep renewing while shells are open.
 
 pub mod advice;
 pub mod attempts;

@@ -1,13 +1,14 @@
-//! Break-glass state on this machine. The ceremony itself is in the crate `gatepass-break-glass`, and its subcommands are in
-//! [`crate::commands::break_glass`].
+//! Break-glass state on this machine. The ceremony itself is in the crate `gatepass-break-glass`,
+//! and its subcommands are in [`crate::commands::break_glass`].
 //!
-//! A certificate signed by a quorum is stored as an emergency [`session`]. `get-credential` returns the certificate ([`emergency`]) until
-//! the session expires or is closed.
+//! A certificate signed by a quorum is stored as an emergency [`session`]. `get-credential` returns
+//! the certificate ([`emergency`]) until the session expires or is closed.
 //!
-//! [`kits`] stores the public kits, [`shares`] decrypts share files, [`terminal`] prompts the holders, and [`log_file`] records each
-//! ceremony. [`health`] reports problems before an emergency: [`route`] and [`probe`] check that a server accepts the kit's CA, and
-//! [`kubeconfig_entry`] writes a kubeconfig for the session. [`clocks`] chooses the time for a certificate, and [`evidence`] tells a
-//! gateway who signed and why.
+//! [`kits`] stores the public kits, [`shares`] decrypts share files, [`terminal`] prompts the
+//! holders, and [`log_file`] records each ceremony. [`health`] reports problems before an
+//! emergency: [`route`] and [`probe`] check that a server accepts the kit's CA, and
+//! [`kubeconfig_entry`] writes a kubeconfig for the session. [`clocks`] chooses the time for a
+//! certificate, and [`evidence`] tells a gateway who signed and why.
 
 pub mod clocks;
 pub mod emergency;

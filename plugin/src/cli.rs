@@ -1,4 +1,5 @@
-//! Defines the command line with clap. The commands themselves are implemented in the `commands` module.
+//! Defines the command line with clap. The commands themselves are implemented in the `commands`
+//! module.
 
 pub mod break_glass;
 mod help;
@@ -6,12 +7,13 @@ mod revocation;
 mod scoped;
 mod setup;
 
-use std::{ffi::OsString, path::PathBuf};
+use std::ffi::OsString;
+use std::path::PathBuf;
 
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
-
 pub use revocation::{
-    ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs, SelectionArgs, UnrevokeArgs, WhoArgs,
+    ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs, SelectionArgs, UnrevokeArgs,
+    WhoArgs,
 };
 pub use scoped::{ApproveArgs, ContextArgs, DelegationArgs, LendArgs, RequestsArgs, SudoArgs};
 pub use setup::{FleetArgs, SetupArgs, parse_ca_hash};
@@ -47,8 +49,9 @@ pub fn parse(args: &[OsString]) -> Command {
     Command::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
 }
 
-/// Parses `get-credential` without building the other commands' parsers, because every kubectl command waits for it. `arguments` excludes
-/// the program name. Returns `None` for any other command, and for invalid arguments.
+/// Parses `get-credential` without building the other commands' parsers, because every kubectl
+/// command waits for it. `arguments` excludes the program name. Returns `None` for any other
+/// command, and for invalid arguments.
 pub fn parse_get_credential(arguments: &[OsString]) -> Option<GetCredentialArgs> {
     if arguments.first()? != "get-credential" {
         return None;
@@ -61,11 +64,13 @@ pub fn parse_get_credential(arguments: &[OsString]) -> Option<GetCredentialArgs>
 pub enum Command {
     /// Set up kubectl for a cluster or a fleet
     ///
-    /// Trusts the cluster's issuer (its Gatepass server) and writes the kubeconfig entry. Shows the issuer and the entry, and asks for
-    /// confirmation first. Other kubeconfig entries are not changed. To repair an entry, run the command again.
+    /// Trusts the cluster's issuer (its Gatepass server) and writes the kubeconfig entry. Shows the
+    /// issuer and the entry, and asks for confirmation first. Other kubeconfig entries are not
+    /// changed. To repair an entry, run the command again.
     ///
-    /// With --fleet, sets up every cluster that a fleet file lists, after a single confirmation. Run it again to pick up changes to the
-    /// file. A cluster that cannot be reached is reported and skipped, and the exit code is then 1.
+    /// With --fleet, sets up every cluster that a fleet file lists, after a single confirmation.
+    /// Run it again to pick up changes to the file. A cluster that cannot be reached is reported
+    /// and skipped, and the exit code is then 1.
     Setup(SetupArgs),
     /// Log in now, instead of at the next kubectl command
     ///
@@ -79,13 +84,14 @@ pub enum Command {
     Status(StatusArgs),
     /// Diagnose why kubectl cannot log in
     ///
-    /// Checks the keyring, clock, issuers, identity providers, kubeconfig and break-glass kits. Prints one line per check, with the next
-    /// step. Exits with 1 if a check fails. Warnings do not affect the exit code.
+    /// Checks the keyring, clock, issuers, identity providers, kubeconfig and break-glass kits.
+    /// Prints one line per check, with the next step. Exits with 1 if a check fails. Warnings do
+    /// not affect the exit code.
     Doctor(DoctorArgs),
     /// Log out and revoke your session
     ///
-    /// Revokes the session at the issuers and its refresh token at the identity provider, then deletes the session and its credentials
-    /// from this machine.
+    /// Revokes the session at the issuers and its refresh token at the identity provider, then
+    /// deletes the session and its credentials from this machine.
     Logout {
         #[command(flatten)]
         args: LogoutArgs,
@@ -95,8 +101,9 @@ pub enum Command {
     },
     /// Run ssh and let kubectl on the remote host use your session
     ///
-    /// kubectl on the remote host gets short-lived certificates while you are connected. Your session and its tokens stay on this machine.
-    /// You are asked for confirmation once per host and cluster.
+    /// kubectl on the remote host gets short-lived certificates while you are connected. Your
+    /// session and its tokens stay on this machine. You are asked for confirmation once per host
+    /// and cluster.
     Ssh {
         /// Restrict the remote host to the cluster and profile of this kubeconfig context
         #[arg(long, value_name = "NAME", conflicts_with_all = ["issuer", "profile"])]
@@ -106,15 +113,19 @@ pub enum Command {
     },
     /// Give a program read-only access, within your permissions
     ///
-    /// Intended for AI agents, scripts and containers. The program cannot read Secrets, open shells or change anything, even if you can.
-    /// Its requests are audited under your name and the program's name. Access ends when the program exits. A program that runs under your
-    /// local account can still use your full session. To prevent that, run it in a container that mounts only the credential directory.
+    /// Intended for AI agents, scripts and containers. The program cannot read Secrets, open shells
+    /// or change anything, even if you can. Its requests are audited under your name and the
+    /// program's name. Access ends when the program exits. A program that runs under your local
+    /// account can still use your full session. To prevent that, run it in a container that mounts
+    /// only the credential directory.
     Lend(LendArgs),
     /// Run a program or a shell with elevated permissions
     ///
-    /// Requests a role for up to an hour. You must state a reason and log in again. If the role requires approval, the command waits for it. Your
-    /// other terminals keep your normal permissions. You hold the role until the program exits or the role expires. Until then, any process
-    /// under your local account can read the role's credential from the directory that the program's KUBECONFIG points to.
+    /// Requests a role for up to an hour. You must state a reason and log in again. If the role
+    /// requires approval, the command waits for it. Your other terminals keep your normal
+    /// permissions. You hold the role until the program exits or the role expires. Until then, any
+    /// process under your local account can read the role's credential from the directory that the
+    /// program's KUBECONFIG points to.
     Sudo(SudoArgs),
     /// List your `sudo` requests and those that you can approve
     Requests(RequestsArgs),
@@ -124,11 +135,13 @@ pub enum Command {
     Approve(ApproveArgs),
     /// List the gateway's active and recently rejected users
     ///
-    /// Lists users who were active in the last ten minutes. Idle sessions are hidden but still valid.
+    /// Lists users who were active in the last ten minutes. Idle sessions are hidden but still
+    /// valid.
     Who(WhoArgs),
     /// Revoke the access of a user, group, session or certificate
     ///
-    /// Within seconds, the cluster rejects the affected credentials and the issuer refuses to renew them.
+    /// Within seconds, the cluster rejects the affected credentials and the issuer refuses to renew
+    /// them.
     Revoke(Box<RevokeArgs>),
     /// Undo revocations
     Unrevoke(Box<UnrevokeArgs>),
@@ -144,11 +157,13 @@ pub enum Command {
     },
     /// Print a credential (run by kubectl)
     ///
-    /// Prints the cached credential, renewing it first if it expires soon. Opens a browser if a login is required. Because a kubeconfig
-    /// may come from an untrusted source, it can set only the options below. All other settings come from ~/.config/gatepass/config.yaml.
+    /// Prints the cached credential, renewing it first if it expires soon. Opens a browser if a
+    /// login is required. Because a kubeconfig may come from an untrusted source, it can set only
+    /// the options below. All other settings come from ~/.config/gatepass/config.yaml.
     #[command(after_long_help = KUBECONFIG_USER)]
     GetCredential(GetCredentialArgs),
-    /// Renew the session for as long as it has open streams (started automatically, in the background)
+    /// Renew the session for as long as it has open streams (started automatically, in the
+    /// background)
     #[command(hide = true)]
     RenewStreams(TargetArgs),
     /// Print the version
@@ -160,8 +175,8 @@ pub enum Command {
 }
 
 impl Command {
-    /// Returns the command's name if a kubeconfig must not run it. A malicious kubeconfig could otherwise use these commands to trust an
-    /// issuer, log the user out or revoke access.
+    /// Returns the command's name if a kubeconfig must not run it. A malicious kubeconfig could
+    /// otherwise use these commands to trust an issuer, log the user out or revoke access.
     pub fn forbidden_in_kubeconfig(&self) -> Option<&'static str> {
         match self {
             Self::Setup(_) => Some("setup"),
@@ -179,7 +194,8 @@ impl Command {
             Self::Unrevoke(_) => Some("unrevoke"),
             Self::Revocations(_) => Some("revocations"),
             Self::BreakGlass { command } => Some(command.name()),
-            // `renew-streams` inherits the environment of `get-credential`, and can do nothing that `get-credential` cannot.
+            // `renew-streams` inherits the environment of `get-credential`, and can do nothing that
+            // `get-credential` cannot.
             Self::GetCredential(_) | Self::RenewStreams(_) | Self::Version { .. } => None,
         }
     }
@@ -191,7 +207,8 @@ pub struct TargetArgs {
     /// URL of the cluster's issuer
     #[arg(long, value_name = "URL")]
     pub issuer: Option<String>,
-    /// PEM file with the CA that signed the issuer's serving certificate [default: the system's CAs]
+    /// PEM file with the CA that signed the issuer's serving certificate [default: the system's
+    /// CAs]
     #[arg(long, value_name = "FILE")]
     pub issuer_ca: Option<PathBuf>,
     /// Profile to use, if you have several accounts [default: default]
@@ -203,8 +220,8 @@ pub struct TargetArgs {
 pub struct GetCredentialArgs {
     #[command(flatten)]
     pub target: TargetArgs,
-    /// Declare that the kubeconfig's server is the Gatepass gateway; the plugin then chooses a form of credential that the calling program
-    /// supports
+    /// Declare that the kubeconfig's server is the Gatepass gateway; the plugin then chooses a form
+    /// of credential that the calling program supports
     #[arg(long)]
     pub gateway: bool,
     /// Print the credential in this form, regardless of the calling program
@@ -225,13 +242,15 @@ pub enum CredentialForm {
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct LoginArgs {
-    /// URL of the cluster's issuer [default: the only trusted issuer, or else the current context's issuer]
+    /// URL of the cluster's issuer [default: the only trusted issuer, or else the current context's
+    /// issuer]
     #[arg(value_name = "URL")]
     pub issuer: Option<String>,
     /// Log in to the cluster of this kubeconfig context, with its profile
     #[arg(long, value_name = "NAME", conflicts_with_all = ["issuer", "issuer_ca", "profile", "replaces"])]
     pub context: Option<String>,
-    /// PEM file with the CA that signed the issuer's serving certificate [default: the system's CAs]
+    /// PEM file with the CA that signed the issuer's serving certificate [default: the system's
+    /// CAs]
     #[arg(long, value_name = "FILE")]
     pub issuer_ca: Option<PathBuf>,
     /// Profile to use, if you have several accounts [default: default]
@@ -246,7 +265,8 @@ pub struct LoginArgs {
     /// Program that opens the login page; it receives the URL as its only argument
     #[arg(long, value_name = "PROGRAM")]
     pub browser_command: Option<String>,
-    /// Login flow [default: browser if one can be opened, otherwise device if the cluster supports it, otherwise paste]
+    /// Login flow [default: browser if one can be opened, otherwise device if the cluster supports
+    /// it, otherwise paste]
     #[arg(long, value_enum, value_name = "FLOW")]
     pub flow: Option<LoginFlow>,
     /// The issuer's previous URL, if it has moved; the previous URL is then no longer trusted
@@ -278,7 +298,8 @@ pub enum LoginFlow {
 
 #[derive(Clone, Debug, Args)]
 pub struct LogoutArgs {
-    /// URL of a cluster's issuer; you are also logged out of all other clusters that use the same session
+    /// URL of a cluster's issuer; you are also logged out of all other clusters that use the same
+    /// session
     #[arg(value_name = "URL")]
     pub issuer: Option<String>,
     /// Profile to use, if you have several accounts [default: default]
@@ -302,7 +323,8 @@ impl LogoutArgs {
 
 #[derive(Clone, Debug, Args)]
 pub struct SshArgs {
-    /// Restrict the remote host to this issuer's cluster; can be repeated [default: all clusters that you allow]
+    /// Restrict the remote host to this issuer's cluster; can be repeated [default: all clusters
+    /// that you allow]
     #[arg(long, value_name = "URL")]
     pub issuer: Vec<String>,
     /// Profile to use, if you have several accounts [default: default]
@@ -441,7 +463,8 @@ mod tests {
             "--gateway",
             "--credential=certificate",
         ];
-        let parsed = Command::GetCredential(parse_get_credential(&args.map(OsString::from)[1..]).unwrap());
+        let parsed =
+            Command::GetCredential(parse_get_credential(&args.map(OsString::from)[1..]).unwrap());
         assert_eq!(
             format!("{parsed:?}"),
             format!("{:?}", Cli::parse_from(args).command)

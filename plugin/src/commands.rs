@@ -1,8 +1,10 @@
 //! The subcommands, one module each. Their arguments are defined in [`crate::cli`].
 //!
-//! kubectl runs [`get_credential`] and [`completion`]; users and operators run the others. [`revocation`] implements `revoke`,
-//! `unrevoke` and `revocations`, and [`sudo`] also implements `approve` and `requests`. [`scoped`] is shared by [`lend`] and [`sudo`].
-//! [`fleet`] runs the operator commands in many contexts at once, and [`command_line`] builds the commands that they suggest.
+//! kubectl runs [`get_credential`] and [`completion`]; users and operators run the others.
+//! [`revocation`] implements `revoke`, `unrevoke` and `revocations`, and [`sudo`] also implements
+//! `approve` and `requests`. [`scoped`] is shared by [`lend`] and [`sudo`]. [`fleet`] runs the
+//! operator commands in many contexts at once, and [`command_line`] builds the commands that they
+//! suggest.
 
 pub mod break_glass;
 pub mod command_line;

@@ -1,21 +1,19 @@
 //! The top-level error type, with its hints and exit codes.
 
-use std::{fmt::Display, io};
+use std::fmt::Display;
+use std::io;
 
-use crate::{
-    clients::{exec_credential::ExecInfoError, issuer::IssuerError, oidc::OidcError},
-    config::{
-        settings::{IssuerUrl, SettingsError},
-        trusted_issuers::TrustError,
-    },
-    keys::KeyError,
-    os::{
-        paths::{self, PathsError},
-        runtime::RuntimeError,
-    },
-    store::{StoreError, lock::LockError},
-    text::hints::login_command,
-};
+use crate::clients::exec_credential::ExecInfoError;
+use crate::clients::issuer::IssuerError;
+use crate::clients::oidc::OidcError;
+use crate::config::settings::{IssuerUrl, SettingsError};
+use crate::config::trusted_issuers::TrustError;
+use crate::keys::KeyError;
+use crate::os::paths::{self, PathsError};
+use crate::os::runtime::RuntimeError;
+use crate::store::StoreError;
+use crate::store::lock::LockError;
+use crate::text::hints::login_command;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -48,20 +46,27 @@ pub enum Error {
     SessionEnded(String),
     #[error("the login timed out after {0} s")]
     LoginTimeout(u64),
-    /// Another process just failed at the same task. Retrying would open another browser tab or wait for the same timeout.
+    /// Another process just failed at the same task. Retrying would open another browser tab or
+    /// wait for the same timeout.
     #[error("{message} (another command just failed with this error, so this one did not retry)")]
-    RecentFailure { message: String, hint: Option<String> },
-    /// kubectl runs the plugin several times for one command. The first run has printed the cause, so this error is not shown.
+    RecentFailure {
+        message: String,
+        hint: Option<String>,
+    },
+    /// kubectl runs the plugin several times for one command. The first run has printed the cause,
+    /// so this error is not shown.
     #[error("no credential is available; see the previous error")]
     AlreadyReported,
-    /// `ssh`, or the program run by `lend` or `sudo`, exited with this code and printed its own error.
+    /// `ssh`, or the program run by `lend` or `sudo`, exited with this code and printed its own
+    /// error.
     #[error("the program exited with code {0}")]
     ChildExited(u8),
     #[cfg(not(unix))]
     #[error("kubectl gatepass ssh works on Linux, macOS and other Unix systems only")]
     NeedsUnix,
     #[error(
-        "you logged in as {account_name}, but your other clusters use another account; the login was not saved"
+        "you logged in as {account_name}, but your other clusters use another account; the login \
+         was not saved"
     )]
     AccountMismatch {
         account_name: String,
@@ -73,7 +78,8 @@ pub enum Error {
     #[error("the login succeeded, but the issuer still refuses access: {0}")]
     RejectedAfterLogin(String),
     #[error(
-        "the kubeconfig runs `{0}`, but a kubeconfig may run only get-credential; the command was not run"
+        "the kubeconfig runs `{0}`, but a kubeconfig may run only get-credential; the command was \
+         not run"
     )]
     ForbiddenInKubeconfig(&'static str),
     #[error("the clock of {server} is {offset_text} {reference_clocks}; the login was not saved")]
@@ -85,7 +91,8 @@ pub enum Error {
         /// The clocks that it was compared with.
         reference_clocks: &'static str,
     },
-    /// The first field is the port suffix, such as `:8000`, or empty if the issuer specifies no redirect port.
+    /// The first field is the port suffix, such as `:8000`, or empty if the issuer specifies no
+    /// redirect port.
     #[error("cannot listen for the browser's redirect on 127.0.0.1{0}: {1}")]
     Listen(String, #[source] io::Error),
     #[error("cannot write to standard output: {0}")]
@@ -94,12 +101,19 @@ pub enum Error {
     Command(Box<dyn CommandError>),
     #[error("{0} of the checks failed")]
     ChecksFailed(usize),
-    /// `logout` got an unknown URL. This is an error so that a typo does not look like a successful logout.
+    /// `logout` got an unknown URL. This is an error so that a typo does not look like a successful
+    /// logout.
     #[error("{0} is not a trusted issuer on this machine, so nothing was logged out")]
     NotLoggedOut(IssuerUrl),
-    #[error("cannot choose where to log in, because this machine trusts several issuers: {}", .0.join(", "))]
+    #[error(
+        "cannot choose where to log in, because this machine trusts several issuers: {}",
+        .0.join(", ")
+    )]
     AmbiguousIssuer(Vec<String>),
-    #[error("cannot choose which session to end, because you are logged in at several issuers: {}", .0.join(", "))]
+    #[error(
+        "cannot choose which session to end, because you are logged in at several issuers: {}",
+        .0.join(", ")
+    )]
     AmbiguousSession(Vec<String>),
     #[error(transparent)]
     Runtime(#[from] RuntimeError),
@@ -140,46 +154,57 @@ impl Error {
             Self::Store(error) => return Some(error.hint()),
             Self::Command(error) => return error.hint(),
             Self::RecentFailure { hint, .. } => return hint.clone(),
-            Self::LoginRequired { issuer, profile, .. } => {
+            Self::LoginRequired {
+                issuer, profile, ..
+            } => {
                 return Some(format!(
                     "in a terminal, run: {}",
                     login_command(issuer.as_str(), profile)
                 ));
             }
-            Self::AccountMismatch { issuer, profile, .. } => {
+            Self::AccountMismatch {
+                issuer, profile, ..
+            } => {
                 return Some(format!(
-                    "log in with the account that your other clusters use; or, to switch all of them to the new account, run: {}",
+                    "log in with the account that your other clusters use; or, to switch all of \
+                     them to the new account, run: {}",
                     login_command(issuer.as_str(), profile)
                 ));
             }
             Self::Oidc(error) => error.hint(),
-            Self::Lock(LockError::Busy { .. }) => "if another kubectl-gatepass process is hanging, stop it",
+            Self::Lock(LockError::Busy { .. }) => {
+                "if another kubectl-gatepass process is hanging, stop it"
+            }
             Self::Paths(PathsError::NoHome) | Self::Lock(_) => return None,
             Self::Paths(PathsError::Unusable { path, .. } | PathsError::Untrusted { path, .. }) => {
                 return Some(paths::permission_hint(path));
             }
             Self::RejectedAfterLogin(_) => {
-                "send this message to your platform team, because logging in again will not help. Once they have fixed the cause, run: \
-                 kubectl gatepass login"
+                "send this message to your platform team, because logging in again will not help. \
+                 Once they have fixed the cause, run: kubectl gatepass login"
             }
             Self::SessionEnded(_) => "run the command again",
             Self::IssuerTooOld(_) => "ask your platform team to upgrade the issuer",
             Self::ForbiddenInKubeconfig(_) => {
-                "set the exec `args` in the kubeconfig to [get-credential], or run the command directly in a terminal"
+                "set the exec `args` in the kubeconfig to [get-credential], or run the command \
+                 directly in a terminal"
             }
             Self::LoginTimeout(_) => {
-                "check the browser, which may show why the login was refused, then try again. If no browser opened, run: \
-                 kubectl gatepass login --flow paste"
+                "check the browser, which may show why the login was refused, then try again. If \
+                 no browser opened, run: kubectl gatepass login --flow paste"
             }
             Self::ClockSkew { .. } => "send this message to your platform team",
             Self::Listen(..) => {
-                "stop the program that uses the port, or ask your platform team for a different port (clients[].redirectPort in the \
-                 issuer's configuration)"
+                "stop the program that uses the port, or ask your platform team for a different \
+                 port (clients[].redirectPort in the issuer's configuration)"
             }
             Self::NotLoggedOut(_) => {
-                "list your sessions: kubectl gatepass status; or log out of all of them: kubectl gatepass logout --all"
+                "list your sessions: kubectl gatepass status; or log out of all of them: kubectl \
+                 gatepass logout --all"
             }
-            Self::AmbiguousIssuer(_) => "specify one: kubectl gatepass login <issuer URL> [--profile NAME]",
+            Self::AmbiguousIssuer(_) => {
+                "specify one: kubectl gatepass login <issuer URL> [--profile NAME]"
+            }
             Self::AmbiguousSession(_) => {
                 "specify one: kubectl gatepass logout <issuer URL> [--profile NAME], or use --all"
             }
@@ -196,8 +221,8 @@ impl Error {
         Some(hint.into())
     }
 
-    /// Returns 2 for an error in the command line or the configuration, the child's exit code if a child process failed, and 1 otherwise.
-    /// kubectl displays the code but does not act on it.
+    /// Returns 2 for an error in the command line or the configuration, the child's exit code if a
+    /// child process failed, and 1 otherwise. kubectl displays the code but does not act on it.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Settings(_)

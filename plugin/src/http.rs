@@ -1,29 +1,24 @@
-//! The HTTP client. It uses aws-lc-rs for TLS, allows only HTTPS, follows no redirects, and limits response time and size.
+//! The HTTP client. It uses aws-lc-rs for TLS, allows only HTTPS, follows no redirects, and limits
+//! response time and size.
 
-use std::{
-    collections::BTreeMap,
-    env, io,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use std::{env, io};
 
 use gatepass_api::proxy;
-use gatepass_http::{
-    CONNECT_TIMEOUT, causes,
-    probe::{self, Probe},
-    root_cause, tls,
-};
+use gatepass_http::probe::{self, Probe};
+pub use gatepass_http::tls::Trust;
+use gatepass_http::{CONNECT_TIMEOUT, causes, root_cause, tls};
 use oauth2::http;
 use reqwest::{Client, ClientBuilder, Proxy, Response, Url, redirect};
-use rustls::{
-    CertificateError, ClientConfig,
-    client::{ResolvesClientCert, Resumption},
-    pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject as _},
-    sign::{CertifiedKey, SingleCertAndKey},
-};
-use time::{OffsetDateTime, macros::format_description};
-
-pub use gatepass_http::tls::Trust;
+use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, ClientConfig};
+use time::OffsetDateTime;
+use time::macros::format_description;
 
 const CONNECTION_FAILURES: [io::ErrorKind; 6] = [
     io::ErrorKind::BrokenPipe,
@@ -45,7 +40,8 @@ pub enum HttpError {
     #[error("the configured CA certificate cannot be used: {0}")]
     Ca(#[from] tls::Error),
     #[error(
-        "this machine has no CA certificates: install the package ca-certificates, or set SSL_CERT_FILE to a CA bundle"
+        "this machine has no CA certificates: install the package ca-certificates, or set \
+         SSL_CERT_FILE to a CA bundle"
     )]
     NoSystemCas(#[source] tls::Error),
     #[error("the client certificate or its key is invalid")]
@@ -70,25 +66,32 @@ impl From<probe::Error> for HttpError {
 impl HttpError {
     /// Whether the server's certificate was issued by an untrusted CA.
     pub fn is_unknown_ca(&self) -> bool {
-        let Self::Request(error) = self else { return false };
+        let Self::Request(error) = self else {
+            return false;
+        };
         certificate_error(error).is_some_and(is_untrusted)
     }
 
-    /// Whether an immediate retry may succeed: the server is restarting, or closed the connection before responding. Timeouts and TLS
-    /// errors would recur.
+    /// Whether an immediate retry may succeed: the server is restarting, or closed the connection
+    /// before responding. Timeouts and TLS errors would recur.
     pub fn is_transient(&self) -> bool {
-        let Self::Request(error) = self else { return false };
+        let Self::Request(error) = self else {
+            return false;
+        };
         let is_io_failure = |error: &io::Error| CONNECTION_FAILURES.contains(&error.kind());
-        let is_closed =
-            |error: &hyper::Error| error.is_incomplete_message() || error.is_canceled() || error.is_closed();
+        let is_closed = |error: &hyper::Error| {
+            error.is_incomplete_message() || error.is_canceled() || error.is_closed()
+        };
         !error.is_timeout()
             && causes(error).any(|cause| {
-                cause.downcast_ref().is_some_and(is_io_failure) || cause.downcast_ref().is_some_and(is_closed)
+                cause.downcast_ref().is_some_and(is_io_failure)
+                    || cause.downcast_ref().is_some_and(is_closed)
             })
     }
 }
 
-/// Describes the innermost error. Unlike reqwest's own message, it names the cause and never contains the URL's query.
+/// Describes the innermost error. Unlike reqwest's own message, it names the cause and never
+/// contains the URL's query.
 fn describe_error(error: &reqwest::Error) -> String {
     use CertificateError::{ExpiredContext, NotValidForNameContext, NotValidYetContext};
     if error.is_timeout() {
@@ -96,7 +99,8 @@ fn describe_error(error: &reqwest::Error) -> String {
     }
     let validity_error = |preposition: &str, limit: &UnixTime, now: &UnixTime| {
         format!(
-            "its certificate is valid {preposition} {}; this machine's clock says {}, so check that the clock is correct",
+            "its certificate is valid {preposition} {}; this machine's clock says {}, so check \
+             that the clock is correct",
             format_utc(limit),
             format_utc(now)
         )
@@ -104,7 +108,10 @@ fn describe_error(error: &reqwest::Error) -> String {
     match certificate_error(error) {
         Some(ExpiredContext { time, not_after }) => validity_error("until", not_after, time),
         Some(NotValidYetContext { time, not_before }) => validity_error("from", not_before, time),
-        Some(NotValidForNameContext { expected, presented }) => {
+        Some(NotValidForNameContext {
+            expected,
+            presented,
+        }) => {
             // Each name has the form `DnsName("gatepass.example.com")`.
             let names = presented
                 .iter()
@@ -128,7 +135,8 @@ fn format_utc(time: &UnixTime) -> String {
         .ok()
         .and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok());
     let format = format_description!("[year]-[month]-[day] [hour]:[minute] UTC");
-    time.and_then(|time| time.format(format).ok()).unwrap_or_default()
+    time.and_then(|time| time.format(format).ok())
+        .unwrap_or_default()
 }
 
 fn certificate_error(error: &reqwest::Error) -> Option<&CertificateError> {
@@ -141,12 +149,14 @@ fn certificate_error(error: &reqwest::Error) -> Option<&CertificateError> {
 /// Whether the error means that the certificate's CA is not trusted.
 fn is_untrusted(error: &CertificateError) -> bool {
     match error {
-        // If the server's CA was replaced by one with the same name, verification fails with `BadSignature`.
+        // If the server's CA was replaced by one with the same name, verification fails with
+        // `BadSignature`.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => true,
         // A self-signed certificate that is not pinned. rustls has no variant for this.
         CertificateError::Other(reason) if reason.to_string() == "CaUsedAsEndEntity" => true,
-        // macOS rejects a private CA's certificates for several reasons, such as a long lifetime, and reports numeric codes. Treat
-        // every code as an untrusted CA, except the two that mean that the certificate is expired or not yet valid.
+        // macOS rejects a private CA's certificates for several reasons, such as a long lifetime,
+        // and reports numeric codes. Treat every code as an untrusted CA, except the two that mean
+        // that the certificate is expired or not yet valid.
         CertificateError::Other(reason) if cfg!(target_os = "macos") => {
             let reason = reason.to_string();
             !reason.ends_with("-67818") && !reason.ends_with("-67819")
@@ -161,11 +171,13 @@ pub fn client(trust: Trust<'_>) -> Result<Client, HttpError> {
 }
 
 fn build(builder: ClientBuilder, trust: Trust<'_>) -> Result<Client, HttpError> {
-    Ok(builder.tls_backend_preconfigured(tls_config(trust)?).build()?)
+    Ok(builder
+        .tls_backend_preconfigured(tls_config(trust)?)
+        .build()?)
 }
 
-/// Builds a client that presents `identity`: a certificate chain and its key, both PEM. Also returns the URL at which that client reaches
-/// `url`, without a trailing slash.
+/// Builds a client that presents `identity`: a certificate chain and its key, both PEM. Also
+/// returns the URL at which that client reaches `url`, without a trailing slash.
 pub fn client_with_identity(
     url: &str,
     route: Option<&Route>,
@@ -179,7 +191,8 @@ pub fn client_with_identity(
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| HttpError::Identity)?;
         let key = tls.crypto_provider().key_provider.load_private_key(key);
         let identity = CertifiedKey::new(chain, key.map_err(|_| HttpError::Identity)?);
-        // rustls cannot parse a fleet's break-glass certificate, because of its critical extension. The server verifies it.
+        // rustls cannot parse a fleet's break-glass certificate, because of its critical extension.
+        // The server verifies it.
         if !matches!(
             identity.keys_match(),
             Ok(()) | Err(rustls::Error::InvalidCertificate(_))
@@ -187,13 +200,18 @@ pub fn client_with_identity(
             return Err(HttpError::Identity);
         }
         tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
-        // Disable TLS session resumption, because the session cache may be shared with clients that have another identity.
+        // Disable TLS session resumption, because the session cache may be shared with clients that
+        // have another identity.
         tls.resumption = Resumption::disabled();
     }
     routed_client(url, route, tls)
 }
 
-fn routed_client(url: &str, route: Option<&Route>, tls: ClientConfig) -> Result<(Client, String), HttpError> {
+fn routed_client(
+    url: &str,
+    route: Option<&Route>,
+    tls: ClientConfig,
+) -> Result<(Client, String), HttpError> {
     let (builder, url) = match route {
         Some(route) => route
             .builder_factory(url)
@@ -203,7 +221,8 @@ fn routed_client(url: &str, route: Option<&Route>, tls: ClientConfig) -> Result<
     Ok((builder.tls_backend_preconfigured(tls).build()?, url))
 }
 
-/// Builds a client that passes each request for a client certificate to `resolver`. Also returns the URL at which it reaches `url`.
+/// Builds a client that passes each request for a client certificate to `resolver`. Also returns
+/// the URL at which it reaches `url`.
 pub fn client_with_resolver(
     url: &str,
     route: Option<&Route>,
@@ -217,15 +236,18 @@ pub fn client_with_resolver(
     routed_client(url, route, tls)
 }
 
-/// Builds the TLS configuration. The system's CAs are cached, because loading them takes longer than a request, and a command for a fleet
-/// of clusters creates hundreds of clients.
+/// Builds the TLS configuration. The system's CAs are cached, because loading them takes longer
+/// than a request, and a command for a fleet of clusters creates hundreds of clients.
 fn tls_config(trust: Trust<'_>) -> Result<ClientConfig, HttpError> {
     /// Configurations that trust the system's CAs, keyed by the additional proxy CA.
-    static WITH_SYSTEM_CAS: Mutex<BTreeMap<Option<String>, ClientConfig>> = Mutex::new(BTreeMap::new());
+    static WITH_SYSTEM_CAS: Mutex<BTreeMap<Option<String>, ClientConfig>> =
+        Mutex::new(BTreeMap::new());
     if trust.ca.is_some() {
         return Ok(trust.client_config()?);
     }
-    let mut cache = WITH_SYSTEM_CAS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut cache = WITH_SYSTEM_CAS
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
     let key = trust.proxy_ca.map(str::to_owned);
     if let Some(config) = cache.get(&key) {
         return Ok(config.clone());
@@ -250,8 +272,9 @@ pub fn probe(issuer: &str, route: Option<&Route>, trust: Trust<'_>) -> Result<Pr
 
 /// The proxy or tunnel through which kubectl reaches a gateway, according to the kubeconfig.
 ///
-/// The kubeconfig may be untrusted. Only requests to the issuer take this route, and the issuer's certificate is still verified against
-/// its own host name and the pinned CA, so no intermediary can read them.
+/// The kubeconfig may be untrusted. Only requests to the issuer take this route, and the issuer's
+/// certificate is still verified against its own host name and the pinned CA, so no intermediary
+/// can read them.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub struct Route {
     /// `server` in the kubeconfig.
@@ -288,14 +311,17 @@ impl Route {
         let mut url = Url::parse(issuer).expect("the issuer URL was validated");
         let mut addresses = Vec::new();
         if proxy.is_none() {
-            // Keep the issuer's host name for TLS verification, but connect to the address and port of `server`, which may be a tunnel.
+            // Keep the issuer's host name for TLS verification, but connect to the address and port
+            // of `server`, which may be a tunnel.
             let _ = url.set_port(self.server.port_or_known_default());
             addresses = self.server.socket_addrs(|| None).unwrap_or_default();
         }
         let host = url.host_str().unwrap_or_default().to_owned();
         let new_builder = move || match &proxy {
             Some(proxy) => base_builder().no_proxy().proxy(proxy.clone()),
-            None => base_builder().no_proxy().resolve_to_addrs(&host, &addresses),
+            None => base_builder()
+                .no_proxy()
+                .resolve_to_addrs(&host, &addresses),
         };
         Ok((new_builder, url.as_str().trim_end_matches('/').into()))
     }
@@ -311,23 +337,29 @@ fn proxy_for_url(url: &Url) -> Option<String> {
     variables.to(url.host_str()?, url.port_or_known_default()?)
 }
 
-/// Fetches a URL without verifying the server's certificate. Never trust the response: a network attacker may have forged it.
+/// Fetches a URL without verifying the server's certificate. Never trust the response: a network
+/// attacker may have forged it.
 pub async fn get_unverified(url: &str) -> Result<Vec<u8>, HttpError> {
-    let client = base_builder().tls_danger_accept_invalid_certs(true).build()?;
+    let client = base_builder()
+        .tls_danger_accept_invalid_certs(true)
+        .build()?;
     read(client.get(url).send().await?).await
 }
 
 fn base_builder() -> ClientBuilder {
-    // Ignore the error: it only means that an earlier call has already installed this crypto provider.
+    // Ignore the error: it only means that an earlier call has already installed this crypto
+    // provider.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     Client::builder()
         .https_only(true)
-        // Do not follow redirects, which could leak a token or an authorization code to a server that is not pinned.
+        // Do not follow redirects, which could leak a token or an authorization code to a server
+        // that is not pinned.
         .redirect(redirect::Policy::none())
         .proxy(Proxy::custom(proxy_for_url))
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(REQUEST_TIMEOUT)
-        // Drop idle connections early: the server may close one while the user logs in, and the next request on it would fail.
+        // Drop idle connections early: the server may close one while the user logs in, and the
+        // next request on it would fail.
         .pool_idle_timeout(Duration::from_secs(2))
         .user_agent(concat!("kubectl-gatepass/", env!("CARGO_PKG_VERSION")))
 }
@@ -349,7 +381,8 @@ pub async fn read_at_most(mut response: Response, max_bytes: usize) -> Result<Ve
     Ok(body)
 }
 
-/// Sends one request to the identity provider. Response headers are dropped, so that JSON is accepted under any `Content-Type`.
+/// Sends one request to the identity provider. Response headers are dropped, so that JSON is
+/// accepted under any `Content-Type`.
 pub async fn send(
     client: &Client,
     request: http::Request<Vec<u8>>,
@@ -369,18 +402,19 @@ pub async fn send(
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        iter,
-        net::{Shutdown, TcpListener},
-    };
+    use std::iter;
+    use std::net::{Shutdown, TcpListener};
 
     use reqwest::dns::{Name, Resolve, Resolving};
 
     use super::*;
     use crate::tests::fake_issuer::{NO_RESPONSE, fake_server};
 
-    /// Returns the error of a GET request to a server that handles its first connection with `respond`.
-    async fn request_error(respond: impl FnOnce(std::net::TcpStream) + Send + 'static) -> HttpError {
+    /// Returns the error of a GET request to a server that handles its first connection with
+    /// `respond`.
+    async fn request_error(
+        respond: impl FnOnce(std::net::TcpStream) + Send + 'static,
+    ) -> HttpError {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let server = std::thread::spawn(move || respond(listener.accept().unwrap().0));
@@ -408,12 +442,16 @@ mod tests {
         ] {
             let server = fake_server(vec![NO_RESPONSE]);
             let client = client(Trust::only(trusts_ca.then_some(&server.ca))).unwrap();
-            let result = client.get(server.url.replace("127.0.0.1", host)).send().await;
+            let result = client
+                .get(server.url.replace("127.0.0.1", host))
+                .send()
+                .await;
             assert_eq!(HttpError::from(result.unwrap_err()).to_string(), expected);
         }
     }
 
-    /// A resolver that takes over five seconds, as the system's resolver does if its first name server never responds.
+    /// A resolver that takes over five seconds, as the system's resolver does if its first name
+    /// server never responds.
     struct SlowResolver;
 
     impl Resolve for SlowResolver {
@@ -453,7 +491,12 @@ mod tests {
             fake_server(vec![(200, "ok".into()), NO_RESPONSE]),
             fake_server(Vec::new()),
         );
-        let get = |ca| client(Trust::only(Some(ca))).unwrap().get(&server.url).send();
+        let get = |ca| {
+            client(Trust::only(Some(ca)))
+                .unwrap()
+                .get(&server.url)
+                .send()
+        };
         assert_eq!(get(&server.ca).await.unwrap().status(), 200);
         let error = HttpError::from(get(&other.ca).await.unwrap_err());
         assert!(error.is_unknown_ca(), "{error}");
@@ -461,10 +504,15 @@ mod tests {
 
     #[tokio::test]
     async fn trusts_proxy_ca_in_addition() {
-        let [server, proxy, unrelated] = [2, 2, 1].map(|count| fake_server(vec![(200, "ok".into()); count]));
+        let [server, proxy, unrelated] =
+            [2, 2, 1].map(|count| fake_server(vec![(200, "ok".into()); count]));
         let get = async |ca, url: &str| {
             let proxy_ca = Some(proxy.ca.as_str());
-            let result = client(Trust { ca, proxy_ca }).unwrap().get(url).send().await;
+            let result = client(Trust { ca, proxy_ca })
+                .unwrap()
+                .get(url)
+                .send()
+                .await;
             result
                 .map(drop)
                 .map_err(|error| HttpError::from(error).is_unknown_ca())
@@ -481,7 +529,8 @@ mod tests {
     #[tokio::test]
     async fn hangup_is_transient_but_plain_http_is_not() {
         let closed = request_error(|stream| {
-            // Read first: closing with unread bytes would cause a reset, which is tested separately.
+            // Read first: closing with unread bytes would cause a reset, which is tested
+            // separately.
             io::Read::read(&mut &stream, &mut [0; 4096]).unwrap();
             stream.shutdown(Shutdown::Both).unwrap();
         });

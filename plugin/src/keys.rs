@@ -1,19 +1,15 @@
-//! The plugin's key pairs. A session key signs the DPoP-style proofs (RFC 9449) that authenticate requests to the issuer. A credential key
-//! is the key of a client certificate.
+//! The plugin's key pairs. A session key signs the DPoP-style proofs (RFC 9449) that authenticate
+//! requests to the issuer. A credential key is the key of a client certificate.
 
-use aws_lc_rs::{
-    digest,
-    encoding::{AsDer, EcPrivateKeyRfc5915Der},
-    error::Unspecified,
-    rand::SecureRandom,
-    signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair},
-};
+use aws_lc_rs::digest;
+use aws_lc_rs::encoding::{AsDer, EcPrivateKeyRfc5915Der};
+use aws_lc_rs::error::Unspecified;
+use aws_lc_rs::rand::SecureRandom;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use gatepass_api::{PROOF_TYPE, Salt};
-use jsonwebtoken::{
-    Algorithm, EncodingKey,
-    jwk::{Jwk, ThumbprintHash},
-};
+use jsonwebtoken::jwk::{Jwk, ThumbprintHash};
+use jsonwebtoken::{Algorithm, EncodingKey};
 use rcgen::{CertificateParams, KeyPair};
 use serde::Serialize;
 use serde_json::json;
@@ -50,12 +46,15 @@ impl SessionKey {
         Ok((Self::read(&pkcs8)?, pkcs8))
     }
 
-    /// Parses a stored key: either PKCS#8 or the public point of a key in an SSH agent. Does not contact the agent.
+    /// Parses a stored key: either PKCS#8 or the public point of a key in an SSH agent. Does not
+    /// contact the agent.
     pub fn read(stored: &[u8]) -> Result<Self, KeyError> {
         let (public, private) = match stored {
             [4, point @ ..] if point.len() == 64 => {
-                let [x, y] = [&point[..32], &point[32..]].map(|number| BASE64URL_NOPAD.encode(number));
-                let public = serde_json::from_value(json!({"kty": "EC", "crv": "P-256", "x": x, "y": y}));
+                let [x, y] =
+                    [&point[..32], &point[32..]].map(|number| BASE64URL_NOPAD.encode(number));
+                let public =
+                    serde_json::from_value(json!({"kty": "EC", "crv": "P-256", "x": x, "y": y}));
                 let private = PrivateKey::InAgent(stored.to_vec());
                 (public.expect("the JWK is valid"), private)
             }
@@ -81,7 +80,8 @@ impl SessionKey {
         }
     }
 
-    /// Returns the OIDC nonce that binds an ID token to this key: a hash of the key's thumbprint and the salt.
+    /// Returns the OIDC nonce that binds an ID token to this key: a hash of the key's thumbprint
+    /// and the salt.
     pub fn nonce(&self, salt: &Salt) -> String {
         sha256_base64url(&salt.commitment_preimage(&self.thumbprint))
     }
@@ -95,8 +95,8 @@ impl SessionKey {
     }
 }
 
-/// The P-256 key of a credential. Only its CSR leaves the machine. Each certificate has its own key, except in gateway mode, where all
-/// certificates of one session share a key.
+/// The P-256 key of a credential. Only its CSR leaves the machine. Each certificate has its own
+/// key, except in gateway mode, where all certificates of one session share a key.
 pub struct CredentialKey(KeyPair);
 
 impl CredentialKey {
@@ -111,7 +111,9 @@ impl CredentialKey {
 
     /// A PEM-encoded certificate signing request. The issuer uses only its public key.
     pub fn csr(&self) -> Result<String, KeyError> {
-        Ok(CertificateParams::default().serialize_request(&self.0)?.pem()?)
+        Ok(CertificateParams::default()
+            .serialize_request(&self.0)?
+            .pem()?)
     }
 
     /// The public key as an uncompressed point (SEC 1 section 2.3.3).
@@ -125,8 +127,8 @@ impl CredentialKey {
     }
 }
 
-/// Converts a P-256 key from PKCS#8 to SEC1, both PEM. SEC1 is the only encoding that every client library reads. Returns `None` for
-/// other keys.
+/// Converts a P-256 key from PKCS#8 to SEC1, both PEM. SEC1 is the only encoding that every client
+/// library reads. Returns `None` for other keys.
 pub fn pkcs8_to_sec1(pkcs8: &str) -> Option<Zeroizing<String>> {
     let pkcs8 = Zeroizing::new(pem::parse(pkcs8).ok()?.into_contents());
     let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &pkcs8).ok()?;

@@ -1,8 +1,10 @@
-//! `kubectl-gatepass`: a kubectl credential plugin that exchanges an OIDC login for a short-lived client certificate.
+//! `kubectl-gatepass`: a kubectl credential plugin that exchanges an OIDC login for a short-lived
+//! client certificate.
 //!
-//! **Start at `run_steps` in [`commands::get_credential`]**, the command that kubectl runs. It takes the credential from an emergency
-//! session or the cache. Otherwise it refreshes the [`session`] or logs in, exchanges the ID token for a certificate at the issuer, and
-//! stores that in the keyring. Each step is a module of that name.
+//! **Start at `run_steps` in [`commands::get_credential`]**, the command that kubectl runs. It
+//! takes the credential from an emergency session or the cache. Otherwise it refreshes the
+//! [`session`] or logs in, exchanges the ID token for a certificate at the issuer, and stores that
+//! in the keyring. Each step is a module of that name.
 //!
 //! Each layer depends only on itself and the layers below it:
 //!
@@ -20,7 +22,8 @@
 
 #![expect(
     unreachable_pub,
-    reason = "this crate is an application: `pub` items are for its other modules, and the compiler reports unused ones"
+    reason = "this crate is an application: `pub` items are for its other modules, and the \
+              compiler reports unused ones"
 )]
 #![cfg_attr(
     not(target_os = "linux"),
@@ -47,46 +50,42 @@ pub mod store;
 mod tests;
 pub mod text;
 
-use std::{
-    io::{self, IsTerminal as _, Write},
-    path::{Path, PathBuf},
-    process::ExitCode,
-};
+use std::io::{self, IsTerminal as _, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
-use crate::{
-    auth::context::AuthContext,
-    cli::{Command, ContextArgs, SetupArgs, TargetArgs},
-    commands::{
-        completion, context, doctor,
-        fleet::{self, Fleet},
-        get_credential, lend, login, logout, renew_streams, revocation,
-        scoped::gateway::Gateway,
-        setup::{self, fleet::FleetSetup},
-        status, sudo, who,
-    },
-    config::settings::{ConfigFile, Environment, Settings},
-    error::{Error, with_hint},
-    os::{
-        clock::SystemClock,
-        logging,
-        paths::Paths,
-        platform::{HOME, detach, reexec_as_home_owner},
-        runtime::block_on,
-        terminal::{self, Terminal},
-    },
-};
-
+use crate::auth::context::AuthContext;
+use crate::cli::{Command, ContextArgs, SetupArgs, TargetArgs};
 // Parsers of untrusted input in private modules, exported for `tests/fuzz`.
 pub use crate::clients::{
     exec_credential::ExecInfo,
     kubeconfig::Config as Kubeconfig,
     oidc::{Provider, Redirect},
 };
+use crate::commands::fleet::{self, Fleet};
+use crate::commands::scoped::gateway::Gateway;
+use crate::commands::setup::fleet::FleetSetup;
+use crate::commands::setup::{self};
+use crate::commands::{
+    completion, context, doctor, get_credential, lend, login, logout, renew_streams, revocation,
+    status, sudo, who,
+};
+use crate::config::settings::{ConfigFile, Environment, Settings};
+use crate::error::{Error, with_hint};
+use crate::os::clock::SystemClock;
+use crate::os::logging;
+use crate::os::paths::Paths;
+use crate::os::platform::{HOME, detach, reexec_as_home_owner};
+use crate::os::runtime::block_on;
+use crate::os::terminal::{self, Terminal};
 
 /// Parses the command line, runs the command and returns the exit code.
 pub fn main() -> ExitCode {
     let args: Vec<_> = std::env::args_os().collect();
-    if args.first().is_some_and(|name| completion::is_completer(name)) {
+    if args
+        .first()
+        .is_some_and(|name| completion::is_completer(name))
+    {
         let printed = completion::print_candidates(args, &mut io::stdout().lock());
         return printed.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
@@ -95,9 +94,13 @@ pub fn main() -> ExitCode {
     let Err(error) = run(command, &env, &mut io::stdout().lock()) else {
         return ExitCode::SUCCESS;
     };
-    // Do not repeat an error that a child process or an earlier run has printed. kubectl runs a failing plugin several times.
+    // Do not repeat an error that a child process or an earlier run has printed. kubectl runs a
+    // failing plugin several times.
     if !matches!(error, Error::AlreadyReported | Error::ChildExited(_)) {
-        terminal::show_error(&format!("kubectl-gatepass: {}", with_hint(&error, error.hint())));
+        terminal::show_error(&format!(
+            "kubectl-gatepass: {}",
+            with_hint(&error, error.hint())
+        ));
     }
     ExitCode::from(error.exit_code())
 }
@@ -125,7 +128,9 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
     };
 
     match command {
-        Command::GetCredential(args) => get_credential::get_credential(&args, env, &paths(env)?, clock, out),
+        Command::GetCredential(args) => {
+            get_credential::get_credential(&args, env, &paths(env)?, clock, out)
+        }
         Command::RenewStreams(target) => {
             detach();
             renew_streams::renew_streams(&target, env, &paths(env)?, clock)
@@ -141,7 +146,8 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
             let (paths, settings) = paths_and_settings(&target, env)?;
             block_on(logout::logout(&args, &settings, &paths, clock, ui))?
         }
-        // Logging stays off, because log lines would corrupt the display of the interactive ssh session.
+        // Logging stays off, because log lines would corrupt the display of the interactive ssh
+        // session.
         #[cfg(unix)]
         Command::Ssh { mut args, context } => {
             let (target, _) = select(&context, TargetArgs::default())?;
@@ -151,14 +157,20 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         }
         #[cfg(not(unix))]
         Command::Ssh { .. } => Err(Error::NeedsUnix),
-        Command::Lend(args) => at_gateway(&args.cluster, env, async |at| lend::lend(&args, at, env).await),
-        Command::Sudo(args) => at_gateway(&args.cluster, env, async |at| sudo::sudo(&args, at, env).await),
+        Command::Lend(args) => at_gateway(&args.cluster, env, async |at| {
+            lend::lend(&args, at, env).await
+        }),
+        Command::Sudo(args) => at_gateway(&args.cluster, env, async |at| {
+            sudo::sudo(&args, at, env).await
+        }),
         Command::Approve(args) => {
             let paths = paths(env)?;
             let approve = async |at: &Gateway<'_>| sudo::approve(&args.id, at).await;
             Gateway::run_command(&sudo::approval_context(&args)?, env, &paths, clock, approve)
         }
-        Command::Requests(args) if args.selection.is_set() => fleet::requests(&args, &fleet()?, out),
+        Command::Requests(args) if args.selection.is_set() => {
+            fleet::requests(&args, &fleet()?, out)
+        }
         Command::Requests(args) => at_gateway(&args.cluster, env, async |at| {
             sudo::list(args.output, at, out).await
         }),
@@ -173,10 +185,14 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         }
         Command::Revoke(args) if args.selection.is_set() => fleet::revoke(&args, &fleet()?, out),
         Command::Who(args) if args.selection.is_set() => fleet::who(&args, &fleet()?, out),
-        Command::Unrevoke(args) if args.selection.is_set() => fleet::unrevoke(&args, &fleet()?, out),
-        Command::Revocations(args) if args.selection.is_set() => fleet::revocations(&args, &fleet()?, out),
-        // With a single context, these commands read neither the settings nor the keyring, so that a problem with either cannot block an
-        // urgent revocation.
+        Command::Unrevoke(args) if args.selection.is_set() => {
+            fleet::unrevoke(&args, &fleet()?, out)
+        }
+        Command::Revocations(args) if args.selection.is_set() => {
+            fleet::revocations(&args, &fleet()?, out)
+        }
+        // With a single context, these commands read neither the settings nor the keyring, so that
+        // a problem with either cannot block an urgent revocation.
         Command::Revoke(args) => revocation::revoke(&args, env, clock, ui, out),
         Command::Who(args) => who::who(&args, ui, out),
         Command::Unrevoke(args) => revocation::unrevoke(&args),
@@ -187,7 +203,8 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
             commands::break_glass::run(command, settings, env, &paths, clock, out)
         }
         Command::Version { path: true } => {
-            let printed = std::env::current_exe().and_then(|path| writeln!(out, "{}", path.display()));
+            let printed =
+                std::env::current_exe().and_then(|path| writeln!(out, "{}", path.display()));
             printed.map_err(Error::Output)
         }
         Command::Version { path: false } => {
@@ -227,7 +244,8 @@ fn at_gateway(
     Gateway::run_command(context, env, &paths(env)?, &SystemClock, command)
 }
 
-/// Locates the plugin's directories. Under `sudo`, this may also re-execute the plugin as the owner of the home directory.
+/// Locates the plugin's directories. Under `sudo`, this may also re-execute the plugin as the owner
+/// of the home directory.
 fn paths(env: &Environment) -> Result<Paths, Error> {
     let paths = Paths::from_env(|name| env.var(name).map(PathBuf::from))?;
     if let Some(home) = env.var(HOME) {

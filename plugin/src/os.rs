@@ -1,10 +1,12 @@
 //! Access to the operating system.
 //!
-//! [`paths`] locates the plugin's directories, [`files`] opens, locks and replaces files, and [`state_file`] updates JSON files that
-//! concurrent processes share. [`memory_dir`] is the fallback for a read-only home directory.
+//! [`paths`] locates the plugin's directories, [`files`] opens, locks and replaces files, and
+//! [`state_file`] updates JSON files that concurrent processes share. [`memory_dir`] is the
+//! fallback for a read-only home directory.
 //!
-//! [`terminal`] and [`logging`] write to stderr. [`clock`] is the only reader of the system time, and [`runtime`] runs async code.
-//! [`parallel`] runs a task for many clusters at once. [`platform`] holds the differences between Unix and Windows.
+//! [`terminal`] and [`logging`] write to stderr. [`clock`] is the only reader of the system time,
+//! and [`runtime`] runs async code. [`parallel`] runs a task for many clusters at once.
+//! [`platform`] holds the differences between Unix and Windows.
 
 pub mod clock;
 pub mod files;

@@ -5,11 +5,9 @@ use std::io::{self, Write};
 use serde::Serialize;
 use time::{Duration, OffsetDateTime};
 
-use crate::{
-    cli::OutputFormat,
-    error::Error,
-    text::escape::{self, Escaped},
-};
+use crate::cli::OutputFormat;
+use crate::error::Error;
+use crate::text::escape::{self, Escaped};
 
 /// Prints `data` as JSON or YAML, or calls `print_text` for human-readable output.
 pub fn print<W: Write>(

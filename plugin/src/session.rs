@@ -7,12 +7,11 @@ use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 use zeroize::Zeroizing;
 
-use crate::{
-    keys::{KeyError, SessionKey, random, sha256_base64url},
-    os::clock::{from_unix, seconds},
-};
+use crate::keys::{KeyError, SessionKey, random, sha256_base64url};
+use crate::os::clock::{from_unix, seconds};
 
-/// A session as stored in the keyring. It is secret, because it contains the session key and the tokens.
+/// A session as stored in the keyring. It is secret, because it contains the session key and the
+/// tokens.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Session {
@@ -35,7 +34,8 @@ pub struct Session {
     /// The OAuth scopes requested at login.
     #[serde(default)]
     pub scopes: Vec<String>,
-    /// Refreshes trust only this CA, because another issuer that shares the session may name another. Absent before 51ad90d9.
+    /// Refreshes trust only this CA, because another issuer that shares the session may name
+    /// another. Absent before 51ad90d9.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idp_ca: Option<LoginCa>,
     /// If this is set, the refresh token is kept only so that logout can revoke it.
@@ -62,14 +62,16 @@ pub enum LoginCa {
     Pem(String),
 }
 
-/// Why a refresh token is no longer used. The serialized sentences are a stored format, which release f24d16de compares.
+/// Why a refresh token is no longer used. The serialized sentences are a stored format, which
+/// release f24d16de compares.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CannotRefresh {
     #[error("the identity provider returns no ID token for a refresh token")]
     #[serde(rename = "the identity provider returns no ID token for a refresh token")]
     #[serde(alias = "the identity provider returns no ID token when refreshing")]
     NoIdToken,
-    /// The identity provider refused the token. Any unknown sentence is read as this, to fail closed.
+    /// The identity provider refused the token. Any unknown sentence is read as this, to fail
+    /// closed.
     #[error("{0}")]
     #[serde(untagged)]
     Refused(String),
@@ -83,8 +85,8 @@ impl CannotRefresh {
     }
 }
 
-/// A session that a later login replaced. Its `sudo` roles, `lend` credentials and open streams remain valid, so a logout must still
-/// revoke it.
+/// A session that a later login replaced. Its `sudo` roles, `lend` credentials and open streams
+/// remain valid, so a logout must still revoke it.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplacedSession {
@@ -127,8 +129,8 @@ impl IdToken {
     }
 }
 
-/// The session key and salt (login time and random bytes) that are chosen before a login. Their hash is sent as the OIDC nonce, which binds
-/// the resulting ID token to the key.
+/// The session key and salt (login time and random bytes) that are chosen before a login. Their
+/// hash is sent as the OIDC nonce, which binds the resulting ID token to the key.
 pub struct Commitment {
     key: Zeroizing<Vec<u8>>,
     salt: Salt,
@@ -176,7 +178,8 @@ pub struct Tokens {
 
 const VERSION: u8 = 1;
 
-/// The plugin stops using a session this long after its login, even if issuers would still accept it.
+/// The plugin stops using a session this long after its login, even if issuers would still accept
+/// it.
 pub const MAX_AGE: Duration = Duration::days(30);
 
 /// An ID token is refreshed at this fraction of the maximum token age that the issuer accepts.
@@ -215,8 +218,9 @@ impl Session {
         Self::new(commitment, tokens)
     }
 
-    /// Returns the sessions that this session replaced, followed by this session itself without its refresh token, refreshed ID token
-    /// and identity provider CA. `clusters` are the IDs of the clusters at which it was used.
+    /// Returns the sessions that this session replaced, followed by this session itself without its
+    /// refresh token, refreshed ID token and identity provider CA. `clusters` are the IDs of the
+    /// clusters at which it was used.
     pub fn into_replaced(mut self, clusters: Vec<String>) -> Vec<ReplacedSession> {
         let mut replaced = std::mem::take(&mut self.replaced);
         (self.refresh_token, self.refreshed, self.idp_ca) = (None, None, None);
@@ -245,7 +249,9 @@ impl Session {
     /// The time until the session reaches its maximum age.
     pub fn remaining(&self, now: OffsetDateTime) -> std::time::Duration {
         let age = now.truncate_to_second() - self.login_time();
-        (MAX_AGE - age).clamp(Duration::ZERO, MAX_AGE).unsigned_abs()
+        (MAX_AGE - age)
+            .clamp(Duration::ZERO, MAX_AGE)
+            .unsigned_abs()
     }
 
     pub fn key(&self) -> Result<SessionKey, KeyError> {
@@ -285,7 +291,8 @@ impl Session {
             .map_or(&self.login_token, |latest| &latest.token)
     }
 
-    /// Returns the login token if the latest ID token lacks the nonce. The issuer then needs both tokens to verify the binding to the key.
+    /// Returns the login token if the latest ID token lacks the nonce. The issuer then needs both
+    /// tokens to verify the binding to the key.
     pub fn login_token_to_send(&self) -> Option<&Token> {
         self.refreshed
             .as_ref()
@@ -293,8 +300,8 @@ impl Session {
             .map(|_| &self.login_token)
     }
 
-    /// Whether the latest ID token has passed half of its lifetime, or most of the maximum age that the issuer accepts. `now` is the
-    /// issuer's time.
+    /// Whether the latest ID token has passed half of its lifetime, or most of the maximum age that
+    /// the issuer accepts. `now` is the issuer's time.
     pub fn needs_refresh(&self, now: OffsetDateTime, max_token_age: Duration) -> bool {
         let half_lifetime = self.id_token_lifetime() / 2_u8;
         now - self.iat_and_exp().0 >= half_lifetime.min(max_token_age * REFRESH_FRACTION)
@@ -316,8 +323,9 @@ impl Session {
         self.refresh_token.is_some() && self.cannot_refresh.is_none()
     }
 
-    /// The identity provider's refusal to refresh this session, if any. The account may be disabled, so the session's ID tokens must no
-    /// longer be exchanged for certificates, even if issuers would still accept them.
+    /// The identity provider's refusal to refresh this session, if any. The account may be
+    /// disabled, so the session's ID tokens must no longer be exchanged for certificates, even if
+    /// issuers would still accept them.
     pub fn refusal(&self) -> Option<&str> {
         match self.cannot_refresh.as_ref()? {
             CannotRefresh::Refused(reason) => Some(reason),
@@ -331,8 +339,8 @@ impl Session {
         age <= max_token_age && !self.is_id_token_expired(now)
     }
 
-    /// The `required` scopes that were not requested at login, separated by spaces. Returns `None` if there are none or the requested
-    /// scopes are unknown.
+    /// The `required` scopes that were not requested at login, separated by spaces. Returns `None`
+    /// if there are none or the requested scopes are unknown.
     pub fn missing_scopes(&self, required: &[String]) -> Option<String> {
         let missing = required.iter().filter(|scope| !self.scopes.contains(scope));
         let missing: Vec<_> = missing.map(String::as_str).collect();
@@ -407,8 +415,16 @@ mod tests {
     fn rejects_corrupt_entry_or_unknown_version() {
         assert!(Session::read(b"junk", NOW).is_none());
         let text = String::from_utf8(session().write().to_vec()).unwrap();
-        assert!(Session::read(text.replace("\"version\":1", "\"version\":9").as_bytes(), NOW).is_none());
-        assert!(Session::read(text.replace("\"salt\":[", "\"salt\":[1,").as_bytes(), NOW).is_none());
+        assert!(
+            Session::read(
+                text.replace("\"version\":1", "\"version\":9").as_bytes(),
+                NOW
+            )
+            .is_none()
+        );
+        assert!(
+            Session::read(text.replace("\"salt\":[", "\"salt\":[1,").as_bytes(), NOW).is_none()
+        );
     }
 
     #[test]
@@ -449,7 +465,10 @@ mod tests {
         );
         for (lifetime, age) in [(3600, 480), (300, 150), (20, 10)] {
             session.login_token_exp = Some(NOW + Duration::seconds(lifetime));
-            assert!(!is_due(&session, age - 1) && is_due(&session, age), "{lifetime}");
+            assert!(
+                !is_due(&session, age - 1) && is_due(&session, age),
+                "{lifetime}"
+            );
         }
     }
 }

@@ -1,7 +1,9 @@
-//! Stores secrets: the credential of each cluster, the session of each identity provider, and the keys of emergency sessions.
+//! Stores secrets: the credential of each cluster, the session of each identity provider, and the
+//! keys of emergency sessions.
 //!
-//! Each storage location implements [`Backend`]. The macOS and Windows keyrings are accessed through keyring-core. The kernel keyring,
-//! Secret Service and file backends are written here, because ready-made ones open unlock dialogs on reads and lack timeouts and expiry.
+//! Each storage location implements [`Backend`]. The macOS and Windows keyrings are accessed
+//! through keyring-core. The kernel keyring, Secret Service and file backends are written here,
+//! because ready-made ones open unlock dialogs on reads and lack timeouts and expiry.
 
 mod encrypted;
 mod entry;
@@ -17,36 +19,38 @@ mod native;
 mod secret_service;
 mod timeout;
 
-use std::{
-    fmt::Debug,
-    path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::fmt::Debug;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
+pub use entry::{Entry, SessionName};
+pub use error::StoreError;
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
 use crate::os::memory_dir::fallback_for;
-pub use entry::{Entry, SessionName};
-pub use error::StoreError;
 
 /// The `store` setting of the configuration file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StoreKind {
-    /// Stores credentials in the kernel keyring if it is allowed and has room, and in memory otherwise. Sessions go to the desktop
-    /// keyring or, without a desktop, to the same backend as credentials. On macOS and Windows, all secrets are encrypted files whose key
-    /// is in the system keyring.
+    /// Stores credentials in the kernel keyring if it is allowed and has room, and in memory
+    /// otherwise. Sessions go to the desktop keyring or, without a desktop, to the same backend as
+    /// credentials. On macOS and Windows, all secrets are encrypted files whose key is in the
+    /// system keyring.
     #[default]
     Keyring,
-    /// Stores everything in the kernel keyring or its fallback. This needs no desktop, but a reboot deletes all secrets.
+    /// Stores everything in the kernel keyring or its fallback. This needs no desktop, but a reboot
+    /// deletes all secrets.
     Kernel,
-    /// Stores everything in unencrypted files with mode 0600. Anyone with access to the disk or a backup can read them.
+    /// Stores everything in unencrypted files with mode 0600. Anyone with access to the disk or a
+    /// backup can read them.
     File,
 }
 
-/// Timeout for keyring calls. A keyring that serves fifty processes at once on a busy machine may take seconds.
+/// Timeout for keyring calls. A keyring that serves fifty processes at once on a busy machine may
+/// take seconds.
 pub const KEYRING_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The secrets of one home directory.
@@ -60,7 +64,8 @@ pub struct Store {
     last_hint: Mutex<Option<String>>,
 }
 
-/// Stores secrets by key, which here means an entry's name ([`Entry::key`]). A backend opens nothing until it is first used.
+/// Stores secrets by key, which here means an entry's name ([`Entry::key`]). A backend opens
+/// nothing until it is first used.
 trait Backend: Debug + Send + Sync {
     fn name(&self) -> &'static str;
     /// Returns `None` if the secret is missing or unreadable.
@@ -84,12 +89,14 @@ struct Attributes {
     expires_in: Option<Duration>,
 }
 
-/// Marks Gatepass's entries in a backend: as a prefix of their names, or as the `service` attribute by which `secret-tool` finds them.
+/// Marks Gatepass's entries in a backend: as a prefix of their names, or as the `service` attribute
+/// by which `secret-tool` finds them.
 const SERVICE: &str = "gatepass";
 
 /// The kernel keyring's name in messages. A reboot clears this backend.
 pub const KERNEL: &str = "the kernel keyring";
-/// The in-memory backend's name in messages. Its files are lost when the machine or container stops.
+/// The in-memory backend's name in messages. Its files are lost when the machine or container
+/// stops.
 pub const MEMORY: &str = "memory";
 
 /// A secret, and where it was found.
@@ -102,8 +109,9 @@ pub struct StoredSecret {
 impl Store {
     /// Creates the store without contacting the desktop keyring.
     ///
-    /// `kernel_allowed` controls whether the kernel keyring may be used. It defaults to true, except for uid 0 with [`StoreKind::Keyring`],
-    /// because root shares that keyring with every container that runs as root. `timeout` applies to every call that could hang.
+    /// `kernel_allowed` controls whether the kernel keyring may be used. It defaults to true,
+    /// except for uid 0 with [`StoreKind::Keyring`], because root shares that keyring with every
+    /// container that runs as root. `timeout` applies to every call that could hang.
     pub fn new(
         kind: StoreKind,
         kernel_allowed: Option<bool>,
@@ -115,12 +123,14 @@ impl Store {
                 let (desktop, volatile) = keyrings(state_dir, kernel_allowed, timeout)?;
                 Ok(Self::with_backends(state_dir, Some(desktop), volatile))
             }
-            StoreKind::Kernel => match keyrings(state_dir, kernel_allowed.or(Some(true)), timeout)?.1 {
-                volatile if volatile.is_empty() => Err(StoreError::Unsupported {
-                    store: "kernel keyring",
-                }),
-                volatile => Ok(Self::with_backends(state_dir, None, volatile)),
-            },
+            StoreKind::Kernel => {
+                match keyrings(state_dir, kernel_allowed.or(Some(true)), timeout)?.1 {
+                    volatile if volatile.is_empty() => Err(StoreError::Unsupported {
+                        store: "kernel keyring",
+                    }),
+                    volatile => Ok(Self::with_backends(state_dir, None, volatile)),
+                }
+            }
             StoreKind::File => Ok(Self::files(state_dir)),
         }
     }
@@ -144,17 +154,23 @@ impl Store {
         }
     }
 
-    /// The directory for the state files and locks that belong to these secrets. If secrets are stored in memory, this directory is in
-    /// memory too and is separate for each login UID. Administrators who share the root account then do not share locks or login records.
+    /// The directory for the state files and locks that belong to these secrets. If secrets are
+    /// stored in memory, this directory is in memory too and is separate for each login UID.
+    /// Administrators who share the root account then do not share locks or login records.
     pub fn metadata_dir(&self) -> PathBuf {
         let is_in_memory = (self.volatile.first()).is_some_and(|backend| backend.name() == MEMORY);
         let tmpfs_dir = is_in_memory.then(|| fallback_for(&self.state_dir, true));
-        tmpfs_dir.flatten().unwrap_or_else(|| self.state_dir.clone())
+        tmpfs_dir
+            .flatten()
+            .unwrap_or_else(|| self.state_dir.clone())
     }
 
     /// Returns whether this error's hint was the last one shown, and records it as shown.
     pub fn check_hint_shown(&self, error: &StoreError) -> bool {
-        let mut last_hint = self.last_hint.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_hint = self
+            .last_hint
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let hint = error.hint();
         last_hint.replace(hint.clone()) == Some(hint)
     }
@@ -170,20 +186,26 @@ impl Store {
         self.read_backends(entry).next().transpose()
     }
 
-    /// Returns an entry's secrets from all backends. A user who logged in both on the desktop and over SSH has two sessions.
+    /// Returns an entry's secrets from all backends. A user who logged in both on the desktop and
+    /// over SSH has two sessions.
     pub fn all(&self, entry: &Entry<'_>) -> Result<Vec<StoredSecret>, StoreError> {
         let mut secrets = Vec::new();
         for result in self.read_backends(entry) {
             match result {
                 Ok(stored) => secrets.push(stored),
                 Err(error) if secrets.is_empty() => return Err(error),
-                Err(error) => tracing::warn!(%error, "failed to read the secret from another backend"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to read the secret from another backend")
+                }
             }
         }
         Ok(secrets)
     }
 
-    fn read_backends(&self, entry: &Entry<'_>) -> impl Iterator<Item = Result<StoredSecret, StoreError>> {
+    fn read_backends(
+        &self,
+        entry: &Entry<'_>,
+    ) -> impl Iterator<Item = Result<StoredSecret, StoreError>> {
         let key = entry.key(&self.state_dir);
         self.backends(entry)
             .filter_map(move |(backend, falls_back)| match backend.get(&key) {
@@ -199,7 +221,8 @@ impl Store {
             })
     }
 
-    /// Stores a secret, replacing any previous one. The kernel keyring deletes it after `expires_in`.
+    /// Stores a secret, replacing any previous one. The kernel keyring deletes it after
+    /// `expires_in`.
     pub fn save(
         &self,
         entry: &Entry<'_>,
@@ -215,16 +238,19 @@ impl Store {
         while let Some((backend, falls_back)) = backends.next() {
             match backend.set(&key, secret, &attributes) {
                 Err(error) if falls_back(&error) => {
-                    // Delete any stale secret in this backend, because it would shadow the new secret in the fallback.
+                    // Delete any stale secret in this backend, because it would shadow the new
+                    // secret in the fallback.
                     let _ = backend.delete(&key);
                     tracing::debug!(%error, "storing the secret in the next backend");
                     previous_error = Some(error);
                 }
-                // If this backend is unavailable, report the previous backend's error instead, because its hint is more useful.
+                // If this backend is unavailable, report the previous backend's error instead,
+                // because its hint is more useful.
                 Err(error) if error.is_unavailable() => return Err(previous_error.unwrap_or(error)),
                 result => {
-                    // Delete the session from the fallback backends. A shell without a desktop would otherwise find an older session there,
-                    // whose refresh token may already have been used.
+                    // Delete the session from the fallback backends. A shell without a desktop
+                    // would otherwise find an older session there, whose refresh token may already
+                    // have been used.
                     if result.is_ok() && matches!(entry, Entry::Session { .. }) {
                         backends.for_each(|(backend, _)| drop(backend.delete(&key)));
                     }
@@ -235,14 +261,17 @@ impl Store {
         Ok(())
     }
 
-    /// Deletes an entry from all backends and returns whether it existed. Fails if no session was found and the desktop keyring, which
-    /// may hold it, is unreachable.
+    /// Deletes an entry from all backends and returns whether it existed. Fails if no session was
+    /// found and the desktop keyring, which may hold it, is unreachable.
     pub fn delete(&self, entry: &Entry<'_>) -> Result<bool, StoreError> {
         let key = entry.key(&self.state_dir);
         let (mut outcome, mut skipped_error) = (Ok(false), None);
         for (backend, falls_back) in self.backends(entry) {
             outcome = match backend.delete(&key) {
-                Err(error) if falls_back(&error) || error.is_unavailable() && !self.volatile.is_empty() => {
+                Err(error)
+                    if falls_back(&error)
+                        || error.is_unavailable() && !self.volatile.is_empty() =>
+                {
                     skipped_error = Some(error);
                     outcome
                 }
@@ -303,31 +332,35 @@ impl Store {
         Ok(all)
     }
 
-    /// The backends for an entry, in order of preference. Each comes with a predicate for the errors that allow falling back to the
-    /// next.
+    /// The backends for an entry, in order of preference. Each comes with a predicate for the
+    /// errors that allow falling back to the next.
     fn backends(
         &self,
         entry: &Entry<'_>,
     ) -> impl Iterator<Item = (&dyn Backend, impl Fn(&StoreError) -> bool)> {
         let (persistent, volatile) = (self.persistent.iter(), self.volatile.iter());
         let (backends, starts_persistent): (Vec<_>, _) = match entry {
-            // Keep credentials out of the desktop keyring. Every kubectl process reads one, and hundreds at once would overload it.
+            // Keep credentials out of the desktop keyring. Every kubectl process reads one, and
+            // hundreds at once would overload it.
             Entry::Credential { .. } | Entry::HostLease { .. } if !self.volatile.is_empty() => {
                 (volatile.collect(), false)
             }
-            // Prefer the volatile backends, because break-glass keys expire within an hour. Credentials get here only if there are none.
+            // Prefer the volatile backends, because break-glass keys expire within an hour.
+            // Credentials get here only if there are none.
             Entry::Credential { .. } | Entry::HostLease { .. } | Entry::BreakGlass { .. } => {
                 (volatile.chain(persistent).collect(), false)
             }
-            Entry::Session { .. } | Entry::Probe => {
-                (persistent.chain(volatile).collect(), self.persistent.is_some())
-            }
+            Entry::Session { .. } | Entry::Probe => (
+                persistent.chain(volatile).collect(),
+                self.persistent.is_some(),
+            ),
         };
         let last_index = backends.len() - 1;
         let backends = backends.into_iter().enumerate();
         backends.map(move |(index, backend)| {
             let falls_back = match index {
-                // Do not fall back from a desktop keyring that is unresponsive or has the session locked away: it is usable again once it recovers.
+                // Do not fall back from a desktop keyring that is unresponsive or has the session
+                // locked away: it is usable again once it recovers.
                 0 if starts_persistent => StoreError::is_unavailable,
                 _ => StoreError::allows_fallback,
             };
@@ -338,10 +371,14 @@ impl Store {
     }
 }
 
-/// Returns the desktop keyring and the volatile backends. Encrypted files in memory hold whatever does not fit in the kernel keyring,
-/// or everything if that keyring may not be used.
+/// Returns the desktop keyring and the volatile backends. Encrypted files in memory hold whatever
+/// does not fit in the kernel keyring, or everything if that keyring may not be used.
 #[cfg(target_os = "linux")]
-fn keyrings(dir: &Path, kernel_allowed: Option<bool>, timeout: Duration) -> Result<Keyrings, StoreError> {
+fn keyrings(
+    dir: &Path,
+    kernel_allowed: Option<bool>,
+    timeout: Duration,
+) -> Result<Keyrings, StoreError> {
     let desktop = secret_service::DesktopKeyring::new(timeout);
     let is_root = rustix::process::getuid().is_root();
     let mut volatile: Vec<Arc<dyn Backend>> = Vec::new();
@@ -349,9 +386,11 @@ fn keyrings(dir: &Path, kernel_allowed: Option<bool>, timeout: Duration) -> Resu
         let keyring = encrypted::Encrypted::new(dir, kernel::UserKeyring, encrypted::is_session);
         volatile.push(Arc::new(keyring));
     }
-    volatile.push(Arc::new(encrypted::Encrypted::new(dir, memory::InMemory, |_| {
-        true
-    })));
+    volatile.push(Arc::new(encrypted::Encrypted::new(
+        dir,
+        memory::InMemory,
+        |_| true,
+    )));
     Ok((Arc::new(desktop), volatile))
 }
 #[cfg(not(target_os = "linux"))]

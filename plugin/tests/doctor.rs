@@ -2,14 +2,11 @@
 #![cfg(unix)]
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
-use std::{
-    fs,
-    io::{Read as _, Write as _},
-    net::TcpListener,
-    os::unix::fs::DirBuilderExt as _,
-    process::{Command, Output},
-    thread,
-};
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::process::{Command, Output};
+use std::{fs, thread};
 
 use serde_json::{Value, json};
 
@@ -103,9 +100,13 @@ fn failed_check_exits_nonzero_with_remedy() {
     let output = run_doctor(&kubeconfig(user), &[]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let text = String::from_utf8(output.stdout).unwrap();
-    let line = text.lines().find(|line| line.starts_with("FAILED")).unwrap();
+    let line = text
+        .lines()
+        .find(|line| line.starts_with("FAILED"))
+        .unwrap();
     assert!(
-        line.contains("context prod: its user also has a token") && line.contains("; next: remove it"),
+        line.contains("context prod: its user also has a token")
+            && line.contains("; next: remove it"),
         "{text}"
     );
     assert!(
@@ -118,14 +119,16 @@ fn failed_check_exits_nonzero_with_remedy() {
 #[test]
 fn reports_kubectl_connection_error() {
     let mut user = valid_user();
-    // Without cluster info the context has no issuer, so `doctor` runs `kubectl auth whoami` even though the user is not logged in.
+    // Without cluster info the context has no issuer, so `doctor` runs `kubectl auth whoami` even
+    // though the user is not logged in.
     user["exec"]["provideClusterInfo"] = false.into();
     let output = run_doctor(&kubeconfig(user), &[]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(
         text.contains(
-            "context prod: Unable to connect to the server: dial tcp: lookup prod: no such host; next: "
+            "context prod: Unable to connect to the server: dial tcp: lookup prod: no such host; \
+             next: "
         ),
         "{text}"
     );
@@ -166,7 +169,10 @@ fn checks_only_the_given_context() {
     config["contexts"] = json!([context("staging"), context("prod")]);
     let output = run_doctor_with_issuers(&config.to_string(), &issuers, &["--context", "prod"]);
     let text = String::from_utf8(output.stdout).unwrap();
-    assert!(text.contains("context prod") && text.contains(prod), "{text}");
+    assert!(
+        text.contains("context prod") && text.contains(prod),
+        "{text}"
+    );
     assert!(!text.contains("staging"), "{text}");
 }
 
@@ -212,12 +218,17 @@ fn large_fleet_stays_within_file_limit() {
     let mut user = valid_user();
     user["exec"]["provideClusterInfo"] = false.into();
     let mut config: Value = serde_json::from_str(&kubeconfig(user)).unwrap();
-    let context = |number| json!({"name": format!("c{number}"), "context": {"cluster": "c", "user": "g"}});
+    let context =
+        |number| json!({"name": format!("c{number}"), "context": {"cluster": "c", "user": "g"}});
     config["contexts"] = (0..CLUSTERS).map(context).collect();
 
     let output = run_doctor_with_issuers(&config.to_string(), &issuers, &[]);
     let text = String::from_utf8(output.stdout).unwrap();
     assert_eq!(text.matches("FAILED   issuer").count(), CLUSTERS, "{text}");
-    assert_eq!(text.matches("FAILED   kubeconfig").count(), CLUSTERS, "{text}");
+    assert_eq!(
+        text.matches("FAILED   kubeconfig").count(),
+        CLUSTERS,
+        "{text}"
+    );
     assert!(!text.contains("open files"), "{text}");
 }

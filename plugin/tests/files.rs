@@ -17,7 +17,8 @@ fn refuses_4_gib_file_within_256_mib_of_memory() {
         "run break-glass verify huge",
         "run break-glass report huge",
         "run login $ISSUER --issuer-ca huge",
-        "mkdir -p huge.d/gatepass; ln huge huge.d/gatepass/config.yaml; XDG_CONFIG_HOME=$HOME/huge.d run status",
+        "mkdir -p huge.d/gatepass; ln huge huge.d/gatepass/config.yaml; \
+         XDG_CONFIG_HOME=$HOME/huge.d run status",
     ] {
         let output = Command::new("sh")
             .args([
@@ -28,12 +29,18 @@ fn refuses_4_gib_file_within_256_mib_of_memory() {
             .current_dir(&dir)
             .env_clear()
             .env("HOME", dir.path())
-            .env("ISSUER", format!("https://{}", issuer.local_addr().unwrap()))
+            .env(
+                "ISSUER",
+                format!("https://{}", issuer.local_addr().unwrap()),
+            )
             .output()
             .unwrap();
 
         let message = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(matches!(output.status.code(), Some(1 | 2)), "{line}: {message}");
+        assert!(
+            matches!(output.status.code(), Some(1 | 2)),
+            "{line}: {message}"
+        );
         assert!(
             message.contains("huge") && message.contains("exceeds the limit"),
             "{line}: {message}"

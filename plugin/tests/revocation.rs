@@ -2,11 +2,9 @@
 #![cfg(unix)]
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use serde_json::{Value, json};
 
@@ -29,7 +27,8 @@ impl OperatorHome {
         home
     }
 
-    /// Sets the status that kubectl returns for a revocation. Each condition is a type, a reason and a message.
+    /// Sets the status that kubectl returns for a revocation. Each condition is a type, a reason
+    /// and a message.
     fn set_conditions(&self, conditions: &[(&str, &str, &str)]) {
         let conditions = conditions.iter().map(
             |(kind, reason, message)| json!({"type": kind, "status": "True", "reason": reason, "message": message}),
@@ -48,8 +47,12 @@ impl OperatorHome {
 
     fn run(&self, args: &[&str]) -> CommandOutput {
         let fake_kubectl_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fake");
-        let path = std::env::join_paths([fake_kubectl_dir, PathBuf::from("/usr/bin"), PathBuf::from("/bin")])
-            .unwrap();
+        let path = std::env::join_paths([
+            fake_kubectl_dir,
+            PathBuf::from("/usr/bin"),
+            PathBuf::from("/bin"),
+        ])
+        .unwrap();
         self.run_with(args, path.to_str().unwrap(), None)
     }
 
@@ -111,7 +114,11 @@ fn revoke_waits_until_revocation_is_accepted() {
     let connection_flags = ["--context=--as=root", "--as-group=a b"];
     assert_eq!(
         create[..5],
-        [&connection_flags[..], &["create", "--validate=strict", "-f"]].concat()
+        [
+            &connection_flags[..],
+            &["create", "--validate=strict", "-f"]
+        ]
+        .concat()
     );
     assert_eq!(wait[..2], connection_flags);
     assert_eq!(get[..2], connection_flags);
@@ -145,9 +152,14 @@ fn unknown_target_warns_or_fails_on_request() {
     let run = home.run(&["revoke", "--user=alcie", "-o", "name"]);
     assert_eq!((run.code, run.stdout.as_str()), (Some(0), "created\n"));
     assert_eq!(run.stderr.matches("WARNING").count(), 1, "{}", run.stderr);
-    assert!(run.stderr.contains("Similar names: alice."), "{}", run.stderr);
+    assert!(
+        run.stderr.contains("Similar names: alice."),
+        "{}",
+        run.stderr
+    );
     assert_eq!(
-        home.run(&["revoke", "--user=alcie", "--require-known"]).code,
+        home.run(&["revoke", "--user=alcie", "--require-known"])
+            .code,
         Some(1)
     );
 }
@@ -157,9 +169,16 @@ fn other_spelling_fails_with_a_quoted_command() {
     let home = OperatorHome::new();
     let spellings = ("OtherSpellings", "NotRevoked", r#"[{"user": "$(x):bob"}]"#);
     home.set_conditions(&[("Accepted", "Checked", ""), spellings]);
-    let run = home.run(&["revoke", "--user=bob", "--block", "--for=1h", "--context=a b"]);
+    let run = home.run(&[
+        "revoke",
+        "--user=bob",
+        "--block",
+        "--for=1h",
+        "--context=a b",
+    ]);
     assert_eq!((run.code, run.stdout.as_str()), (Some(1), "created\n"));
-    let command = r#"kubectl gatepass revoke --user='$(x):bob' --block --for=3600s --exact --context="a b""#;
+    let command =
+        r#"kubectl gatepass revoke --user='$(x):bob' --block --for=3600s --exact --context="a b""#;
     assert!(run.stderr.trim_end().ends_with(command), "{}", run.stderr);
     assert_eq!(home.run(&["revoke", "--user=bob", "--exact"]).code, Some(0));
 }
@@ -170,13 +189,20 @@ fn fails_if_nothing_enforces_revocation() {
     home.set_conditions(&[("Accepted", "NotAsked", "No API server has called")]);
     let run = home.run(&["revoke", "--user=alice"]);
     assert_eq!((run.code, run.stdout.as_str()), (Some(1), "created\n"));
-    assert!(run.stderr.contains("No API server has called"), "{}", run.stderr);
+    assert!(
+        run.stderr.contains("No API server has called"),
+        "{}",
+        run.stderr
+    );
 }
 
 #[test]
 fn refuses_break_glass_name_without_creating_anything() {
     let home = OperatorHome::new();
-    let user = format!("--user={}alice", gatepass_break_glass::certificate::USER_PREFIX);
+    let user = format!(
+        "--user={}alice",
+        gatepass_break_glass::certificate::USER_PREFIX
+    );
     let run = home.run(&["revoke", &user]);
     assert_eq!(run.code, Some(1));
     assert!(run.stderr.contains("--credential-id"), "{}", run.stderr);
@@ -205,7 +231,8 @@ fn fails_if_no_issuer_confirms_revocation() {
         for expected in [
             "timed out waiting",
             "the user may still have access: no issuer has confirmed the revocation",
-            "next: the revocation is stored; check its status: kubectl describe revocations.gatepass.dev user-",
+            "next: the revocation is stored; check its status: kubectl describe \
+             revocations.gatepass.dev user-",
         ] {
             assert!(run.stderr.contains(expected), "{expected}: {}", run.stderr);
         }
@@ -215,7 +242,10 @@ fn fails_if_no_issuer_confirms_revocation() {
 #[test]
 fn dry_run_is_server_side_and_does_not_wait() {
     let home = OperatorHome::new();
-    assert_eq!(home.run(&["revoke", "--user=alice", "--dry-run"]).code, Some(0));
+    assert_eq!(
+        home.run(&["revoke", "--user=alice", "--dry-run"]).code,
+        Some(0)
+    );
     let calls = home.kubectl_calls();
     assert_eq!(calls.len(), 1);
     assert!(calls[0].ends_with(&["--dry-run=server".into(), "--output=yaml".into()]));
@@ -281,8 +311,7 @@ fn refuses_to_run_as_exec_plugin() {
 #[test]
 fn unrevoke_deletes_by_name_or_target() {
     let home = OperatorHome::new();
-    let item =
-        |name: &str, user: &str| json!({"metadata": {"name": name}, "spec": {"target": {"user": user}}});
+    let item = |name: &str, user: &str| json!({"metadata": {"name": name}, "spec": {"target": {"user": user}}});
     let items = [item("a", "alice"), item("b", "alice"), item("c", "bob")];
     home.write("list", &json!({"items": items}).to_string());
     let last_kubectl_call = |args: &[&str]| {
@@ -299,7 +328,11 @@ fn unrevoke_deletes_by_name_or_target() {
         last_kubectl_call(&["unrevoke", "--", "-x"]),
         [&delete_args[..], &["-x"]].concat()
     );
-    assert!(home.kubectl_calls().concat().contains(&"-x-accounts".to_owned()));
+    assert!(
+        home.kubectl_calls()
+            .concat()
+            .contains(&"-x-accounts".to_owned())
+    );
     let run = home.run(&["unrevoke", "--user=carol"]);
     assert_eq!(run.code, Some(1));
     assert!(
@@ -322,7 +355,10 @@ fn mistyped_target_needs_exact() {
         ),
         (&["--group=\u{feff}dev"], "U+FEFF"),
         (&["--uid=7 "], "ends with a space"),
-        (&["--subject=s\u{200b}", "--subject-issuer=https://i"], "U+200B"),
+        (
+            &["--subject=s\u{200b}", "--subject-issuer=https://i"],
+            "U+200B",
+        ),
         (&["--subject=s", "--subject-issuer=https://i\r"], "U+000D"),
         (
             &["--subject=s", "--subject-issuer=idp.test"],
@@ -359,7 +395,11 @@ fn refuses_account_that_would_block_nobody() {
             1,
             "not a subject ID",
         ),
-        (format!("{SUBJECT_ID},u,https://i"), 1, "not an OIDC issuer URL"),
+        (
+            format!("{SUBJECT_ID},u,https://i"),
+            1,
+            "not an OIDC issuer URL",
+        ),
         (format!("{SUBJECT_ID},https://i,u\r"), 1, "U+000D"),
         (format!("{SUBJECT_ID},https://i,"), 1, "a UID must be"),
         (format!("{SUBJECT_ID},https://i,u"), 11, "at most 10"),

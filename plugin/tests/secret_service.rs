@@ -1,10 +1,15 @@
-//! Tests of the store with a real Secret Service and without one. The user-facing messages for other keyring states are tested in
-//! `tests/tests/sessions/keyring.rs`.
+//! Tests of the store with a real Secret Service and without one. The user-facing messages for
+//! other keyring states are tested in `tests/tests/sessions/keyring.rs`.
 //!
-//! Each ignored test needs the keyring state that it is named after. `tests/run` or a test below sets up that state and runs it.
+//! Each ignored test needs the keyring state that it is named after. `tests/run` or a test below
+//! sets up that state and runs it.
 #![cfg(target_os = "linux")]
 
-use std::{env, os::unix::net::UnixListener, path::Path, process::Command, thread, time::Duration};
+use std::os::unix::net::UnixListener;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use std::{env, thread};
 
 use kubectl_gatepass::store::{Entry, SessionName, Store, StoreError, StoreKind};
 
@@ -21,7 +26,8 @@ const OTHER_SESSION: Entry<'_> = Entry::Session {
 };
 
 fn keyring_store(state_dir: &Path) -> Store {
-    Store::new(StoreKind::Keyring, Some(false), state_dir, TIMEOUT).expect("creating a store performs no I/O")
+    Store::new(StoreKind::Keyring, Some(false), state_dir, TIMEOUT)
+        .expect("creating a store performs no I/O")
 }
 
 #[test]
@@ -47,7 +53,8 @@ fn unlocked() {
     assert_eq!(store.sessions().unwrap(), [name]);
     store.save(&OTHER_SESSION, b"other", None).unwrap();
 
-    // Each session is stored as exactly one keyring item, which other programs such as secret-tool can find.
+    // Each session is stored as exactly one keyring item, which other programs such as secret-tool
+    // can find.
     let search_output = Command::new("secret-tool")
         .args(["search", "--all", "service", "gatepass"])
         .output()
@@ -70,13 +77,22 @@ fn unlocked() {
 
     // A store with another state directory does not see these sessions.
     let other_state_dir = tempfile::tempdir().unwrap();
-    let other_store = Store::new(StoreKind::Keyring, Some(false), other_state_dir.path(), TIMEOUT).unwrap();
+    let other_store = Store::new(
+        StoreKind::Keyring,
+        Some(false),
+        other_state_dir.path(),
+        TIMEOUT,
+    )
+    .unwrap();
     assert_eq!(other_store.load(&SESSION).unwrap(), None);
     assert_eq!(other_store.sessions().unwrap(), []);
 
     assert!(store.delete(&SESSION).unwrap());
     assert_eq!(store.load(&SESSION).unwrap(), None);
-    assert_eq!(store.load(&OTHER_SESSION).unwrap().unwrap().as_slice(), b"other");
+    assert_eq!(
+        store.load(&OTHER_SESSION).unwrap().unwrap().as_slice(),
+        b"other"
+    );
     assert!(store.delete(&OTHER_SESSION).unwrap());
 }
 
@@ -120,8 +136,9 @@ fn locked() {
 fn unlocked_then_locked() {
     let store = keyring_store(Path::new("/home/test"));
     store.save(&SESSION, b"s3cret", None).unwrap();
-    let lock_args = "--session --print-reply --dest=org.freedesktop.secrets /org/freedesktop/secrets \
-                org.freedesktop.Secret.Service.Lock array:objpath:/org/freedesktop/secrets/collection/login";
+    let lock_args = "--session --print-reply --dest=org.freedesktop.secrets \
+        /org/freedesktop/secrets org.freedesktop.Secret.Service.Lock \
+        array:objpath:/org/freedesktop/secrets/collection/login";
     assert!(
         Command::new("dbus-send")
             .args(lock_args.split_ascii_whitespace())
@@ -141,14 +158,16 @@ fn unlocked_then_locked() {
 }
 
 #[test]
-#[ignore = "needs an environment without a D-Bus session bus: run by the falls_back_to_memory tests"]
+#[ignore = "needs an environment without a D-Bus session bus: run by the falls_back_to_memory \
+            tests"]
 fn no_bus() {
     let state_dir = tempfile::tempdir().unwrap();
     let store = keyring_store(state_dir.path());
     store.save(&SESSION, b"s3cret", None).unwrap();
     assert_eq!(store.find(&SESSION).unwrap().unwrap().backend, "memory");
     assert!(store.delete(&SESSION).unwrap());
-    // The second delete fails instead of reporting "not found", because the unreachable desktop keyring may still hold the session.
+    // The second delete fails instead of reporting "not found", because the unreachable desktop
+    // keyring may still hold the session.
     assert_eq!(store.delete(&SESSION).unwrap_err(), StoreError::NoBus);
 }
 
@@ -166,9 +185,13 @@ fn hung() {
         for (name, call) in calls {
             scope.spawn(move || {
                 let (state_dir, timeout) = (Path::new("/home/test"), Duration::from_millis(1500));
-                let store = Store::new(StoreKind::Keyring, Some(false), state_dir, timeout).unwrap();
+                let store =
+                    Store::new(StoreKind::Keyring, Some(false), state_dir, timeout).unwrap();
                 let error = call(&store).expect_err("the bus does not respond");
-                assert!(matches!(error, StoreError::Timeout { .. }), "{name}: {error:?}");
+                assert!(
+                    matches!(error, StoreError::Timeout { .. }),
+                    "{name}: {error:?}"
+                );
             });
         }
     });
@@ -211,7 +234,10 @@ fn times_out_on_unresponsive_bus() {
 fn falls_back_to_memory_without_bus() {
     let runtime_dir = tempfile::tempdir().unwrap();
     run_test_with_bus(
-        Some(&format!("unix:path={}", runtime_dir.path().join("bus").display())),
+        Some(&format!(
+            "unix:path={}",
+            runtime_dir.path().join("bus").display()
+        )),
         runtime_dir.path(),
         "no_bus",
     );

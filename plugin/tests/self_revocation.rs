@@ -2,7 +2,8 @@
 #![cfg(unix)]
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
-use std::{fs, process::Command};
+use std::fs;
+use std::process::Command;
 
 use serde_json::json;
 
@@ -33,7 +34,10 @@ fn revoke(digit: &str, errors: [&str; 3]) -> (i32, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_kubectl-gatepass"))
         .args(["revoke", "--credential-id", &id(digit)])
         .env_clear()
-        .env("PATH", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fake/phases"))
+        .env(
+            "PATH",
+            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fake/phases"),
+        )
         .env("HOME", home.path())
         .envs(["BEFORE", "DURING", "AFTER"].into_iter().zip(errors))
         .output()
@@ -57,7 +61,11 @@ fn refusal_confirms_revocation() {
 
 #[test]
 fn succeeds_if_revocation_closes_its_own_request() {
-    assert_ends(revoke(OWN, ["", "unexpected EOF", REVOKED]), 0, "is in effect");
+    assert_ends(
+        revoke(OWN, ["", "unexpected EOF", REVOKED]),
+        0,
+        "is in effect",
+    );
 }
 
 #[test]
@@ -74,7 +82,11 @@ fn earlier_refusal_confirms_nothing() {
 
 #[test]
 fn reports_missing_permission() {
-    assert_ends(revoke(OWN, ["", FORBIDDEN, ""]), 1, "if you lack permission");
+    assert_ends(
+        revoke(OWN, ["", FORBIDDEN, ""]),
+        1,
+        "if you lack permission",
+    );
 }
 
 #[test]

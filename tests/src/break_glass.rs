@@ -1,4 +1,5 @@
-//! Test support for break-glass: a kit (the CA's public file), the participants who hold shares of the CA key, and their age plugins.
+//! Test support for break-glass: a kit (the CA's public file), the participants who hold shares of
+//! the CA key, and their age plugins.
 
 pub mod age_plugin;
 pub mod participant;

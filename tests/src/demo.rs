@@ -1,4 +1,5 @@
-//! Starts the components of `make demo`, `make playground` and `make drill`, and prints their steps. The benchmarks use the helpers too.
+//! Starts the components of `make demo`, `make playground` and `make drill`, and prints their
+//! steps. The benchmarks use the helpers too.
 
 pub mod interactive;
 
@@ -17,7 +18,8 @@ use crate::kubernetes::cluster::Cluster;
 
 /// An API server, an identity provider and the issuer. Dropping the value stops them.
 pub struct DemoEnv {
-    // Fields are dropped in this order, so the issuer can finish its work while the API server and identity provider still respond.
+    // Fields are dropped in this order, so the issuer can finish its work while the API server and
+    // identity provider still respond.
     /// The issuer, which acts as the gateway to the API server.
     pub issuer: Issuer,
     /// The API server, which has no Gatepass configuration.
@@ -37,13 +39,18 @@ impl DemoEnv {
 
         print_step(
             2,
-            "An operator starts the Gatepass issuer, which is the gateway between kubectl and the API server",
+            "An operator starts the Gatepass issuer, which is the gateway between kubectl and the \
+             API server",
         )?;
         print_line("   $ gatepass-issuer init --gateway --kubeconfig admin.kubeconfig --idp …")?;
         let setup = IssuerSetup::init_gateway(&cluster, &dir.join("issuer"), name, &idp);
         print_line("   $ gatepass-issuer serve --config issuer.yaml")?;
         let issuer = setup.serve();
-        Ok(Self { issuer, cluster, idp })
+        Ok(Self {
+            issuer,
+            cluster,
+            idp,
+        })
     }
 }
 
@@ -72,13 +79,17 @@ pub fn print_line(text: impl Display) -> io::Result<()> {
 
 /// Prints a command's output, indented.
 pub fn print_indented(text: &str) -> io::Result<()> {
-    text.lines().try_for_each(|line| print_line(format!("   {line}")))
+    text.lines()
+        .try_for_each(|line| print_line(format!("   {line}")))
 }
 
-/// Prints only the lines of a command's output that contain one of `fragments`. Each fragment must occur.
+/// Prints only the lines of a command's output that contain one of `fragments`. Each fragment must
+/// occur.
 pub fn print_excerpt(text: &str, fragments: &[&str]) -> io::Result<()> {
     if let Some(missing) = fragments.iter().find(|fragment| !text.contains(*fragment)) {
-        return Err(io::Error::other(format!("the output lacks {missing:?}:\n{text}")));
+        return Err(io::Error::other(format!(
+            "the output lacks {missing:?}:\n{text}"
+        )));
     }
     text.lines()
         .filter(|line| fragments.iter().any(|fragment| line.contains(fragment)))

@@ -1,5 +1,6 @@
-//! Real OpenID Providers. [`Idp`] runs `tests/idp/idp.mjs`, which uses the certified oidc-provider package and can inject faults.
-//! [`NanoIdp`] runs `tests/idp/second-idp.py`, a second implementation that behaves differently.
+//! Real OpenID Providers. [`Idp`] runs `tests/idp/idp.mjs`, which uses the certified oidc-provider
+//! package and can inject faults. [`NanoIdp`] runs `tests/idp/second-idp.py`, a second
+//! implementation that behaves differently.
 
 pub mod ci_platform;
 mod keycloak;
@@ -14,6 +15,8 @@ use std::sync::{Mutex, mpsc};
 use std::time::Duration;
 
 use fakes::CsrKey;
+pub use keycloak::Keycloak;
+pub use nano::NanoIdp;
 use serde_json::{Map, Value, json};
 
 use crate::net::addresses::{IDP_HOST, host_address};
@@ -24,15 +27,13 @@ use crate::system::clock::Clock;
 use crate::system::paths::{asset, node_modules, nodejs};
 use crate::system::process::{ManagedProcess, StopSignal, open_for_append, write_secret};
 
-pub use keycloak::Keycloak;
-pub use nano::NanoIdp;
-
 /// Gatepass's client ID at the provider.
 pub const CLIENT_ID: &str = "gatepass";
 /// The requested scopes. The provider returns groups and a refresh token only with these.
 pub const SCOPES: [&str; 4] = ["openid", "offline_access", "profile", "groups"];
 
-/// Returns the profiles in `idp/profiles.json`, by name. Each profile describes how one real identity provider behaves.
+/// Returns the profiles in `idp/profiles.json`, by name. Each profile describes how one real
+/// identity provider behaves.
 pub fn profiles() -> Map<String, Value> {
     let text = std::fs::read_to_string(asset("idp/profiles.json")).expect("the path exists");
     serde_json::from_str(&text).expect("JSON")
@@ -67,8 +68,8 @@ impl Deref for Idp {
 }
 
 impl Provider {
-    /// Creates a serving certificate in `dir`, starts `command`, and waits for the JSON line that the provider prints when it is ready.
-    /// Returns that line too.
+    /// Creates a serving certificate in `dir`, starts `command`, and waits for the JSON line that
+    /// the provider prints when it is ready. Returns that line too.
     fn start(dir: &Path, command: &Command) -> (Self, ManagedProcess, Value) {
         std::fs::create_dir_all(dir).expect("the test directory is writable");
         let test_ca = TestCa::new("test identity provider");
@@ -77,10 +78,13 @@ impl Provider {
         let (ca_file, pin_file) = (dir.join("ca.crt"), dir.join("tls.spki"));
         std::fs::write(&ca_file, test_ca.pem()).expect("the test directory is writable");
         std::fs::write(&pin_file, &identity.pin).expect("the test directory is writable");
-        // About one start in a thousand hangs, and others are slow on a busy machine, so retry with increasing timeouts.
+        // About one start in a thousand hangs, and others are slow on a busy machine, so retry with
+        // increasing timeouts.
         let (process, ready_line) = [10, 20, 40, 80]
             .into_iter()
-            .find_map(|seconds| try_start(command, &dir.join("idp.log"), Duration::from_secs(seconds)))
+            .find_map(|seconds| {
+                try_start(command, &dir.join("idp.log"), Duration::from_secs(seconds))
+            })
             .unwrap_or_else(|| {
                 panic!(
                     "the identity provider is not ready: see idp.log in {}",
@@ -119,14 +123,16 @@ impl Idp {
         Self::run(dir, &command)
     }
 
-    /// Starts a provider on `host`, under the host name used in the documentation. Its control API is reachable only from that host.
+    /// Starts a provider on `host`, under the host name used in the documentation. Its control API
+    /// is reachable only from that host.
     pub fn start_on(host: &Host) -> Self {
         let mut command = idp_command(&host.dir);
         command.env("IDP_URL", format!("https://{IDP_HOST}"));
         Self::run(&host.dir, &host.command(&command))
     }
 
-    /// Starts a provider that pods on a running Kubernetes node can also reach. Only one such provider can run at a time.
+    /// Starts a provider that pods on a running Kubernetes node can also reach. Only one such
+    /// provider can run at a time.
     pub fn start_for_pods(dir: &Path) -> Self {
         let mut command = idp_command(dir);
         command.env("IDP_URL", format!("https://{}", host_address()));
@@ -160,19 +166,22 @@ impl Idp {
         self.control_request("set", changes);
     }
 
-    /// Adopts the behaviour and URL of one of the [`profiles`]. Discards changes made with [`Idp::set`].
+    /// Adopts the behaviour and URL of one of the [`profiles`]. Discards changes made with
+    /// [`Idp::set`].
     pub fn imitate(&mut self, profile: &Value) {
         self.provider.issuer = string_field(&self.control_request("imitate", profile), "issuer");
     }
 
-    /// Changes or adds an account: `groups`, `username`, `password`, `emailVerified`, `secondFactor`.
+    /// Changes or adds an account: `groups`, `username`, `password`, `emailVerified`,
+    /// `secondFactor`.
     pub fn set_user(&self, sub: &str, changes: &Value) {
         let mut body = changes.clone();
         body["sub"] = json!(sub);
         self.control_request("user", &body);
     }
 
-    /// Suspends the process with SIGSTOP. The kernel still accepts connections, but nothing responds.
+    /// Suspends the process with SIGSTOP. The kernel still accepts connections, but nothing
+    /// responds.
     pub fn freeze(&self) {
         self.process.signal("STOP");
     }
@@ -192,7 +201,8 @@ impl Idp {
         self.control_request("logout", &json!({"sub": sub, "client_id": client_id}));
     }
 
-    /// Returns the bodies of the back-channel logout requests sent so far. Requires the provider setting `backchannelCa`.
+    /// Returns the bodies of the back-channel logout requests sent so far. Requires the provider
+    /// setting `backchannelCa`.
     pub fn back_channel_logouts(&self) -> Vec<String> {
         let IdpStats(stats) = self.stats();
         let log = stats["log"].as_array().expect("a list");
@@ -212,8 +222,9 @@ impl Idp {
     }
 }
 
-/// Returns a signing key for a new provider. The nth provider of every test thread gets the same key, so the providers of one test have
-/// different keys. Keys are reused because generating an RSA key takes a third of a provider's startup time.
+/// Returns a signing key for a new provider. The nth provider of every test thread gets the same
+/// key, so the providers of one test have different keys. Keys are reused because generating an RSA
+/// key takes a third of a provider's startup time.
 fn signing_key() -> String {
     static KEYS: Mutex<Vec<String>> = Mutex::new(Vec::new());
     thread_local!(static STARTED_COUNT: Cell<usize> = const { Cell::new(0) });
@@ -227,10 +238,12 @@ fn signing_key() -> String {
 
 fn idp_command(dir: &Path) -> Command {
     let mut command = Command::new(nodejs());
-    // Disable V8's helper threads: on a busy machine, about one start in a hundred hung waiting for one.
+    // Disable V8's helper threads: on a busy machine, about one start in a hundred hung waiting for
+    // one.
     command
         .arg("--single-threaded")
-        // The provider needs neither the optimizing compiler nor the host's CAs, and starts faster without them.
+        // The provider needs neither the optimizing compiler nor the host's CAs, and starts faster
+        // without them.
         .arg("--no-opt")
         .env_remove("NODE_EXTRA_CA_CERTS")
         .arg(asset("idp/idp.mjs"))
@@ -240,7 +253,8 @@ fn idp_command(dir: &Path) -> Command {
     command
 }
 
-/// Starts the provider and reads its ready line. If the line does not arrive, logs the reason and returns `None`.
+/// Starts the provider and reads its ready line. If the line does not arrive, logs the reason and
+/// returns `None`.
 fn try_start(command: &Command, log: &Path, timeout: Duration) -> Option<(ManagedProcess, Value)> {
     let mut process = ManagedProcess::spawn(
         "the identity provider",

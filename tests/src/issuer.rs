@@ -22,9 +22,12 @@ use crate::net::load_balancer::LoadBalancer;
 use crate::net::pki::TestCa;
 use crate::system::clock::Clock;
 use crate::system::paths::binary;
-use crate::system::process::{ManagedProcess, StopSignal, open_for_append, until, write_atomically};
+use crate::system::process::{
+    ManagedProcess, StopSignal, open_for_append, until, write_atomically,
+};
 
-/// A proxy variable that points to a closed port. The issuer runs with it, to check that requests to localhost bypass a corporate proxy.
+/// A proxy variable that points to a closed port. The issuer runs with it, to check that requests
+/// to localhost bypass a corporate proxy.
 pub const PROXY: (&str, &str) = ("HTTPS_PROXY", "http://127.0.0.1:1");
 
 /// The output of `gatepass-issuer init`, before the issuer is started.
@@ -43,7 +46,8 @@ pub struct Replica {
     /// The port of `direct_url`.
     pub port: u16,
     readiness_url: String,
-    /// The directory with the configuration files for an API server that calls this replica's webhooks.
+    /// The directory with the configuration files for an API server that calls this replica's
+    /// webhooks.
     pub api_server_files: PathBuf,
     server: ServeProcess,
     audit_file: PathBuf,
@@ -52,7 +56,8 @@ pub struct Replica {
 /// A `serve` process. Dropping it shuts the process down gracefully.
 struct ServeProcess {
     program: PathBuf,
-    /// The path of the process's configuration and log files, without the `.yaml` or `.log` extension.
+    /// The path of the process's configuration and log files, without the `.yaml` or `.log`
+    /// extension.
     path_stem: PathBuf,
     readiness_url: String,
     variables: Vec<(&'static str, String)>,
@@ -61,7 +66,8 @@ struct ServeProcess {
 
 /// A running issuer. Dropping it shuts the issuer down gracefully.
 pub struct Issuer {
-    /// The configured URL. A load balancer listens there, counts connections and forwards them to the issuer.
+    /// The configured URL. A load balancer listens there, counts connections and forwards them to
+    /// the issuer.
     pub url: String,
     pub cluster_id: String,
     /// The CA of the certificate at `url`, in PEM.
@@ -95,7 +101,13 @@ impl IssuerSetup {
         )
     }
 
-    fn init_with(dir: &Path, name: &str, idp: &Provider, clock: Option<&Clock>, extra_args: &[&str]) -> Self {
+    fn init_with(
+        dir: &Path,
+        name: &str,
+        idp: &Provider,
+        clock: Option<&Clock>,
+        extra_args: &[&str],
+    ) -> Self {
         let (listen_port, health_port, webhook_port) = (free_port(), free_port(), free_port());
         let load_balancer = LoadBalancer::start(listen_port);
         let mut command = Command::new(binary("gatepass-issuer"));
@@ -108,7 +120,10 @@ impl IssuerSetup {
             ("--url", format!("https://localhost:{}", load_balancer.port)),
             ("--listen", format!("127.0.0.1:{listen_port}")),
             ("--webhook-listen", format!("127.0.0.1:{webhook_port}")),
-            ("--apiserver-dir", dir.join("apiserver").display().to_string()),
+            (
+                "--apiserver-dir",
+                dir.join("apiserver").display().to_string(),
+            ),
             ("--idp", idp.issuer.clone()),
             ("--idp-ca", idp.ca_file.display().to_string()),
             ("--client-id", CLIENT_ID.to_owned()),
@@ -129,15 +144,17 @@ impl IssuerSetup {
             health_port,
             webhook_port,
         };
-        // Use serving certificate files from a test CA, so that tests can replace them or reuse them in a fake issuer.
+        // Use serving certificate files from a test CA, so that tests can replace them or reuse
+        // them in a fake issuer.
         let test_ca = TestCa::new("serving certificates");
-        let generated_ca =
-            std::fs::read_to_string(dir.join("serving-ca.crt")).expect("init created the directory");
+        let generated_ca = std::fs::read_to_string(dir.join("serving-ca.crt"))
+            .expect("init created the directory");
         test_ca
             .server_with_validity_of(&generated_ca)
             .write(dir, "serving");
         let owner_only = Permissions::from_mode(0o600);
-        std::fs::set_permissions(dir.join("serving.key"), owner_only).expect("the test owns the file");
+        std::fs::set_permissions(dir.join("serving.key"), owner_only)
+            .expect("the test owns the file");
         write_atomically(&dir.join("serving-ca.crt"), &test_ca.pem());
         setup.edit(|config| {
             config["listen"]["tls"] =
@@ -166,7 +183,8 @@ impl IssuerSetup {
         write_atomically(&self.config_file(), &format!("{config:#}"));
     }
 
-    /// Configures `cluster` as the place where revocations are stored. Without a cluster, `serve` exits immediately.
+    /// Configures `cluster` as the place where revocations are stored. Without a cluster, `serve`
+    /// exits immediately.
     #[must_use]
     pub fn for_cluster(self, cluster: &Cluster) -> Self {
         self.edit(|config| config["revocation"]["kubeconfig"] = json!(cluster.issuer_kubeconfig()));
@@ -178,11 +196,12 @@ impl IssuerSetup {
         self.edit(|config| config["gateway"] = json!({}));
     }
 
-    /// Enables the gateway, and puts a trusted proxy between the public URL and the issuer. If the proxy terminates TLS,
-    /// [`Issuer::serving_ca`] becomes the proxy's CA, and the issuer's own CA is in `backend-ca.crt`.
+    /// Enables the gateway, and puts a trusted proxy between the public URL and the issuer. If the
+    /// proxy terminates TLS, [`Issuer::serving_ca`] becomes the proxy's CA, and the issuer's own CA
+    /// is in `backend-ca.crt`.
     pub fn behind_ingress(&self, proxy: IngressConfig<'_>) -> Ingress {
-        let backend_ca =
-            std::fs::read_to_string(self.dir.join("serving-ca.crt")).expect("`init` wrote the file");
+        let backend_ca = std::fs::read_to_string(self.dir.join("serving-ca.crt"))
+            .expect("`init` wrote the file");
         let ingress = Ingress::start(
             &self.dir.with_file_name("ingress"),
             proxy,
@@ -192,7 +211,9 @@ impl IssuerSetup {
         self.load_balancer.forward_to_ingress(ingress.port);
         self.enable_gateway();
         self.edit(|config| match proxy.mode {
-            Mode::Passthrough => config["listen"]["proxyProtocol"] = json!({"trustedProxies": ["127.0.0.1"]}),
+            Mode::Passthrough => {
+                config["listen"]["proxyProtocol"] = json!({"trustedProxies": ["127.0.0.1"]})
+            }
             Mode::Terminate => {
                 write_atomically(&self.dir.join("backend-ca.crt"), &backend_ca);
                 write_atomically(&self.dir.join("serving-ca.crt"), &ingress.public_ca);
@@ -205,7 +226,8 @@ impl IssuerSetup {
         ingress
     }
 
-    /// Publishes the API server's address and the issuer's private CA to clients, as `init --kubeconfig` does.
+    /// Publishes the API server's address and the issuer's private CA to clients, as
+    /// `init --kubeconfig` does.
     pub fn advertise_cluster(&self, cluster: &Cluster) {
         self.edit(|config| {
             config["cluster"]["apiServer"] =
@@ -214,7 +236,8 @@ impl IssuerSetup {
         });
     }
 
-    /// Returns the directory with the configuration files for an API server that calls this issuer's webhooks.
+    /// Returns the directory with the configuration files for an API server that calls this
+    /// issuer's webhooks.
     pub fn api_server_files(&self) -> PathBuf {
         self.dir.join("apiserver")
     }
@@ -237,13 +260,17 @@ impl IssuerSetup {
 
     /// Starts `serve` with a custom stdout, which receives the audit records.
     pub fn serve_into(self, stdout: Stdio, clock: Option<&Clock>) -> Issuer {
-        let variables = clock.map(|clock| clock.variables().to_vec()).unwrap_or_default();
+        let variables = clock
+            .map(|clock| clock.variables().to_vec())
+            .unwrap_or_default();
         self.start(stdout, variables)
     }
 
     /// Starts `serve` with these environment variables, which its replicas inherit.
     pub fn serve_with_env(self, variables: &[(&'static str, &str)]) -> Issuer {
-        let variables = variables.iter().map(|(name, value)| (*name, (*value).to_owned()));
+        let variables = variables
+            .iter()
+            .map(|(name, value)| (*name, (*value).to_owned()));
         let audit = open_for_append(&self.audit_file());
         self.start(audit.into(), variables.collect())
     }
@@ -263,8 +290,8 @@ impl IssuerSetup {
                 .expect("the `cluster` setting is a string")
                 .to_owned()
         };
-        let serving_ca =
-            std::fs::read_to_string(self.dir.join("serving-ca.crt")).expect("init wrote serving-ca.crt");
+        let serving_ca = std::fs::read_to_string(self.dir.join("serving-ca.crt"))
+            .expect("init wrote serving-ca.crt");
         Issuer {
             url: cluster_setting("url"),
             cluster_id: cluster_setting("id"),
@@ -327,7 +354,13 @@ impl ServeProcess {
             )
             .envs(variables.iter().map(|(name, value)| (name, value)));
         let log = path_stem.with_extension("log");
-        ManagedProcess::spawn("gatepass-issuer", &command, &log, Some(stdout), StopSignal::Term)
+        ManagedProcess::spawn(
+            "gatepass-issuer",
+            &command,
+            &log,
+            Some(stdout),
+            StopSignal::Term,
+        )
     }
 
     fn wait_until_ready(&mut self) {
@@ -406,12 +439,14 @@ impl Replica {
 
     /// Returns the log so far.
     pub fn log(&self) -> String {
-        std::fs::read_to_string(self.server.path_stem.with_extension("log")).expect("the log file exists")
+        std::fs::read_to_string(self.server.path_stem.with_extension("log"))
+            .expect("the log file exists")
     }
 
     /// Restarts gracefully and waits until the replica is ready.
     pub fn restart(&mut self) {
-        self.server.restart(open_for_append(&self.audit_file).into());
+        self.server
+            .restart(open_for_append(&self.audit_file).into());
     }
 
     /// Kills the replica, calls `meanwhile`, and starts it again without waiting for readiness.
@@ -421,7 +456,8 @@ impl Replica {
         server.process.stop();
         meanwhile();
         let audit = open_for_append(&self.audit_file).into();
-        server.process = ServeProcess::spawn(&server.program, &server.path_stem, &server.variables, audit);
+        server.process =
+            ServeProcess::spawn(&server.program, &server.path_stem, &server.variables, audit);
     }
 
     /// Returns the memory use in KB.
@@ -434,7 +470,8 @@ impl Replica {
         self.server.process.cpu_time()
     }
 
-    /// Counts the audit records with a credential ID: issued certificates, and the gateway's records of requests.
+    /// Counts the audit records with a credential ID: issued certificates, and the gateway's
+    /// records of requests.
     pub fn issued_count(&self) -> usize {
         count_issued(&self.audit_file)
     }
@@ -449,28 +486,41 @@ fn read_audit_records(audit_file: &Path) -> Vec<Value> {
 
 fn count_issued(audit_file: &Path) -> usize {
     let records = read_audit_records(audit_file);
-    let issued = records.iter().filter(|record| !record["credentialId"].is_null());
+    let issued = records
+        .iter()
+        .filter(|record| !record["credentialId"].is_null());
     issued.count()
 }
 
 impl Issuer {
     /// Returns a kubeconfig cluster entry for this gateway.
     pub fn gateway_entry(&self, name: &str) -> Value {
-        cluster_entry(name, &self.url, &self.serving_ca, &self.url, &self.serving_ca)
+        cluster_entry(
+            name,
+            &self.url,
+            &self.serving_ca,
+            &self.url,
+            &self.serving_ca,
+        )
     }
 
-    /// Waits until requests to `url` reach the issuer, because Traefik listens before it has loaded its routes.
+    /// Waits until requests to `url` reach the issuer, because Traefik listens before it has loaded
+    /// its routes.
     pub fn wait_for_public_url(&self) {
         let url = format!("{}/v1/cluster", self.url);
         until("the proxy forwards requests", || {
-            Http::trusting(&self.serving_ca).responds_ok(&url).then_some(())
+            Http::trusting(&self.serving_ca)
+                .responds_ok(&url)
+                .then_some(())
         });
     }
 
     /// Returns the setup command for users.
     pub fn setup_command(&self) -> String {
         let mut check = Command::new(binary("gatepass-issuer"));
-        check.args(["check", "--config"]).arg(self.setup.config_file());
+        check
+            .args(["check", "--config"])
+            .arg(self.setup.config_file());
         let out = check.output().expect("gatepass-issuer runs");
         setup_command(&String::from_utf8_lossy(&out.stdout)).to_owned()
     }
@@ -505,7 +555,8 @@ impl Issuer {
         read_audit_records(&self.setup.audit_file())
     }
 
-    /// Counts the audit records with a credential ID: issued certificates, and the gateway's records of requests.
+    /// Counts the audit records with a credential ID: issued certificates, and the gateway's
+    /// records of requests.
     pub fn issued_count(&self) -> usize {
         count_issued(&self.setup.audit_file())
     }
@@ -561,7 +612,8 @@ impl Issuer {
         self.server.restart(audit.into());
     }
 
-    /// Stops the issuer's process until [`Issuer::start_again`]. The load balancer keeps listening at `url`.
+    /// Stops the issuer's process until [`Issuer::start_again`]. The load balancer keeps listening
+    /// at `url`.
     pub fn shut_down(&mut self) {
         self.server.process.stop();
     }
@@ -583,7 +635,8 @@ impl Issuer {
         self.setup.load_balancer.forward_only_to(port);
     }
 
-    /// Starts a replica behind the same URL. It has the same configuration and keys, but its own listeners.
+    /// Starts a replica behind the same URL. It has the same configuration and keys, but its own
+    /// listeners.
     pub fn replica(&self, name: &str) -> Replica {
         self.replica_with(name, |_| {})
     }
@@ -610,7 +663,12 @@ impl Issuer {
 
     /// Starts a replica with a fake clock.
     pub fn replica_with_clock(&self, name: &str, clock: &Clock) -> Replica {
-        self.start_replica(binary("gatepass-issuer"), name, clock.variables().into(), |_| {})
+        self.start_replica(
+            binary("gatepass-issuer"),
+            name,
+            clock.variables().into(),
+            |_| {},
+        )
     }
 
     fn start_replica(
@@ -665,7 +723,8 @@ impl Issuer {
         self.server.process.signal(signal);
     }
 
-    /// Restarts at the same URL with a modified configuration, and without any fake clock or custom environment variables.
+    /// Restarts at the same URL with a modified configuration, and without any fake clock or custom
+    /// environment variables.
     pub fn restart_with(mut self, change: impl FnOnce(&mut Value)) -> Self {
         self.server.process.stop();
         self.setup.edit(change);

@@ -1,4 +1,5 @@
-//! Real Kubernetes components: a control plane, a node that runs pods, and the Helm chart on that node.
+//! Real Kubernetes components: a control plane, a node that runs pods, and the Helm chart on that
+//! node.
 
 pub mod cluster;
 pub mod helm;

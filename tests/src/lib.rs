@@ -1,10 +1,11 @@
-//! End-to-end test harness: runs `gatepass-issuer` and `kubectl-gatepass` against a real control plane, identity provider, keyring
-//! and browser.
+//! End-to-end test harness: runs `gatepass-issuer` and `kubectl-gatepass` against a real control
+//! plane, identity provider, keyring and browser.
 //!
-//! Most tests start a [`world::World`] and run kubectl on one of its [`client::machine::Machine`]s. Each module below depends only on
-//! those listed before it:
+//! Most tests start a [`world::World`] and run kubectl on one of its [`client::machine::Machine`]s.
+//! Each module below depends only on those listed before it:
 //!
-//! - [`system`]: installed programs, child processes, terminals, fake clocks and working directories
+//! - [`system`]: installed programs, child processes, terminals, fake clocks and working
+//!   directories
 //! - [`net`]: HTTP and TLS clients, test CAs, proxies and virtual networks
 //! - [`idp`]: OIDC identity providers, and a fake CI platform that issues workload tokens
 //! - [`kubernetes`]: etcd and kube-apiserver, a node that runs pods, and the Helm chart
@@ -18,11 +19,14 @@
 //! - [`operator`]: a cluster operator who runs `kubectl gatepass`
 //! - [`demo`]: code shared by `make demo`, `make drill`, `make playground` and `make cluster`
 //!
-//! Child processes never outlive the test process ([`system::process::ManagedProcess`]). Tests poll for a condition instead of sleeping
-//! ([`system::process::until`]). If a component is not installed, the test fails and names it
-//! ([`system::paths`]). If the machine lacks something optional, it is skipped
-//! ([`system::optional`]).
-#![expect(clippy::missing_panics_doc, reason = "the harness fails a test by panicking")]
+//! Child processes never outlive the test process ([`system::process::ManagedProcess`]). Tests poll
+//! for a condition instead of sleeping ([`system::process::until`]). If a component is not
+//! installed, the test fails and names it ([`system::paths`]). If the machine lacks something
+//! optional, it is skipped ([`system::optional`]).
+#![expect(
+    clippy::missing_panics_doc,
+    reason = "the harness fails a test by panicking"
+)]
 
 pub mod break_glass;
 pub mod client;

@@ -12,7 +12,8 @@ use crate::net::http::{Http, free_port};
 use crate::system::paths::{binary, recording_program};
 use crate::system::process::{ManagedProcess, StopSignal, combined_output, until, write_secret};
 
-/// The credentials of every [`Bucket`]. Setting them stops the S3 client from looking for credentials elsewhere.
+/// The credentials of every [`Bucket`]. Setting them stops the S3 client from looking for
+/// credentials elsewhere.
 pub const S3_CREDENTIALS: [(&str, &str); 2] = [
     ("AWS_ACCESS_KEY_ID", "gatepass"),
     ("AWS_SECRET_ACCESS_KEY", "only-for-tests"),
@@ -89,7 +90,8 @@ impl Auditor {
         sessions.into_iter().find(has_label)
     }
 
-    /// Waits until the recording whose command has the argument `label` is complete. Returns its ID and its entry in the list.
+    /// Waits until the recording whose command has the argument `label` is complete. Returns its ID
+    /// and its entry in the list.
     pub fn wait_for_end(&self, label: &str) -> (String, Value) {
         let session = until("the recording has ended", || {
             self.find(label).filter(|session| !session["end"].is_null())
@@ -113,24 +115,35 @@ const SERVERS: [&str; 4] = ["master", "volume", "filer", "s3"];
 impl Bucket {
     pub fn start(dir: &Path) -> Self {
         fs::create_dir_all(dir).expect("the directory is writable");
-        let credentials = json!({"accessKey": S3_CREDENTIALS[0].1, "secretKey": S3_CREDENTIALS[1].1});
-        let user =
-            json!({"name": "gatepass", "credentials": [credentials], "actions": ["Read", "Write", "List"]});
-        write_secret(&dir.join("s3.json"), &json!({"identities": [user]}).to_string());
+        let credentials =
+            json!({"accessKey": S3_CREDENTIALS[0].1, "secretKey": S3_CREDENTIALS[1].1});
+        let user = json!({"name": "gatepass", "credentials": [credentials], "actions": ["Read", "Write", "List"]});
+        write_secret(
+            &dir.join("s3.json"),
+            &json!({"identities": [user]}).to_string(),
+        );
         let ports = SERVERS.map(|_| [free_port(), free_port()]);
         let mut weed = Command::new(recording_program("weed"));
-        let flags = "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.peers=none \
-                     -master.volumeSizeLimitMB=1024 -volume.max=16 -volume.minFreeSpace=0 -filer.localSocket=filer.sock \
-                     -s3 -s3.config=s3.json -s3.iam=false -s3.port.iceberg=0 -s3.localSocket=s3.sock";
-        weed.args(flags.split(' ')).current_dir(dir).env("HOME", dir);
+        let flags = "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false \
+                     -master.peers=none -master.volumeSizeLimitMB=1024 -volume.max=16 \
+                     -volume.minFreeSpace=0 -filer.localSocket=filer.sock -s3 -s3.config=s3.json \
+                     -s3.iam=false -s3.port.iceberg=0 -s3.localSocket=s3.sock";
+        weed.args(flags.split(' '))
+            .current_dir(dir)
+            .env("HOME", dir);
         for (server, [http, grpc]) in SERVERS.into_iter().zip(ports) {
             weed.args([
                 format!("-{server}.port={http}"),
                 format!("-{server}.port.grpc={grpc}"),
             ]);
         }
-        let process =
-            ManagedProcess::spawn("SeaweedFS", &weed, &dir.join("weed.log"), None, StopSignal::Kill);
+        let process = ManagedProcess::spawn(
+            "SeaweedFS",
+            &weed,
+            &dir.join("weed.log"),
+            None,
+            StopSignal::Kill,
+        );
         let endpoint = format!("http://127.0.0.1:{}", ports[3][0]);
         until("SeaweedFS listens", || {
             Http::plain()
@@ -152,10 +165,12 @@ impl Bucket {
         bucket
     }
 
-    /// Sets the bucket's quota, and waits until the bucket is in `expected_state`: `read only` or `writable`.
+    /// Sets the bucket's quota, and waits until the bucket is in `expected_state`: `read only` or
+    /// `writable`.
     pub fn set_quota(&self, megabytes: u32, expected_state: &str) {
         let commands = format!(
-            "s3.bucket.quota -name shells -op set -sizeMB {megabytes}\ns3.bucket.quota.enforce -apply"
+            "s3.bucket.quota -name shells -op set -sizeMB {megabytes}\n\
+             s3.bucket.quota.enforce -apply"
         );
         until("the quota applies", || {
             self.shell(&commands)
@@ -182,14 +197,19 @@ impl Bucket {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let mut shell = command.spawn().expect("weed runs");
-        writeln!(shell.stdin.take().expect("the stream is piped"), "{commands}").expect("weed reads");
+        writeln!(
+            shell.stdin.take().expect("the stream is piped"),
+            "{commands}"
+        )
+        .expect("weed reads");
         combined_output(&shell.wait_with_output().expect("weed exits"))
     }
 }
 
 impl Drop for Bucket {
     fn drop(&mut self) {
-        // SeaweedFS always creates these sockets in `/tmp`, and has no flag to move them into the test directory.
+        // SeaweedFS always creates these sockets in `/tmp`, and has no flag to move them into the
+        // test directory.
         for (server, [_, grpc]) in SERVERS.into_iter().zip(self.ports) {
             let _ = fs::remove_file(format!("/tmp/seaweedfs-{server}-grpc-{grpc}.sock"));
         }

@@ -1,4 +1,5 @@
-//! External signers for the issuer's CA key: an SSH agent, a real OpenBao, and AWS KMS as emulated by moto.
+//! External signers for the issuer's CA key: an SSH agent, a real OpenBao, and AWS KMS as emulated
+//! by moto.
 
 pub mod pkcs11;
 
@@ -14,7 +15,9 @@ use crate::net::http::{Http, free_port};
 use crate::net::pki::TestCa;
 use crate::signers::pkcs11::Pkcs11Token;
 use crate::system::paths::{asset, code_blocks, signer_program};
-use crate::system::process::{ManagedProcess, StopSignal, combined_output, until, write_atomically};
+use crate::system::process::{
+    ManagedProcess, StopSignal, combined_output, until, write_atomically,
+};
 
 /// A fault that can be injected into a key service.
 #[derive(Clone, Copy, Debug)]
@@ -121,12 +124,12 @@ pub struct Vault {
 }
 
 impl Vault {
-    /// Starts OpenBao with Kubernetes auth for `cluster`, and runs the commands from `docs/keys.md` for an issuer in `namespace`.
+    /// Starts OpenBao with Kubernetes auth for `cluster`, and runs the commands from `docs/keys.md`
+    /// for an issuer in `namespace`.
     pub fn start(dir: &Path, host: &str, cluster: &Cluster, namespace: &str) -> Self {
         let server = Server::start(dir, host, |port| {
             let listener = json!({"address": format!("{host}:{port}"), "tls_cert_file": "server.crt", "tls_key_file": "server.key"});
-            let config =
-                json!({"storage": {"inmem": {}}, "listener": {"tcp": listener}, "disable_clustering": true});
+            let config = json!({"storage": {"inmem": {}}, "listener": {"tcp": listener}, "disable_clustering": true});
             write_atomically(&dir.join("config.json"), &config.to_string());
             let mut bao = Command::new(signer_program("bao"));
             bao.args(["server", "-config=config.json"]);
@@ -134,8 +137,8 @@ impl Vault {
         });
         server.write_token(cluster, namespace, "vault");
         let init_request = json!({"secret_shares": 1, "secret_threshold": 1});
-        let init_response =
-            Http::trusting(&server.ca).post_json(&format!("{}/v1/sys/init", server.url), &init_request);
+        let init_response = Http::trusting(&server.ca)
+            .post_json(&format!("{}/v1/sys/init", server.url), &init_request);
         let vault = Self {
             server,
             init_response,
@@ -145,7 +148,8 @@ impl Vault {
         let kubectl = |args: String| cluster.admin_ok(&args.split(' ').collect::<Vec<_>>());
         kubectl(format!("create serviceaccount vault -n {namespace}"));
         kubectl(format!(
-            "create clusterrolebinding vault-{namespace} --clusterrole=system:auth-delegator --serviceaccount={namespace}:vault"
+            "create clusterrolebinding vault-{namespace} --clusterrole=system:auth-delegator \
+             --serviceaccount={namespace}:vault"
         ));
         let reviewer_token = kubectl(format!("create token vault -n {namespace}"));
         vault.shell(&format!(
@@ -182,7 +186,11 @@ impl Vault {
             )
             .output()
             .expect("sh runs");
-        assert!(output.status.success(), "{script}: {}", combined_output(&output));
+        assert!(
+            output.status.success(),
+            "{script}: {}",
+            combined_output(&output)
+        );
     }
 }
 
@@ -228,8 +236,9 @@ impl Aws {
             python
         });
         server.write_token(cluster, namespace, "sts.amazonaws.com");
-        let account = serde_json::from_slice(&fs::read(dir.join("aws.json")).expect("the file was written"))
-            .expect("JSON");
+        let account =
+            serde_json::from_slice(&fs::read(dir.join("aws.json")).expect("the file was written"))
+                .expect("JSON");
         Self { server, account }
     }
 }

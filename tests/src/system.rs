@@ -1,4 +1,5 @@
-//! The host that runs the tests: installed programs, processes, terminals, clocks and working directories.
+//! The host that runs the tests: installed programs, processes, terminals, clocks and working
+//! directories.
 
 pub mod clock;
 pub mod kernel_keyring;

@@ -1,4 +1,5 @@
-//! The complete environment of one test: an identity provider, an issuer, an API server and client machines.
+//! The complete environment of one test: an identity provider, an issuer, an API server and client
+//! machines.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -12,8 +13,9 @@ use crate::system::clock::Clock;
 use crate::system::test_dirs::TestDirs;
 
 impl TestDirs {
-    /// Returns the API server shared by all tests that do not need their own. Starting one takes three seconds, compared with half a second
-    /// for an identity provider and an issuer. Its files are in the directory of the first caller.
+    /// Returns the API server shared by all tests that do not need their own. Starting one takes
+    /// three seconds, compared with half a second for an identity provider and an issuer. Its files
+    /// are in the directory of the first caller.
     pub fn shared_cluster(&self) -> &'static Arc<Cluster> {
         static SHARED: OnceLock<Arc<Cluster>> = OnceLock::new();
         SHARED.get_or_init(|| Arc::new(Cluster::start(&self.dir("shared-cluster"))))
@@ -22,18 +24,21 @@ impl TestDirs {
 
 /// An identity provider, the issuer that trusts it, and the API server that trusts the issuer.
 pub struct World {
-    // Fields are dropped in this order, so the issuer can finish its work while the identity provider and API server still respond.
+    // Fields are dropped in this order, so the issuer can finish its work while the identity
+    // provider and API server still respond.
     pub issuer: Issuer,
     pub idp: Idp,
     pub cluster: Arc<Cluster>,
-    /// The fake clock that the components share. It does not affect Go programs, such as the API server and kubectl.
+    /// The fake clock that the components share. It does not affect Go programs, such as the API
+    /// server and kubectl.
     pub clock: Option<Clock>,
     /// The directory that contains this environment's files.
     pub dir: PathBuf,
 }
 
 impl World {
-    /// Starts an environment with the real clock and the issuer configuration that `init` generates.
+    /// Starts an environment with the real clock and the issuer configuration that `init`
+    /// generates.
     pub fn new(dirs: &TestDirs, name: &'static str) -> Self {
         Self::with_setup(dirs, name, |_| {})
     }
@@ -46,7 +51,11 @@ impl World {
     }
 
     /// Like `new`, but applies `configure` to the issuer before it starts.
-    pub fn with_setup(dirs: &TestDirs, name: &'static str, configure: impl FnOnce(&IssuerSetup)) -> Self {
+    pub fn with_setup(
+        dirs: &TestDirs,
+        name: &'static str,
+        configure: impl FnOnce(&IssuerSetup),
+    ) -> Self {
         Self::start(dirs, name, None, |setup, _| {
             configure(setup);
             shared_cluster_trusting(dirs, setup)
@@ -59,9 +68,15 @@ impl World {
     }
 
     /// Like `behind_gateway`, with a real proxy in front of the gateway.
-    pub fn behind_ingress(dirs: &TestDirs, name: &'static str, proxy: IngressConfig<'_>) -> (Self, Ingress) {
+    pub fn behind_ingress(
+        dirs: &TestDirs,
+        name: &'static str,
+        proxy: IngressConfig<'_>,
+    ) -> (Self, Ingress) {
         let mut ingress = None;
-        let world = Self::with_setup(dirs, name, |setup| ingress = Some(setup.behind_ingress(proxy)));
+        let world = Self::with_setup(dirs, name, |setup| {
+            ingress = Some(setup.behind_ingress(proxy))
+        });
         let ingress = ingress.expect("the setup has run");
         world.issuer.wait_for_public_url();
         (world, ingress)
@@ -75,15 +90,21 @@ impl World {
         })
     }
 
-    /// Starts an environment with a dedicated API server that calls the issuer's authorization and audit webhooks.
-    pub fn with_webhooks(dirs: &TestDirs, name: &'static str, configure: impl FnOnce(&IssuerSetup)) -> Self {
+    /// Starts an environment with a dedicated API server that calls the issuer's authorization and
+    /// audit webhooks.
+    pub fn with_webhooks(
+        dirs: &TestDirs,
+        name: &'static str,
+        configure: impl FnOnce(&IssuerSetup),
+    ) -> Self {
         Self::start(dirs, name, None, |setup, dir| {
             configure(setup);
             cluster_with_webhooks(setup, dir)
         })
     }
 
-    /// Like `with_webhooks`, with the default issuer configuration and a fake clock that is `clock_offset` seconds ahead.
+    /// Like `with_webhooks`, with the default issuer configuration and a fake clock that is
+    /// `clock_offset` seconds ahead.
     pub fn with_webhooks_and_clock(dirs: &TestDirs, name: &'static str, clock_offset: i64) -> Self {
         Self::start(dirs, name, Some(clock_offset), cluster_with_webhooks)
     }
@@ -111,9 +132,16 @@ impl World {
 
     /// Starts another issuer for `cluster`, with the same identity provider.
     pub fn another_issuer(&self, name: &'static str, cluster: &Cluster) -> Issuer {
-        let setup = IssuerSetup::init_with_clock(&self.dir.join(name), name, &self.idp, self.clock.as_ref());
+        let setup = IssuerSetup::init_with_clock(
+            &self.dir.join(name),
+            name,
+            &self.idp,
+            self.clock.as_ref(),
+        );
         cluster.trust_client_ca(&setup.client_ca());
-        setup.for_cluster(cluster).serve_with_clock(self.clock.as_ref())
+        setup
+            .for_cluster(cluster)
+            .serve_with_clock(self.clock.as_ref())
     }
 
     /// Creates a machine for `user` that trusts the issuer and has a kubeconfig for the cluster.
@@ -139,14 +167,20 @@ impl World {
     }
 
     fn create_machine(&self, dir: &str, user: &str, browser: Browser) -> Machine {
-        let machine =
-            Machine::with_browser(&self.dir.join(dir), user, &self.idp, browser, self.clock.as_ref());
+        let machine = Machine::with_browser(
+            &self.dir.join(dir),
+            user,
+            &self.idp,
+            browser,
+            self.clock.as_ref(),
+        );
         self.configure_machine(machine)
     }
 
     /// Creates a machine for `user` that has no desktop keyring and stores secrets in files.
     pub fn machine_without_desktop(&self, user: &str) -> Machine {
-        let machine = Machine::without_desktop(&self.dir.join(user), user, &self.idp, self.clock.as_ref());
+        let machine =
+            Machine::without_desktop(&self.dir.join(user), user, &self.idp, self.clock.as_ref());
         self.configure_machine(machine)
     }
 

@@ -1,7 +1,6 @@
 //! Fleets: `setup --fleet`, and the operator commands across contexts.
 
-use std::fs;
-use std::thread;
+use std::{fs, thread};
 
 use e2e::client::machine::{CommandOutput, Context, Machine};
 use e2e::fleet::{fleet_entry, write_fleet};
@@ -30,13 +29,24 @@ fn run_in_terminal(machine: &Machine, line: &str) -> CommandOutput {
     machine.start("sh", &["-c", line]).finish(machine)
 }
 
-/// Runs `setup --fleet` in a terminal, types `answer` at its prompt, and returns the terminal output.
+/// Runs `setup --fleet` in a terminal, types `answer` at its prompt, and returns the terminal
+/// output.
 fn setup_with_answer(machine: &Machine, answer: &str) -> String {
     let mut command = machine.command("kubectl");
     command.args(["gatepass", "setup", "--fleet", "fleet.yaml"]);
     let finished = Terminal::start(&command).answer_prompts(&[(PROMPT, Input::Line(answer))]);
-    assert_eq!(finished.status.success(), answer == "yes", "{}", finished.output);
-    assert_eq!(finished.output.matches(PROMPT).count(), 1, "{}", finished.output);
+    assert_eq!(
+        finished.status.success(),
+        answer == "yes",
+        "{}",
+        finished.output
+    );
+    assert_eq!(
+        finished.output.matches(PROMPT).count(),
+        1,
+        "{}",
+        finished.output
+    );
     finished.output
 }
 
@@ -109,14 +119,14 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     idp.set_user("bob", &json!({"groups": ["security"]}));
     let start_site = |name: &str| -> (Issuer, Cluster) {
         let cluster = Cluster::start(&dir.join(name).join("cluster"));
-        let setup = IssuerSetup::init(&dir.join(name).join("issuer"), name, &idp).for_cluster(&cluster);
+        let setup =
+            IssuerSetup::init(&dir.join(name).join("issuer"), name, &idp).for_cluster(&cluster);
         setup.enable_gateway();
         if name == "eu" {
             setup.edit(|config| config["gateway"]["bearerTokens"] = "always".into());
         }
         if name == "us" {
-            let role =
-                json!({"role": "revoker", "for": ["dev"], "longest": "10m", "login": {"maxAge": "5m"}});
+            let role = json!({"role": "revoker", "for": ["dev"], "longest": "10m", "login": {"maxAge": "5m"}});
             setup.edit(|config| config["sudo"] = json!([role]));
             allow_revoking(&cluster, "gatepass:sudo:revoker");
         }
@@ -138,7 +148,9 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     write_fleet(&alice, &entries);
     assert!(setup_with_answer(&alice, "yes").contains("Contacting clusters: 2 of 3"));
     for name in NAMES {
-        alice.kubectl(&["--context", name, "get", "pods"]).expect_ok();
+        alice
+            .kubectl(&["--context", name, "get", "pods"])
+            .expect_ok();
     }
     assert_eq!(alice.opened_urls().len(), 1);
 
@@ -150,7 +162,8 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     assert_eq!(outcomes(&denied), "eu=forbidden us=needs-sudo");
     run_in_terminal(&alice, text(&denied.json()["clusters"][1]["next"])).expect_ok();
 
-    // Bob, the operator, needs a login. One login in a terminal serves the other clusters, even while the first cluster is down.
+    // Bob, the operator, needs a login. One login in a terminal serves the other clusters, even
+    // while the first cluster is down.
     let bob = Machine::new(&dir.join("bob"), "bob", &idp);
     write_fleet(&bob, &entries);
     run(&bob, "kubectl gatepass setup --fleet fleet.yaml --yes").expect_ok();
@@ -173,11 +186,13 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     run(&bob, &format!("kubectl config set-cluster dev {tunnel}")).expect_ok();
 
     // One command closes a watch in every cluster, and can be repeated.
-    let watches = NAMES.map(|name| alice.start_kubectl(&["--context", name, "get", "pods", "--watch"]));
+    let watches =
+        NAMES.map(|name| alice.start_kubectl(&["--context", name, "get", "pods", "--watch"]));
     until("the watches are open", || {
         (open_requests(&bob, "alice") == [1, 1, 1]).then_some(())
     });
-    let revoke = "kubectl gatepass revoke --user alice --block --reason \"it's over\" --all-contexts";
+    let revoke =
+        "kubectl gatepass revoke --user alice --block --reason \"it's over\" --all-contexts";
     let table = run(&bob, revoke).expect_ok().stdout;
     assert_eq!(table.matches(" revoked ").count(), 3, "{table}");
     for mut watch in watches {
@@ -199,14 +214,17 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     )
     .expect_ok();
 
-    // If a cluster is down, the receipt lists it as unreachable and includes a command that retries the revocation there.
+    // If a cluster is down, the receipt lists it as unreachable and includes a command that retries
+    // the revocation there.
     sites[1].0.shut_down();
     let partial = run(&bob, &format!("{revoke} -o json"));
     assert_eq!(outcomes(&partial), "dev=revoked eu=unreachable us=revoked");
     let retry = text(&partial.json()["retry"]).to_owned();
     assert!(partial.stderr.contains(&retry), "{}", partial.stderr);
     sites[1].0.start_again();
-    alice.kubectl(&["--context", "eu", "get", "pods"]).expect_ok();
+    alice
+        .kubectl(&["--context", "eu", "get", "pods"])
+        .expect_ok();
     assert_eq!(outcomes(&run(&bob, &retry)), "eu=revoked");
     for name in NAMES {
         alice
@@ -238,7 +256,9 @@ fn direct_mode_fleet_confirms_new_ca_and_ignores_other_contexts() {
     let world = World::with_setup(&DIRS, "direct", |issuer| {
         issuer.advertise_cluster(DIRS.shared_cluster())
     });
-    world.idp.set_user("bob", &json!({"groups": ["fleet-operators"]}));
+    world
+        .idp
+        .set_user("bob", &json!({"groups": ["fleet-operators"]}));
     allow_revoking(&world.cluster, "fleet-operators");
     let bob = Machine::new(&world.dir.join("bob"), "bob", &world.idp);
     let unrelated_server = LoadBalancer::start(world.cluster.port());
@@ -253,7 +273,8 @@ fn direct_mode_fleet_confirms_new_ca_and_ignores_other_contexts() {
     run(&bob, unattended_setup).expect_ok();
     // kubectl keeps the fleet's extensions when it rewrites the file.
     run(&bob, "kubectl config set-context --current --namespace web").expect_ok();
-    let kubeconfig = || fs::read_to_string(bob.dir.join("kubeconfig")).expect("setup wrote the kubeconfig");
+    let kubeconfig =
+        || fs::read_to_string(bob.dir.join("kubeconfig")).expect("setup wrote the kubeconfig");
     let before = kubeconfig();
     run(&bob, unattended_setup).expect_ok();
     assert_eq!(kubeconfig(), before);
@@ -294,14 +315,17 @@ fn direct_mode_fleet_confirms_new_ca_and_ignores_other_contexts() {
         "direct-gatepass=validated"
     );
     assert_eq!(with_command("./login.sh", &[]), "direct-gatepass=failed");
-    // A program under `lend` must not get the user's full permissions. The plugin recognizes `lend` by an ancestor process's arguments,
-    // so `sh lend --read` can stand in for it.
+    // A program under `lend` must not get the user's full permissions. The plugin recognizes `lend`
+    // by an ancestor process's arguments, so `sh lend --read` can stand in for it.
     let script_named_lend = bob.dir.join("home/lend");
     write_atomically(&script_named_lend, &format!("{unrevoke} || exit"));
     run(&bob, "sh lend --read").expect_refused(&["runs under `kubectl gatepass lend`"]);
 
     // The issuer gets a new CA, and the fleet file lists its hash.
-    let (dir, ca) = (world.issuer.dir().to_owned(), TestCa::new("another serving CA"));
+    let (dir, ca) = (
+        world.issuer.dir().to_owned(),
+        TestCa::new("another serving CA"),
+    );
     let serving_identity = ca.server_with_validity_of(&world.issuer.serving_ca);
     write_atomically(&dir.join("serving.crt"), &serving_identity.certificate);
     write_secret(&dir.join("serving.key"), &serving_identity.key);
@@ -335,8 +359,9 @@ fn old_id_token_is_refreshed_once_for_all_clusters() {
         cluster: &world.cluster,
         issuer,
     }));
-    // The plugin pins an issuer at first use, and renews the credentials of pinned issuers in one batch. Leave the third issuer unused,
-    // so that its renewal runs outside the batch and competes with it for the refresh token.
+    // The plugin pins an issuer at first use, and renews the credentials of pinned issuers in one
+    // batch. Leave the third issuer unused, so that its renewal runs outside the batch and competes
+    // with it for the refresh token.
     bob.get_credential(&world.issuer).expect_ok();
     bob.get_credential(&used).expect_ok();
     let logins_and_refreshes = || (bob.opened_urls().len(), world.idp.stats().refreshes());

@@ -1,4 +1,5 @@
-//! Requests, credentials and watches through the impersonating gateway. Tests that need a node are in `pods/`.
+//! Requests, credentials and watches through the impersonating gateway. Tests that need a node are
+//! in `pods/`.
 
 mod audit;
 mod credentials;
@@ -15,7 +16,10 @@ pub(crate) fn metric<T: FromStr>(metrics: &str, name: &str) -> T {
     let mut values = metrics
         .lines()
         .filter_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    values.next().and_then(|value| value.parse().ok()).expect(name)
+    values
+        .next()
+        .and_then(|value| value.parse().ok())
+        .expect(name)
 }
 
 /// The number of in-flight requests in a gateway's metrics.

@@ -14,10 +14,10 @@ use e2e::net::addresses::node_address;
 use e2e::system::paths::{code_blocks, root};
 use e2e::system::process::until;
 use e2e::system::test_dirs::TestDirs;
+use installation::{Installation, in_terminal, upgrade_commands};
 use serde_json::{Value, json};
 
 use crate::deploy::manual::{VALUES_FILE, block_with};
-use installation::{Installation, in_terminal, upgrade_commands};
 
 static DIRS: TestDirs = TestDirs::new("life_cycle");
 
@@ -46,7 +46,10 @@ fn steps<const N: usize>(page: &str, heading: &str) -> [String; N] {
     let text = fs::read_to_string(root().join(page)).expect("the page exists");
     let (level, _) = heading.split_once(' ').expect("a heading");
     let (_, rest) = text.split_once(&format!("\n{heading}\n")).expect(heading);
-    let section = rest.split(&format!("\n{level} ")).next().expect("a section");
+    let section = rest
+        .split(&format!("\n{level} "))
+        .next()
+        .expect("a section");
 
     let blocks = section
         .split("```")
@@ -69,7 +72,8 @@ fn install(installation: &Installation) {
 }
 
 fn set_up_break_glass(installation: &mut Installation) {
-    installation.run("for name in alice bob carol; do ssh-keygen -q -t ed25519 -N '' -f $name; done");
+    installation
+        .run("for name in alice bob carol; do ssh-keygen -q -t ed25519 -N '' -f $name; done");
     let blocks = code_blocks("docs/break-glass.md", "console").join("\n");
     let init = blocks
         .lines()
@@ -86,7 +90,10 @@ fn set_up_break_glass(installation: &mut Installation) {
 }
 
 fn block_a_user(installation: &Installation) {
-    installation.blocked_user.kubectl(&["get", "pods"]).expect_ok();
+    installation
+        .blocked_user
+        .kubectl(&["get", "pods"])
+        .expect_ok();
     installation.run_twice(&block_with("docs/revocation.md", "--block"));
 
     // From here on, only the account in the revocation's status keeps this user out.
@@ -97,10 +104,13 @@ fn block_a_user(installation: &Installation) {
 }
 
 fn upgrade_with_an_invalid_expression(installation: &Installation) {
-    installation.edit_values(|values| values["idp"]["groupsExpression"] = "claims.groups.map(".into());
+    installation
+        .edit_values(|values| values["idp"]["groupsExpression"] = "claims.groups.map(".into());
     let upgrade = upgrade_commands().replace("helm upgrade", "helm upgrade --timeout 5s");
     for _ in 0..2 {
-        installation.try_run(&upgrade).expect_refused(&["UPGRADE FAILED"]);
+        installation
+            .try_run(&upgrade)
+            .expect_refused(&["UPGRADE FAILED"]);
     }
 
     // As after a reboot, every pod starts from what the cluster has stored.
@@ -121,8 +131,9 @@ fn upgrade_with_a_wrong_provider(installation: &Installation) {
             .expect_refused(&["checks failed"]);
     }
 
-    installation
-        .run_twice(&block_with("docs/upgrades.md", "helm rollback").replace("REVISION", &good_revision));
+    installation.run_twice(
+        &block_with("docs/upgrades.md", "helm rollback").replace("REVISION", &good_revision),
+    );
     installation.edit_values(|values| values["idp"]["issuer"] = json!(provider));
     installation.assert_guarantees("a rollback");
 }
@@ -145,7 +156,8 @@ fn replace_client_ca(installation: &Installation) {
 
 fn replace_marker_key(installation: &Installation) {
     let [trust, sign, remove] = steps("docs/keys.md", "### Marker key");
-    let both_keys: Value = serde_saphyr::from_str(&code_blocks("docs/keys.md", "yaml")[0]).expect("YAML");
+    let both_keys: Value =
+        serde_saphyr::from_str(&code_blocks("docs/keys.md", "yaml")[0]).expect("YAML");
 
     // No replica reloads yet, because the configuration does not name the new entry.
     installation.run_twice(&format!(
@@ -206,7 +218,10 @@ fn replace_keys_without_outage(installation: &Installation, step: &str) -> Strin
 
 fn assert_only_new_key_remains(installation: &Installation, name: &str) {
     let keys = installation.keys();
-    assert_eq!(decode(&keys[name]), installation.read(&format!("new/{name}")));
+    assert_eq!(
+        decode(&keys[name]),
+        installation.read(&format!("new/{name}"))
+    );
 
     let old_key = installation.read(&format!("old/{name}"));
     for (entry, value) in keys.as_object().expect("a map") {
@@ -220,7 +235,8 @@ fn assert_only_new_key_remains(installation: &Installation, name: &str) {
 
 fn assert_clients_trust_only(installation: &Installation, ca: &str) {
     let user = &installation.entitled_user;
-    let pins = fs::read_to_string(user.dir.join("state/gatepass/accepted.json")).expect("the pins exist");
+    let pins =
+        fs::read_to_string(user.dir.join("state/gatepass/accepted.json")).expect("the pins exist");
     let pins: Value = serde_json::from_str(&pins).expect("JSON");
     assert_eq!(pins["issuers"][0]["certificateAuthority"], ca);
 
@@ -240,7 +256,8 @@ fn assert_clients_trust_only(installation: &Installation, ca: &str) {
 
 fn reinstall(installation: &Installation) {
     let keys = installation.keys();
-    installation.run(r#"kubectl --namespace gatepass patch secret gatepass-keys --patch '{"data": null}'"#);
+    installation
+        .run(r#"kubectl --namespace gatepass patch secret gatepass-keys --patch '{"data": null}'"#);
     until("a replica restores the keys", || {
         (installation.keys()["ca.key"] == keys["ca.key"]).then_some(())
     });
@@ -260,7 +277,11 @@ fn stored_state(installation: &Installation) -> Value {
         if spec["loggedInBefore"].is_null() {
             spec["loggedInBefore"] = metadata["creationTimestamp"].clone();
         }
-        *revocation = json!([spec, metadata["annotations"], revocation["status"]["accounts"]]);
+        *revocation = json!([
+            spec,
+            metadata["annotations"],
+            revocation["status"]["accounts"]
+        ]);
     }
 
     let dropped_keys = installation.get("configmap gatepass-keys-dropped")["data"].take();
@@ -270,7 +291,10 @@ fn stored_state(installation: &Installation) -> Value {
 fn back_up_uninstall_and_restore(installation: &Installation) {
     let [back_up] = steps("docs/backup.md", "## Back up");
     let output = installation.run_twice(&back_up);
-    let (_, backup) = output.trim().split_once(": ").expect("the backup's directory");
+    let (_, backup) = output
+        .trim()
+        .split_once(": ")
+        .expect("the backup's directory");
     let state = stored_state(installation);
 
     uninstall(installation);
@@ -297,7 +321,8 @@ fn back_up_uninstall_and_restore(installation: &Installation) {
 }
 
 fn uninstall(installation: &Installation) {
-    let [clean_up_laptop, cluster_steps @ ..] = steps::<4>("docs/uninstalling.md", "## Remove Gatepass");
+    let [clean_up_laptop, cluster_steps @ ..] =
+        steps::<4>("docs/uninstalling.md", "## Remove Gatepass");
     let laptop = Machine::without_desktop(&DIRS.dir("laptop"), "erin", &installation.idp, None);
     in_terminal(&laptop, setup_command(&installation.check()));
     in_terminal(&laptop, &clean_up_laptop.replace("prod", &node_address()));
@@ -309,7 +334,9 @@ fn uninstall(installation: &Installation) {
     }
 
     let kinds = "$(kubectl api-resources --namespaced=false --verbs=delete -o name | paste -sd,)";
-    let objects = installation.run(&format!("kubectl get {kinds} -o name | grep -v ^apiservice"));
+    let objects = installation.run(&format!(
+        "kubectl get {kinds} -o name | grep -v ^apiservice"
+    ));
     assert!(!objects.contains("gatepass"), "{objects}");
     laptop.gatepass(&["doctor"]).expect_ok();
 }

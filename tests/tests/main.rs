@@ -1,9 +1,12 @@
-//! End-to-end tests, grouped by topic. They form one test binary, because each additional binary would link all of Gatepass again.
-//! `make e2e T=gateway::` runs one group.
+//! End-to-end tests, grouped by topic. They form one test binary, because each additional binary
+//! would link all of Gatepass again. `make e2e T=gateway::` runs one group.
 //!
-//! - `login`: logging in with or without a browser, trusting an issuer, interruptions and clock skew
-//! - `sessions`: session renewal, termination, logout and isolation, and where session keys are stored
-//! - `idp`: claim mappings, the behaviour and failures of identity providers, and CI workload tokens
+//! - `login`: logging in with or without a browser, trusting an issuer, interruptions and clock
+//!   skew
+//! - `sessions`: session renewal, termination, logout and isolation, and where session keys are
+//!   stored
+//! - `idp`: claim mappings, the behaviour and failures of identity providers, and CI workload
+//!   tokens
 //! - `issuer`: the issuer's startup, reloads, outages, signers and audit findings
 //! - `revocation`: Revocation objects, and their enforcement through the authorization webhook
 //! - `fleet`: setup from a fleet file, and revocation across contexts

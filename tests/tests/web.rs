@@ -1,4 +1,5 @@
-//! The dashboard and other web pages in a real browser, on a Kubernetes node. Screenshots go to `target/e2e/web/`.
+//! The dashboard and other web pages in a real browser, on a Kubernetes node. Screenshots go to
+//! `target/e2e/web/`.
 
 mod attacks;
 mod fixture;
@@ -14,11 +15,11 @@ use e2e::net::pki::TestCa;
 use e2e::system::paths::binary;
 use e2e::system::process::until;
 use e2e::system::timing::assert_no_long_delay;
+use fixture::{DIRS, Fixture, node_with_shop, open_log, open_shell};
 use serde_json::{Value, json};
 
 use crate::deploy::helm::{prepare, set_up_user};
 use crate::scopes::sudo::start_gatepass;
-use fixture::{DIRS, Fixture, node_with_shop, open_log, open_shell};
 
 #[test]
 #[ignore = "extended: needs Chromium and a node"]
@@ -34,13 +35,14 @@ fn dashboard_works_when_installed_by_chart() {
     }));
     release.kubectl("label namespace browsers pod-security.kubernetes.io/enforce=restricted");
     release.helm("install", "--wait --set web.enabled=true,web.image=headlamp:test,tls.secret=tls,config.listen.tls.authority=/run/tls/ca.crt");
-    let mounts =
-        release.kubectl("get pods -o 'jsonpath={.items[0].spec.initContainers[*].volumeMounts[*].name}'");
+    let mounts = release
+        .kubectl("get pods -o 'jsonpath={.items[0].spec.initContainers[*].volumeMounts[*].name}'");
     assert_eq!(
         mounts, "headlamp no-token",
         "the Headlamp init container gets no service account token"
     );
-    let check = "exec deploy/gatepass -- /gatepass-issuer check --online --config /etc/gatepass/issuer.yaml";
+    let check = "exec deploy/gatepass -- /gatepass-issuer check --online --config \
+                 /etc/gatepass/issuer.yaml";
     let output = release.kubectl(&format!("{check} || true"));
     assert!(
         output.contains("FAILED   browser login") && output.contains(&format!("{url}/v1/callback")),
@@ -50,7 +52,9 @@ fn dashboard_works_when_installed_by_chart() {
         .idp
         .set(&json!({"webRedirect": format!("{url}/v1/callback")}));
     release.idp.set_user("dave", &json!({"groups": ["shop"]}));
-    release.idp.set_user("cleo", &json!({"groups": ["security"]}));
+    release
+        .idp
+        .set_user("cleo", &json!({"groups": ["security"]}));
     let cleo = set_up_user(&release, "cleo", &release.kubectl(check));
 
     let dave = Tab::start(&dir, &url);
@@ -64,7 +68,10 @@ fn dashboard_works_when_installed_by_chart() {
             .contains("coredns")
     );
     assert_eq!(
-        dave.run("fetch('/ui/clusters/main/api/v1/pods').then(r => [r.status, r.headers.has('x-reload')])"),
+        dave.run(
+            "fetch('/ui/clusters/main/api/v1/pods').then(r => [r.status, \
+                  r.headers.has('x-reload')])"
+        ),
         json!([403, false])
     );
     assert_eq!(
@@ -116,7 +123,8 @@ fn revocation_closes_dashboard_streams() {
 #[ignore = "extended: needs Chromium, a node and nginx"]
 fn dashboard_works_behind_terminating_proxy() {
     // nginx replaces `Host`, so origin checks and redirects work only if they use the public URL.
-    let fixture = Fixture::behind_ingress("nginx", IngressConfig::new(Product::Nginx, Mode::Terminate));
+    let fixture =
+        Fixture::behind_ingress("nginx", IngressConfig::new(Product::Nginx, Mode::Terminate));
     let list_tab = fixture.browser("nina", "shop", "/ui/c/main/pods?namespace=shop");
     list_tab.wait_for_text("till");
     let _tabs = (
@@ -134,12 +142,15 @@ fn dashboard_works_behind_terminating_proxy() {
 #[ignore = "extended: needs Chromium and a node"]
 fn expired_cookie_reloads_page_unless_shell_is_open() {
     let fixture = Fixture::with_clock("hour", -3700);
-    // Like Dex, the provider keeps one grant per user. If the browser login obtained a refresh token, kubectl's would become invalid.
+    // Like Dex, the provider keeps one grant per user. If the browser login obtained a refresh
+    // token, kubectl's would become invalid.
     fixture.idp.set(&json!({"iatLag": 3700, "oneGrant": true}));
     let list_tab = fixture.browser("hugo", "shop", "/v1/people");
     let expired_cookies = list_tab.cookies();
     fixture.clock.set(0);
-    fixture.idp.set(&json!({"iatLag": 0, "ttl": {"IdToken": 2}}));
+    fixture
+        .idp
+        .set(&json!({"iatLag": 0, "ttl": {"IdToken": 2}}));
     until("the issuer has resynced after the clock change", || {
         list_tab
             .open(&fixture.url("/v1/people"))
@@ -164,10 +175,14 @@ fn expired_cookie_reloads_page_unless_shell_is_open() {
     let (page_url, loads) = (list_tab.url(), list_tab.load_count());
     list_tab.set_cookies(&expired_cookies);
     assert_eq!(
-        list_tab.run("fetch('/ui/clusters/main/healthz').then(r => [r.status, r.headers.has('x-reload')])"),
+        list_tab.run(
+            "fetch('/ui/clusters/main/healthz').then(r => [r.status, r.headers.has('x-reload')])"
+        ),
         json!([401, false])
     );
-    shell_tab.type_keys("echo $((6 * 8))th\n").wait_for_text("48th");
+    shell_tab
+        .type_keys("echo $((6 * 8))th\n")
+        .wait_for_text("48th");
     shell_tab.open("about:blank");
     until("the page is loaded again", || {
         (list_tab.load_count() > loads).then_some(())
@@ -214,7 +229,11 @@ fn browser_session_does_not_affect_kubectl() {
         kurt.kubectl_without_terminal(&["get", "pods", "-n", "shop"])
             .expect_ok();
         assert!(fixture.idp.stats().refreshes() > refreshes, "{provider}");
-        assert!(watch.exit_status().is_none(), "{provider}: {}", watch.stderr());
+        assert!(
+            watch.exit_status().is_none(),
+            "{provider}: {}",
+            watch.stderr()
+        );
         watch.press("\x03");
     }
 }
@@ -238,7 +257,10 @@ fn two_tabs_log_in_concurrently_with_200_groups() {
     second_tab.log_in("gina").wait_for_text("busybox");
     first_tab.log_in("gina").wait_for_text("till");
     assert!(first_tab.cookies().len() > 2 && second_tab.url().ends_with("/till"));
-    for replica in [fixture.issuer.direct_url(), other_replica.direct_url.clone()] {
+    for replica in [
+        fixture.issuer.direct_url(),
+        other_replica.direct_url.clone(),
+    ] {
         first_tab
             .open(&format!("{replica}/ui/c/main/pods?namespace=shop"))
             .wait_for_text("till");
@@ -334,7 +356,9 @@ fn active_users_page_lists_and_revokes_across_replicas() {
     let filtered_page = carol.press("Apply filter").wait_for_text("pia<i>");
     assert!(!filtered_page.contains("audrey"), "{filtered_page}");
     carol.run("document.getElementById('user').value = 'ida'");
-    carol.press("Block user").wait_for_text("Revoked access for ida");
+    carol
+        .press("Block user")
+        .wait_for_text("Revoked access for ida");
     fixture.idp.set_user("ida", &json!({"groups": ["shop"]}));
     let ida = fixture.machine("ida");
     until("a user who was not listed is blocked", || {
@@ -353,7 +377,8 @@ fn approval_requires_genuine_form_and_fresh_login() {
     let fixture = Fixture::new("approval");
     let alice = fixture.machine("alice");
     let request_role = || {
-        let mut requester = start_gatepass(&alice, "sudo --reason INC-42:<b>disk -- kubectl get nodes");
+        let mut requester =
+            start_gatepass(&alice, "sudo --reason INC-42:<b>disk -- kubectl get nodes");
         requester.wait_for("or this link:");
         requester.wait_for(&fixture.issuer.url);
         (requester.wait_for("\n").trim().to_owned(), requester)
@@ -368,7 +393,8 @@ fn approval_requires_genuine_form_and_fresh_login() {
     let form_token = ben.run("document.forms[0].shown.value");
     let assert_post_refused = |tab: &Tab, form_token: &Value| {
         let form = format!(
-            "<form method=post action={link}><input name=agree value=yes><input name=shown value={form_token}><button>Go</button></form>"
+            "<form method=post action={link}><input name=agree value=yes><input name=shown \
+             value={form_token}><button>Go</button></form>"
         );
         tab.open(&fixture.issuer.url)
             .run(&format!("document.body.innerHTML = '{form}'"));
@@ -394,7 +420,8 @@ fn approval_requires_genuine_form_and_fresh_login() {
     requester_tab.wait_for_text("This is your own request");
     assert_post_refused(&requester_tab, &form_token);
 
-    // Simulate an attacker who removed `prompt` and `max_age` from the login URL, so that the provider reuses an old login.
+    // Simulate an attacker who removed `prompt` and `max_age` from the login URL, so that the
+    // provider reuses an old login.
     fixture.idp.set(
         &json!({"tamper": {"authorization_code": {"auth_time": e2e::system::paths::unix_time() - 600}}}),
     );
@@ -409,7 +436,13 @@ fn approval_requires_genuine_form_and_fresh_login() {
         .log_in("ben")
         .check_accessibility("granted")
         .wait_for_text("Granted until");
-    assert!(requester.finish().expect_ok().output.contains("approved by ben"));
+    assert!(
+        requester
+            .finish()
+            .expect_ok()
+            .output
+            .contains("approved by ben")
+    );
 
     let (link, mut requester) = request_role();
     ben.open(&fixture.url(&link))
@@ -434,7 +467,8 @@ fn explains_login_failures() {
         .set(&json!({"tamper": {"authorization_code": {"nonce": "of another login"}}}));
     tab.press("Log in again").wait_for_text("nonce");
     fixture.idp.set(&json!({"fail": {"/token": 503}}));
-    tab.press("Log in again").wait_for_text("returned no ID token");
+    tab.press("Log in again")
+        .wait_for_text("returned no ID token");
     fixture.idp.set(&json!({"fail": {}}));
 
     let check = || {

@@ -93,7 +93,8 @@ codes! {
     BindingMissing = 401 "binding_missing" "The ID token is not bound to a session key",
     /// The ID token's nonce was not derived from the proof's key and [`crate::Salt`].
     BindingMismatch = 401 "binding_mismatch" "The ID token is bound to another session key",
-    /// `loginToken`, the session's first ID token, is invalid or does not match the current ID token.
+    /// `loginToken`, the session's first ID token, is invalid or does not match the current ID
+    /// token.
     LoginTokenInvalid = 401 "login_token_invalid" "The session's first ID token is not valid for this request",
     /// The login time that the client reported is later than the ID token's issue time.
     LoginTimeInvalid = 401 "login_time_invalid" "The ID token was issued before the login began",
@@ -136,14 +137,19 @@ codes! {
     RevocationViewStale = 503 "revocation_view_stale" "The issuer's revocation cache is stale",
 }
 
-/// Replaces a code that is not a short identifier with `unknown`. Codes arrive over the network and are shown on terminals and in logs.
+/// Replaces a code that is not a short identifier with `unknown`. Codes arrive over the network and
+/// are shown on terminals and in logs.
 fn sanitize_code(text: String) -> String {
     let is_identifier = !text.is_empty()
         && text.len() <= 64
         && text
             .bytes()
             .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
-    if is_identifier { text } else { "unknown".into() }
+    if is_identifier {
+        text
+    } else {
+        "unknown".into()
+    }
 }
 
 impl fmt::Display for Code {

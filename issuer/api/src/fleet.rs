@@ -1,29 +1,34 @@
-//! The syntax of names and labels in a fleet file, which lists clusters. `gatepass-issuer fleet-entry` writes them, and
-//! `kubectl gatepass setup --fleet` reads them.
+//! The syntax of names and labels in a fleet file, which lists clusters.
+//! `gatepass-issuer fleet-entry` writes them, and `kubectl gatepass setup --fleet` reads them.
 
 /// The maximum length of a cluster name, a label value, and a label key without its prefix.
 const MAX_NAME_LENGTH: usize = 63;
 const MAX_PREFIX_LENGTH: usize = 253;
 
-/// Why a name or label is invalid. The message completes a sentence that starts with the rejected value.
+/// Why a name or label is invalid. The message completes a sentence that starts with the rejected
+/// value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SyntaxError {
     /// A cluster name, a label value or the name part of a label key is invalid.
-    #[error("must be 1 to 63 letters, digits, '-', '_' or '.', and start and end with a letter or digit")]
+    #[error(
+        "must be 1 to 63 letters, digits, '-', '_' or '.', and start and end with a letter or digit"
+    )]
     Name,
     /// The prefix of a label key is invalid.
     #[error("must have a lowercase DNS name before the '/'")]
     Prefix,
 }
 
-/// Checks a cluster's name. It becomes the name of a kubeconfig context, so it must be safe to paste into a shell.
+/// Checks a cluster's name. It becomes the name of a kubeconfig context, so it must be safe to
+/// paste into a shell.
 pub fn check_name(name: &str) -> Result<(), SyntaxError> {
     let is_valid = name.len() <= MAX_NAME_LENGTH && is_name_part(name, "-_.");
     is_valid.then_some(()).ok_or(SyntaxError::Name)
 }
 
-/// Checks a label key by the rules of Kubernetes: a name with an optional prefix, as in `example.com/team`.
+/// Checks a label key by the rules of Kubernetes: a name with an optional prefix, as in
+/// `example.com/team`.
 pub fn check_label_key(key: &str) -> Result<(), SyntaxError> {
     let Some((prefix, name)) = key.split_once('/') else {
         return check_name(key);
@@ -44,7 +49,8 @@ pub fn check_label_value(value: &str) -> Result<(), SyntaxError> {
     }
 }
 
-/// Whether `text` starts and ends with an ASCII letter or digit, and has only those and `punctuation` in between.
+/// Whether `text` starts and ends with an ASCII letter or digit, and has only those and
+/// `punctuation` in between.
 fn is_name_part(text: &str, punctuation: &str) -> bool {
     let is_alphanumeric = |c: char| c.is_ascii_alphanumeric();
     text.starts_with(is_alphanumeric)
@@ -63,7 +69,17 @@ mod tests {
         for key in ["env", "a", "A_b.c-9", "example.com/team", &"a".repeat(63)] {
             assert_eq!(check_label_key(key), Ok(()), "{key}");
         }
-        for key in ["", "-a", "a-", "a b", "a,b", "ä", "a/", "a/b/c", &"a".repeat(64)] {
+        for key in [
+            "",
+            "-a",
+            "a-",
+            "a b",
+            "a,b",
+            "ä",
+            "a/",
+            "a/b/c",
+            &"a".repeat(64),
+        ] {
             assert_eq!(check_label_key(key), Err(SyntaxError::Name), "{key}");
         }
         for key in ["/a", "Example.com/a", "a..b/c", "a_b/c"] {

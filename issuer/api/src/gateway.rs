@@ -1,6 +1,7 @@
 //! How clients authenticate at the gateway, and how they learn which methods it accepts.
 //!
-//! The types here add members to the requests and responses of the crate root. Issuers before 8bdbab4f neither send nor read them.
+//! The types here add members to the requests and responses of the crate root. Issuers before
+//! 8bdbab4f neither send nor read them.
 
 pub mod probe;
 pub mod renewal;
@@ -11,27 +12,29 @@ use crate::{CertificateResponse, ClusterInfo, ProofClaims, Token};
 
 /// The prefix of every bearer token. Gateway tokens, which are bound to a key, never have it.
 pub const BEARER_TOKEN_PREFIX: &str = "gatepass-bearer.";
-/// Starts the message of a `Status` that Gatepass wrote. Neither a `Status` nor a warning has a field for our codes, so this and the next
-/// two strings are part of the protocol.
+/// Starts the message of a `Status` that Gatepass wrote. Neither a `Status` nor a warning has a
+/// field for our codes, so this and the next two strings are part of the protocol.
 pub const MESSAGE_PREFIX: &str = "Gatepass: ";
 /// Follows [`MESSAGE_PREFIX`] if the credential is revoked.
 pub const REVOKED_MESSAGE: &str = "access was revoked";
-/// Occurs in the warning of a 403 if the user may request a role. `--role A|B` follows if there are several.
+/// Occurs in the warning of a 403 if the user may request a role. `--role A|B` follows if there are
+/// several.
 pub const SUDO_COMMAND: &str = "kubectl gatepass sudo ";
 
-/// The optional authentication methods that a gateway accepts; by default, none. A gateway token together with its certificate is always
-/// accepted.
+/// The optional authentication methods that a gateway accepts; by default, none. A gateway token
+/// together with its certificate is always accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 #[non_exhaustive]
 pub struct Authentication {
-    /// Whether a certificate authenticates without a token until it expires. In an [`Issued`] response, this applies only to the
-    /// certificate in that response.
+    /// Whether a certificate authenticates without a token until it expires. In an [`Issued`]
+    /// response, this applies only to the certificate in that response.
     pub certificate_alone: bool,
     /// Who may use a bearer token.
     pub bearer_tokens: BearerTokens,
-    /// Whether open requests are closed unless their session keeps presenting new tokens: see [`renewal`]. In an [`Issued`] response, this
-    /// is false if the credential is exempt or cannot be renewed.
+    /// Whether open requests are closed unless their session keeps presenting new tokens: see
+    /// [`renewal`]. In an [`Issued`] response, this is false if the credential is exempt or cannot
+    /// be renewed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub requires_renewal: bool,
 }
@@ -63,7 +66,8 @@ pub enum BearerTokens {
 }
 
 impl BearerTokens {
-    /// Whether a credential may be a bearer token. `is_scoped` is true for the credentials of `lend` and `sudo`.
+    /// Whether a credential may be a bearer token. `is_scoped` is true for the credentials of
+    /// `lend` and `sudo`.
     pub fn allows(self, is_scoped: bool) -> bool {
         match self {
             Self::Off => false,
@@ -80,10 +84,12 @@ pub struct Discovery {
     /// The cluster and its identity providers.
     #[serde(flatten)]
     pub cluster: ClusterInfo,
-    /// The gateway's optional authentication methods. Absent in direct mode (no gateway) and from issuers before 8bdbab4f.
+    /// The gateway's optional authentication methods. Absent in direct mode (no gateway) and from
+    /// issuers before 8bdbab4f.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Authentication>,
-    /// The OIDC issuer URLs of the identity providers that the issuer has not reached. Their `scopes` may be incomplete.
+    /// The OIDC issuer URLs of the identity providers that the issuer has not reached. Their
+    /// `scopes` may be incomplete.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreachable: Vec<String>,
 }
@@ -107,10 +113,12 @@ pub struct Issued {
     /// The certificate and its gateway token.
     #[serde(flatten)]
     pub response: CertificateResponse,
-    /// The gateway's optional authentication methods. Absent in direct mode (no gateway) and from issuers before 8bdbab4f.
+    /// The gateway's optional authentication methods. Absent in direct mode (no gateway) and from
+    /// issuers before 8bdbab4f.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Authentication>,
-    /// A bearer token, if the client requested one and the gateway allows it. It expires with the certificate.
+    /// A bearer token, if the client requested one and the gateway allows it. It expires with the
+    /// certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bearer_token: Option<Token>,
 }
@@ -130,10 +138,12 @@ impl Issued {
     }
 }
 
-/// The claims of a proof for `POST /v1/certificates`: those of every proof, and an optional request for a bearer token.
+/// The claims of a proof for `POST /v1/certificates`: those of every proof, and an optional request
+/// for a bearer token.
 ///
-/// A bearer token is requested with a claim because issuers before 8bdbab4f ignore unknown claims but refuse unknown members of the body.
-/// The session key also signs the claim, so an attacker who replays an ordinary request cannot add it.
+/// A bearer token is requested with a claim because issuers before 8bdbab4f ignore unknown claims
+/// but refuse unknown members of the body. The session key also signs the claim, so an attacker who
+/// replays an ordinary request cannot add it.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -141,7 +151,8 @@ pub struct IssuanceClaims {
     /// The claims that all proofs have.
     #[serde(flatten)]
     pub claims: ProofClaims,
-    /// Requests a bearer token. An issuer that does not allow it omits the token and issues the certificate as usual.
+    /// Requests a bearer token. An issuer that does not allow it omits the token and issues the
+    /// certificate as usual.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bearer_token: bool,
 }
@@ -149,7 +160,10 @@ pub struct IssuanceClaims {
 impl IssuanceClaims {
     /// The claims of a request for a certificate, with or without a bearer token.
     pub fn new(claims: ProofClaims, bearer_token: bool) -> Self {
-        Self { claims, bearer_token }
+        Self {
+            claims,
+            bearer_token,
+        }
     }
 }
 
@@ -177,7 +191,10 @@ mod tests {
     fn unknown_or_missing_members_enable_nothing() {
         for wire in [json!({}), json!({"bearerTokens": "sometimes", "other": 1})] {
             let authentication: Authentication = from_value(wire).unwrap();
-            assert_eq!(authentication, Authentication::new(false, BearerTokens::Off));
+            assert_eq!(
+                authentication,
+                Authentication::new(false, BearerTokens::Off)
+            );
         }
     }
 }

@@ -1,9 +1,10 @@
-//! The kubeconfig entries through which clients use Gatepass: `kubectl gatepass setup` writes them, and `gatepass-issuer kubeconfig`
-//! prints them.
+//! The kubeconfig entries through which clients use Gatepass: `kubectl gatepass setup` writes them,
+//! and `gatepass-issuer kubeconfig` prints them.
 
 use serde_json::{Value, json};
 
-/// The name of the cluster extension in a kubeconfig whose contents kubectl passes to the credential plugin.
+/// The name of the cluster extension in a kubeconfig whose contents kubectl passes to the
+/// credential plugin.
 pub const EXTENSION: &str = "client.authentication.k8s.io/exec";
 
 /// The name of the user entry in [`entries`]. [`entries_with_issuer`] uses it as a prefix.
@@ -12,18 +13,21 @@ pub const USER: &str = "gatepass";
 /// The argument of `get-credential` which declares that the server is the issuer's gateway.
 pub const GATEWAY_FLAG: &str = "--gateway";
 
-/// Setting this environment variable to `true` has the same effect as [`GATEWAY_FLAG`]. Use it in kubeconfigs that must also work with
-/// plugins before f0096f45, which refuse unknown arguments and unknown `GATEPASS_` variables.
+/// Setting this environment variable to `true` has the same effect as [`GATEWAY_FLAG`]. Use it in
+/// kubeconfigs that must also work with plugins before f0096f45, which refuse unknown arguments and
+/// unknown `GATEPASS_` variables.
 pub const GATEWAY_VARIABLE: &str = "KUBECTL_GATEPASS_GATEWAY";
 
-/// A kubeconfig with one context, in which kubectl runs `program` to log in to `cluster`. The user entry has no `--issuer` argument, so the
-/// kubeconfig works only in clients that support `provideClusterInfo`.
+/// A kubeconfig with one context, in which kubectl runs `program` to log in to `cluster`. The user
+/// entry has no `--issuer` argument, so the kubeconfig works only in clients that support
+/// `provideClusterInfo`.
 pub fn entries(name: &str, cluster: &Value, program: &str) -> Value {
     build_kubeconfig(name, cluster, USER, program, &["get-credential"])
 }
 
-/// Like [`entries`], but with a separate user entry for this cluster that passes `--issuer`. This is needed because most client libraries
-/// ignore `provideClusterInfo`, and the Node.js client caches credentials by the name of the user entry.
+/// Like [`entries`], but with a separate user entry for this cluster that passes `--issuer`. This
+/// is needed because most client libraries ignore `provideClusterInfo`, and the Node.js client
+/// caches credentials by the name of the user entry.
 pub fn entries_with_issuer(name: &str, cluster: &Value, program: &str, issuer: &str) -> Value {
     let args = ["get-credential", "--issuer", issuer];
     build_kubeconfig(name, cluster, &user_name(name), program, &args)
@@ -34,7 +38,13 @@ pub fn user_name(cluster_name: &str) -> String {
     format!("{USER}-{cluster_name}")
 }
 
-fn build_kubeconfig(name: &str, cluster: &Value, user: &str, program: &str, args: &[&str]) -> Value {
+fn build_kubeconfig(
+    name: &str,
+    cluster: &Value,
+    user: &str,
+    program: &str,
+    args: &[&str],
+) -> Value {
     json!({
         "apiVersion": "v1",
         "kind": "Config",

@@ -1,8 +1,10 @@
-//! The protocol between `kubectl-gatepass` and `gatepass-issuer`: paths, limits, requests, responses and error codes.
+//! The protocol between `kubectl-gatepass` and `gatepass-issuer`: paths, limits, requests,
+//! responses and error codes.
 //!
-//! `docs/reference/protocol.md` describes the protocol for authors of other clients. Bodies are JSON in camelCase. Unknown members are
-//! rejected in requests and ignored in responses, so a new issuer can add members without breaking old plugins. Timestamps are RFC 3339
-//! strings, in UTC and whole seconds.
+//! `docs/reference/protocol.md` describes the protocol for authors of other clients. Bodies are
+//! JSON in camelCase. Unknown members are rejected in requests and ignored in responses, so a new
+//! issuer can add members without breaking old plugins. Timestamps are RFC 3339 strings, in UTC and
+//! whole seconds.
 
 #![warn(missing_docs)]
 
@@ -18,13 +20,13 @@ pub mod revocation;
 pub mod sudo;
 mod token;
 
+use std::collections::BTreeMap;
+use std::fmt;
+
 pub use code::Code;
 pub use marker::{GROUP_PREFIX, Marker};
-pub use token::Token;
-
-use std::{collections::BTreeMap, fmt};
-
 use serde::{Deserialize, Serialize};
+pub use token::Token;
 
 /// Paths relative to the issuer's URL.
 pub mod path {
@@ -38,11 +40,14 @@ pub mod path {
     pub const LOGOUT: &str = "/v1/logout";
     /// `POST`: takes a [`super::sudo::SudoCall`] to request, approve or deny a role.
     pub const SUDO: &str = "/v1/sudo";
-    /// `POST`: takes the `ticket` of a [`super::sudo::SudoRequest`]. Responds when the role request changes, or after a timeout.
+    /// `POST`: takes the `ticket` of a [`super::sudo::SudoRequest`]. Responds when the role request
+    /// changes, or after a timeout.
     pub const SUDO_WAIT: &str = "/v1/sudo/wait";
-    /// `GET`, with a gateway token: lists the gateway's users ([`super::people::Activity`]). Browsers get an HTML page.
+    /// `GET`, with a gateway token: lists the gateway's users ([`super::people::Activity`]).
+    /// Browsers get an HTML page.
     pub const PEOPLE: &str = "/v1/people";
-    /// `POST`, with a break-glass certificate: the proof of who signed the certificate and why, for the gateway's audit log.
+    /// `POST`, with a break-glass certificate: the proof of who signed the certificate and why, for
+    /// the gateway's audit log.
     pub const BREAK_GLASS_EVIDENCE: &str = "/v1/break-glass/evidence";
     /// The prefix of the page where an approver reviews a role request. The request ID follows.
     pub const APPROVE: &str = "/v1/approve/";
@@ -56,12 +61,13 @@ pub mod path {
     pub const AUDIT: &str = "/v1/audit";
 }
 
-/// Limits above which the issuer responds with `too_large` (sizes in bytes) or `malformed_…` (counts).
+/// Limits above which the issuer responds with `too_large` (sizes in bytes) or `malformed_…`
+/// (counts).
 pub mod limit {
     /// The maximum size of a request body.
     pub const BODY: usize = 256 * 1024;
-    /// The maximum total size of a user's group names, counting 12 extra bytes for each. kubectl presents the names in a certificate, which
-    /// TLS limits to 64 KiB.
+    /// The maximum total size of a user's group names, counting 12 extra bytes for each. kubectl
+    /// presents the names in a certificate, which TLS limits to 64 KiB.
     pub const NAMES: usize = 48 * 1024;
     /// The maximum size of the `DPoP` header's value.
     pub const PROOF: usize = 8 * 1024;
@@ -73,7 +79,8 @@ pub mod limit {
     pub const DEPTH: usize = 32;
 }
 
-/// The request header that carries the proof, a JWT that the session key signs for each request (RFC 9449 section 4.1).
+/// The request header that carries the proof, a JWT that the session key signs for each request
+/// (RFC 9449 section 4.1).
 pub const PROOF_HEADER: &str = "DPoP";
 /// The proof's `typ` (RFC 9449 section 4.2).
 pub const PROOF_TYPE: &str = "dpop+jwt";
@@ -82,8 +89,8 @@ pub const PROBLEM_MEDIA_TYPE: &str = "application/problem+json";
 /// The prefix of a problem's `type`. The error code follows.
 pub const PROBLEM_TYPE_PREFIX: &str = "urn:gatepass:problem:";
 
-/// The parameters that an issuer may tell the plugin to add to its OIDC authorization request. None of them can change where the response
-/// goes or what the token is bound to.
+/// The parameters that an issuer may tell the plugin to add to its OIDC authorization request. None
+/// of them can change where the response goes or what the token is bound to.
 pub const LOGIN_PARAMETERS: [&str; 7] = [
     "access_type",
     "acr_values",
@@ -106,8 +113,8 @@ pub fn asks_for_refresh_token(name: &str, value: &str) -> bool {
     matches!((name, value), ("access_type", _) | ("prompt", "consent"))
 }
 
-/// The number of seconds by which an identity provider backdates its tokens. Microsoft Entra ID sets `iat` and `nbf` 5 minutes early to
-/// allow for servers with a slow clock.
+/// The number of seconds by which an identity provider backdates its tokens. Microsoft Entra ID
+/// sets `iat` and `nbf` 5 minutes early to allow for servers with a slow clock.
 pub fn seconds_dated_back(issuer: &str) -> i64 {
     if is_entra(issuer) { 300 } else { 0 }
 }
@@ -128,10 +135,12 @@ pub fn is_entra(issuer: &str) -> bool {
 /// The length of a salt in bytes: 8 for the login time and 24 random bytes.
 pub const SALT_LEN: usize = 32;
 
-/// The per-login value that is hashed with the session key to form the ID token's nonce. It consists of the login's Unix time by the
-/// issuer's clock (8 bytes, big-endian), then 24 random bytes.
+/// The per-login value that is hashed with the session key to form the ID token's nonce. It
+/// consists of the login's Unix time by the issuer's clock (8 bytes, big-endian), then 24 random
+/// bytes.
 ///
-/// A client cannot change the login time afterwards, because the salt would no longer match the ID token's nonce.
+/// A client cannot change the login time afterwards, because the salt would no longer match the ID
+/// token's nonce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Salt([u8; SALT_LEN]);
 
@@ -156,10 +165,11 @@ impl Salt {
         &self.0
     }
 
-    /// The hash input for the nonce that binds an ID token to a session key. The nonce is the SHA-256, in base64url without padding, of
-    /// `"gatepass/v1" ‖ 0x00 ‖ jkt ‖ 0x00 ‖ salt`.
+    /// The hash input for the nonce that binds an ID token to a session key. The nonce is the
+    /// SHA-256, in base64url without padding, of `"gatepass/v1" ‖ 0x00 ‖ jkt ‖ 0x00 ‖ salt`.
     ///
-    /// `jkt` is the RFC 7638 SHA-256 thumbprint of the session key as base64url text (43 ASCII bytes).
+    /// `jkt` is the RFC 7638 SHA-256 thumbprint of the session key as base64url text (43 ASCII
+    /// bytes).
     pub fn commitment_preimage(&self, jkt: &str) -> Vec<u8> {
         [b"gatepass/v1\0", jkt.as_bytes(), b"\0", &self.0].concat()
     }
@@ -176,11 +186,13 @@ impl From<[u8; SALT_LEN]> for Salt {
 pub struct ProofClaims {
     /// HTTP method of the request.
     pub htm: String,
-    /// The issuer's URL, exactly as the client pinned it, followed by the path. The issuer compares it byte for byte.
+    /// The issuer's URL, exactly as the client pinned it, followed by the path. The issuer compares
+    /// it byte for byte.
     pub htu: String,
     /// When the proof was made, in Unix seconds by the issuer's clock.
     pub iat: i64,
-    /// The unique ID of this proof, for the audit record. The issuer does not compare it with earlier IDs.
+    /// The unique ID of this proof, for the audit record. The issuer does not compare it with
+    /// earlier IDs.
     pub jti: String,
     /// The ID of the cluster that the request is for.
     pub cluster: String,
@@ -202,12 +214,14 @@ pub struct ClusterInfo {
     pub url: String,
     /// The issuer's clock, RFC 3339.
     pub server_time: String,
-    /// The cluster's API server, for kubeconfigs; absent if the issuer's configuration does not name it.
+    /// The cluster's API server, for kubeconfigs; absent if the issuer's configuration does not
+    /// name it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_server: Option<ApiServer>,
     /// One element per client of each identity provider.
     pub identity_providers: Vec<IdentityProvider>,
-    /// The credential scopes that this issuer supports: `read` and `sudo`. Empty if there is no gateway.
+    /// The credential scopes that this issuer supports: `read` and `sudo`. Empty if there is no
+    /// gateway.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub purposes: Vec<String>,
     /// Limits on certificates.
@@ -238,19 +252,22 @@ pub struct IdentityProvider {
     pub certificate_authority: Option<String>,
     /// Gatepass's client ID at this provider.
     pub client_id: String,
-    /// The client secret, which some providers, such as Google, require even from public clients. It is not confidential.
+    /// The client secret, which some providers, such as Google, require even from public clients.
+    /// It is not confidential.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_secret: Option<String>,
     /// The OAuth scopes to request.
     pub scopes: Vec<String>,
-    /// Other parameters of the authorization request, such as `prompt`; only those in [`LOGIN_PARAMETERS`].
+    /// Other parameters of the authorization request, such as `prompt`; only those in
+    /// [`LOGIN_PARAMETERS`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parameters: BTreeMap<String, String>,
-    /// The port of the loopback redirect, for providers that match redirect URIs exactly. If absent, any free port is used.
+    /// The port of the loopback redirect, for providers that match redirect URIs exactly. If
+    /// absent, any free port is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redirect_port: Option<u16>,
-    /// The allowed login flows. The plugin chooses by whether it can open a browser, not by their order. Unrecognized
-    /// names become [`Flow::Other`].
+    /// The allowed login flows. The plugin chooses by whether it can open a browser, not by their
+    /// order. Unrecognized names become [`Flow::Other`].
     pub flows: Vec<Flow>,
     /// Whether tokens must be bound to the session key.
     pub binding: Binding,
@@ -267,7 +284,8 @@ pub enum Flow {
     Browser,
     /// The device authorization grant: the user enters a code on any device (RFC 8628).
     Device,
-    /// A CI job or another workload presents the ID token from its platform, without user interaction.
+    /// A CI job or another workload presents the ID token from its platform, without user
+    /// interaction.
     Workload,
     /// An unrecognized flow, such as one from a newer issuer.
     #[serde(untagged)]
@@ -310,7 +328,8 @@ pub struct SessionLimits {
 pub struct CertificateRequest {
     /// The latest ID token.
     pub id_token: Token,
-    /// The session's first ID token, which contains the nonce. It is needed if the identity provider omits `nonce` from refreshed tokens.
+    /// The session's first ID token, which contains the nonce. It is needed if the identity
+    /// provider omits `nonce` from refreshed tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login_token: Option<Token>,
     /// Certificate signing request, PEM. Only its public key is used.
@@ -329,9 +348,11 @@ pub struct CertificateRequest {
 pub struct Delegation {
     /// The name of the program that uses the token, for audit records.
     pub by: String,
-    /// When the delegation expires, in Unix seconds by the issuer's clock. Renewals do not extend it.
+    /// When the delegation expires, in Unix seconds by the issuer's clock. Renewals do not extend
+    /// it.
     pub until: i64,
-    /// Restricts access to these namespaces. If empty, all namespaces and cluster-scoped resources are allowed.
+    /// Restricts access to these namespaces. If empty, all namespaces and cluster-scoped resources
+    /// are allowed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<String>,
 }
@@ -343,7 +364,8 @@ impl Delegation {
 
 /// Checks the name of a namespace. The error quotes it, with invisible characters escaped.
 pub fn parse_namespace(name: &str) -> Result<String, String> {
-    let is_name_byte = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    let is_name_byte =
+        |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     if !(1..=63).contains(&name.len()) || !name.bytes().all(is_name_byte) {
         return Err(format!(
             "\"{}\" is not a namespace name: use 1 to 63 of the characters a-z 0-9 -",
@@ -360,7 +382,8 @@ pub type Loan = Delegation;
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct LogoutRequest {
-    /// An ID token of the session that contains the nonce: the first one, or a refreshed one if the provider keeps the nonce.
+    /// An ID token of the session that contains the nonce: the first one, or a refreshed one if the
+    /// provider keeps the nonce.
     pub token: Token,
     /// The session ID of one of this user's `lend` or `sudo` tokens, to revoke only that token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -379,7 +402,8 @@ pub struct CertificateResponse {
     pub not_after: String,
     /// `X509SHA256=<hex SHA-256 of the leaf DER>`.
     pub credential_id: String,
-    /// The gateway token, if the issuer is the cluster's gateway. It identifies the user, and is valid only with the certificate's key.
+    /// The gateway token, if the issuer is the cluster's gateway. It identifies the user, and is
+    /// valid only with the certificate's key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pass: Option<String>,
     /// The certificate's common name.
@@ -388,8 +412,8 @@ pub struct CertificateResponse {
     pub uid: String,
     /// The certificate's groups, without the session marker.
     pub groups: Vec<String>,
-    /// The name of the groups claim, if the ID token lacks it. The claim can be missing because the user has no groups, or because the
-    /// login did not request the OAuth scope that provides it.
+    /// The name of the groups claim, if the ID token lacks it. The claim can be missing because the
+    /// user has no groups, or because the login did not request the OAuth scope that provides it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_groups_claim: Option<String>,
     /// Messages to show after a login: why the user lacks groups, and how to fix that.
@@ -434,7 +458,8 @@ pub struct Problem {
     pub request_id: String,
     /// The issuer's clock, RFC 3339.
     pub server_time: String,
-    /// Set with the code `revoked`: the time after which a new login is accepted, RFC 3339. Absent if new logins are also refused.
+    /// Set with the code `revoked`: the time after which a new login is accepted, RFC 3339. Absent
+    /// if new logins are also refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login_after: Option<String>,
 }

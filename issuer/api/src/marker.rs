@@ -8,7 +8,8 @@ const MARKER_PREFIX: &str = "gatepass:session:";
 /// The length of a 16-byte tag in base32.
 const TAG_LEN: usize = 26;
 
-/// The session marker, a group that ties a certificate to a session: `gatepass:session:<session id>:<login time>:<not after>:<tag>`.
+/// The session marker, a group that ties a certificate to a session:
+/// `gatepass:session:<session id>:<login time>:<not after>:<tag>`.
 ///
 /// Do not trust a marker until its tag is verified, which only an issuer can do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +28,12 @@ impl<'a> Marker<'a> {
     /// Parses a group; `None` if it is not exactly a marker.
     pub fn parse(group: &'a str) -> Option<Self> {
         let mut fields = group.strip_prefix(MARKER_PREFIX)?.split(':');
-        let (session, login_time, not_after, tag) =
-            (fields.next()?, fields.next()?, fields.next()?, fields.next()?);
+        let (session, login_time, not_after, tag) = (
+            fields.next()?,
+            fields.next()?,
+            fields.next()?,
+            fields.next()?,
+        );
         let marker = Self {
             session,
             login_time: login_time.parse().ok()?,

@@ -1,4 +1,5 @@
-//! The template and style of the issuer's web pages, and of the page that the plugin shows after a login.
+//! The template and style of the issuer's web pages, and of the page that the plugin shows after a
+//! login.
 
 /// The stylesheet of all pages.
 pub const STYLE: &str = include_str!("page.css");
@@ -13,12 +14,13 @@ pub fn html(title: &str, body: &str) -> String {
     )
 }
 
-/// A `Content-Security-Policy` value that lets a page load only [`STYLE`] and `data:` images. `style_digest` is the SHA-256 of [`STYLE`] in
-/// base64, and `form_action` lists where forms may be submitted.
+/// A `Content-Security-Policy` value that lets a page load only [`STYLE`] and `data:` images.
+/// `style_digest` is the SHA-256 of [`STYLE`] in base64, and `form_action` lists where forms may be
+/// submitted.
 pub fn policy(style_digest: &str, form_action: &str) -> String {
     format!(
-        "default-src 'none'; style-src 'sha256-{style_digest}'; img-src data:; base-uri 'none'; form-action {form_action}; \
-         frame-ancestors 'none'"
+        "default-src 'none'; style-src 'sha256-{style_digest}'; img-src data:; base-uri 'none'; \
+         form-action {form_action}; frame-ancestors 'none'"
     )
 }
 

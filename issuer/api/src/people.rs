@@ -1,4 +1,5 @@
-//! `GET /v1/people`: the gateway's active sessions and recently refused requests. Timestamps are RFC 3339.
+//! `GET /v1/people`: the gateway's active sessions and recently refused requests. Timestamps are
+//! RFC 3339.
 
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +34,8 @@ pub struct ActiveSession {
     pub open: Vec<String>,
 }
 
-/// A request that Gatepass refused. Requests that the API server denied are not included; see its audit log.
+/// A request that Gatepass refused. Requests that the API server denied are not included; see its
+/// audit log.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Refused {
     /// When the user was last refused for this reason. Repeated refusals share one entry.
@@ -78,7 +80,17 @@ impl ActiveSession {
 
 fn describe_pod_stream(path: &str) -> Option<String> {
     let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
-    let ["api", "v1", "namespaces", namespace, "pods", pod, subresource, ..] = parts[..] else {
+    let [
+        "api",
+        "v1",
+        "namespaces",
+        namespace,
+        "pods",
+        pod,
+        subresource,
+        ..,
+    ] = parts[..]
+    else {
         return None;
     };
     let label = match subresource {

@@ -1,5 +1,6 @@
-//! Proxy selection. Like kubectl, the plugin and the issuer follow Go's rules (golang.org/x/net/http/httpproxy). The built-in rules of the
-//! HTTP client library are not used, because they would send requests for `localhost` through the proxy.
+//! Proxy selection. Like kubectl, the plugin and the issuer follow Go's rules
+//! (golang.org/x/net/http/httpproxy). The built-in rules of the HTTP client library are not used,
+//! because they would send requests for `localhost` through the proxy.
 
 use std::net::IpAddr;
 
@@ -29,7 +30,10 @@ impl Proxy {
         let host = host.trim_matches(['[', ']']).to_lowercase();
         let ip = host.parse::<IpAddr>().ok().map(|ip| ip.to_canonical());
         let is_local = host == "localhost" || ip.is_some_and(|ip| ip.is_loopback());
-        let mut no_proxy_entries = self.no_proxy.split(',').map(|entry| entry.trim().to_lowercase());
+        let mut no_proxy_entries = self
+            .no_proxy
+            .split(',')
+            .map(|entry| entry.trim().to_lowercase());
         if self.url.is_empty()
             || is_local
             || no_proxy_entries.any(|entry| entry_matches(&entry, &host, ip, port))
@@ -40,8 +44,8 @@ impl Proxy {
     }
 }
 
-/// Normalizes a proxy URL for the HTTP client. In Go, `socks5` means that the proxy resolves host names. The HTTP client calls that scheme
-/// `socks5h`.
+/// Normalizes a proxy URL for the HTTP client. In Go, `socks5` means that the proxy resolves host
+/// names. The HTTP client calls that scheme `socks5h`.
 pub fn read(url: &str) -> String {
     match url.split_once("://") {
         Some(("socks5", rest)) => format!("socks5h://{rest}"),
@@ -50,8 +54,9 @@ pub fn read(url: &str) -> String {
     }
 }
 
-/// Whether a `NO_PROXY` entry matches this server: `*`, `10.0.0.0/8`, `10.1.2.3`, `example.com` (including subdomains), or `.example.com`
-/// and `*.example.com` (subdomains only). A port may follow a name or an address.
+/// Whether a `NO_PROXY` entry matches this server: `*`, `10.0.0.0/8`, `10.1.2.3`, `example.com`
+/// (including subdomains), or `.example.com` and `*.example.com` (subdomains only). A port may
+/// follow a name or an address.
 fn entry_matches(entry: &str, host: &str, ip: Option<IpAddr>, port: u16) -> bool {
     if let Some((network, prefix_length)) = entry.split_once('/') {
         let (Ok(network), Ok(prefix_length), Some(ip)) =
@@ -60,7 +65,8 @@ fn entry_matches(entry: &str, host: &str, ip: Option<IpAddr>, port: u16) -> bool
             return false;
         };
         return network.is_ipv4() == ip.is_ipv4()
-            && (left_aligned_bits(network) ^ left_aligned_bits(ip)).leading_zeros() >= prefix_length;
+            && (left_aligned_bits(network) ^ left_aligned_bits(ip)).leading_zeros()
+                >= prefix_length;
     }
     let name = match entry.rsplit_once(':') {
         // In an IPv6 address without brackets, a colon does not introduce a port.
@@ -108,7 +114,13 @@ mod tests {
         for (no_proxy, direct_hosts, proxied_hosts) in [
             (
                 "",
-                &["localhost", "127.0.0.1", "127.9.9.9", "[::1]", "::ffff:127.0.0.1"][..],
+                &[
+                    "localhost",
+                    "127.0.0.1",
+                    "127.9.9.9",
+                    "[::1]",
+                    "::ffff:127.0.0.1",
+                ][..],
                 &["example.com", "10.0.0.1"][..],
             ),
             ("*", &["example.com", "10.0.0.1", "[2001:db8::1]"], &[]),
@@ -135,7 +147,11 @@ mod tests {
                 &["10.200.1.1", "[2001:db8:5::1]"],
                 &["11.0.0.1", "[2001:db9::1]", "10.test"],
             ),
-            ("0.0.0.0/0", &["11.0.0.1"], &["[2001:db8::1]", "example.com"]),
+            (
+                "0.0.0.0/0",
+                &["11.0.0.1"],
+                &["[2001:db8::1]", "example.com"],
+            ),
             (
                 "10.0.0.1,2001:db8::1",
                 &["10.0.0.1", "[2001:db8::1]"],
@@ -148,9 +164,16 @@ mod tests {
             ),
             (",, :443, /8, .", &[], &["example.com"]),
         ] {
-            let variables = [("HTTPS_PROXY", "http://proxy.test:3128"), ("NO_PROXY", no_proxy)];
+            let variables = [
+                ("HTTPS_PROXY", "http://proxy.test:3128"),
+                ("NO_PROXY", no_proxy),
+            ];
             for host in direct_hosts {
-                assert_eq!(select_proxy(&variables, host, 443), None, "{no_proxy:?}: {host}");
+                assert_eq!(
+                    select_proxy(&variables, host, 443),
+                    None,
+                    "{no_proxy:?}: {host}"
+                );
             }
             for host in proxied_hosts {
                 let expected = Some("http://proxy.test:3128".to_owned());
@@ -179,7 +202,13 @@ mod tests {
             proxy_url(&variables).as_deref(),
             Some("http://lowercase.test:3128")
         );
-        assert_eq!(proxy_url(&variables[2..]).as_deref(), Some("socks5h://all.test"));
-        assert_eq!(proxy_url(&[variables[2], ("no_proxy", "example.com")]), None);
+        assert_eq!(
+            proxy_url(&variables[2..]).as_deref(),
+            Some("socks5h://all.test")
+        );
+        assert_eq!(
+            proxy_url(&[variables[2], ("no_proxy", "example.com")]),
+            None
+        );
     }
 }

@@ -19,13 +19,14 @@ pub const KIND: &str = "Revocation";
 pub const PLURAL: &str = "revocations";
 /// To allow for clock skew, logins up to this many seconds after `loggedInBefore` are also denied.
 pub const LOGIN_LEEWAY: i64 = 60;
-/// The reason of the `Accepted` status condition if the revocation is in effect, but no replica has seen its target, which may be
-/// misspelled. The condition's message has the details.
+/// The reason of the `Accepted` status condition if the revocation is in effect, but no replica has
+/// seen its target, which may be misspelled. The condition's message has the details.
 pub const UNKNOWN_NAME: &str = "UnknownName";
-/// The reason of the `Accepted` status condition if no API server calls the issuer's webhook, which means that the revocation might not be
-/// enforced.
+/// The reason of the `Accepted` status condition if no API server calls the issuer's webhook, which
+/// means that the revocation might not be enforced.
 pub const NOT_ASKED: &str = "NotAsked";
-/// The reason of the `Accepted` status condition if the revocation is in effect and a replica has seen its target.
+/// The reason of the `Accepted` status condition if the revocation is in effect and a replica has
+/// seen its target.
 pub const CHECKED: &str = "Checked";
 
 /// The fields of a `Revocation` object that Gatepass uses. All others are ignored.
@@ -74,7 +75,8 @@ impl Revocation {
 pub struct RevocationSpec {
     /// The user, group, session or certificate to revoke.
     pub target: Target,
-    /// Logins up to [`LOGIN_LEEWAY`] after this time are denied. RFC 3339; defaults to the creation time.
+    /// Logins up to [`LOGIN_LEEWAY`] after this time are denied. RFC 3339; defaults to the creation
+    /// time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logged_in_before: Option<String>,
     /// Whether later logins are refused, too.
@@ -83,8 +85,8 @@ pub struct RevocationSpec {
     /// The reason that is shown to denied users. At most [`MAX_REASON`] bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// When the revocation expires and is deleted, RFC 3339. If absent, it never expires, except that the revocation of a session expires
-    /// after the maximum possible session lifetime.
+    /// When the revocation expires and is deleted, RFC 3339. If absent, it never expires, except
+    /// that the revocation of a session expires after the maximum possible session lifetime.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<String>,
 }
@@ -145,7 +147,10 @@ pub enum TargetError {
     #[error("a credential ID must be `X509SHA256=` followed by 64 lower-case hexadecimal digits")]
     CredentialId,
     /// A reserved name. Revoking it could lock out all users.
-    #[error("{0} that begin with `system:` or `gatepass:` cannot be revoked: that could lock everyone out")]
+    #[error(
+        "{0} that begin with `system:` or `gatepass:` cannot be revoked: that could lock everyone \
+         out"
+    )]
     Reserved(&'static str),
 }
 
@@ -200,7 +205,9 @@ impl Target {
             Self::Group(group) => {
                 check_length(group, "a group").and_then(|()| check_unreserved(group, "groups"))
             }
-            Self::Uid(uid) => check_length(uid, "a UID").and_then(|()| check_unreserved(uid, "UIDs")),
+            Self::Uid(uid) => {
+                check_length(uid, "a UID").and_then(|()| check_unreserved(uid, "UIDs"))
+            }
             Self::Subject(subject) => check_length(&subject.issuer, "a subject's issuer")
                 .and_then(|()| check_length(&subject.subject, "a subject")),
             Self::Session(session) if is_session_id(session) => Ok(()),
@@ -213,15 +220,17 @@ impl Target {
 
 /// Whether `text` is a session ID: a subject ID and a login ID, each 16 bytes in lower-case base32.
 pub fn is_session_id(text: &str) -> bool {
-    let is_id = |id: &str| id.len() == 26 && id.bytes().all(|b| matches!(b, b'a'..=b'z' | b'2'..=b'7'));
+    let is_id =
+        |id: &str| id.len() == 26 && id.bytes().all(|b| matches!(b, b'a'..=b'z' | b'2'..=b'7'));
     text.split_once('-')
         .is_some_and(|(subject, login)| is_id(subject) && is_id(login))
 }
 
 /// Whether `text` is the credential ID of an X.509 certificate, as the API server writes it.
 pub fn is_credential_id(text: &str) -> bool {
-    text.strip_prefix(CREDENTIAL_ID_PREFIX)
-        .is_some_and(|hex| hex.len() == 64 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')))
+    text.strip_prefix(CREDENTIAL_ID_PREFIX).is_some_and(|hex| {
+        hex.len() == 64 && hex.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
+    })
 }
 
 #[cfg(test)]
@@ -234,13 +243,15 @@ mod tests {
 
     #[test]
     fn spec_requires_exactly_one_known_target() {
-        let user_spec = parse_spec(r#"{"target": {"user": "alice"}, "blockIssuance": true}"#).unwrap();
+        let user_spec =
+            parse_spec(r#"{"target": {"user": "alice"}, "blockIssuance": true}"#).unwrap();
         assert_eq!(user_spec.target, Target::User("alice".into()));
         assert_eq!(
             serde_json::to_string(&user_spec).unwrap(),
             r#"{"target":{"user":"alice"},"blockIssuance":true}"#
         );
-        let subject = parse_spec(r#"{"target": {"subject": {"issuer": "https://i", "subject": "s"}}}"#);
+        let subject =
+            parse_spec(r#"{"target": {"subject": {"issuer": "https://i", "subject": "s"}}}"#);
         assert_eq!(subject.unwrap().target.kind(), "subject");
         for invalid in [
             r#"{"target": {"user": "alice", "group": "dev"}}"#,

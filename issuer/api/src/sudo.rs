@@ -1,7 +1,9 @@
-//! `POST /v1/sudo`: users request a role with more permissions, and approvers approve or deny the request.
+//! `POST /v1/sudo`: users request a role with more permissions, and approvers approve or deny the
+//! request.
 //!
-//! Each call is authenticated with the user's regular session. To request or approve a role, the user also logs in again. The ID token of
-//! that second login is the *confirmation*. Its nonce is the digest of the [`Terms`], so it cannot confirm any other request.
+//! Each call is authenticated with the user's regular session. To request or approve a role, the
+//! user also logs in again. The ID token of that second login is the *confirmation*. Its nonce is
+//! the digest of the [`Terms`], so it cannot confirm any other request.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Token;
 
-/// How a problem's `detail` begins if the cluster defines no roles. There is no error code for this, so the text is part of the protocol.
+/// How a problem's `detail` begins if the cluster defines no roles. There is no error code for
+/// this, so the text is part of the protocol.
 pub const NO_ROLES: &str = "this cluster has no roles";
 
 /// The prefix of the group that a role grants. The role's name follows.
@@ -26,8 +29,8 @@ pub struct SudoCall {
     pub login_token: Option<Token>,
     /// The operation to perform.
     pub action: Action,
-    /// The ID token of the second login, which confirms the action. Without it, `ask` and `approve` change nothing and only return the role
-    /// request that the user must confirm.
+    /// The ID token of the second login, which confirms the action. Without it, `ask` and `approve`
+    /// change nothing and only return the role request that the user must confirm.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirmation: Option<Token>,
 }
@@ -58,7 +61,8 @@ pub struct Wish {
     /// The duration. Defaults to the role's maximum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seconds: Option<u32>,
-    /// The key that the token will be bound to: the SHA-256 of its uncompressed point, in base64url.
+    /// The key that the token will be bound to: the SHA-256 of its uncompressed point, in
+    /// base64url.
     pub key: String,
 }
 
@@ -67,7 +71,8 @@ pub struct Wish {
 pub struct Terms {
     /// The requester's username.
     pub user: String,
-    /// The session ID that the token will have. It is derived from the user's account, their login and the key.
+    /// The session ID that the token will have. It is derived from the user's account, their login
+    /// and the key.
     pub session: String,
     /// The name of the role.
     pub role: String,
@@ -78,7 +83,8 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// The hash input for the nonce of a confirmation. The nonce is the SHA-256 of this string, in base64url without padding.
+    /// The hash input for the nonce of a confirmation. The nonce is the SHA-256 of this string, in
+    /// base64url without padding.
     pub fn preimage(&self, cluster_id: &str) -> String {
         let Self {
             user,
@@ -127,14 +133,15 @@ pub struct SudoRequest {
     pub approved_by: Vec<String>,
     /// The user who denied the request.
     pub denied_by: Option<String>,
-    /// A token for [`crate::path::SUDO_WAIT`]. It lets the requester wait without signing with the session key, because a hardware key may
-    /// require a touch for each signature.
+    /// A token for [`crate::path::SUDO_WAIT`]. It lets the requester wait without signing with the
+    /// session key, because a hardware key may require a touch for each signature.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub ticket: String,
     /// Whether approvers can respond in a browser, at [`crate::path::APPROVE`].
     #[serde(default)]
     pub has_page: bool,
-    /// For a call without a confirmation: the parameters of the confirming login, from [`crate::LOGIN_PARAMETERS`].
+    /// For a call without a confirmation: the parameters of the confirming login, from
+    /// [`crate::LOGIN_PARAMETERS`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub login: BTreeMap<String, String>,
 }

@@ -14,14 +14,16 @@ fn request_round_trips_documented_json() {
 
 #[test]
 fn rejects_unknown_request_member() {
-    let error = from_value::<CertificateRequest>(json!({"idToken": "a", "csr": "c", "ttl": 1})).unwrap_err();
+    let error = from_value::<CertificateRequest>(json!({"idToken": "a", "csr": "c", "ttl": 1}))
+        .unwrap_err();
     assert!(error.to_string().contains("unknown field `ttl`"), "{error}");
 }
 
 #[test]
 fn debug_redacts_tokens() {
     let request: CertificateRequest =
-        from_value(json!({"idToken": "secret-one", "loginToken": "secret-two", "csr": "c"})).unwrap();
+        from_value(json!({"idToken": "secret-one", "loginToken": "secret-two", "csr": "c"}))
+            .unwrap();
     let response: CertificateResponse = from_value(json!({
         "certificate": "c", "notBefore": "", "notAfter": "", "credentialId": "", "pass": "secret-three", "username": "", "uid": "",
         "groups": [], "session": "", "sessionEnd": "", "bound": true, "serverTime": "",
@@ -39,7 +41,10 @@ fn tolerates_unknown_response_content() {
     }))
     .unwrap();
     let idp = &info.identity_providers[0];
-    assert_eq!(idp.flows, [Flow::Browser, Flow::Other("carrier-pigeon".into())]);
+    assert_eq!(
+        idp.flows,
+        [Flow::Browser, Flow::Other("carrier-pigeon".into())]
+    );
     assert_eq!(idp.binding, Binding::Other("loose".into()));
     assert_eq!(
         to_value(&idp.flows).unwrap(),

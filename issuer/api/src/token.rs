@@ -3,7 +3,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-/// A secret token. It is redacted in `Debug`, zeroized on drop, and readable only through [`Token::expose`].
+/// A secret token. It is redacted in `Debug`, zeroized on drop, and readable only through
+/// [`Token::expose`].
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(transparent)]
 pub struct Token(Zeroizing<String>);

@@ -14,8 +14,8 @@ use crate::token::proof::Proof;
 /// The maximum size of a value in an audit record, in bytes.
 const MAX_VALUE_BYTES: usize = 8 * 1024;
 
-/// The fields of a request's audit record. All are verified, with one exception: until `subject` is set, `identityProvider` comes from a
-/// token whose signature has not been checked.
+/// The fields of a request's audit record. All are verified, with one exception: until `subject` is
+/// set, `identityProvider` comes from a token whose signature has not been checked.
 #[derive(Debug, Default, Serialize)]
 pub struct AuditContext {
     /// The index of the identity provider in the configuration.
@@ -26,7 +26,8 @@ pub struct AuditContext {
     pub(crate) bound: Option<bool>,
     #[serde(skip)]
     pub(crate) subject_kind: SubjectKind,
-    /// The user's name in the verified ID token, escaped. It identifies the user if a login is refused before a username is mapped.
+    /// The user's name in the verified ID token, escaped. It identifies the user if a login is
+    /// refused before a username is mapped.
     #[serde(skip)]
     pub display_name: String,
     /// When the identity provider stated the claims of the verified ID token.
@@ -36,8 +37,8 @@ pub struct AuditContext {
     fields: BTreeMap<&'static str, String>,
 }
 
-/// The kind of subject that a token identifies. The kind matters because anyone can get a validly signed workload token from a public CI
-/// platform.
+/// The kind of subject that a token identifies. The kind matters because anyone can get a validly
+/// signed workload token from a public CI platform.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SubjectKind {
     #[default]
@@ -48,7 +49,9 @@ pub enum SubjectKind {
 impl AuditContext {
     /// The kind of subject, once the token's signature is verified.
     pub fn subject_kind(&self) -> Option<SubjectKind> {
-        self.fields.contains_key("subject").then_some(self.subject_kind)
+        self.fields
+            .contains_key("subject")
+            .then_some(self.subject_kind)
     }
 
     /// Adds a field. The value is escaped, so that it cannot forge or hide a log line.
@@ -60,7 +63,11 @@ impl AuditContext {
     pub(crate) fn add_token(&mut self, claims: &Claims) {
         let names = ["preferred_username", "email"].map(|name| claims.all().get(name)?.as_str());
         self.display_name = sanitize(
-            names.into_iter().flatten().next().unwrap_or(claims.subject()),
+            names
+                .into_iter()
+                .flatten()
+                .next()
+                .unwrap_or(claims.subject()),
             256,
         )
         .into_owned();

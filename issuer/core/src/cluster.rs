@@ -16,7 +16,8 @@ use crate::token::idp::{Client, IdentityProvider};
 use crate::token::ids::subject_id;
 use crate::token::marker::MarkerKeys;
 
-/// A cluster's configuration. Together with the identity providers' keys and the revocations, it determines the outcome of every request.
+/// A cluster's configuration. Together with the identity providers' keys and the revocations, it
+/// determines the outcome of every request.
 #[derive(Debug)]
 pub struct Cluster {
     /// The stable ID, which is part of every proof, session ID and session marker.
@@ -24,7 +25,8 @@ pub struct Cluster {
     pub name: String,
     /// The issuer's URL, without a trailing slash.
     pub url: String,
-    /// The private CA with which clients verify `url`, PEM. If a proxy terminates TLS, this is the CA of the proxy's certificate.
+    /// The private CA with which clients verify `url`, PEM. If a proxy terminates TLS, this is the
+    /// CA of the proxy's certificate.
     pub issuer_ca: Option<String>,
     /// The server that kubectl connects to.
     pub api_server: Option<ApiServer>,
@@ -32,9 +34,11 @@ pub struct Cluster {
     pub has_gateway: bool,
     /// Who may use a bearer token at the gateway.
     pub bearer_tokens: BearerTokens,
-    /// If open requests need renewals, the time for which they outlive their session's newest credential.
+    /// If open requests need renewals, the time for which they outlive their session's newest
+    /// credential.
     pub renewal_grace: Option<Duration>,
-    /// The break-glass kits whose certificates the gateway accepts. Each kit describes one emergency CA.
+    /// The break-glass kits whose certificates the gateway accepts. Each kit describes one
+    /// emergency CA.
     pub break_glass: Vec<Kit>,
     pub replicas: Replicas,
     pub download_url: Option<String>,
@@ -64,13 +68,14 @@ pub struct Replicas {
     pub server_name: String,
 }
 
-/// The keys that are trusted to sign gateway tokens. Each is trusted until a time, or [`TrustedKeys::ALWAYS`].
+/// The keys that are trusted to sign gateway tokens. Each is trusted until a time, or
+/// [`TrustedKeys::ALWAYS`].
 #[derive(Debug, PartialEq, Eq)]
 pub struct TrustedKeys {
     /// The public keys of the trusted CAs, as SubjectPublicKeyInfo in DER.
     pub ca_keys: Vec<(Vec<u8>, Timestamp)>,
-    /// The time until which the gateway accepts tokens that have only a MAC and no CA signature. Unless this is `ALWAYS`, every new gateway
-    /// token is a CA-signed certificate.
+    /// The time until which the gateway accepts tokens that have only a MAC and no CA signature.
+    /// Unless this is `ALWAYS`, every new gateway token is a CA-signed certificate.
     pub mac_tokens_until: Timestamp,
 }
 
@@ -82,7 +87,9 @@ impl TrustedKeys {
 impl Cluster {
     /// The identity providers. No two have the same OIDC issuer URL.
     pub fn idps(&self) -> impl Iterator<Item = &IdentityProvider> {
-        self.authenticators.iter().map(|authenticator| &authenticator.idp)
+        self.authenticators
+            .iter()
+            .map(|authenticator| &authenticator.idp)
     }
 
     /// The OIDC issuer URLs of the trusted identity providers.
@@ -127,8 +134,8 @@ impl BrowserAuth {
         &self.authenticator.idp.clients[0]
     }
 
-    /// The OAuth scopes of a browser login. `offline_access` is omitted, because Dex would invalidate kubectl's refresh token when it
-    /// issued another one.
+    /// The OAuth scopes of a browser login. `offline_access` is omitted, because Dex would
+    /// invalidate kubectl's refresh token when it issued another one.
     pub fn scopes(&self, advertised: Option<&[String]>) -> Vec<String> {
         let mut scopes = self.authenticator.scopes(self.client(), advertised);
         scopes.retain(|scope| scope != "offline_access");
@@ -159,8 +166,9 @@ impl JwtAuthenticator {
         subject_id(&self.idp.issuer, subject.unwrap_or_default())
     }
 
-    /// The OAuth scopes that a login requests: the configured ones, or else `openid`, `offline_access` and those that provide the mapped
-    /// claims. Many providers reject a login with an unknown scope, so these defaults are limited to `advertised`, the scopes in the
+    /// The OAuth scopes that a login requests: the configured ones, or else `openid`,
+    /// `offline_access` and those that provide the mapped claims. Many providers reject a login
+    /// with an unknown scope, so these defaults are limited to `advertised`, the scopes in the
     /// provider's discovery document. Without that list, only the nonstandard `groups` is left out.
     pub fn scopes(&self, client: &Client, advertised: Option<&[String]>) -> Vec<String> {
         if let Some(configured) = &client.scopes {

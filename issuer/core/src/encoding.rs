@@ -1,6 +1,7 @@
 //! Parsers and formatters for untrusted input and for log output.
 //!
-//! - [`request_body`] parses the issuer's request bodies with [`strict_json`], which rejects ambiguous JSON.
+//! - [`request_body`] parses the issuer's request bodies with [`strict_json`], which rejects
+//!   ambiguous JSON.
 //! - `json_scanner` tracks the structure of JSON that is too large to buffer.
 //! - [`escape`] makes untrusted strings safe to display.
 

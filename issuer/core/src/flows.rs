@@ -1,7 +1,8 @@
-//! The issuer's operations. Each one runs the checks of [`crate::token`] and [`crate::policy`] in protocol order.
+//! The issuer's operations. Each one runs the checks of [`crate::token`] and [`crate::policy`] in
+//! protocol order.
 //!
-//! - [`exchange`] turns an ID token, a proof and a CSR into an approved certificate. [`browser_login`] approves a certificate for a
-//!   browser.
+//! - [`exchange`] turns an ID token, a proof and a CSR into an approved certificate.
+//!   [`browser_login`] approves a certificate for a browser.
 //! - [`credential`] issues gateway tokens, and authenticates and authorizes the gateway's users.
 //! - [`sudo_action`] requests, approves and denies roles.
 //! - [`logout`] builds the revocation that closes a session.

@@ -1,7 +1,9 @@
-//! The issuer's decisions: who gets which certificate, which requests are denied, and which audit events are suspicious.
+//! The issuer's decisions: who gets which certificate, which requests are denied, and which audit
+//! events are suspicious.
 //!
-//! This crate does no I/O. The time, the identity providers' keys and the revocations are arguments, and `issuer/core/clippy.toml`
-//! forbids reading a clock, a file or the network. Start at [`flows::exchange`].
+//! This crate does no I/O. The time, the identity providers' keys and the revocations are
+//! arguments, and `issuer/core/clippy.toml` forbids reading a clock, a file or the network. Start
+//! at [`flows::exchange`].
 //!
 //! Each module depends only on the modules below it in this table:
 //!
@@ -16,8 +18,9 @@
 //! | [`encoding`] | strict JSON, request bodies and escaping |
 //! | [`timestamp`] | the type of all instants |
 //!
-//! To add a check, put it in the module that reads the value, add a variant to that module's `Error`, and map the variant to an error
-//! code in [`refusal`]. Test it through the real router, in `issuer/src/routes/tests/`.
+//! To add a check, put it in the module that reads the value, add a variant to that module's
+//! `Error`, and map the variant to an error code in [`refusal`]. Test it through the real router,
+//! in `issuer/src/routes/tests/`.
 
 pub mod audit_context;
 pub mod cluster;

@@ -1,11 +1,15 @@
 //! Identity and authorization rules.
 //!
-//! - [`mapping`] maps claims to a username, groups and a UID. [`user`] combines the result with a login session.
-//! - [`revocation`] indexes the revocations, and [`authorize`] applies them to an API server's SubjectAccessReview.
-//! - [`scope`] describes scoped credentials: read-only [`delegation`] (`lend`), [`sudo`] roles and browser sessions.
+//! - [`mapping`] maps claims to a username, groups and a UID. [`user`] combines the result with a
+//!   login session.
+//! - [`revocation`] indexes the revocations, and [`authorize`] applies them to an API server's
+//!   SubjectAccessReview.
+//! - [`scope`] describes scoped credentials: read-only [`delegation`] (`lend`), [`sudo`] roles and
+//!   browser sessions.
 //! - [`key_rotation`] decides which keys sign and which are trusted at each step of a rotation.
 //! - [`request_info`] parses a request as the API server does.
-//! - [`detection`] finds unexpected certificates in audit events. [`pattern`] matches configured regular expressions.
+//! - [`detection`] finds unexpected certificates in audit events. [`pattern`] matches configured
+//!   regular expressions.
 
 pub mod authorize;
 pub mod delegation;

@@ -1,4 +1,5 @@
-//! The reasons for refusing a request. This is the only module that maps them to the protocol's error codes.
+//! The reasons for refusing a request. This is the only module that maps them to the protocol's
+//! error codes.
 
 use gatepass_api::{Code, limit};
 
@@ -10,8 +11,8 @@ use crate::timestamp::Timestamp;
 use crate::token::id_token::LoginTokenError;
 use crate::token::{binding, csr, id_token, logout_token, proof};
 
-/// Why a request is refused. Unless the HTTP status is 5xx, `Display` becomes the response's `detail`. It must not contain secrets or
-/// echo anything from the request.
+/// Why a request is refused. Unless the HTTP status is 5xx, `Display` becomes the response's
+/// `detail`. It must not contain secrets or echo anything from the request.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     #[error(transparent)]
@@ -37,12 +38,15 @@ pub enum Refusal {
     #[error(transparent)]
     Mapping(#[from] mapping::Error),
     #[error(
-        "the ID token has too many groups: the names of its {count} groups total {kib} KiB, but the limit is {} KiB. \
-         Configure the identity provider to send fewer groups",
+        "the ID token has too many groups: the names of its {count} groups total {kib} KiB, but \
+         the limit is {} KiB. Configure the identity provider to send fewer groups",
         limit::NAMES / 1024
     )]
     TooManyGroups { count: usize, kib: usize },
-    #[error("access was revoked{}{}", reason.as_deref().map_or("", |_| ": "), reason.as_deref().unwrap_or_default())]
+    #[error(
+        "access was revoked{}{}",
+        reason.as_deref().map_or("", |_| ": "), reason.as_deref().unwrap_or_default()
+    )]
     Revoked {
         reason: Option<String>,
         /// The time after which a new login is accepted; `None` if new logins are also refused.
@@ -53,8 +57,8 @@ pub enum Refusal {
     #[error("nothing was revoked: this token belongs to another account")]
     ForeignToken,
     #[error(
-        "nothing was revoked: this account has reached its limit of revoked sessions and tokens. Try again after some of them expire, or \
-         ask your platform team to revoke the session"
+        "nothing was revoked: this account has reached its limit of revoked sessions and tokens. \
+         Try again after some of them expire, or ask your platform team to revoke the session"
     )]
     TooManyLogouts,
     #[error(transparent)]
@@ -63,12 +67,16 @@ pub enum Refusal {
     SessionExpiring,
     #[error("the issuer's CA certificate has expired or expires within 60 s; rotate the CA")]
     CaExpired,
-    /// The request was valid, but the issuer failed to process it, for example while signing or while writing to the cluster.
+    /// The request was valid, but the issuer failed to process it, for example while signing or
+    /// while writing to the cluster.
     #[error("{0}")]
     Internal(String),
     /// The external signing service failed. `cause` is logged, but is not sent to the client.
     #[error("{service} failed to sign: {cause}")]
-    Signer { service: &'static str, cause: String },
+    Signer {
+        service: &'static str,
+        cause: String,
+    },
     #[error("the audit record could not be written")]
     Audit,
 }
@@ -125,7 +133,8 @@ impl Refusal {
         }
     }
 
-    /// Whether to refetch the provider's keys and verify again. The token may be signed by a new key, which may reuse an old key's ID.
+    /// Whether to refetch the provider's keys and verify again. The token may be signed by a new
+    /// key, which may reuse an old key's ID.
     pub fn needs_key_refresh(&self) -> bool {
         use id_token::Error::{BadSignature, KeysUnavailable, UnknownKey};
         matches!(
@@ -136,8 +145,8 @@ impl Refusal {
         )
     }
 
-    /// Turns "unknown key" into "keys unavailable". Call this if the provider's keys could not be fetched, because the token's key may have
-    /// been published since the last fetch.
+    /// Turns "unknown key" into "keys unavailable". Call this if the provider's keys could not be
+    /// fetched, because the token's key may have been published since the last fetch.
     #[must_use]
     pub fn with_provider_unreachable(self) -> Self {
         match self {

@@ -7,8 +7,11 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// An instant in whole seconds, serialized as Unix time. Arithmetic saturates, because many instants come from untrusted input.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, Serialize)]
+/// An instant in whole seconds, serialized as Unix time. Arithmetic saturates, because many
+/// instants come from untrusted input.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize, Serialize,
+)]
 #[serde(transparent)]
 pub struct Timestamp(i64);
 
@@ -34,7 +37,8 @@ impl Timestamp {
         OffsetDateTime::from_unix_timestamp(self.0)
             .ok()
             .and_then(|time| time.format(&Rfc3339).ok())
-            // Unreachable: tokens and certificates with times outside the years 1970 to 9999 were already rejected.
+            // Unreachable: tokens and certificates with times outside the years 1970 to 9999 were
+            // already rejected.
             .unwrap_or_else(|| "9999-12-31T23:59:59Z".into())
     }
 

@@ -1,9 +1,13 @@
-//! Verification of tokens, proofs and keys. These modules establish what is authentic; [`crate::policy`] decides what is allowed.
+//! Verification of tokens, proofs and keys. These modules establish what is authentic;
+//! [`crate::policy`] decides what is allowed.
 //!
-//! - [`id_token`] and [`logout_token`] verify the JWTs of an identity provider ([`idp`]). `jws` parses them.
-//! - [`proof`] verifies the DPoP proof, and [`binding`] checks that the ID token's nonce was derived from the key that signed the proof.
+//! - [`id_token`] and [`logout_token`] verify the JWTs of an identity provider ([`idp`]). `jws`
+//!   parses them.
+//! - [`proof`] verifies the DPoP proof, and [`binding`] checks that the ID token's nonce was
+//!   derived from the key that signed the proof.
 //! - [`csr`] verifies the certificate signing request.
-//! - [`marker`] creates and verifies the session marker and all other MACs. [`ids`] derives subject and session IDs.
+//! - [`marker`] creates and verifies the session marker and all other MACs. [`ids`] derives subject
+//!   and session IDs.
 
 pub mod binding;
 pub mod csr;

@@ -1,4 +1,5 @@
-//! Generates the issuer's long-lived keys. `init` writes them to files, and `serve --keys` to a Kubernetes Secret.
+//! Generates the issuer's long-lived keys. `init` writes them to files, and `serve --keys` to a
+//! Kubernetes Secret.
 
 pub(crate) mod secret;
 
@@ -15,7 +16,8 @@ use crate::ca::pki::{self, PemPair};
 
 /// The common name of the API servers' client certificate.
 const API_SERVER_NAME: &str = "kube-apiserver";
-/// The name in the webhook serving certificate. API servers connect by address and verify this name.
+/// The name in the webhook serving certificate. API servers connect by address and verify this
+/// name.
 const WEBHOOK_SERVER_NAME: &str = "gatepass-issuer";
 
 #[derive(Debug, thiserror::Error)]
@@ -35,24 +37,37 @@ pub(crate) struct OutputFile {
 impl OutputFile {
     pub(crate) fn public(name: &'static str, content: impl Into<Zeroizing<String>>) -> Self {
         let (mode, content) = (0o644, content.into());
-        Self { name, mode, content }
+        Self {
+            name,
+            mode,
+            content,
+        }
     }
 
     pub(crate) fn secret(name: &'static str, content: impl Into<Zeroizing<String>>) -> Self {
         let (mode, content) = (0o600, content.into());
-        Self { name, mode, content }
+        Self {
+            name,
+            mode,
+            content,
+        }
     }
 }
 
 /// Appends a random suffix to `name`.
 pub(crate) fn unique_name(name: &str, random: &dyn SecureRandom) -> Result<String, GenerateError> {
     let mut suffix = [0; 10];
-    random.fill(&mut suffix).map_err(|_| GenerateError::Random)?;
+    random
+        .fill(&mut suffix)
+        .map_err(|_| GenerateError::Random)?;
     Ok(format!("{name}-{}", base32(&suffix)))
 }
 
 /// Generates a client CA and a marker key.
-pub(crate) fn generate_key_set(now: Timestamp, random: &dyn SecureRandom) -> Result<KeySet, GenerateError> {
+pub(crate) fn generate_key_set(
+    now: Timestamp,
+    random: &dyn SecureRandom,
+) -> Result<KeySet, GenerateError> {
     let mut marker_key = Zeroizing::new([0; 32]);
     random
         .fill(&mut marker_key[..])
@@ -68,8 +83,8 @@ pub(crate) fn generate_key_set(now: Timestamp, random: &dyn SecureRandom) -> Res
     })
 }
 
-/// Generates all keys. The files under `apiserver/` are for API servers that call the issuer's webhooks at `address`, a host with an
-/// optional port.
+/// Generates all keys. The files under `apiserver/` are for API servers that call the issuer's
+/// webhooks at `address`, a host with an optional port.
 pub(crate) fn generate(
     address: &str,
     now: Timestamp,
@@ -81,9 +96,21 @@ pub(crate) fn generate(
     let webhook_ca = pki::generate_ca("gatepass-issuer webhooks", &[ServerAuth, ClientAuth], now)?;
     let validity = pki::ten_year_validity(now);
     let hosts = [WEBHOOK_SERVER_NAME, "localhost"];
-    let server = pki::issue_certificate(&webhook_ca, WEBHOOK_SERVER_NAME, &hosts, ServerAuth, validity)?;
+    let server = pki::issue_certificate(
+        &webhook_ca,
+        WEBHOOK_SERVER_NAME,
+        &hosts,
+        ServerAuth,
+        validity,
+    )?;
     let client = pki::issue_certificate(&webhook_ca, API_SERVER_NAME, &[], ClientAuth, validity)?;
-    let kubeconfig = |path| kubeconfig(&format!("https://{address}{path}"), &webhook_ca.pem(), &client);
+    let kubeconfig = |path| {
+        kubeconfig(
+            &format!("https://{address}{path}"),
+            &webhook_ca.pem(),
+            &client,
+        )
+    };
     Ok(vec![
         OutputFile::public("ca.crt", verifying.ca_certificate.clone()),
         OutputFile::secret("ca.key", ca_key),
@@ -94,7 +121,10 @@ pub(crate) fn generate(
         OutputFile::public("webhooks.crt", server.certificate),
         OutputFile::secret("webhooks.key", server.key),
         OutputFile::public("apiserver/gatepass-ca.crt", verifying.ca_certificate),
-        OutputFile::secret("apiserver/authorize.kubeconfig", kubeconfig(path::AUTHORIZE)),
+        OutputFile::secret(
+            "apiserver/authorize.kubeconfig",
+            kubeconfig(path::AUTHORIZE),
+        ),
         OutputFile::secret("apiserver/audit.kubeconfig", kubeconfig(path::AUDIT)),
     ])
 }

@@ -1,12 +1,14 @@
-//! Generates CAs and issues TLS serving and client certificates. User certificates are signed in `signer`.
+//! Generates CAs and issues TLS serving and client certificates. User certificates are signed in
+//! `signer`.
 
 use std::time::Duration;
 
 use gatepass_core::flows::exchange::Validity;
 use gatepass_core::timestamp::Timestamp;
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
-    IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _, SigningKey,
+    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _,
+    SigningKey,
 };
 use rustls::client::verify_server_name;
 use rustls::server::ParsedCertificate;
@@ -29,9 +31,11 @@ pub(crate) enum ServingError {
     Signing(#[from] rcgen::Error),
 }
 
-/// Returns only the certificates in a file, as PEM. Returns `None` if there are none or if any is malformed.
+/// Returns only the certificates in a file, as PEM. Returns `None` if there are none or if any is
+/// malformed.
 pub(crate) fn extract_certificates(file: &[u8]) -> Option<String> {
-    // Editors on Windows add a byte order mark, and `cat` joins files without a line break between them.
+    // Editors on Windows add a byte order mark, and `cat` joins files without a line break between
+    // them.
     let text = String::from_utf8_lossy(file).replace('\u{feff}', "");
     let text = text.replace(
         "-----END CERTIFICATE----------BEGIN",
@@ -70,7 +74,8 @@ pub(crate) fn ten_year_validity(now: Timestamp) -> (Timestamp, Timestamp) {
     (now - BACKDATING, now + Duration::from_hours(3650 * 24))
 }
 
-/// The prefix of a key header: a comment line before a CA certificate that names the CA's key in an SSH agent or a key service.
+/// The prefix of a key header: a comment line before a CA certificate that names the CA's key in an
+/// SSH agent or a key service.
 pub(crate) const KEY_HEADER_PREFIX: &str = "# gatepass signer: ";
 
 /// Like [`extract_certificates`], but returns the whole file if it contains key headers.
@@ -129,11 +134,12 @@ pub(crate) fn issue_certificate(
     })
 }
 
-/// Issues a serving certificate for the host of `url` and for localhost, with the same validity period as the CA. `ca` and `key`
-/// are PEM.
+/// Issues a serving certificate for the host of `url` and for localhost, with the same validity
+/// period as the CA. `ca` and `key` are PEM.
 pub(crate) fn serving_certificate(ca: &str, key: &str, url: &Url) -> Result<PemPair, ServingError> {
     let key = KeyPair::from_pem(key)?;
-    let (_, pem) = x509_parser::pem::parse_x509_pem(ca.as_bytes()).map_err(|_| ServingError::InvalidCa)?;
+    let (_, pem) =
+        x509_parser::pem::parse_x509_pem(ca.as_bytes()).map_err(|_| ServingError::InvalidCa)?;
     let parsed = pem.parse_x509().map_err(|_| ServingError::InvalidCa)?;
     if parsed.public_key().raw != key.subject_public_key_info() {
         return Err(ServingError::KeyMismatch);
@@ -155,7 +161,8 @@ pub(crate) fn serving_certificate(ca: &str, key: &str, url: &Url) -> Result<PemP
     )?)
 }
 
-/// If the first certificate in `pem` is not valid for `host`, returns a DNS name that it is valid for.
+/// If the first certificate in `pem` is not valid for `host`, returns a DNS name that it is valid
+/// for.
 pub(crate) fn fallback_dns_name(pem: &str, host: &str) -> Option<String> {
     let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
     let parsed = ParsedCertificate::try_from(&der).ok()?;
@@ -163,7 +170,11 @@ pub(crate) fn fallback_dns_name(pem: &str, host: &str) -> Option<String> {
         return None;
     }
     let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
-    let names = &certificate.subject_alternative_name().ok()??.value.general_names;
+    let names = &certificate
+        .subject_alternative_name()
+        .ok()??
+        .value
+        .general_names;
     names.iter().find_map(|name| match name {
         // Turn a wildcard into a concrete name. Any label would match.
         GeneralName::DNSName(name) => Some(name.replace('*', "replica")),
@@ -178,8 +189,9 @@ pub(crate) fn set_name_and_validity(
 ) -> Result<(), rcgen::Error> {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    let date =
-        |time: Timestamp| OffsetDateTime::from_unix_timestamp(time.to_unix()).map_err(|_| rcgen::Error::Time);
+    let date = |time: Timestamp| {
+        OffsetDateTime::from_unix_timestamp(time.to_unix()).map_err(|_| rcgen::Error::Time)
+    };
     (params.not_before, params.not_after) = (date(not_before)?, date(not_after)?);
     Ok(())
 }
@@ -216,7 +228,10 @@ mod tests {
             format!("\u{feff}{first}\u{feff}{second}"),
             format!("{}{second}", first.trim_end()),
             format!("{key}{first}{key}{second}"),
-            format!("subject=CN = one\n{}\n\n\n{second}", first.replace('\n', " \n")),
+            format!(
+                "subject=CN = one\n{}\n\n\n{second}",
+                first.replace('\n', " \n")
+            ),
         ] {
             assert_eq!(
                 extract_certificates(file.as_bytes()).as_ref(),
@@ -258,7 +273,10 @@ mod tests {
                 (issued.issuer(), issued.validity()),
                 (ca.subject(), ca.validity())
             );
-            let names = format!("{:?}", issued.subject_alternative_name().unwrap().unwrap().value);
+            let names = format!(
+                "{:?}",
+                issued.subject_alternative_name().unwrap().unwrap().value
+            );
             assert!(names.contains(expected), "{names}");
         }
     }

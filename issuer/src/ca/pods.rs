@@ -1,8 +1,9 @@
-//! Signs PodCertificateRequests. The kubelet generates the key and renews the certificate, and the API server checks that a request
-//! names the pod's own service account.
+//! Signs PodCertificateRequests. The kubelet generates the key and renews the certificate, and the
+//! API server checks that a request names the pod's own service account.
 //!
-//! Every replica signs every request, and the API server keeps the first certificate that is written. A request is never marked as failed
-//! or denied, because both states are final and would prevent a retry.
+//! Every replica signs every request, and the API server keeps the first certificate that is
+//! written. A request is never marked as failed or denied, because both states are final and would
+//! prevent a retry.
 
 mod pod_ca;
 
@@ -13,9 +14,10 @@ use futures_util::TryStreamExt as _;
 use gatepass_core::audit_context::AuditContext;
 use kube::Client;
 use kube::api::{
-    Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams, ResourceExt as _,
-    WatchParams,
+    Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams,
+    ResourceExt as _, WatchParams,
 };
+pub(crate) use pod_ca::PodCa;
 use serde_json::{Value, json};
 use tower::BoxError;
 use x509_parser::prelude::{FromDer as _, X509CertificationRequest};
@@ -23,15 +25,16 @@ use x509_parser::prelude::{FromDer as _, X509CertificationRequest};
 use crate::clock::Clock;
 use crate::kubernetes::store::{ResourceClient, WatchChange};
 use crate::telemetry::audit::{AuditLog, Event, Record};
-pub(crate) use pod_ca::PodCa;
 
 const GROUP: &str = "certificates.k8s.io";
 const SIGNER_NAME: &str = "gatepass.dev/service";
 const TRUST_BUNDLE_NAME: &str = "gatepass.dev:service:1";
-/// The certificate lifetime, which is the minimum that Kubernetes allows. It includes `BACKDATE` for clock skew.
+/// The certificate lifetime, which is the minimum that Kubernetes allows. It includes `BACKDATE`
+/// for clock skew.
 const LIFETIME: Duration = Duration::from_hours(1);
 const BACKDATE: Duration = Duration::from_mins(2);
-/// Seconds from `notBefore` until the kubelet renews a certificate. The remaining 40 minutes let pods survive an issuer outage.
+/// Seconds from `notBefore` until the kubelet renews a certificate. The remaining 40 minutes let
+/// pods survive an issuer outage.
 const RENEW_AFTER: Duration = Duration::from_mins(20);
 /// Seconds between full lists, which also retry requests that are still pending.
 const RELIST_INTERVAL: u32 = 60;
@@ -83,7 +86,9 @@ impl PodSigner {
         }
         let mut changes = requests
             .watch(
-                &WatchParams::default().fields(&selector).timeout(RELIST_INTERVAL),
+                &WatchParams::default()
+                    .fields(&selector)
+                    .timeout(RELIST_INTERVAL),
                 &version,
             )
             .await?;
@@ -114,7 +119,10 @@ impl PodSigner {
                 _ => {}
             }
         }
-        Err(format!("the cluster does not serve the {kind} API: see docs/pod-certificates.md").into())
+        Err(
+            format!("the cluster does not serve the {kind} API: see docs/pod-certificates.md")
+                .into(),
+        )
     }
 
     async fn publish_trust_bundle(&self) -> Result<(), BoxError> {
@@ -137,8 +145,8 @@ impl PodSigner {
             request.name_any(),
             request.namespace().unwrap_or_default(),
         );
-        let [service_account, pod, node] =
-            ["serviceAccountName", "podName", "nodeName"].map(|key| spec[key].as_str().unwrap_or_default());
+        let [service_account, pod, node] = ["serviceAccountName", "podName", "nodeName"]
+            .map(|key| spec[key].as_str().unwrap_or_default());
         let now = (self.clock)();
         let not_before = now - BACKDATE;
         let certificate = self.ca.sign(
@@ -173,8 +181,13 @@ impl PodSigner {
             },
         }));
         let api = Api::<DynamicObject>::namespaced_with(self.client.clone(), &namespace, resource);
-        match api.patch_status(&name, &PatchParams::default(), &status).await {
-            Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => Ok(()),
+        match api
+            .patch_status(&name, &PatchParams::default(), &status)
+            .await
+        {
+            Err(kube::Error::Api(status)) if status.is_conflict() || status.is_not_found() => {
+                Ok(())
+            }
             result => Ok(result.map(drop)?),
         }
     }
@@ -184,7 +197,8 @@ fn is_pending(request: &DynamicObject) -> bool {
     request.data["status"]["conditions"][0].is_null()
 }
 
-/// Returns the request's SubjectPublicKeyInfo in DER. Before Kubernetes 1.36, requests carry the bare key instead of a CSR.
+/// Returns the request's SubjectPublicKeyInfo in DER. Before Kubernetes 1.36, requests carry the
+/// bare key instead of a CSR.
 fn public_key(spec: &Value) -> Result<Vec<u8>, BoxError> {
     let bytes = |key: &str| BASE64.decode(spec[key].as_str().unwrap_or_default().as_bytes());
     match bytes("stubPKCS10Request")?.as_slice() {

@@ -1,7 +1,9 @@
-//! Publishes the CA of the serving certificate, so that an ingress controller can verify the issuer.
+//! Publishes the CA of the serving certificate, so that an ingress controller can verify the
+//! issuer.
 //!
-//! The chart cannot publish the CA, because the issuer generates it when it first starts. Controllers cannot use the Secret that holds the
-//! issuer's keys either: its `ca.crt` is the CA for user certificates, and access to that Secret would expose the private keys.
+//! The chart cannot publish the CA, because the issuer generates it when it first starts.
+//! Controllers cannot use the Secret that holds the issuer's keys either: its `ca.crt` is the CA
+//! for user certificates, and access to that Secret would expose the private keys.
 
 use std::fmt::Debug;
 use std::io;
@@ -34,7 +36,10 @@ pub enum PublishError {
     NoCertificate,
     #[error("failed to read listen.tls.authority: {0}")]
     Io(#[from] io::Error),
-    #[error("failed to update the Secret or ConfigMap named by --publish-ca: {}", error_message(.0))]
+    #[error(
+        "failed to update the Secret or ConfigMap named by --publish-ca: {}",
+        error_message(.0)
+    )]
     Api(#[from] kube::Error),
 }
 
@@ -69,15 +74,17 @@ impl CaPublisher {
             if let Err(error) = &result
                 && !is_error_logged
             {
-                tracing::warn!(%error, "failed to publish the CA that ingress controllers use to verify the issuer; retrying");
+                tracing::warn!(%error, "failed to publish the CA that ingress controllers use to \
+                    verify the issuer; retrying");
             }
             is_error_logged = result.is_err();
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Writes the CA at startup, when the file has changed, and when the Secret or ConfigMap has been emptied. In all other cases, a
-    /// different CA in those objects is left in place, so that old replicas do not overwrite a new replica's CA during a rollout.
+    /// Writes the CA at startup, when the file has changed, and when the Secret or ConfigMap has
+    /// been emptied. In all other cases, a different CA in those objects is left in place, so that
+    /// old replicas do not overwrite a new replica's CA during a rollout.
     async fn publish(&mut self) -> Result<(), PublishError> {
         // The file may also contain the CA's private key.
         let text = Reader::SMALL.lossy().read(&self.file)?;
@@ -87,7 +94,8 @@ impl CaPublisher {
             let data = secret.data.get_or_insert_default();
             if is_pem_new || !data.contains_key(DATA_KEY) {
                 data.extend(
-                    [DATA_KEY, HAPROXY_DATA_KEY].map(|key| (key.to_owned(), ByteString(pem.clone().into()))),
+                    [DATA_KEY, HAPROXY_DATA_KEY]
+                        .map(|key| (key.to_owned(), ByteString(pem.clone().into()))),
                 );
             }
         })
@@ -128,7 +136,8 @@ mod tests {
     use super::*;
     use crate::kubernetes::store::fake::FakeApiServer;
 
-    /// The fake API server stores objects by name alone, so Secrets and ConfigMaps each need their own server.
+    /// The fake API server stores objects by name alone, so Secrets and ConfigMaps each need their
+    /// own server.
     #[derive(Default)]
     struct Objects {
         secrets: FakeApiServer,
@@ -138,7 +147,9 @@ mod tests {
     impl Objects {
         fn clear(&self) {
             for server in [&self.secrets, &self.config_maps] {
-                server.state().insert("ca", json!({"metadata": {"name": "ca"}}));
+                server
+                    .state()
+                    .insert("ca", json!({"metadata": {"name": "ca"}}));
             }
         }
 

@@ -1,7 +1,7 @@
 //! Signs the client certificates that the issuer has approved.
 //!
-//! The CA key is either in a file or in a service that does not export it. Each service implements [`KeyService`] in its own module,
-//! which also defines its configuration section.
+//! The CA key is either in a file or in a service that does not export it. Each service implements
+//! [`KeyService`] in its own module, which also defines its configuration section.
 
 mod agent;
 mod aws;
@@ -13,24 +13,23 @@ mod vault;
 use std::fmt;
 use std::sync::Arc;
 
+pub use agent::Agent;
+pub use aws::Aws;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _};
+pub use ca_certificate::{CaCertificate, LoadError};
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_core::flows::credential::CredentialIds;
 use gatepass_core::flows::exchange::ApprovedCertificate;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
-use rustls_pki_types::PrivateKeyDer;
-use rustls_pki_types::pem::PemObject as _;
-
-use crate::telemetry::audit::Audited;
-
-pub use agent::Agent;
-pub use aws::Aws;
-pub use ca_certificate::{CaCertificate, LoadError};
 use key_service::verified_signature;
 pub(crate) use key_service::{KeyService, create_ca, matches_certificate};
+use rustls_pki_types::PrivateKeyDer;
+use rustls_pki_types::pem::PemObject as _;
 pub use vault::Vault;
+
+use crate::telemetry::audit::Audited;
 
 /// The CA that signs user certificates.
 pub struct Signer {
@@ -86,9 +85,14 @@ impl Signer {
         match &self.key {
             Key::File(key) => match key.sign(&SystemRandom::new(), message) {
                 Ok(signature) => Ok(signature.as_ref().to_vec()),
-                Err(_) => Err(SignError("the ECDSA signing operation with the CA key failed".into()).into()),
+                Err(_) => Err(SignError(
+                    "the ECDSA signing operation with the CA key failed".into(),
+                )
+                .into()),
             },
-            Key::Service(service) => verified_signature(&**service, self.ca.public_key(), message).await,
+            Key::Service(service) => {
+                verified_signature(&**service, self.ca.public_key(), message).await
+            }
         }
     }
 }
@@ -106,7 +110,9 @@ fn parse_key_pair(pem: &str) -> Result<EcdsaKeyPair, LoadError> {
     let algorithm = &ECDSA_P256_SHA256_ASN1_SIGNING;
     match PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| LoadError::Key)? {
         PrivateKeyDer::Pkcs8(der) => EcdsaKeyPair::from_pkcs8(algorithm, der.secret_pkcs8_der()),
-        PrivateKeyDer::Sec1(der) => EcdsaKeyPair::from_private_key_der(algorithm, der.secret_sec1_der()),
+        PrivateKeyDer::Sec1(der) => {
+            EcdsaKeyPair::from_private_key_der(algorithm, der.secret_sec1_der())
+        }
         _ => return Err(LoadError::Key),
     }
     .map_err(|_| LoadError::Key)
@@ -123,7 +129,8 @@ impl From<SignError> for Refusal {
     }
 }
 
-/// A signed certificate. Reading it requires [`Audited`], so no certificate is released without an audit record.
+/// A signed certificate. Reading it requires [`Audited`], so no certificate is released without an
+/// audit record.
 #[derive(Debug)]
 pub struct SignedCertificate {
     chain: String,
@@ -134,12 +141,14 @@ pub struct SignedCertificate {
 }
 
 impl SignedCertificate {
-    /// Encodes the leaf certificate as a gateway token. `Audited` proves that the audit record was written.
+    /// Encodes the leaf certificate as a gateway token. `Audited` proves that the audit record was
+    /// written.
     pub fn to_token(&self, _audited: &Audited) -> String {
         BASE64URL_NOPAD.encode(&self.der)
     }
 
-    /// The certificate and its intermediates in PEM. `Audited` proves that the audit record was written.
+    /// The certificate and its intermediates in PEM. `Audited` proves that the audit record was
+    /// written.
     pub fn into_chain(self, _audited: Audited) -> String {
         self.chain
     }

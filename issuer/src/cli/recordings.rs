@@ -12,7 +12,8 @@ use crate::recordings::storage::{Location, RecordingId};
 pub enum RecordingsCommand {
     /// List recorded sessions, oldest first.
     ///
-    /// If a recording is damaged or cannot be read, the command lists what it can and then exits with status 1.
+    /// If a recording is damaged or cannot be read, the command lists what it can and then exits
+    /// with status 1.
     List {
         #[command(flatten)]
         source: Source,
@@ -21,31 +22,33 @@ pub enum RecordingsCommand {
         /// Output format.
         #[arg(short, long, value_name = "FORMAT", default_value = "table")]
         output: ListFormat,
-        /// List only this many of the newest matching sessions, or all with 0. Defaults to 200 for a table without `--since`, and otherwise
-        /// to all.
+        /// List only this many of the newest matching sessions, or all with 0. Defaults to 200 for
+        /// a table without `--since`, and otherwise to all.
         #[arg(long, value_name = "COUNT")]
         limit: Option<usize>,
-        /// Read every segment of the listed recordings. By default, missing segments are detected anywhere, but damaged ones only among a
-        /// recording's last eight.
+        /// Read every segment of the listed recordings. By default, missing segments are detected
+        /// anywhere, but damaged ones only among a recording's last eight.
         #[arg(long)]
         all_segments: bool,
     },
     /// Replay a session in the terminal.
     ///
-    /// Only colors and cursor movements reach the terminal; all other escape sequences are removed. The session's details, its recorded
-    /// input and any gaps in the recording are shown on standard error. If part of the recording is missing or damaged, the command plays
-    /// the rest and then exits with status 1.
+    /// Only colors and cursor movements reach the terminal; all other escape sequences are removed.
+    /// The session's details, its recorded input and any gaps in the recording are shown on
+    /// standard error. If part of the recording is missing or damaged, the command plays the rest
+    /// and then exits with status 1.
     Play {
         #[command(flatten)]
         session: OneSession,
-        /// Playback speed, from 1 to 1000 times the original. Pauses are shortened to two seconds, and skipped if standard output is not a
-        /// terminal.
+        /// Playback speed, from 1 to 1000 times the original. Pauses are shortened to two seconds,
+        /// and skipped if standard output is not a terminal.
         #[arg(long, value_name = "FACTOR", default_value = "1", value_parser = clap::value_parser!(u32).range(1..=1000))]
         speed: u32,
     },
     /// Write a session to standard output.
     ///
-    /// If part of the recording is missing or damaged, the command writes the rest and then exits with status 1.
+    /// If part of the recording is missing or damaged, the command writes the rest and then exits
+    /// with status 1.
     Export {
         #[command(flatten)]
         session: OneSession,
@@ -58,11 +61,12 @@ pub enum RecordingsCommand {
 /// The location of the recordings, and the keys that decrypt them.
 #[derive(Debug, Args)]
 pub struct Source {
-    /// The directory or bucket, as in the issuer's `recording.storage`. Credentials for a bucket come from the cloud provider's standard
-    /// environment variables.
+    /// The directory or bucket, as in the issuer's `recording.storage`. Credentials for a bucket
+    /// come from the cloud provider's standard environment variables.
     #[arg(long, value_name = "LOCATION")]
     pub storage: Location,
-    /// File with an age or SSH private key whose public key is listed in the issuer's `recording.recipients`. Can be repeated.
+    /// File with an age or SSH private key whose public key is listed in the issuer's
+    /// `recording.recipients`. Can be repeated.
     #[arg(short, long, value_name = "FILE", required = true)]
     pub identity: Vec<PathBuf>,
 }
@@ -70,7 +74,8 @@ pub struct Source {
 /// Filters for sessions. A session must match all of them.
 #[derive(Debug, Default, Args)]
 pub struct Filter {
-    /// Select the sessions of this user, including those in which another user impersonated them with `kubectl --as`.
+    /// Select the sessions of this user, including those in which another user impersonated them
+    /// with `kubectl --as`.
     #[arg(long, value_name = "NAME", value_parser = parse_user)]
     pub user: Option<String>,
     /// Select the sessions in this namespace.
@@ -79,8 +84,8 @@ pub struct Filter {
     /// Select the sessions in this pod, as NAME or NAMESPACE/NAME. A final `*` matches any suffix.
     #[arg(long, value_name = "NAME", value_parser = parse_pod)]
     pub pod: Option<String>,
-    /// Select the sessions that were open at or after this time: a date in UTC, an RFC 3339 time, or a duration such as 12h or 7d,
-    /// which counts back from now.
+    /// Select the sessions that were open at or after this time: a date in UTC, an RFC 3339 time,
+    /// or a duration such as 12h or 7d, which counts back from now.
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
     /// Select the sessions that began at or before this time. A date includes that whole day.
@@ -121,8 +126,9 @@ pub struct OneSession {
     pub source: Source,
     #[command(flatten)]
     pub filter: Filter,
-    /// File with the issuer's audit log. Each segment of the recording is verified against its hash in this log. Without this option,
-    /// anyone with write access to the storage can forge a recording undetected.
+    /// File with the issuer's audit log. Each segment of the recording is verified against its hash
+    /// in this log. Without this option, anyone with write access to the storage can forge a
+    /// recording undetected.
     #[arg(long, value_name = "FILE")]
     pub audit_log: Option<PathBuf>,
 }
@@ -143,8 +149,8 @@ pub enum ExportFormat {
     Asciicast,
     /// An object with the session's details and its events.
     Json,
-    /// The exact bytes of the command's standard output, such as the tar archive that `kubectl cp` copied from a pod. Cannot be written to
-    /// a terminal.
+    /// The exact bytes of the command's standard output, such as the tar archive that `kubectl cp`
+    /// copied from a pod. Cannot be written to a terminal.
     RawOutput,
     /// The exact bytes of the recorded input. Cannot be written to a terminal.
     RawInput,

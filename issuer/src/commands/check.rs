@@ -1,4 +1,5 @@
-//! The `check --online` command: probes the services that logins and kubectl depend on, and reports what would fail.
+//! The `check --online` command: probes the services that logins and kubectl depend on, and reports
+//! what would fail.
 
 mod direct;
 mod extra;
@@ -62,7 +63,11 @@ fn check_result(name: impl fmt::Display, outcome: CheckOutcome) -> CheckResult {
 }
 
 /// Runs all checks concurrently. Every request has a timeout.
-pub async fn online(configuration: &Configuration, config: &RuntimeConfig, clock: Clock) -> Vec<CheckResult> {
+pub async fn online(
+    configuration: &Configuration,
+    config: &RuntimeConfig,
+    clock: Clock,
+) -> Vec<CheckResult> {
     let (cluster, client_secret) = (
         &config.cluster,
         config.web.client_secret.as_ref().map(Token::expose),
@@ -148,7 +153,8 @@ async fn check_issuer(cluster: &Cluster) -> CheckResult {
         }
         Ok(_) => {
             return Failed(format!(
-                "{name}: a different service responded. Make sure that this URL routes to listen.address"
+                "{name}: a different service responded. Make sure that this URL routes to \
+                 listen.address"
             ));
         }
         Err(error) => error,
@@ -156,19 +162,22 @@ async fn check_issuer(cluster: &Cluster) -> CheckResult {
     let cause = root_cause(&*error);
     if cause.is::<rustls::Error>() {
         return Failed(format!(
-            "{name}: {cause}. listen.tls.certificate must be valid for this hostname. If its CA is private, set listen.tls.authority to \
-             that CA. If a proxy terminates TLS for this URL, either switch the proxy to TLS passthrough, or set listen.terminatingProxy \
-             and `gateway.bearerTokens: always`. If the proxy's certificate is from a private CA, also set \
-             listen.terminatingProxy.publicAuthority"
+            "{name}: {cause}. listen.tls.certificate must be valid for this hostname. If its CA is \
+             private, set listen.tls.authority to that CA. If a proxy terminates TLS for this URL, \
+             either switch the proxy to TLS passthrough, or set listen.terminatingProxy and \
+             `gateway.bearerTokens: always`. If the proxy's certificate is from a private CA, also \
+             set listen.terminatingProxy.publicAuthority"
         ));
     }
     Warning(format!(
-        "{name}: unreachable ({cause}). The issuer is not running yet, or this URL does not route to it"
+        "{name}: unreachable ({cause}). The issuer is not running yet, or this URL does not route \
+         to it"
     ))
 }
 
-/// Sends an impersonated request, and checks that the issuer's permissions suit the API server: constrained impersonation if the API
-/// server supports it, and unrestricted impersonation otherwise.
+/// Sends an impersonated request, and checks that the issuer's permissions suit the API server:
+/// constrained impersonation if the API server supports it, and unrestricted impersonation
+/// otherwise.
 async fn check_gateway(configuration: &Configuration) -> CheckResult {
     let clients = async {
         let mut config = store::client_config(kubeconfig_path(configuration)).await?;
@@ -190,29 +199,33 @@ async fn check_gateway(configuration: &Configuration) -> CheckResult {
     let masters_permission = ["impersonate", "", "groups", "system:masters"];
     match api_server::minor_version(&impersonating_client).await {
         Err(kube::Error::Api(status)) if status.code == 403 && is_allowed(&own_client, constrained_permission).await => Failed(
-            "gateway: the issuer's service account has only constrained impersonation permissions, but the API server does not honor \
-             them. The API server is older than 1.36, emulates an older version, or has the ConstrainedImpersonation feature gate off. Add \
-             `constrainedImpersonation: false` to your Helm values, or `--constrained-impersonation=false` to `init`, and follow \
+            "gateway: the issuer's service account has only constrained impersonation permissions, \
+             but the API server does not honor them. The API server is older than 1.36, emulates \
+             an older version, or has the ConstrainedImpersonation feature gate off. Add \
+             `constrainedImpersonation: false` to your Helm values, or \
+             `--constrained-impersonation=false` to `init`, and follow \
              docs/upgrades.md#upgrade-the-issuer"
                 .into(),
         ),
         Err(error) => Failed(format!(
-            "gateway: an impersonated request to the API server failed ({}). To grant the issuer's service account the required \
-             permissions, follow docs/upgrades.md#upgrade-the-issuer",
+            "gateway: an impersonated request to the API server failed ({}). To grant the issuer's \
+             service account the required permissions, follow docs/upgrades.md#upgrade-the-issuer",
             error_chain(&error)
         )),
         Ok(36..) if is_allowed(&own_client, masters_permission).await => Warning(
-            "gateway: the issuer's service account may impersonate system:masters. On Kubernetes 1.36 and later, it needs this \
-             permission only if the feature gate ConstrainedImpersonation is off. The permission can be left over from a cluster upgrade \
-             or `helm rollback`. To remove it, follow docs/upgrades.md#upgrade-the-issuer, without setting \
-             constrainedImpersonation to false"
+            "gateway: the issuer's service account may impersonate system:masters. On Kubernetes \
+             1.36 and later, it needs this permission only if the feature gate \
+             ConstrainedImpersonation is off. The permission can be left over from a cluster \
+             upgrade or `helm rollback`. To remove it, follow docs/upgrades.md#upgrade-the-issuer, \
+             without setting constrainedImpersonation to false"
                 .into(),
         ),
         Ok(_) => Passed("gateway: the issuer's service account can impersonate users".into()),
     }
 }
 
-/// Whether the client's own account has a permission. A failed SelfSubjectAccessReview is treated as a denial.
+/// Whether the client's own account has a permission. A failed SelfSubjectAccessReview is treated
+/// as a denial.
 async fn is_allowed(client: &kube::Client, [verb, group, resource, name]: [&str; 4]) -> bool {
     let mut review = SelfSubjectAccessReview::default();
     review.spec.resource_attributes = Some(ResourceAttributes {
@@ -233,10 +246,18 @@ fn kubeconfig_path(configuration: &Configuration) -> Option<&Path> {
     file.map(|file| file.path.as_path())
 }
 
-async fn check_store(configuration: &Configuration, cluster: &Cluster, clock: Clock) -> Vec<CheckResult> {
+async fn check_store(
+    configuration: &Configuration,
+    cluster: &Cluster,
+    clock: Clock,
+) -> Vec<CheckResult> {
     let store = async {
         let config = store::client_config(kubeconfig_path(configuration)).await?;
-        Store::new(config, Arc::new(RevocationCache::new(Mode::BestEffort)), clock)
+        Store::new(
+            config,
+            Arc::new(RevocationCache::new(Mode::BestEffort)),
+            clock,
+        )
     };
     let store = match store.await {
         Ok(store) => store,
@@ -276,7 +297,11 @@ mod tests {
             let section: RecordingSection = serde_json::from_value(section).unwrap();
             section.build(dir.path(), true).unwrap()
         });
-        assert!(check_recording(None, Timestamp::from_unix(0)).await.is_none());
+        assert!(
+            check_recording(None, Timestamp::from_unix(0))
+                .await
+                .is_none()
+        );
         assert!(matches!(
             check_recording(Some(&*broken), Timestamp::from_unix(0)).await,
             Some(Failed(_))

@@ -26,7 +26,8 @@ struct Entry<'a> {
     labels: BTreeMap<&'a str, &'a str>,
 }
 
-/// Renders the entry as a YAML list item, which can be appended to a file that ends with the `clusters` list.
+/// Renders the entry as a YAML list item, which can be appended to a file that ends with the
+/// `clusters` list.
 pub(super) fn render(
     args: &FleetEntryArgs,
     cluster_name: &str,
@@ -49,7 +50,8 @@ pub(super) fn render(
     };
     // Write long strings inline too; by default they would become YAML block scalars.
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
-    Ok(serde_saphyr::to_string_with_options(&vec![entry], options).expect("strings can be written as YAML"))
+    Ok(serde_saphyr::to_string_with_options(&vec![entry], options)
+        .expect("strings can be written as YAML"))
 }
 
 #[cfg(test)]
@@ -71,7 +73,13 @@ mod tests {
     #[test]
     fn entries_can_be_concatenated() {
         let labelled_args = parse(&["--name=eu", "--label=pci=true", "--label=tier=1"]).unwrap();
-        let first = render(&labelled_args, "prod", "https://a", Some("sha256:00".into())).unwrap();
+        let first = render(
+            &labelled_args,
+            "prod",
+            "https://a",
+            Some("sha256:00".into()),
+        )
+        .unwrap();
         let second = render(&parse(&[]).unwrap(), "dev", "https://b", None).unwrap();
         let file: Value = serde_saphyr::from_str(&format!("clusters:\n{first}{second}")).unwrap();
         let expected = json!([
@@ -86,9 +94,13 @@ mod tests {
         for label in ["--label=env", "--label==prod", "--label=env=a b"] {
             assert!(parse(&[label]).is_none(), "{label}");
         }
-        let error_for =
-            |flags: &[&str], name| render(&parse(flags).unwrap(), name, "https://a", None).unwrap_err();
-        assert!(matches!(error_for(&[], "Prod (EU)"), FleetEntryError::Name(..)));
+        let error_for = |flags: &[&str], name| {
+            render(&parse(flags).unwrap(), name, "https://a", None).unwrap_err()
+        };
+        assert!(matches!(
+            error_for(&[], "Prod (EU)"),
+            FleetEntryError::Name(..)
+        ));
         assert_eq!(
             error_for(&["--label=a=1", "--label=a=2"], "prod"),
             FleetEntryError::DuplicateLabel("a".into())
@@ -97,7 +109,15 @@ mod tests {
 
     #[test]
     fn quotes_values_that_yaml_would_convert() {
-        for text in ["83e4721", "007", "0x1f", "1_000", "no", "null", "2026-01-02"] {
+        for text in [
+            "83e4721",
+            "007",
+            "0x1f",
+            "1_000",
+            "no",
+            "null",
+            "2026-01-02",
+        ] {
             let args = parse(&[&format!("--label={text}={text}")]).unwrap();
             let entry = render(&args, text, "https://a", None)
                 .unwrap()

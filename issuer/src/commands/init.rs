@@ -10,7 +10,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use addresses::Addresses;
 use aws_lc_rs::rand::SecureRandom;
+pub use cluster::ClusterError;
 use gatepass_api::ApiServer;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_text::Reader;
@@ -20,9 +22,6 @@ use crate::ca::pki;
 use crate::cli::InitArgs;
 use crate::config::kubeconfig::setup_line;
 use crate::config::{InvalidSetting, RuntimeConfig};
-
-use addresses::Addresses;
-pub use cluster::ClusterError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
@@ -61,7 +60,11 @@ struct Discovered {
 }
 
 /// Writes all files and returns the next steps for the operator.
-pub fn init(options: &InitArgs, now: Timestamp, random: &dyn SecureRandom) -> Result<String, InitError> {
+pub fn init(
+    options: &InitArgs,
+    now: Timestamp,
+    random: &dyn SecureRandom,
+) -> Result<String, InitError> {
     if fs::read_dir(&options.dir).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(InitError::NotEmpty(options.dir.clone()));
     }
@@ -70,14 +73,15 @@ pub fn init(options: &InitArgs, now: Timestamp, random: &dyn SecureRandom) -> Re
     let addresses = Addresses::new(options);
     let mut outputs = keys::generate(&addresses.webhook_host_port(), now, random)?;
     let admin_kubeconfig = options.kubeconfig.as_deref();
-    let cluster =
-        admin_kubeconfig.map(|file| Ok::<_, InitError>(run_blocking(cluster::prepare(file, options, now))??));
+    let cluster = admin_kubeconfig
+        .map(|file| Ok::<_, InitError>(run_blocking(cluster::prepare(file, options, now))??));
     let cluster = cluster.transpose()?;
 
     outputs.extend(apiserver::files(options, cluster.as_ref()));
     if options.gateway {
-        outputs
-            .retain(|output| !output.name.starts_with(API_SERVER_DIR) && !output.name.starts_with("webhook"));
+        outputs.retain(|output| {
+            !output.name.starts_with(API_SERVER_DIR) && !output.name.starts_with("webhook")
+        });
     }
     let mut api_server = None;
     let mut admin_groups = Vec::new();
@@ -126,10 +130,12 @@ pub fn init(options: &InitArgs, now: Timestamp, random: &dyn SecureRandom) -> Re
     }
 }
 
-/// Runs a future on a new Tokio runtime. Runtimes cannot be nested, so async code can call `init` only without `--kubeconfig`, which is the
-/// only option that needs a runtime.
+/// Runs a future on a new Tokio runtime. Runtimes cannot be nested, so async code can call `init`
+/// only without `--kubeconfig`, which is the only option that needs a runtime.
 fn run_blocking<T>(future: impl Future<Output = T>) -> Result<T, InitError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
     Ok(runtime.map_err(InitError::Runtime)?.block_on(future))
 }
 
@@ -138,7 +144,8 @@ fn read_ca_bundle(path: &Path) -> Result<String, InitError> {
         .lossy()
         .read(path)
         .map_err(|error| InitError::Io(path.to_owned(), error))?;
-    pki::extract_certificates(text.as_bytes()).ok_or_else(|| InitError::NoCertificate(path.to_owned()))
+    pki::extract_certificates(text.as_bytes())
+        .ok_or_else(|| InitError::NoCertificate(path.to_owned()))
 }
 
 fn write_files(dir: &Path, outputs: &[OutputFile]) -> Result<(), InitError> {

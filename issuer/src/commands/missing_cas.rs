@@ -1,5 +1,5 @@
-//! Creates the CA certificates that are configured but do not exist yet: the certificate for a CA key in a key service (an SSH agent, Vault
-//! or AWS KMS), and the CA for pod certificates.
+//! Creates the CA certificates that are configured but do not exist yet: the certificate for a CA
+//! key in a key service (an SSH agent, Vault or AWS KMS), and the CA for pod certificates.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -23,14 +23,19 @@ use crate::config::sections::signer::key_header;
 /// The time that the other replicas need to copy and reload the Secret, plus a safety margin.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(12);
 
-/// Writes the missing CAs to `secret` or, if there is no Secret, to their configured files. An invalid configuration is ignored
-/// here and reported when it is loaded.
-pub(super) async fn create(file: &Path, secret: Option<&KeySecret>, now: Timestamp) -> Result<(), BoxError> {
+/// Writes the missing CAs to `secret` or, if there is no Secret, to their configured files. An
+/// invalid configuration is ignored here and reported when it is loaded.
+pub(super) async fn create(
+    file: &Path,
+    secret: Option<&KeySecret>,
+    now: Timestamp,
+) -> Result<(), BoxError> {
     let Ok(configuration) = Configuration::read_without_files(file) else {
         return Ok(());
     };
     let mut was_missing = false;
-    // Repeat until nothing is missing, because `append_to_files` appends nothing if another replica has changed the Secret in the meantime.
+    // Repeat until nothing is missing, because `append_to_files` appends nothing if another replica
+    // has changed the Secret in the meantime.
     loop {
         let mut missing = new_pod_ca(&configuration, now)?;
         missing.extend(new_signer_ca(&configuration, now).await?);
@@ -52,7 +57,8 @@ pub(super) async fn create(file: &Path, secret: Option<&KeySecret>, now: Timesta
     Ok(())
 }
 
-/// Returns the CA file's path and the text to append to it, if the key in the key service has no entry there yet.
+/// Returns the CA file's path and the text to append to it, if the key in the key service has no
+/// entry there yet.
 async fn new_signer_ca(
     configuration: &Configuration,
     now: Timestamp,
@@ -72,18 +78,20 @@ async fn new_signer_ca(
     };
     let certificates = |text: &str| pki::extract_certificates(text.as_bytes()).unwrap_or_default();
     if let Some((_, after_header)) = text.rsplit_once(&format!("{header}\n")) {
-        // Start even if the key service is unreachable. But fail if the key does not match its certificate, so that a rollout does not
-        // replace a working replica with one that cannot sign.
+        // Start even if the key service is unreachable. But fail if the key does not match its
+        // certificate, so that a rollout does not replace a working replica with one that cannot
+        // sign.
         return match matches_certificate(&*service, &certificates(after_header), now).await {
             Some(false) => Err(format!(
-                "the key `{name}` no longer matches its CA certificate: configure a new key or key version, or remove this key's header \
-                 line and certificate from {}",
+                "the key `{name}` no longer matches its CA certificate: configure a new key or key \
+                 version, or remove this key's header line and certificate from {}",
                 path.display()
             ))?,
             _ => Ok(None),
         };
     }
-    // Reuse the file's first certificate if it matches the key: the operator may have supplied one that their own CA signed.
+    // Reuse the file's first certificate if it matches the key: the operator may have supplied one
+    // that their own CA signed.
     let mut pem = certificates(&text);
     if matches_certificate(&*service, &pem, now).await != Some(true) {
         pem = create_ca(service, unique_name("gatepass", &SystemRandom::new())?, now).await?;
@@ -91,8 +99,12 @@ async fn new_signer_ca(
     Ok(Some((path, format!("\n{header}\n{pem}"))))
 }
 
-/// Returns the paths and contents of a new CA for pod certificates, if one is configured and neither of its files exists.
-fn new_pod_ca(configuration: &Configuration, now: Timestamp) -> Result<Vec<(PathBuf, String)>, BoxError> {
+/// Returns the paths and contents of a new CA for pod certificates, if one is configured and
+/// neither of its files exists.
+fn new_pod_ca(
+    configuration: &Configuration,
+    now: Timestamp,
+) -> Result<Vec<(PathBuf, String)>, BoxError> {
     let Some(files) = &configuration.pod_certificates else {
         return Ok(Vec::new());
     };
@@ -106,7 +118,10 @@ fn new_pod_ca(configuration: &Configuration, now: Timestamp) -> Result<Vec<(Path
         &[ServerAuth, ClientAuth],
         now,
     )?;
-    Ok(vec![(certificate, ca.pem()), (key, ca.key().serialize_pem())])
+    Ok(vec![
+        (certificate, ca.pem()),
+        (key, ca.key().serialize_pem()),
+    ])
 }
 
 fn append(path: &Path, text: &str) -> io::Result<()> {

@@ -1,5 +1,5 @@
-//! The `recordings` command. A recording is untrusted input: the recorded user chose its content, and anyone who can write to the storage
-//! can forge a recording.
+//! The `recordings` command. A recording is untrusted input: the recorded user chose its content,
+//! and anyone who can write to the storage can forge a recording.
 //!
 //! | module | contents |
 //! |---|---|
@@ -24,19 +24,19 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use gatepass_core::encoding::escape::sanitize;
-use gatepass_core::timestamp::Timestamp;
-
-use crate::cli::recordings::{ExportFormat, ListFormat, OneSession, RecordingsCommand};
-use crate::recordings::cast::{Content, Entry, StdStream};
-use crate::recordings::storage::{RecordingId, StorageError};
 use archive::Archive;
 use export::{Exporter, raw_stream};
 use filter::Conditions;
+use gatepass_core::encoding::escape::sanitize;
+use gatepass_core::timestamp::Timestamp;
 use playback::Playback;
 use search::{CHECKED_SEGMENTS, Search};
 use terminal::{RESET, Sanitizer};
 use text::TextLines;
+
+use crate::cli::recordings::{ExportFormat, ListFormat, OneSession, RecordingsCommand};
+use crate::recordings::cast::{Content, Entry, StdStream};
+use crate::recordings::storage::{RecordingId, StorageError};
 
 /// The longest pause in a replay.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
@@ -50,7 +50,8 @@ pub enum RecordingsError {
     #[error("cannot read the recordings from --storage: {}", sanitize(&.0.to_string(), 2000))]
     Storage(#[from] StorageError),
     #[error(
-        "{0} must be a date such as 2026-03-17, a time such as 2026-03-17T09:15:00Z, or a duration such as 12h, but it is {1:?}"
+        "{0} must be a date such as 2026-03-17, a time such as 2026-03-17T09:15:00Z, or a duration \
+         such as 12h, but it is {1:?}"
     )]
     Time(&'static str, String),
     #[error("--since is later than --until; a duration counts back from now")]
@@ -62,13 +63,15 @@ pub enum RecordingsError {
     #[error("cannot read the recording {0}: its first segment {1}")]
     Header(RecordingId, archive::Damage),
     #[error(
-        "{0} of the recordings could not be read completely; `recordings export ID` writes what is left of one"
+        "{0} of the recordings could not be read completely; `recordings export ID` writes what is \
+         left of one"
     )]
     Unreadable(usize),
     #[error("the recording is incomplete, because parts of it are missing or damaged")]
     Damaged,
     #[error(
-        "raw data cannot be written to a terminal, because it can contain harmful escape sequences; redirect standard output to a file"
+        "raw data cannot be written to a terminal, because it can contain harmful escape \
+         sequences; redirect standard output to a file"
     )]
     RawToTerminal,
     #[error("cannot write the output: {0}")]
@@ -146,13 +149,20 @@ async fn list(
     let sessions = &found.sessions;
     match format {
         ListFormat::Json => writeln!(console.out, "{}", terminal::json(sessions))?,
-        ListFormat::Table if !sessions.is_empty() => write!(console.out, "{}", summary::table(sessions))?,
-        ListFormat::Table if found.unreadable == 0 => writeln!(console.err, "No recordings found.")?,
+        ListFormat::Table if !sessions.is_empty() => {
+            write!(console.out, "{}", summary::table(sessions))?
+        }
+        ListFormat::Table if found.unreadable == 0 => {
+            writeln!(console.err, "No recordings found.")?
+        }
         ListFormat::Table => {}
     }
     console.out.flush()?;
     let mut incomplete = found.unreadable;
-    for session in sessions.iter().filter(|session| !session.problems.is_empty()) {
+    for session in sessions
+        .iter()
+        .filter(|session| !session.problems.is_empty())
+    {
         writeln!(
             console.err,
             "warning: {}: {}",
@@ -191,7 +201,9 @@ async fn open_playback(
             };
             let found = search.run(console.err).await?;
             match &found.sessions[..] {
-                [] if found.unreadable > 0 => return Err(RecordingsError::Unreadable(found.unreadable)),
+                [] if found.unreadable > 0 => {
+                    return Err(RecordingsError::Unreadable(found.unreadable));
+                }
                 [] => return Err(RecordingsError::NotFound),
                 [only] => only.id.clone(),
                 several => return Err(RecordingsError::Ambiguous(several.len())),
@@ -201,15 +213,21 @@ async fn open_playback(
     Playback::open(archive, id, session.audit_log.as_deref()).await
 }
 
-async fn play(mut playback: Playback, speed: u32, console: &mut Console<'_>) -> Result<(), RecordingsError> {
+async fn play(
+    mut playback: Playback,
+    speed: u32,
+    console: &mut Console<'_>,
+) -> Result<(), RecordingsError> {
     let details = summary::details(&playback.header);
     writeln!(console.err, "{details}")?;
     let (mut sanitizer, mut last_pause_at) = (Sanitizer::for_terminal(), 0.0);
     let mut notes = TextLines::new();
     while let Some(Entry(time, content)) = playback.next().await {
         if console.is_terminal {
-            let pause = Duration::try_from_secs_f64(time - last_pause_at).unwrap_or_default() / speed;
-            // Sleeping takes at least a millisecond, so add up short pauses until they are long enough to sleep for.
+            let pause =
+                Duration::try_from_secs_f64(time - last_pause_at).unwrap_or_default() / speed;
+            // Sleeping takes at least a millisecond, so add up short pauses until they are long
+            // enough to sleep for.
             if pause >= Duration::from_millis(5) {
                 console.out.flush()?;
                 tokio::time::sleep(pause.min(MAX_PAUSE)).await;

@@ -21,7 +21,9 @@ The serving CA is not replaced, because users pin it. If the Secret was stolen, 
 
 pub(super) async fn rotate(args: &RotateArgs, now: Timestamp) -> Result<(), CommandError> {
     let configuration = Configuration::read(&args.from.config)?;
-    configuration.rotatable_keys().map_err(RotationError::from)?;
+    configuration
+        .rotatable_keys()
+        .map_err(RotationError::from)?;
     let installation = Installation::of_this_pod()?;
     let new = installation.start(args.emergency, now).await?;
     if args.emergency {
@@ -51,8 +53,13 @@ pub(super) fn describe(keys: &LoadedKeys, now: Timestamp) -> String {
     ) {
         _ if keys.fingerprint.is_err() => "rotated by hand".into(),
         (Step::Idle, _, None) => "no rotation is scheduled".into(),
-        (Step::Idle, _, Some(due_at)) => format!("the next rotation is due at {}", due_at.to_rfc3339()),
-        (_, Some(end), _) => format!("rotation is at the step `overlap` until {}", end.to_rfc3339()),
+        (Step::Idle, _, Some(due_at)) => {
+            format!("the next rotation is due at {}", due_at.to_rfc3339())
+        }
+        (_, Some(end), _) => format!(
+            "rotation is at the step `overlap` until {}",
+            end.to_rfc3339()
+        ),
         (_, None, _) => format!("rotation is at the step `{}`", step.name()),
     };
     format!(
@@ -72,8 +79,9 @@ pub(super) fn check_write_back(keys: &LoadedKeys, now: Timestamp) -> Option<Chec
     let (time, writer) = keys.dropped.last_write_back()?;
     (now.since(time) < Duration::from_hours(24)).then(|| {
         CheckResult::Warning(format!(
-            "keys: around {}, the Secret held keys that `rotate --emergency` dropped, written by {writer:?}. The replicas replaced them. \
-             Remove them from that writer's source: see docs/reference/keys.md#dropped-keys",
+            "keys: around {}, the Secret held keys that `rotate --emergency` dropped, written by \
+             {writer:?}. The replicas replaced them. Remove them from that writer's source: see \
+             docs/reference/keys.md#dropped-keys",
             time.to_rfc3339()
         ))
     })
@@ -89,7 +97,9 @@ pub(super) async fn check_online(keys: &LoadedKeys) -> Option<CheckResult> {
     let outcome = async { Installation::of_this_pod()?.check(is_scheduled).await };
     Some(match outcome.await {
         Ok(()) => CheckResult::Passed("key rotation: nothing delays it".into()),
-        Err(error @ RotationError::Waiting { .. }) => CheckResult::Warning(format!("key rotation: {error}")),
+        Err(error @ RotationError::Waiting { .. }) => {
+            CheckResult::Warning(format!("key rotation: {error}"))
+        }
         Err(error) => CheckResult::Failed(format!("key rotation: {error}")),
     })
 }

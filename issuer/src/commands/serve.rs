@@ -40,7 +40,8 @@ use crate::workers::Workers;
 
 /// The timeout for the TLS handshake, and for the request headers.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum age of a connection. Authenticated gateway connections and those from a terminating proxy are exempt.
+/// The maximum age of a connection. Authenticated gateway connections and those from a terminating
+/// proxy are exempt.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(5 * 60);
 /// How long shutdown waits for queued notifications.
 const NOTIFICATION_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,13 +55,16 @@ pub(super) async fn serve(
 ) -> Result<(), CommandError> {
     // Install the handlers first: by default, SIGHUP terminates the process.
     let hangup = signal(SignalKind::hangup()).map_err(io_error("cannot listen for SIGHUP"))?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(io_error("cannot listen for SIGTERM"))?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(io_error("cannot listen for SIGINT"))?;
+    let mut terminate =
+        signal(SignalKind::terminate()).map_err(io_error("cannot listen for SIGTERM"))?;
+    let mut interrupt =
+        signal(SignalKind::interrupt()).map_err(io_error("cannot listen for SIGINT"))?;
     raise_open_file_limit();
     let (key_secret, has_new_keys) = match secret_name {
         Some(name) => {
             let loader = ConfiguredLoader::new(&file, Path::new(secret::DIRECTORY))?;
-            let (keys, are_new) = KeySecret::start(name, Box::new(loader), Arc::clone(&clock)).await?;
+            let (keys, are_new) =
+                KeySecret::start(name, Box::new(loader), Arc::clone(&clock)).await?;
             (Some(keys), are_new)
         }
         None => (None, false),
@@ -70,13 +74,18 @@ pub(super) async fn serve(
         .map_err(CommandError::Ca)?;
     let configuration = Configuration::read(&file)?;
     let serving_ca = configuration.listen.tls.authority.as_ref();
-    let publisher = publish_ca.map(|name| CaPublisher::new(name, serving_ca.map(|ca| ca.path.clone())));
+    let publisher =
+        publish_ca.map(|name| CaPublisher::new(name, serving_ca.map(|ca| ca.path.clone())));
     let publisher = publisher.transpose()?;
 
     let mut tasks = JoinSet::new();
     let (replica, sinks) = Replica::start(configuration, clock, &mut tasks).await?;
-    let keys_changed = key_secret.as_ref().map(|secret| Arc::clone(&secret.changed));
-    tasks.spawn(Reloader::new(replica.targets.clone()).run(hangup, keys_changed.unwrap_or_default()));
+    let keys_changed = key_secret
+        .as_ref()
+        .map(|secret| Arc::clone(&secret.changed));
+    tasks.spawn(
+        Reloader::new(replica.targets.clone()).run(hangup, keys_changed.unwrap_or_default()),
+    );
     spawn_key_tasks(&replica.app, key_secret, publisher, &mut tasks);
 
     let shutdown_timeout = replica.targets.startup.limits.shutdown_timeout.0;
@@ -119,7 +128,8 @@ impl Replica {
         let listeners = Listeners::bind(&configuration).await?;
 
         let kubeconfig = configuration.revocation.kubeconfig.as_ref();
-        let client_config = store::client_config(kubeconfig.map(|file| file.path.as_path())).await?;
+        let client_config =
+            store::client_config(kubeconfig.map(|file| file.path.as_path())).await?;
         let revocations = Arc::new(RevocationCache::new(config.mode));
         let store = Store::new(
             client_config.clone(),
@@ -139,7 +149,13 @@ impl Replica {
         }
 
         let targets = ReloadTargets::new(configuration, config, jwks, Arc::clone(&clock));
-        let (app, outbox) = App::new(Arc::clone(&targets.config), revocations, store, audit, clock);
+        let (app, outbox) = App::new(
+            Arc::clone(&targets.config),
+            revocations,
+            store,
+            audit,
+            clock,
+        );
         if targets.startup.gateway.is_none() {
             let metrics = Arc::clone(&app.metrics);
             app.store
@@ -154,10 +170,16 @@ impl Replica {
         let (gateway, workers) = match targets.startup.gateway {
             Some(settings) => {
                 let max_age = settings.streams.max_age.map(|age| age.0);
-                let gateway = Gateway::new(app.clone(), &client_config, settings.max_connections, max_age);
+                let gateway = Gateway::new(
+                    app.clone(),
+                    &client_config,
+                    settings.max_connections,
+                    max_age,
+                );
                 let gateway = Arc::new(gateway.map_err(ConnectError::from)?);
                 tasks.spawn(Arc::clone(&gateway).reauthorize_streams());
-                let workers = Workers::start().map_err(io_error("failed to start the gateway's threads"))?;
+                let workers =
+                    Workers::start().map_err(io_error("failed to start the gateway's threads"))?;
                 (Some(gateway), workers)
             }
             None => (None, Workers::none()),
@@ -199,7 +221,8 @@ impl Replica {
             heartbeats: self.workers.heartbeats.clone(),
             clock: targets.clock,
         });
-        // Health checks and webhooks stop last, because API servers still call the webhooks while in-flight requests drain.
+        // Health checks and webhooks stop last, because API servers still call the webhooks while
+        // in-flight requests drain.
         let (stop_auxiliary, stopped) = watch::channel(false);
         let mut auxiliary = JoinSet::new();
         let mut spawn_auxiliary = |listener, tls, router, max_connections| {
@@ -225,8 +248,8 @@ impl Replica {
 
         let jwks = Arc::clone(&app.config.load().jwks);
         let become_ready = async {
-            // Wait for the identity providers' metadata before reporting ready. Until a provider's supported scopes are known, logins would
-            // not request the `groups` scope.
+            // Wait for the identity providers' metadata before reporting ready. Until a provider's
+            // supported scopes are known, logins would not request the `groups` scope.
             jwks.wait_for_first_fetch().await;
             readiness.set(true);
             pending().await
@@ -245,7 +268,15 @@ impl Replica {
         };
         let router = routes::router(app, self.gateway);
         let tls = Some(targets.tls);
-        server::serve(listeners.clients, tls, router, limits, self.workers, shutdown).await;
+        server::serve(
+            listeners.clients,
+            tls,
+            router,
+            limits,
+            self.workers,
+            shutdown,
+        )
+        .await;
         stop_auxiliary.send_replace(true);
         while auxiliary.join_next().await.is_some() {}
     }
@@ -263,7 +294,9 @@ fn spawn_key_tasks(
     }
     match Installation::of_this_pod() {
         Ok(installation) => {
-            tasks.spawn(installation.rotate_forever(Arc::clone(&app.config), Arc::clone(&app.clock)));
+            tasks.spawn(
+                installation.rotate_forever(Arc::clone(&app.config), Arc::clone(&app.clock)),
+            );
         }
         Err(error) if app.config.load().keys.timing.due_at.is_some() => {
             tracing::error!(%error, "keyRotation has no effect")
@@ -275,26 +308,32 @@ fn spawn_key_tasks(
     }
 }
 
-/// The writers of audit records and notifications. Each exits once the last [`App`] is dropped and its queue is empty.
+/// The writers of audit records and notifications. Each exits once the last [`App`] is dropped and
+/// its queue is empty.
 struct Sinks {
     audit_writer: JoinHandle<()>,
     delivery: tokio::task::JoinHandle<()>,
 }
 
 impl Sinks {
-    /// The audit log needs a timeout because its writer blocks forever if nothing reads standard output.
+    /// The audit log needs a timeout because its writer blocks forever if nothing reads standard
+    /// output.
     async fn flush(self, audit_timeout: Duration) {
         let audit_flush = tokio::task::spawn_blocking(move || self.audit_writer.join());
         if timeout(audit_timeout, audit_flush).await.is_err() {
             tracing::error!("timed out flushing the audit log; the last records are lost");
         }
-        if timeout(NOTIFICATION_FLUSH_TIMEOUT, self.delivery).await.is_err() {
+        if timeout(NOTIFICATION_FLUSH_TIMEOUT, self.delivery)
+            .await
+            .is_err()
+        {
             tracing::error!("timed out sending the queued notifications; they are lost");
         }
     }
 }
 
-/// Raises the open file limit to the hard limit. Each connection needs a file descriptor, and the usual soft limit is 1024.
+/// Raises the open file limit to the hard limit. Each connection needs a file descriptor, and the
+/// usual soft limit is 1024.
 fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     let raised_limit = Rlimit {
@@ -314,21 +353,26 @@ fn log_configuration_warnings(configuration: &Configuration, config: &RuntimeCon
     }
     if configuration.authentication.jwt.is_empty() {
         tracing::warn!(
-            "no identity provider is configured: users cannot log in until you add one to authentication.jwt"
+            "no identity provider is configured: users cannot log in until you add one to \
+             authentication.jwt"
         );
     }
     if let Some(problem) = configuration.group_prefix_conflict() {
-        tracing::error!(%problem, "users may get permissions intended for another provider's groups");
+        tracing::error!(%problem, "users may get permissions intended for another provider's \
+            groups");
     }
     if configuration.webhooks.is_none() {
         if configuration.gateway.is_none() {
-            tracing::warn!("neither `gateway` nor `webhooks` is configured: revoked certificates still work");
+            tracing::warn!(
+                "neither `gateway` nor `webhooks` is configured: revoked certificates still work"
+            );
         }
     } else if !config.rules.unset_keys().is_empty() {
         tracing::warn!(
             keys = config.rules.unset_keys().join(", "),
-            "set these configuration keys to detect certificates with unexpected usernames and groups; until then, only names with a \
-             reserved prefix such as `system:` are reported as unexpected"
+            "set these configuration keys to detect certificates with unexpected usernames and \
+             groups; until then, only names with a reserved prefix such as `system:` are reported \
+             as unexpected"
         );
     }
 }

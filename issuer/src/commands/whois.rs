@@ -11,9 +11,8 @@ use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::mapping;
 use gatepass_core::token::id_token::{self, unverified_claims};
 use gatepass_text::Reader;
-use serde_json::{Map, Value};
-
 pub(crate) use login::log_in;
+use serde_json::{Map, Value};
 
 /// The maximum number of bytes shown for one value.
 const MAX_VALUE_LEN: usize = 2000;
@@ -26,7 +25,10 @@ pub enum WhoisError {
     Claims(#[from] serde_json::Error),
     #[error("invalid ID token: {0}")]
     Token(#[from] id_token::Error),
-    #[error("the claim `iss` must be the URL of an identity provider in this configuration, but it is {0}")]
+    #[error(
+        "the claim `iss` must be the URL of an identity provider in this configuration, but it is \
+         {0}"
+    )]
     UnknownIssuer(String),
     #[error("cannot log in: {0}")]
     Login(String),
@@ -50,7 +52,8 @@ pub(crate) fn read_claims(file: &Path) -> Result<Map<String, Value>, WhoisError>
     Ok(unverified_claims(text)?)
 }
 
-/// Finds the authenticator for an OIDC issuer URL. Without a URL, returns the authenticator if there is exactly one.
+/// Finds the authenticator for an OIDC issuer URL. Without a URL, returns the authenticator if
+/// there is exactly one.
 fn authenticator_for<'a>(
     authenticators: &'a [JwtAuthenticator],
     issuer: Option<&str>,
@@ -63,7 +66,8 @@ fn authenticator_for<'a>(
     }
 }
 
-/// Returns a human-readable report of each rule's result and the mapped identity, and whether the login would be accepted.
+/// Returns a human-readable report of each rule's result and the mapped identity, and whether the
+/// login would be accepted.
 pub(crate) fn whois(
     authenticators: &[JwtAuthenticator],
     claims: &Map<String, Value>,
@@ -106,7 +110,11 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (form, bytes) in gatepass_text::saved_forms::of("{\n\"sub\": \"Zoë\"\n}\n") {
             std::fs::write(&file, bytes).unwrap();
-            assert_eq!(read_claims(file.path()).expect(form)["sub"], "Zoë", "{form}");
+            assert_eq!(
+                read_claims(file.path()).expect(form)["sub"],
+                "Zoë",
+                "{form}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The active configuration. A reload replaces it atomically, so no request sees a mix of two configurations.
+//! The active configuration. A reload replaces it atomically, so no request sees a mix of two
+//! configurations.
 
 use std::sync::Arc;
 

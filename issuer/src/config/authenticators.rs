@@ -26,23 +26,32 @@ impl Names {
 }
 
 impl Configuration {
-    /// Loads only the authenticators, without reading any referenced file. This lets rule changes be reviewed on a machine that does not
-    /// have the private keys.
+    /// Loads only the authenticators, without reading any referenced file. This lets rule changes
+    /// be reviewed on a machine that does not have the private keys.
     pub fn read_authenticators(file: &Path) -> Result<Vec<JwtAuthenticator>, ConfigError> {
         let load = || {
-            let text = Reader::SMALL.read(file).map_err(InvalidSetting::without_key)?;
+            let text = Reader::SMALL
+                .read(file)
+                .map_err(InvalidSetting::without_key)?;
             build_authenticators(&Self::parse_without_files(&text)?.authentication.jwt)
         };
         load().map_err(|problem| ConfigError::new(file, redact_pem(problem)))
     }
 
-    /// Reports two providers that use the same group prefix without `sharedGroups`. `check` and reloads reject such a configuration. At
-    /// startup the problem is only logged, because issuers before 0bd0df48 accepted such a configuration and refusing to start would block
-    /// all logins.
+    /// Reports two providers that use the same group prefix without `sharedGroups`. `check` and
+    /// reloads reject such a configuration. At startup the problem is only logged, because issuers
+    /// before 0bd0df48 accepted such a configuration and refusing to start would block all logins.
     pub fn group_prefix_conflict(&self) -> Option<InvalidSetting> {
         let providers = &self.authentication.jwt;
         let group_prefix = |provider: &file::IdentityProvider| {
-            Some(provider.claim_mappings.groups.as_ref()?.prefix()?.to_owned())
+            Some(
+                provider
+                    .claim_mappings
+                    .groups
+                    .as_ref()?
+                    .prefix()?
+                    .to_owned(),
+            )
         };
         providers.iter().enumerate().find_map(|(position, provider)| {
             let prefix = group_prefix(provider)?;
@@ -69,15 +78,16 @@ pub(super) fn build_authenticators(
                     format!("duplicate of jwt[{earlier}]: list each provider only once"),
                 ));
             }
-            // Require distinct prefixes, so that users of two providers cannot get the same username.
+            // Require distinct prefixes, so that users of two providers cannot get the same
+            // username.
             let prefix = provider.claim_mappings.username.prefix();
             if prefix == other.claim_mappings.username.prefix() {
                 let prefix = prefix.unwrap_or_default();
                 return Err(InvalidSetting::new(
                     format!("authentication.jwt[{position}].claimMappings.username.prefix"),
                     format!(
-                        "{prefix:?} is already used by jwt[{earlier}]: each identity provider needs its own prefix (in an expression: \
-                         `'okta:' + …`)"
+                        "{prefix:?} is already used by jwt[{earlier}]: each identity provider \
+                         needs its own prefix (in an expression: `'okta:' + …`)"
                     ),
                 ));
             }
@@ -106,9 +116,12 @@ pub(super) fn build_authenticators(
 }
 
 /// The prefixes that begin with `base` and are longer.
-fn prefixes_extending<'a>(base: Option<&str>, prefixes: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let extensions =
-        prefixes.filter(|prefix| base.is_some_and(|base| *prefix != base && prefix.starts_with(base)));
+fn prefixes_extending<'a>(
+    base: Option<&str>,
+    prefixes: impl Iterator<Item = &'a str>,
+) -> Vec<String> {
+    let extensions = prefixes
+        .filter(|prefix| base.is_some_and(|base| *prefix != base && prefix.starts_with(base)));
     extensions.map(str::to_owned).collect()
 }
 
@@ -121,7 +134,10 @@ fn check_examples(
     for (position, example) in provider.examples.iter().enumerate() {
         let result = authenticator.identity(&example.claims);
         let (username, groups) = match &result {
-            Ok(identity) => (Some(identity.username()), identity.groups().iter().collect()),
+            Ok(identity) => (
+                Some(identity.username()),
+                identity.groups().iter().collect(),
+            ),
             Err(_) => (None, BTreeSet::new()),
         };
         if username != example.username.as_deref() || groups != example.groups.iter().collect() {
@@ -162,17 +178,23 @@ fn build_authenticator(
         if !audiences.contains(id) {
             return Err(InvalidSetting::new(
                 format!("{key}.clientId"),
-                format!("{id:?} is not one of the audiences: {}", audiences.join(", ")),
+                format!(
+                    "{id:?} is not one of the audiences: {}",
+                    audiences.join(", ")
+                ),
             ));
         }
-        if clients[..position].iter().any(|other| other.client_id == *id) {
+        if clients[..position]
+            .iter()
+            .any(|other| other.client_id == *id)
+        {
             return Err(InvalidSetting::new(
                 format!("{key}.clientId"),
                 format!("{id:?} is listed twice"),
             ));
         }
-        // Keep workloads and users on separate clients. A workload client may set `binding: off`. If users shared that client, anyone
-        // could use a stolen ID token with their own key.
+        // Keep workloads and users on separate clients. A workload client may set `binding: off`.
+        // If users shared that client, anyone could use a stolen ID token with their own key.
         let is_for_workloads = client.flows.contains(&file::Flow::Workload);
         if is_for_workloads && client.flows.len() > 1 {
             return Err(InvalidSetting::new(
@@ -190,12 +212,14 @@ fn build_authenticator(
         if scopes.is_some_and(|scopes| !scopes.iter().any(|scope| scope == "openid")) {
             return Err(InvalidSetting::new(
                 format!("{key}.scopes"),
-                "must include `openid`, because the identity provider issues no ID token without that scope",
+                "must include `openid`, because the identity provider issues no ID token without \
+                 that scope",
             ));
         }
     }
     let rules = &provider.claim_validation_rules;
-    // Require a rule for workload clients, because platforms such as GitHub issue ID tokens to anyone.
+    // Require a rule for workload clients, because platforms such as GitHub issue ID tokens to
+    // anyone.
     let workload_client = clients
         .iter()
         .find(|client| client.flows.contains(&file::Flow::Workload));
@@ -203,8 +227,9 @@ fn build_authenticator(
         return Err(InvalidSetting::new(
             format!("{key}.claimValidationRules"),
             format!(
-                "client {:?} has the flow `workload`, so at least one rule must restrict which workloads can log in, such \
-             as {{claim: repository_owner, requiredValue: example}}: most platforms issue tokens to anyone",
+                "client {:?} has the flow `workload`, so at least one rule must restrict which \
+                 workloads can log in, such as {{claim: repository_owner, requiredValue: \
+                 example}}: most platforms issue tokens to anyone",
                 client.client_id
             ),
         ));
@@ -259,8 +284,14 @@ fn build_mapping(provider: &file::IdentityProvider, key: &str) -> Result<Mapping
             .transpose()?,
         uid: match &mappings.uid {
             Some(file::Uid { claim, expression }) => {
-                let uid = name_source(claim.as_ref(), claim.as_ref().map(|_| ""), expression.as_ref());
-                Some(uid.map_err(|problem| InvalidSetting::new(format!("{key}.claimMappings.uid"), problem))?)
+                let uid = name_source(
+                    claim.as_ref(),
+                    claim.as_ref().map(|_| ""),
+                    expression.as_ref(),
+                );
+                Some(uid.map_err(|problem| {
+                    InvalidSetting::new(format!("{key}.claimMappings.uid"), problem)
+                })?)
             }
             None => None,
         },
@@ -278,22 +309,27 @@ fn build_mapping(provider: &file::IdentityProvider, key: &str) -> Result<Mapping
         ..Mapping::new(build_source(&mappings.username, "username")?)
     };
     for (position, (extra, _)) in mapping.extra.iter().enumerate() {
-        if mapping.extra[..position].iter().any(|(other, _)| other == extra) {
+        if mapping.extra[..position]
+            .iter()
+            .any(|(other, _)| other == extra)
+        {
             return Err(InvalidSetting::new(
                 format!("{key}.claimMappings.extra[{position}].key"),
                 format!("{extra:?} is listed twice"),
             ));
         }
     }
-    // Require a check of `email_verified`, because an attacker could set another user's email address on their own account.
+    // Require a check of `email_verified`, because an attacker could set another user's email
+    // address on their own account.
     if let NameSource::Expression(username) = &mapping.username
         && username.claims().any(|claim| claim == "email")
         && !mapping.claims().any(|claim| claim == "email_verified")
     {
         return Err(InvalidSetting::new(
             format!("{key}.claimMappings.username.expression"),
-            "uses `claims.email`, so this expression or a validation rule must check `claims.email_verified`. For example, add \
-             claimValidationRules: [{expression: 'claims.?email_verified.orValue(true) == true'}]",
+            "uses `claims.email`, so this expression or a validation rule must check \
+             `claims.email_verified`. For example, add claimValidationRules: [{expression: \
+             'claims.?email_verified.orValue(true) == true'}]",
         ));
     }
     Ok(mapping)
@@ -310,7 +346,9 @@ fn name_source(
             prefix: prefix.to_owned(),
         })),
         (Some(_), None, None) => Err("missing field `prefix`: set it to \"\" for no prefix"),
-        (None, None, Some(CelExpression(expression))) => Ok(NameSource::Expression(expression.clone())),
+        (None, None, Some(CelExpression(expression))) => {
+            Ok(NameSource::Expression(expression.clone()))
+        }
         (None, _, None) => Err("missing field: set either `claim` or `expression`"),
         _ => Err("`expression` cannot be combined with `claim` or `prefix`"),
     }
@@ -326,7 +364,8 @@ fn build_rules(rules: &[file::ClaimRule], key: &str) -> Result<Vec<Rule>, Invali
             return Err(InvalidSetting::new(
                 format!("{key}.claim"),
                 format!(
-                    "{:?} is listed twice: a token must satisfy every rule, so use one `expression` to allow several values",
+                    "{:?} is listed twice: a token must satisfy every rule, so use one \
+                     `expression` to allow several values",
                     rule.claim.as_deref().unwrap_or_default()
                 ),
             ));

@@ -1,4 +1,5 @@
-//! Builds the objects that the server uses from the configuration: the signer, TLS settings, HMAC keys, claim mappings and detection rules.
+//! Builds the objects that the server uses from the configuration: the signer, TLS settings, HMAC
+//! keys, claim mappings and detection rules.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,8 +35,8 @@ use crate::ca::pki::{self, PemPair};
 use crate::ca::pods::PodCa;
 use crate::ca::signer::{CaCertificate, Signer};
 use crate::server::{
-    AnyClientVerifier, ClientAuthMode, ClientCa, ListenerConfig, TerminatingProxies, TlsError, TlsVersion,
-    server_config,
+    AnyClientVerifier, ClientAuthMode, ClientCa, ListenerConfig, TerminatingProxies, TlsError,
+    TlsVersion, server_config,
 };
 
 #[derive(Debug)]
@@ -77,7 +78,8 @@ impl RuntimeConfig {
     }
 
     pub fn new(configuration: &Configuration, now: Timestamp) -> Result<Self, ConfigError> {
-        Self::build(configuration, now).map_err(|problem| ConfigError::new(&configuration.file, problem))
+        Self::build(configuration, now)
+            .map_err(|problem| ConfigError::new(&configuration.file, problem))
     }
 
     /// The validity periods of the certificates of all listeners.
@@ -100,7 +102,9 @@ impl RuntimeConfig {
         let key_pair = serving_key_pair(&config.listen.tls, &config.cluster.url)?;
         check_settings(config)?;
         let mut cluster = build_cluster(config, &keys, hmac_keys, &key_pair, now)?;
-        let other_ca_keys = other_ca_keys.into_iter().map(|key| (key, TrustedKeys::ALWAYS));
+        let other_ca_keys = other_ca_keys
+            .into_iter()
+            .map(|key| (key, TrustedKeys::ALWAYS));
         cluster.trust.ca_keys.extend(other_ca_keys);
         let client_auth = if cluster.has_gateway {
             let ca_names = config.signer.ca_names().into_iter().chain(other_ca_names);
@@ -150,10 +154,19 @@ struct KeyMaterial {
 }
 
 impl KeyMaterial {
-    fn load(config: &Configuration, user_ca: &CaCertificate, now: Timestamp) -> Result<Self, InvalidSetting> {
+    fn load(
+        config: &Configuration,
+        user_ca: &CaCertificate,
+        now: Timestamp,
+    ) -> Result<Self, InvalidSetting> {
         let keys = config.loaded_keys(user_ca, now)?;
 
-        let mut marker_keys: Vec<_> = config.marker.keys.iter().map(|file| file.text.as_str()).collect();
+        let mut marker_keys: Vec<_> = config
+            .marker
+            .keys
+            .iter()
+            .map(|file| file.text.as_str())
+            .collect();
         let mut other_cas = Vec::new();
         if let Some(other) = keys.rotation.step.other_keys() {
             marker_keys.push(other.marker_key.as_str());
@@ -162,7 +175,8 @@ impl KeyMaterial {
 
         let url = &config.cluster.url;
         let pod_ca = config.pod_certificates.as_ref();
-        let pod_ca = pod_ca.map(|ca| PodCa::new(&ca.certificate.text, &ca.key.text, url, user_ca, now));
+        let pod_ca =
+            pod_ca.map(|ca| PodCa::new(&ca.certificate.text, &ca.key.text, url, user_ca, now));
         let webhooks = config.webhooks.as_ref();
         let webhooks = webhooks.map(|webhooks| build_webhooks(webhooks, user_ca, now));
 
@@ -177,12 +191,18 @@ impl KeyMaterial {
 }
 
 /// Loads the client CA and the [`KeyMaterial`], whatever the other settings are.
-pub(super) fn check_key_material(config: &Configuration, now: Timestamp) -> Result<(), InvalidSetting> {
+pub(super) fn check_key_material(
+    config: &Configuration,
+    now: Timestamp,
+) -> Result<(), InvalidSetting> {
     KeyMaterial::load(config, &config.signer.load_ca(now)?, now).map(drop)
 }
 
 /// Loads the files in `listen.tls`, whatever the other settings are.
-pub(super) fn check_serving_keys(config: &Configuration, now: Timestamp) -> Result<(), InvalidSetting> {
+pub(super) fn check_serving_keys(
+    config: &Configuration,
+    now: Timestamp,
+) -> Result<(), InvalidSetting> {
     let key_pair = serving_key_pair(&config.listen.tls, &config.cluster.url)?;
     extract_certificates("listen.tls.authority", config.listen.tls.authority.as_ref())?;
     load_listener(config, &key_pair, ClientAuthMode::Disabled, now).map(drop)
@@ -194,9 +214,10 @@ fn load_listener(
     client_auth: ClientAuthMode,
     now: Timestamp,
 ) -> Result<(Arc<ListenerConfig>, ServingValidity), InvalidSetting> {
-    let listener = build_listener(&config.listen, key_pair, client_auth).map_err(at_key("listen.tls"))?;
-    let validity =
-        ServingValidity::from_pem(&key_pair.certificate, now).map_err(at_key("listen.tls.certificate"))?;
+    let listener =
+        build_listener(&config.listen, key_pair, client_auth).map_err(at_key("listen.tls"))?;
+    let validity = ServingValidity::from_pem(&key_pair.certificate, now)
+        .map_err(at_key("listen.tls.certificate"))?;
     Ok((listener, validity))
 }
 
@@ -212,7 +233,8 @@ fn check_settings(config: &Configuration) -> Result<(), InvalidSetting> {
     if has_proxy && bearer_tokens.is_some_and(|mode| mode != file::BearerTokens::Always) {
         return Err(InvalidSetting::new(
             "listen.terminatingProxy",
-            "requires `gateway.bearerTokens: always`, because client certificates do not reach the gateway through such a proxy",
+            "requires `gateway.bearerTokens: always`, because client certificates do not reach the \
+             gateway through such a proxy",
         ));
     }
     let limits = [
@@ -222,23 +244,27 @@ fn check_settings(config: &Configuration) -> Result<(), InvalidSetting> {
             config.gateway.unwrap_or_default().max_connections,
         ),
     ];
-    if let Some((key, _)) = limits.iter().find(|(_, limit)| !(1..=100_000).contains(limit)) {
+    if let Some((key, _)) = limits
+        .iter()
+        .find(|(_, limit)| !(1..=100_000).contains(limit))
+    {
         return Err(InvalidSetting::new(*key, "must be from 1 to 100000"));
     }
-    // Require a certificate that browsers trust, because a user who dismisses a certificate warning exposes the session cookie to any
-    // on-path attacker.
+    // Require a certificate that browsers trust, because a user who dismisses a certificate warning
+    // exposes the session cookie to any on-path attacker.
     let is_trusted_by_browsers = config.listen.tls.certificate.is_some() || has_proxy;
     if config.web.is_some() && (config.gateway.is_none() || !is_trusted_by_browsers) {
         return Err(InvalidSetting::new(
             "web",
-            "requires `gateway` and a certificate that browsers trust: set listen.tls.certificate, or listen.terminatingProxy if a proxy \
-             terminates TLS",
+            "requires `gateway` and a certificate that browsers trust: set listen.tls.certificate, \
+             or listen.terminatingProxy if a proxy terminates TLS",
         ));
     }
     Ok(())
 }
 
-/// Builds what the issuer's decisions depend on, apart from the browser's login and the other CAs of a rotation.
+/// Builds what the issuer's decisions depend on, apart from the browser's login and the other CAs
+/// of a rotation.
 fn build_cluster(
     config: &Configuration,
     keys: &LoadedKeys,
@@ -248,7 +274,8 @@ fn build_cluster(
 ) -> Result<Cluster, InvalidSetting> {
     let has_gateway = config.gateway.is_some();
     let url = &config.cluster.url;
-    let serving_ca = extract_certificates("listen.tls.authority", config.listen.tls.authority.as_ref())?;
+    let serving_ca =
+        extract_certificates("listen.tls.authority", config.listen.tls.authority.as_ref())?;
     let public_ca = match &config.listen.terminating_proxy {
         Some(proxy) => extract_certificates(
             "listen.terminatingProxy.publicAuthority",
@@ -315,8 +342,12 @@ fn build_cluster(
     })
 }
 
-/// Returns only the certificates in a file, because the issuer publishes the result and the file might also contain a private key.
-fn extract_certificates(field_path: &str, file: Option<&File>) -> Result<Option<String>, InvalidSetting> {
+/// Returns only the certificates in a file, because the issuer publishes the result and the file
+/// might also contain a private key.
+fn extract_certificates(
+    field_path: &str,
+    file: Option<&File>,
+) -> Result<Option<String>, InvalidSetting> {
     let Some(file) = file else { return Ok(None) };
     let chain = Certificate::load_pem_chain(file.text.as_bytes()).unwrap_or_default();
     if chain.is_empty() {
@@ -332,7 +363,8 @@ fn extract_certificates(field_path: &str, file: Option<&File>) -> Result<Option<
     pem.map(Some).map_err(at_key(field_path))
 }
 
-/// Returns the serving certificate for users' clients: the configured one, or a new one signed by `authority`.
+/// Returns the serving certificate for users' clients: the configured one, or a new one signed by
+/// `authority`.
 fn serving_key_pair(tls: &file::ListenTls, url: &str) -> Result<PemPair, InvalidSetting> {
     let key = &tls.key.text;
     if let Some(certificate) = &tls.certificate {
@@ -343,15 +375,16 @@ fn serving_key_pair(tls: &file::ListenTls, url: &str) -> Result<PemPair, Invalid
     let authority = authority.ok_or_else(|| {
         InvalidSetting::new(
             "listen.tls",
-            "set `certificate`, or set `authority` to have the issuer generate the serving certificate",
+            "set `certificate`, or set `authority` to have the issuer generate the serving \
+             certificate",
         )
     })?;
     let url = Url::parse(url).map_err(at_key("cluster.url"))?;
     pki::serving_certificate(&authority.text, key, &url).map_err(at_key("listen.tls"))
 }
 
-/// Returns a name that the serving certificate is valid for, preferably the host of `url`. Behind a terminating proxy, the certificate may
-/// be only for an internal name, such as the Service's.
+/// Returns a name that the serving certificate is valid for, preferably the host of `url`. Behind a
+/// terminating proxy, the certificate may be only for an internal name, such as the Service's.
 fn server_name(certificate: &str, url: &str) -> String {
     let url = Url::parse(url).expect("cluster.url was validated");
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
@@ -391,8 +424,10 @@ fn build_webhooks(
     user_ca: &CaCertificate,
     now: Timestamp,
 ) -> Result<Webhooks, InvalidSetting> {
-    let client_ca = ClientCa::from_pem(&webhooks.clients.ca.text).map_err(at_key("webhooks.clients.ca"))?;
-    // Reject the CA that signs user certificates, because any logged-in user could then call the webhooks.
+    let client_ca =
+        ClientCa::from_pem(&webhooks.clients.ca.text).map_err(at_key("webhooks.clients.ca"))?;
+    // Reject the CA that signs user certificates, because any logged-in user could then call the
+    // webhooks.
     if client_ca.has_key(user_ca.public_key()) {
         return Err(InvalidSetting::new(
             "webhooks.clients.ca",
@@ -430,7 +465,12 @@ fn read_cas(pem: &str) -> Result<Vec<CaIdentity>, InvalidSetting> {
     let chain = pki::extract_certificates(pem.as_bytes())
         .and_then(|pem| Certificate::load_pem_chain(pem.as_bytes()).ok());
     let cas = chain.and_then(|chain| chain.iter().map(identify).collect());
-    cas.ok_or_else(|| InvalidSetting::new(entries::ROTATION, "expected a PEM-encoded X.509 certificate"))
+    cas.ok_or_else(|| {
+        InvalidSetting::new(
+            entries::ROTATION,
+            "expected a PEM-encoded X.509 certificate",
+        )
+    })
 }
 
 fn load_hmac_keys<'a>(texts: impl Iterator<Item = &'a str>) -> Result<MarkerKeys, InvalidSetting> {
@@ -449,7 +489,8 @@ fn load_hmac_keys<'a>(texts: impl Iterator<Item = &'a str>) -> Result<MarkerKeys
 fn build_detection_rules(audit: &file::Audit) -> Result<DetectionRules, InvalidSetting> {
     let compile_all = |key: &str, strings: &[String]| -> Result<Patterns, InvalidSetting> {
         let compile = |text: &String| {
-            Pattern::new(text).map_err(|error| InvalidSetting::new(key, format!("{text:?}: {error}")))
+            Pattern::new(text)
+                .map_err(|error| InvalidSetting::new(key, format!("{text:?}: {error}")))
         };
         Ok(Patterns::new(
             strings.iter().map(compile).collect::<Result<_, _>>()?,
@@ -489,7 +530,9 @@ impl ServingValidity {
     /// Reads the validity period of the first certificate. Fails if it is not valid at `now`.
     fn from_pem(pem: &str, now: Timestamp) -> Result<Self, String> {
         let chain = Certificate::load_pem_chain(pem.as_bytes()).unwrap_or_default();
-        let leaf = chain.first().ok_or("expected a PEM-encoded X.509 certificate")?;
+        let leaf = chain
+            .first()
+            .ok_or("expected a PEM-encoded X.509 certificate")?;
         let validity = Self(pki::validity(leaf));
         validity.check(now).map(|()| validity)
     }
@@ -511,7 +554,8 @@ impl ServingValidity {
         Ok(())
     }
 
-    /// Returns the expiry time if at most a tenth of the lifetime remains. The certificate should have been renewed by then.
+    /// Returns the expiry time if at most a tenth of the lifetime remains. The certificate should
+    /// have been renewed by then.
     pub fn upcoming_expiry(&self, now: Timestamp) -> Option<String> {
         let Self(period) = self;
         let lifetime = period.not_after.since(period.not_before);

@@ -1,5 +1,5 @@
-//! The types of the configuration file. Their doc comments are the user-facing reference: a test generates `issuer/config.schema.json` from
-//! them.
+//! The types of the configuration file. Their doc comments are the user-facing reference: a test
+//! generates `issuer/config.schema.json` from them.
 
 mod authentication;
 mod read;
@@ -8,6 +8,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub(super) use authentication::*;
+pub(super) use read::redact_pem;
 use serde::Deserialize;
 
 use super::sections::break_glass::BreakGlassKit;
@@ -21,16 +23,15 @@ use super::sections::web::WebSection;
 use super::values::{self, BoundedDuration, File};
 use crate::ca::keys::secret::dropped::DroppedKeys;
 use crate::server::TlsVersion;
-pub(super) use authentication::*;
-pub(super) use read::redact_pem;
 
 const MINUTE: i64 = 60;
 const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
 
-/// Configuration of gatepass-issuer. Paths are relative to this file. Durations are written like 90s, 10m or 1h30m. Changes take effect
-/// within seconds, except for keys that are marked as requiring a restart. If a changed file is invalid, the previous configuration stays
-/// active, and the log and /readyz report it.
+/// Configuration of gatepass-issuer. Paths are relative to this file. Durations are written like
+/// 90s, 10m or 1h30m. Changes take effect within seconds, except for keys that are marked as
+/// requiring a restart. If a changed file is invalid, the previous configuration stays active, and
+/// the log and /readyz report it.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -52,42 +53,48 @@ pub struct Configuration {
     pub cluster: Cluster,
     /// The listeners for users' clients and for health checks.
     pub listen: Listen,
-    /// The listener for the API servers' authorization and audit webhooks. They are used in direct mode, in which kubectl connects straight
-    /// to the API server, and are not needed with `gateway`.
+    /// The listener for the API servers' authorization and audit webhooks. They are used in direct
+    /// mode, in which kubectl connects straight to the API server, and are not needed with
+    /// `gateway`.
     pub webhooks: Option<Webhooks>,
-    /// Enables the gateway, which proxies Kubernetes API requests from `cluster.url` to the API server and impersonates the user. The API
-    /// server needs no changes, and a revocation also closes open watches and shells. Set it to `{}` for the defaults. Changes require a
-    /// restart, except for `bearerTokens`.
+    /// Enables the gateway, which proxies Kubernetes API requests from `cluster.url` to the API
+    /// server and impersonates the user. The API server needs no changes, and a revocation also
+    /// closes open watches and shells. Set it to `{}` for the defaults. Changes require a restart,
+    /// except for `bearerTokens`.
     pub gateway: Option<Gateway>,
     /// The identity providers that users log in with.
     pub authentication: Authentication,
-    /// Roles that users can request with `kubectl gatepass sudo`. Requires `gateway`. Removing a role revokes its active grants
-    /// immediately.
+    /// Roles that users can request with `kubectl gatepass sudo`. Requires `gateway`. Removing a
+    /// role revokes its active grants immediately.
     #[serde(default)]
     pub sudo: Vec<SudoRole>,
-    /// The break-glass kits whose emergency certificates the gateway accepts. A kit is the public file that identifies a break-glass CA.
-    /// List both the old and the new kit during a rotation. Requires `gateway`.
+    /// The break-glass kits whose emergency certificates the gateway accepts. A kit is the public
+    /// file that identifies a break-glass CA. List both the old and the new kit during a rotation.
+    /// Requires `gateway`.
     #[serde(default)]
     pub break_glass: Vec<BreakGlassKit>,
-    /// Enables browser access. Set it to `{}` for the defaults. Requires `gateway`, and a certificate that browsers trust: either
-    /// `listen.tls.certificate`, or the certificate of the proxy in `listen.terminatingProxy`.
+    /// Enables browser access. Set it to `{}` for the defaults. Requires `gateway`, and a
+    /// certificate that browsers trust: either `listen.tls.certificate`, or the certificate of the
+    /// proxy in `listen.terminatingProxy`.
     pub web: Option<WebSection>,
-    /// Records `exec` and `attach` sessions, encrypted with the auditors' public keys. Off by default. Requires `gateway`. Changes apply to
-    /// shells that are opened afterwards.
+    /// Records `exec` and `attach` sessions, encrypted with the auditors' public keys. Off by
+    /// default. Requires `gateway`. Changes apply to shells that are opened afterwards.
     pub recording: Option<RecordingSection>,
-    /// Calls a webhook when a sudo role is requested, granted or denied, and when break-glass is used.
+    /// Calls a webhook when a sudo role is requested, granted or denied, and when break-glass is
+    /// used.
     pub notifications: Option<Notifications>,
-    /// The CA that signs users' client certificates. Changes to `agent`, `vault` or `aws` require a restart.
+    /// The CA that signs users' client certificates. Changes to `agent`, `vault` or `aws` require a
+    /// restart.
     #[cfg_attr(test, schemars(with = "super::sections::signer::Signer"))]
     pub signer: SignerConfig,
-    /// A separate CA that signs PodCertificateRequests for the signer name gatepass.dev/service. `serve` creates both files if neither
-    /// exists. Changes require a restart.
+    /// A separate CA that signs PodCertificateRequests for the signer name gatepass.dev/service.
+    /// `serve` creates both files if neither exists. Changes require a restart.
     pub pod_certificates: Option<FileSigner>,
-    /// The HMAC keys that authenticate session markers, gateway tokens and `sudo` requests. A session marker is a group that ties a
-    /// certificate to its login session.
+    /// The HMAC keys that authenticate session markers, gateway tokens and `sudo` requests. A
+    /// session marker is a group that ties a certificate to its login session.
     pub marker: Marker,
-    /// Rotates the client CA and the marker key on a schedule. Off by default. Requires `gateway`, and keys that the issuer keeps in the
-    /// Helm chart's Secret.
+    /// Rotates the client CA and the marker key on a schedule. Off by default. Requires `gateway`,
+    /// and keys that the issuer keeps in the Helm chart's Secret.
     pub key_rotation: Option<KeyRotation>,
     /// The lifetime of client certificates.
     #[serde(default)]
@@ -122,20 +129,22 @@ pub enum Kind {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Cluster {
-    /// The cluster's unique ID: 1 to 128 of the characters A-Z, a-z, 0-9, `.`, `_` and `-`. Never change it: clients store it, and every
-    /// login session and certificate is bound to it.
+    /// The cluster's unique ID: 1 to 128 of the characters A-Z, a-z, 0-9, `.`, `_` and `-`. Never
+    /// change it: clients store it, and every login session and certificate is bound to it.
     #[serde(deserialize_with = "values::cluster_id")]
     pub id: String,
     /// The cluster's display name, up to 128 bytes.
     #[serde(deserialize_with = "values::cluster_name")]
     pub name: String,
-    /// The issuer's public HTTPS URL, without a path. Users pass it to `kubectl gatepass setup`. Never change it: clients store it.
+    /// The issuer's public HTTPS URL, without a path. Users pass it to `kubectl gatepass setup`.
+    /// Never change it: clients store it.
     #[serde(deserialize_with = "values::origin")]
     pub url: String,
-    /// The API server that `kubectl gatepass setup` writes into users' kubeconfigs. Defaults to the gateway, if it is enabled.
+    /// The API server that `kubectl gatepass setup` writes into users' kubeconfigs. Defaults to the
+    /// gateway, if it is enabled.
     pub api_server: Option<ApiServer>,
-    /// The HTTPS URL where users download `kubectl-gatepass`. The issuer's home page links to it, and kubectl shows it if the plugin is not
-    /// installed.
+    /// The HTTPS URL where users download `kubectl-gatepass`. The issuer's home page links to it,
+    /// and kubectl shows it if the plugin is not installed.
     #[serde(default, deserialize_with = "values::download_url")]
     pub download: Option<String>,
 }
@@ -148,8 +157,8 @@ pub struct ApiServer {
     /// The API server's HTTPS URL.
     #[serde(deserialize_with = "values::api_server_url")]
     pub url: String,
-    /// Path to the PEM CA certificate that verifies the API server. Defaults to the cluster's CA if the issuer runs in a pod without
-    /// `revocation.kubeconfig`, and otherwise to the system's CAs.
+    /// Path to the PEM CA certificate that verifies the API server. Defaults to the cluster's CA if
+    /// the issuer runs in a pod without `revocation.kubeconfig`, and otherwise to the system's CAs.
     pub certificate_authority: Option<File>,
 }
 
@@ -160,20 +169,23 @@ pub struct Listen {
     /// The IP address and port for users' clients. Changes require a restart.
     #[serde(deserialize_with = "values::address")]
     pub address: SocketAddr,
-    /// The IP address and port for /livez, /readyz and /metrics, served over plain HTTP. Changes require a restart.
+    /// The IP address and port for /livez, /readyz and /metrics, served over plain HTTP. Changes
+    /// require a restart.
     #[serde(deserialize_with = "values::address")]
     pub health_address: SocketAddr,
-    /// The HOST:PORT addresses of all replicas, which exchange active users and `gateway.streams.requireRenewal` renewals. A hostname may
-    /// resolve to several replicas.
+    /// The HOST:PORT addresses of all replicas, which exchange active users and
+    /// `gateway.streams.requireRenewal` renewals. A hostname may resolve to several replicas.
     #[serde(default)]
     pub replicas: Vec<String>,
-    /// TLS settings for users' clients or, with `terminatingProxy`, for the proxy's connections to the issuer.
+    /// TLS settings for users' clients or, with `terminatingProxy`, for the proxy's connections to
+    /// the issuer.
     pub tls: ListenTls,
-    /// Accepts the PROXY protocol, version 1 or 2, from load balancers that pass TLS through. Audit records then show the client's address
-    /// instead of the load balancer's.
+    /// Accepts the PROXY protocol, version 1 or 2, from load balancers that pass TLS through. Audit
+    /// records then show the client's address instead of the load balancer's.
     pub proxy_protocol: Option<ProxyProtocol>,
-    /// Set this if a proxy terminates TLS for `cluster.url`. The proxy sees every token and cookie. If `gateway` is enabled, you must also
-    /// set `gateway.bearerTokens: always`, because client certificates do not reach the issuer.
+    /// Set this if a proxy terminates TLS for `cluster.url`. The proxy sees every token and cookie.
+    /// If `gateway` is enabled, you must also set `gateway.bearerTokens: always`, because client
+    /// certificates do not reach the issuer.
     pub terminating_proxy: Option<TerminatingProxy>,
 }
 
@@ -181,13 +193,14 @@ pub struct Listen {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ListenTls {
-    /// Path to the PEM serving certificate and its intermediates. If omitted, the issuer generates a certificate for the host of
-    /// `cluster.url` and signs it with `authority`.
+    /// Path to the PEM serving certificate and its intermediates. If omitted, the issuer generates
+    /// a certificate for the host of `cluster.url` and signs it with `authority`.
     pub certificate: Option<File>,
     /// Path to the PEM private key of `certificate`, or of `authority` if `certificate` is omitted.
     pub key: File,
-    /// Path to the PEM certificate of the private CA that signs the serving certificate. `kubectl gatepass setup` downloads it, unless
-    /// `listen.terminatingProxy` is set, and replicas verify each other with it. Omit it if the CA is publicly trusted.
+    /// Path to the PEM certificate of the private CA that signs the serving certificate.
+    /// `kubectl gatepass setup` downloads it, unless `listen.terminatingProxy` is set, and replicas
+    /// verify each other with it. Omit it if the CA is publicly trusted.
     pub authority: Option<File>,
     /// The minimum TLS version. Defaults to "1.3".
     #[serde(default)]
@@ -201,7 +214,8 @@ pub struct Webhooks {
     /// The IP address and port for webhook requests from API servers. Changes require a restart.
     #[serde(deserialize_with = "values::address")]
     pub address: SocketAddr,
-    /// The serving certificate for the webhooks. Do not use it for anything else: anyone with its key can authorize any request.
+    /// The serving certificate for the webhooks. Do not use it for anything else: anyone with its
+    /// key can authorize any request.
     pub tls: WebhookTls,
     /// The API servers that may call the webhooks.
     pub clients: WebhookClients,
@@ -221,8 +235,8 @@ pub struct WebhookTls {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct WebhookClients {
-    /// Path to the PEM CA certificate that verifies the API servers' client certificates. It must not be the CA that signs user
-    /// certificates.
+    /// Path to the PEM CA certificate that verifies the API servers' client certificates. It must
+    /// not be the CA that signs user certificates.
     pub ca: File,
     /// The allowed common names of the API servers' client certificates.
     #[serde(deserialize_with = "values::unique_strings")]
@@ -233,13 +247,17 @@ pub struct WebhookClients {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Gateway {
-    /// The maximum number of client connections that use the gateway, from 1 to 100000. Defaults to 10000. Changes require a restart.
+    /// The maximum number of client connections that use the gateway, from 1 to 100000. Defaults
+    /// to 10000. Changes require a restart.
     pub max_connections: usize,
-    /// Limits for long-running requests, such as watches, followed logs and shells. Changes require a restart.
+    /// Limits for long-running requests, such as watches, followed logs and shells. Changes require
+    /// a restart.
     pub streams: Streams,
-    /// Which clients get bearer tokens, which are not bound to a key. Defaults to `off`. Changes need no restart. A stricter mode also
-    /// rejects tokens that were already issued, and closes their watches and shells. Each bearer token needs one additional signature from
-    /// the CA. Enable bearer tokens only after upgrading all replicas, because older versions reject both this setting and the tokens.
+    /// Which clients get bearer tokens, which are not bound to a key. Defaults to `off`. Changes
+    /// need no restart. A stricter mode also rejects tokens that were already issued, and closes
+    /// their watches and shells. Each bearer token needs one additional signature from the CA.
+    /// Enable bearer tokens only after upgrading all replicas, because older versions reject both
+    /// this setting and the tokens.
     #[serde(deserialize_with = "values::or_off")]
     pub bearer_tokens: BearerTokens,
 }
@@ -251,9 +269,11 @@ pub enum BearerTokens {
     /// No bearer tokens. Every credential is bound to a key.
     #[default]
     Off,
-    /// Only client libraries other than client-go get bearer tokens, so that long-running programs can renew their credential.
+    /// Only client libraries other than client-go get bearer tokens, so that long-running programs
+    /// can renew their credential.
     WhenNeeded,
-    /// All clients get bearer tokens, including client-go, `lend` and `sudo`. Tokens from `lend` and `sudo` stay limited to their scope.
+    /// All clients get bearer tokens, including client-go, `lend` and `sudo`. Tokens from `lend`
+    /// and `sudo` stay limited to their scope.
     Always,
 }
 
@@ -271,12 +291,14 @@ impl Default for Gateway {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Streams {
-    /// The maximum duration of a long-running request, from 1m to 720h. By default, a request can stay open until the user's login session
-    /// expires.
+    /// The maximum duration of a long-running request, from 1m to 720h. By default, a request can
+    /// stay open until the user's login session expires.
     pub max_age: Option<BoundedDuration<MINUTE, { 30 * DAY }>>,
-    /// Closes a request `renewalGrace` after its credential expires, unless its session has renewed with the same username and groups.
-    /// Disabling an account at the identity provider then closes its shells, and so does a long outage of the provider. Break-glass and
-    /// workloads are exempt. With several replicas, requires `listen.replicas`. Upgrade all replicas and plugins first. Defaults to false.
+    /// Closes a request `renewalGrace` after its credential expires, unless its session has renewed
+    /// with the same username and groups. Disabling an account at the identity provider then closes
+    /// its shells, and so does a long outage of the provider. Break-glass and workloads are exempt.
+    /// With several replicas, requires `listen.replicas`. Upgrade all replicas and plugins first.
+    /// Defaults to false.
     pub require_renewal: bool,
     /// The grace period of `requireRenewal`, from 30s to 1h. Defaults to 2m.
     pub renewal_grace: Option<BoundedDuration<30, HOUR>>,
@@ -285,7 +307,9 @@ pub struct Streams {
 impl Streams {
     /// `None` unless renewals are required.
     pub(super) fn required_renewal_grace(&self) -> Option<Duration> {
-        let grace = self.renewal_grace.map_or(Duration::from_mins(2), |grace| grace.0);
+        let grace = self
+            .renewal_grace
+            .map_or(Duration::from_mins(2), |grace| grace.0);
         self.require_renewal.then_some(grace)
     }
 }
@@ -294,8 +318,9 @@ impl Streams {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Marker {
-    /// Paths to key files, each with one line of base64 that encodes at least 32 bytes (`openssl rand -base64 32`). The first key creates
-    /// session markers, and all keys verify them. To rotate, append the new key on every replica, then move it to the front.
+    /// Paths to key files, each with one line of base64 that encodes at least 32 bytes
+    /// (`openssl rand -base64 32`). The first key creates session markers, and all keys verify
+    /// them. To rotate, append the new key on every replica, then move it to the front.
     pub keys: Vec<File>,
 }
 
@@ -305,8 +330,8 @@ pub struct Marker {
 pub struct Certificate {
     /// The maximum lifetime of a client certificate, from 1m to 1h. Defaults to 10m.
     pub ttl: BoundedDuration<MINUTE, HOUR>,
-    /// Whether a certificate expires no later than the ID token it was issued for. Its lifetime is still at least one minute. Defaults to
-    /// true.
+    /// Whether a certificate expires no later than the ID token it was issued for. Its lifetime is
+    /// still at least one minute. Defaults to true.
     pub cap_at_token_expiry: bool,
 }
 
@@ -339,10 +364,12 @@ impl Default for Session {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct Revocation {
-    /// The failure policy for when revocations cannot be read. Defaults to `best-effort`. Changes require a restart.
+    /// The failure policy for when revocations cannot be read. Defaults to `best-effort`. Changes
+    /// require a restart.
     pub mode: Mode,
-    /// Path to the kubeconfig that the issuer uses to reach the API server. Defaults to the pod's service account. For an issuer outside
-    /// the cluster, `gatepass-issuer init --kubeconfig` creates one. Changes require a restart.
+    /// Path to the kubeconfig that the issuer uses to reach the API server. Defaults to the pod's
+    /// service account. For an issuer outside the cluster, `gatepass-issuer init --kubeconfig`
+    /// creates one. Changes require a restart.
     pub kubeconfig: Option<File>,
 }
 
@@ -350,11 +377,12 @@ pub struct Revocation {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
-    /// Keep using the last known revocations. The gateway does so for at most 30 seconds, and then rejects all requests.
+    /// Keep using the last known revocations. The gateway does so for at most 30 seconds, and then
+    /// rejects all requests.
     #[default]
     BestEffort,
-    /// Stop issuing certificates, and fail gateway and authorization webhook requests, when the revocations are more than 10 seconds out of
-    /// date.
+    /// Stop issuing certificates, and fail gateway and authorization webhook requests, when the
+    /// revocations are more than 10 seconds out of date.
     Strict,
 }
 
@@ -362,15 +390,17 @@ pub enum Mode {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Audit {
-    /// The file to append audit records to, or "-" for standard output. If a record cannot be written, no certificate is issued, so a full
-    /// disk stops all logins. Changes require a restart.
+    /// The file to append audit records to, or "-" for standard output. If a record cannot be
+    /// written, no certificate is issued, so a full disk stops all logins. Changes require a
+    /// restart.
     pub file: PathBuf,
-    /// The names that your claim mapping can produce. The issuer reports any use of a certificate with another name as a security finding.
-    /// By default, all names are expected, except those with a reserved prefix such as `system:`.
+    /// The names that your claim mapping can produce. The issuer reports any use of a certificate
+    /// with another name as a security finding. By default, all names are expected, except those
+    /// with a reserved prefix such as `system:`.
     #[serde(default)]
     pub expected: Expected,
-    /// Users whose certificates are not issued by Gatepass and should not be reported as security findings. Control plane components are
-    /// always allowed.
+    /// Users whose certificates are not issued by Gatepass and should not be reported as security
+    /// findings. Control plane components are always allowed.
     #[serde(default)]
     pub allowed: Vec<Allowed>,
 }
@@ -391,7 +421,8 @@ pub struct Expected {
 pub struct Allowed {
     /// A regular expression that must match the whole username.
     pub username: String,
-    /// Regular expressions for the allowed groups. Every group in the certificate must match one of them.
+    /// Regular expressions for the allowed groups. Every group in the certificate must match one of
+    /// them.
     #[serde(default)]
     pub groups: Vec<String>,
 }
@@ -400,10 +431,11 @@ pub struct Allowed {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Limits {
-    /// The maximum number of open connections, from 1 to 100000. Further connections wait in the kernel's queue. Defaults to 1024. Changes
-    /// require a restart.
+    /// The maximum number of open connections, from 1 to 100000. Further connections wait in the
+    /// kernel's queue. Defaults to 1024. Changes require a restart.
     pub max_connections: usize,
-    /// How long shutdown waits for in-flight requests, from 1s to 2m. Defaults to 30s. Changes require a restart.
+    /// How long shutdown waits for in-flight requests, from 1s to 2m. Defaults to 30s. Changes
+    /// require a restart.
     pub shutdown_timeout: BoundedDuration<1, { 2 * MINUTE }>,
 }
 
@@ -417,8 +449,8 @@ impl Default for Limits {
 }
 
 impl Configuration {
-    /// Returns the `gateway` section that is in effect after an issuer that started with this configuration reloads `new`. Only
-    /// `bearerTokens` can change without a restart.
+    /// Returns the `gateway` section that is in effect after an issuer that started with this
+    /// configuration reloads `new`. Only `bearerTokens` can change without a restart.
     pub(crate) fn gateway_after_reload(&self, new: &Self) -> Option<Gateway> {
         self.gateway.map(|startup| Gateway {
             bearer_tokens: new.gateway.unwrap_or_default().bearer_tokens,
@@ -426,22 +458,29 @@ impl Configuration {
         })
     }
 
-    /// Returns the changed keys whose new values take effect only after a restart, because they configure sockets, files and clients that
-    /// are set up once.
+    /// Returns the changed keys whose new values take effect only after a restart, because they
+    /// configure sockets, files and clients that are set up once.
     pub fn keys_needing_restart(&self, new: &Self) -> Vec<&'static str> {
-        let webhook_address = |config: &Self| config.webhooks.as_ref().map(|webhooks| webhooks.address);
+        let webhook_address =
+            |config: &Self| config.webhooks.as_ref().map(|webhooks| webhooks.address);
         [
             ("listen.address", self.listen.address != new.listen.address),
             (
                 "listen.healthAddress",
                 self.listen.health_address != new.listen.health_address,
             ),
-            ("webhooks.address", webhook_address(self) != webhook_address(new)),
+            (
+                "webhooks.address",
+                webhook_address(self) != webhook_address(new),
+            ),
             ("gateway", self.gateway_after_reload(new) != new.gateway),
             ("revocation", self.revocation != new.revocation),
             ("audit.file", self.audit.file != new.audit.file),
             ("signer", !self.signer.can_reload_to(&new.signer)),
-            ("podCertificates", self.pod_certificates != new.pod_certificates),
+            (
+                "podCertificates",
+                self.pod_certificates != new.pod_certificates,
+            ),
             ("limits", self.limits != new.limits),
         ]
         .into_iter()

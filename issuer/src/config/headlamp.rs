@@ -1,4 +1,5 @@
-//! Loads the static frontend files of Headlamp, the Kubernetes dashboard that the issuer serves. Headlamp's own server is not used.
+//! Loads the static frontend files of Headlamp, the Kubernetes dashboard that the issuer serves.
+//! Headlamp's own server is not used.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -19,13 +20,15 @@ pub(crate) struct Headlamp {
     pub(crate) page: String,
     /// The page's Content-Security-Policy.
     pub(crate) policy: String,
-    /// Request paths are only used as keys in this map, never as filesystem paths. Each file is read on first use.
+    /// Request paths are only used as keys in this map, never as filesystem paths. Each file is
+    /// read on first use.
     files: HashMap<String, (PathBuf, OnceLock<Option<Bytes>>)>,
 }
 
 impl Headlamp {
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
-        // Normalize line endings, because browsers do so before they hash an inline script for the Content-Security-Policy.
+        // Normalize line endings, because browsers do so before they hash an inline script for the
+        // Content-Security-Policy.
         let page = fs::read_to_string(directory.join("index.html"))?.replace("\r\n", "\n");
         if !page.contains(BASE_URL_PLACEHOLDER) {
             return Err(io::Error::other(
@@ -49,8 +52,9 @@ impl Headlamp {
             })
             .collect();
         let policy = format!(
-            "default-src 'self'; script-src 'self'{hashes}; style-src 'self' 'unsafe-inline'; img-src 'self' data:; font-src 'self' data:; \
-             worker-src 'self' blob:; object-src 'none'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+            "default-src 'self'; script-src 'self'{hashes}; style-src 'self' 'unsafe-inline'; \
+             img-src 'self' data:; font-src 'self' data:; worker-src 'self' blob:; object-src \
+             'none'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
         );
         let mut headlamp = Self {
             page,
@@ -61,7 +65,8 @@ impl Headlamp {
         Ok(headlamp)
     }
 
-    /// Does not follow symlinks: the files come from a third-party image, and a symlink could point to the issuer's keys.
+    /// Does not follow symlinks: the files come from a third-party image, and a symlink could point
+    /// to the issuer's keys.
     fn index_files(&mut self, directory: &Path, url_prefix: &str) -> io::Result<()> {
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
@@ -87,7 +92,8 @@ impl Headlamp {
     }
 }
 
-/// Returns the media type of a servable file. HTML is excluded because `index.html` is the only page.
+/// Returns the media type of a servable file. HTML is excluded because `index.html` is the only
+/// page.
 pub(crate) fn media_type(path: &str) -> Option<&'static str> {
     Some(match path.rsplit_once('.')?.1 {
         "js" | "mjs" => "text/javascript; charset=utf-8",
@@ -121,7 +127,8 @@ mod tests {
         }
         std::os::unix::fs::symlink(in_dir("key"), in_dir("frontend/b.js")).unwrap();
         let headlamp = Headlamp::open(&in_dir("frontend")).unwrap();
-        let contents = ["/ui/assets/a.js", "/ui/b.js", "/ui/../key"].map(|path| headlamp.file(path));
+        let contents =
+            ["/ui/assets/a.js", "/ui/b.js", "/ui/../key"].map(|path| headlamp.file(path));
         assert_eq!(contents, [Some("a".into()), None, None]);
     }
 }

@@ -53,12 +53,19 @@ impl ConfiguredLoader {
             Ok(())
         };
         // One bad entry must not crash every replica.
-        catch_unwind(check)
-            .unwrap_or_else(|_| Err(InvalidSetting::without_key("panicked while loading the keys")))
+        catch_unwind(check).unwrap_or_else(|_| {
+            Err(InvalidSetting::without_key(
+                "panicked while loading the keys",
+            ))
+        })
     }
 
     /// Reads the configured files as if `entries` had been copied to the directory.
-    fn read_files(&self, configuration: &mut Configuration, entries: &Entries) -> Result<(), InvalidSetting> {
+    fn read_files(
+        &self,
+        configuration: &mut Configuration,
+        entries: &Entries,
+    ) -> Result<(), InvalidSetting> {
         let base = configuration.directory().to_owned();
         for (key, file, kind) in configuration.files() {
             let Some(name) = self.entry_name(file) else {
@@ -67,7 +74,10 @@ impl ConfiguredLoader {
                 continue;
             };
             let Some(content) = entries.0.get(&name) else {
-                return Err(InvalidSetting::new(key, format!("the entry {name} is missing")));
+                return Err(InvalidSetting::new(
+                    key,
+                    format!("the entry {name} is missing"),
+                ));
             };
             file.decode(&content.0, kind).map_err(at_key(key))?;
         }
@@ -78,7 +88,8 @@ impl ConfiguredLoader {
             decoded.map_err(at_key(ROTATION))?;
         }
 
-        configuration.dropped_keys = DroppedKeys::read(&self.directory).map_err(at_key("dropped keys"))?;
+        configuration.dropped_keys =
+            DroppedKeys::read(&self.directory).map_err(at_key("dropped keys"))?;
         Ok(())
     }
 
@@ -115,6 +126,8 @@ impl KeyLoader for ConfiguredLoader {
     fn configured_entries(&self) -> BTreeSet<String> {
         let mut configuration = lock(&self.configuration);
         let files = configuration.files().into_iter();
-        files.filter_map(|(_, file, _)| self.entry_name(file)).collect()
+        files
+            .filter_map(|(_, file, _)| self.entry_name(file))
+            .collect()
     }
 }

@@ -13,7 +13,11 @@ use x509_cert::der::Encode as _;
 pub fn render_kubeconfig(cluster: &Cluster) -> Option<String> {
     let server = cluster.api_server.as_ref()?;
     let mut extension = json!({"issuer": cluster.url});
-    set_base64(&mut extension, "certificateAuthorityData", &cluster.issuer_ca);
+    set_base64(
+        &mut extension,
+        "certificateAuthorityData",
+        &cluster.issuer_ca,
+    );
     let mut entry =
         json!({"server": server.url, "extensions": [{"name": EXTENSION, "extension": extension}]});
     set_base64(
@@ -23,18 +27,27 @@ pub fn render_kubeconfig(cluster: &Cluster) -> Option<String> {
     );
     let mut document = entries_with_issuer(&cluster.name, &entry, "kubectl-gatepass", &cluster.url);
     document["current-context"] = cluster.name.as_str().into();
-    let download_source = cluster.download_url.as_deref().unwrap_or("your platform team");
+    let download_source = cluster
+        .download_url
+        .as_deref()
+        .unwrap_or("your platform team");
     let exec = &mut document["users"][0]["user"]["exec"];
     if server.url == cluster.url {
-        // Select gateway mode with an environment variable, because a plugin before f0096f45 would reject an unknown flag.
+        // Select gateway mode with an environment variable, because a plugin before f0096f45 would
+        // reject an unknown flag.
         exec["env"] = json!([{"name": GATEWAY_VARIABLE, "value": "true"}]);
     }
     // kubectl shows this if it does not find the plugin.
-    exec["installHint"] =
-        format!("Get kubectl-gatepass from {download_source} and put it in a directory on your PATH.").into();
+    exec["installHint"] = format!(
+        "Get kubectl-gatepass from {download_source} and put it in a directory on your PATH."
+    )
+    .into();
     // By default, the serializer writes long strings as YAML block scalars.
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
-    Some(serde_saphyr::to_string_with_options(&document, options).expect("JSON can be written as YAML"))
+    Some(
+        serde_saphyr::to_string_with_options(&document, options)
+            .expect("JSON can be written as YAML"),
+    )
 }
 
 /// Builds the setup command that each user runs once. It pins the issuer's private CA by hash.
@@ -49,7 +62,12 @@ pub fn setup_line(url: &str, ca: Option<&str>) -> String {
 pub fn ca_hash(pem: &str) -> Option<String> {
     let mut keys = Vec::new();
     for ca in Certificate::load_pem_chain(pem.as_bytes()).ok()? {
-        keys.push(ca.tbs_certificate().subject_public_key_info().to_der().ok()?);
+        keys.push(
+            ca.tbs_certificate()
+                .subject_public_key_info()
+                .to_der()
+                .ok()?,
+        );
     }
     keys.sort();
 
@@ -69,7 +87,8 @@ mod tests {
 
     #[test]
     fn hash_covers_a_bundle_in_any_order() {
-        let [old, new] = [(); 2].map(|()| rcgen::generate_simple_self_signed([]).unwrap().cert.pem());
+        let [old, new] =
+            [(); 2].map(|()| rcgen::generate_simple_self_signed([]).unwrap().cert.pem());
         let hash = |cas: &[&str]| ca_hash(&cas.concat()).unwrap();
 
         assert_eq!(hash(&[&old, &new]), hash(&[&new, &old]));

@@ -1,10 +1,11 @@
 //! Applies configuration changes without a restart and without failing requests.
 //!
-//! - The configuration and all referenced files are read every few seconds, and immediately on SIGHUP.
-//! - A change takes effect once two consecutive reads return the same contents, because the files may be partially written. After
-//!   SIGHUP, one read is enough.
-//! - A configuration that is invalid, changes `cluster.id` or introduces a group prefix conflict is rejected as a whole, and the old
-//!   one stays active.
+//! - The configuration and all referenced files are read every few seconds, and immediately on
+//!   SIGHUP.
+//! - A change takes effect once two consecutive reads return the same contents, because the files
+//!   may be partially written. After SIGHUP, one read is enough.
+//! - A configuration that is invalid, changes `cluster.id` or introduces a group prefix conflict is
+//!   rejected as a whole, and the old one stays active.
 //! - Some keys require a restart. They are logged, and all other changes take effect.
 
 use std::sync::Arc;
@@ -27,18 +28,21 @@ use crate::server::SharedListenerConfig;
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay before the second read that confirms a change.
 const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
-/// The error for a configuration that causes a panic. The panic is caught so that one bad file cannot crash every replica.
-const PANIC_MESSAGE: &str = "panicked while loading the configuration: this is a bug, please report it";
+/// The error for a configuration that causes a panic. The panic is caught so that one bad file
+/// cannot crash every replica.
+const PANIC_MESSAGE: &str =
+    "panicked while loading the configuration: this is a bug, please report it";
 
-/// How the active configuration differs from the one on disk, for `/readyz`. Error details are only logged, because they may quote
-/// sensitive parts of the file.
+/// How the active configuration differs from the one on disk, for `/readyz`. Error details are only
+/// logged, because they may quote sensitive parts of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ConfigurationStatus {
     /// When the active configuration was loaded.
     #[serde(serialize_with = "as_rfc3339")]
     pub loaded_at: Timestamp,
-    /// Whether the configuration on disk was rejected, or a serving certificate is outside its validity period.
+    /// Whether the configuration on disk was rejected, or a serving certificate is outside its
+    /// validity period.
     pub refused: bool,
     /// Keys whose new value takes effect only after a restart.
     pub needs_restart: Vec<&'static str>,
@@ -67,7 +71,12 @@ pub struct ReloadTargets {
 
 impl ReloadTargets {
     /// Activates the first configuration. `config` is built from `startup`.
-    pub fn new(startup: Configuration, config: RuntimeConfig, jwks: Arc<JwksSources>, clock: Clock) -> Self {
+    pub fn new(
+        startup: Configuration,
+        config: RuntimeConfig,
+        jwks: Arc<JwksSources>,
+        clock: Clock,
+    ) -> Self {
         let share = |tls| Arc::new(ArcSwap::new(Arc::clone(tls)));
         Self {
             status: Arc::new(ArcSwap::from_pointee(ConfigurationStatus {
@@ -77,7 +86,10 @@ impl ReloadTargets {
             })),
             validities: config.serving_validities(),
             tls: share(&config.tls),
-            webhook_tls: config.webhooks.as_ref().map(|webhooks| share(&webhooks.tls)),
+            webhook_tls: config
+                .webhooks
+                .as_ref()
+                .map(|webhooks| share(&webhooks.tls)),
             config: Arc::new(ArcSwap::from_pointee(ActiveConfig::new(config, jwks))),
             startup,
             clock,
@@ -96,7 +108,8 @@ pub struct Reloader {
     is_rejected: bool,
     /// The last warning about a serving certificate, so that it is logged once.
     warning: Option<String>,
-    /// The task that refreshes the identity providers' signing keys. It is aborted when this set is dropped.
+    /// The task that refreshes the identity providers' signing keys. It is aborted when this set is
+    /// dropped.
     jwks_refresh: JoinSet<()>,
 }
 
@@ -116,7 +129,8 @@ impl Reloader {
         reloader
     }
 
-    /// Polls the configuration forever. `changed` announces new files, so that they do not wait for the next poll.
+    /// Polls the configuration forever. `changed` announces new files, so that they do not wait for
+    /// the next poll.
     pub async fn run(mut self, mut hangup: Signal, changed: Arc<Notify>) {
         let mut delay = Duration::ZERO;
         loop {
@@ -151,8 +165,8 @@ impl Reloader {
             return SETTLE_INTERVAL;
         }
         let now = (self.targets.clock)();
-        // A rejection is logged once, and again on each SIGHUP. The configuration is retried every time, because a certificate may have
-        // become valid since.
+        // A rejection is logged once, and again on each SIGHUP. The configuration is retried every
+        // time, because a certificate may have become valid since.
         let is_already_logged = self.is_rejected && !is_sighup;
         let result = read_result.and_then(|new| self.activate(new, is_sighup, now));
         self.is_rejected = result.is_err();
@@ -167,7 +181,12 @@ impl Reloader {
     }
 
     /// Activates `new`, unless it is already active.
-    fn activate(&mut self, new: Configuration, is_sighup: bool, now: Timestamp) -> Result<(), ConfigError> {
+    fn activate(
+        &mut self,
+        new: Configuration,
+        is_sighup: bool,
+        now: Timestamp,
+    ) -> Result<(), ConfigError> {
         if new == self.active {
             self.update_status(|status| status.refused = false);
             if is_sighup {
@@ -181,7 +200,8 @@ impl Reloader {
             return Err(reject(InvalidSetting::new(
                 "cluster.id",
                 format!(
-                    "cannot change to {new:?} on reload: this issuer serves {old:?} until it is restarted"
+                    "cannot change to {new:?} on reload: this issuer serves {old:?} until it is \
+                     restarted"
                 ),
             )));
         }
@@ -190,12 +210,14 @@ impl Reloader {
         {
             return Err(reject(problem));
         }
-        // A reload cannot start or stop the gateway, so keep the `gateway` section from startup, apart from `bearerTokens`. The TLS
-        // settings and the advertised API server address are derived from it.
+        // A reload cannot start or stop the gateway, so keep the `gateway` section from startup,
+        // apart from `bearerTokens`. The TLS settings and the advertised API server address are
+        // derived from it.
         let mut effective = new.clone();
         effective.gateway = self.targets.startup.gateway_after_reload(&new);
-        // Switching to another key service requires a restart, so keep signing with the current key. Reload only the CA certificates, so
-        // that this replica accepts gateway tokens from replicas that have already switched.
+        // Switching to another key service requires a restart, so keep signing with the current
+        // key. Reload only the CA certificates, so that this replica accepts gateway tokens from
+        // replicas that have already switched.
         if !self.signer.can_reload_to(&new.signer) {
             effective.signer = self.signer.reload_certificates().map_err(reject)?;
         }
@@ -208,7 +230,8 @@ impl Reloader {
         let needs_restart = self.targets.startup.keys_needing_restart(&new);
         let keys = needs_restart.join(", ");
         self.active = new;
-        // Update the status before logging, so that `/readyz` is current by the time the log line appears.
+        // Update the status before logging, so that `/readyz` is current by the time the log line
+        // appears.
         self.update_status(|status| {
             *status = ConfigurationStatus {
                 loaded_at: now,
@@ -238,8 +261,9 @@ impl Reloader {
         }
         let has_webhooks = config.webhooks.is_some();
         let mut active = ActiveConfig::new(config, Arc::new(jwks));
-        // If the `webhooks` section was removed, the listener runs until a restart and must keep accepting the API servers. Rejecting them
-        // would lock out every user whose requests depend on the authorization webhook.
+        // If the `webhooks` section was removed, the listener runs until a restart and must keep
+        // accepting the API servers. Rejecting them would lock out every user whose requests depend
+        // on the authorization webhook.
         if !has_webhooks {
             active.webhook_clients = Arc::clone(&targets.config.load().webhook_clients);
         }
@@ -260,10 +284,13 @@ impl Reloader {
         self.jwks_refresh.spawn(jwks.refresh_forever());
     }
 
-    /// Logs one warning before a serving certificate expires, and another after it has expired. Also reports an expired one in `/readyz`.
+    /// Logs one warning before a serving certificate expires, and another after it has expired.
+    /// Also reports an expired one in `/readyz`.
     fn check_serving_certificates(&mut self, now: Timestamp) {
         let validities = &self.targets.validities;
-        let validity_error = validities.iter().find_map(|validity| validity.check(now).err());
+        let validity_error = validities
+            .iter()
+            .find_map(|validity| validity.check(now).err());
         if validity_error.is_some() {
             self.update_status(|status| status.refused = true);
         }
@@ -272,8 +299,8 @@ impl Reloader {
                 .iter()
                 .find_map(|validity| validity.upcoming_expiry(now))
         };
-        let warning =
-            validity_error.or_else(|| expiry().map(|end| format!("the certificate expires at {end}")));
+        let warning = validity_error
+            .or_else(|| expiry().map(|end| format!("the certificate expires at {end}")));
         if warning != self.warning {
             self.warning = warning;
             if let Some(warning) = &self.warning {

@@ -70,7 +70,11 @@ impl Fixture {
         assert!(self.yaml.contains(old), "{old:?} is not in the file");
         let file = self.dir.path().join("issuer.yaml");
         std::fs::write(&file, self.yaml.replacen(old, new, 1)).unwrap();
-        RuntimeConfig::load(&file, NOW).unwrap_err().problem.key.unwrap()
+        RuntimeConfig::load(&file, NOW)
+            .unwrap_err()
+            .problem
+            .key
+            .unwrap()
     }
 
     /// The error message after replacing `old` with `new`.
@@ -86,21 +90,28 @@ fn loads_init_output() {
     let fixture = Fixture::new();
     let configuration = fixture.read(&fixture.yaml).unwrap();
     assert_eq!(configuration.listen.address.to_string(), "127.0.0.1:8443");
-    assert_eq!(configuration.listen.health_address.to_string(), "127.0.0.1:8081");
+    assert_eq!(
+        configuration.listen.health_address.to_string(),
+        "127.0.0.1:8081"
+    );
     assert_eq!(configuration.audit.file.to_str(), Some("-"));
     let config = RuntimeConfig::new(&configuration, NOW).unwrap();
     assert_eq!(config.cluster.url, "https://localhost:8443");
     let idp = &config.cluster.authenticators[0].idp;
     assert_eq!(idp.issuer, "https://idp.test");
     assert_eq!(idp.max_token_age, Duration::from_secs(600));
-    assert_eq!(config.cluster.lifetimes.certificate, Duration::from_secs(600));
+    assert_eq!(
+        config.cluster.lifetimes.certificate,
+        Duration::from_secs(600)
+    );
 }
 
 #[test]
 fn loads_saved_forms_of_every_file() {
     let fixture = Fixture::new();
     let config = fixture.dir.path().join("issuer.yaml");
-    let trust = || RuntimeConfig::load(&config, NOW).map(|config| config.cluster.trust.ca_keys.clone());
+    let trust =
+        || RuntimeConfig::load(&config, NOW).map(|config| config.cluster.trust.ca_keys.clone());
     let expected = trust().unwrap();
 
     let paths = std::fs::read_dir(&fixture.dir)
@@ -108,8 +119,13 @@ fn loads_saved_forms_of_every_file() {
         .map(|entry| entry.unwrap().path());
     let mut files_by_form = std::collections::BTreeMap::<_, Vec<_>>::new();
     for path in paths.filter(|path| path.is_file()) {
-        for (form, bytes) in gatepass_text::saved_forms::of(&std::fs::read_to_string(&path).unwrap()) {
-            files_by_form.entry(form).or_default().push((path.clone(), bytes));
+        for (form, bytes) in
+            gatepass_text::saved_forms::of(&std::fs::read_to_string(&path).unwrap())
+        {
+            files_by_form
+                .entry(form)
+                .or_default()
+                .push((path.clone(), bytes));
         }
     }
 
@@ -135,7 +151,8 @@ fn loads_first_release_configs() {
             "url: \"https://idp.test\"",
             "url: https://login.microsoftonline.com/0a1b/v2.0",
         ),
-        // These invisible characters are not allowed in claims, but existing configurations may contain them.
+        // These invisible characters are not allowed in claims, but existing configurations may
+        // contain them.
         ("name: \"demo\"", "name: \"demo \u{fe0f}\""),
         ("prefix: \"idp:\"", "prefix: \"idp\u{34f}:\""),
     ] {
@@ -158,7 +175,10 @@ fn optional_sections_have_defaults() {
     let config = fixture.parse(&yaml).unwrap();
     let client = &config.cluster.authenticators[0].idp.clients[0];
     assert_eq!(client.id, "gatepass");
-    assert_eq!(config.cluster.lifetimes.session, Duration::from_secs(12 * 3600));
+    assert_eq!(
+        config.cluster.lifetimes.session,
+        Duration::from_secs(12 * 3600)
+    );
     assert!(config.cluster.lifetimes.cap_at_token_expiry);
 }
 
@@ -244,7 +264,8 @@ fn explains_invalid_values() {
         (
             "ttl: 10m",
             "ttl: 600",
-            "certificate.ttl: invalid type: integer `600`, expected a duration such as 90s, 10m or 1h30m, from 1m to 1h",
+            "certificate.ttl: invalid type: integer `600`, expected a duration such as 90s, 10m or \
+             1h30m, from 1m to 1h",
         ),
         (
             "ttl: 10m",
@@ -279,8 +300,8 @@ fn explains_invalid_values() {
         (
             "{certificate: ca.crt, key: ca.key}",
             "{certificate: serving-ca.crt, key: serving-ca.key}",
-            "signer.file: the certificate cannot sign client certificates: it needs CA:TRUE, and any key usage extensions must allow \
-             keyCertSign and clientAuth",
+            "signer.file: the certificate cannot sign client certificates: it needs CA:TRUE, and \
+             any key usage extensions must allow keyCertSign and clientAuth",
         ),
         (
             "[marker.key]",
@@ -290,8 +311,8 @@ fn explains_invalid_values() {
         (
             "[marker.key]",
             "[ca.key]",
-            "marker.keys: must list one or more files, each with one line of base64 that encodes at least 32 bytes: `openssl rand -base64 \
-             32` generates one",
+            "marker.keys: must list one or more files, each with one line of base64 that encodes \
+             at least 32 bytes: `openssl rand -base64 32` generates one",
         ),
         (
             "[marker.key]",
@@ -301,8 +322,8 @@ fn explains_invalid_values() {
         (
             "[marker.key]",
             "[]",
-            "marker.keys: must list one or more files, each with one line of base64 that encodes at least 32 bytes: `openssl rand -base64 \
-             32` generates one",
+            "marker.keys: must list one or more files, each with one line of base64 that encodes \
+             at least 32 bytes: `openssl rand -base64 32` generates one",
         ),
         (
             "file: \"-\"",
@@ -313,8 +334,8 @@ fn explains_invalid_values() {
         (
             "binding: required",
             "scopes: [email]",
-            "authentication.jwt[0].clients[0].scopes: must include `openid`, because the identity provider issues no ID token \
-             without that scope",
+            "authentication.jwt[0].clients[0].scopes: must include `openid`, because the identity \
+             provider issues no ID token without that scope",
         ),
         (
             "clientId: \"gatepass\"",
@@ -324,12 +345,14 @@ fn explains_invalid_values() {
         (
             "binding: required",
             "redirectPort: 0",
-            "authentication.jwt[0].clients[0].redirectPort: invalid value: integer `0`, expected a port from 1 to 65535",
+            "authentication.jwt[0].clients[0].redirectPort: invalid value: integer `0`, expected a \
+             port from 1 to 65535",
         ),
         (
             "audiences: [\"gatepass\"]",
             "audiences: [gatepass, gatepass]",
-            "authentication.jwt[0].issuer.audiences: must be a list of one or more unique, non-empty strings",
+            "authentication.jwt[0].issuer.audiences: must be a list of one or more unique, \
+             non-empty strings",
         ),
         (
             "claim: \"groups\"",
@@ -344,18 +367,30 @@ fn explains_invalid_values() {
 #[test]
 fn rejects_reserved_login_parameters() {
     let fixture = Fixture::new();
-    for name in ["nonce", "state", "redirect_uri", "request", "scope", "client_id"] {
+    for name in [
+        "nonce",
+        "state",
+        "redirect_uri",
+        "request",
+        "scope",
+        "client_id",
+    ] {
         let problem = fixture.problem("binding: required", &format!("parameters: {{{name}: x}}"));
-        let expected = "`access_type`, `acr_values`, `claims`, `max_age`, `prompt`, `resource`, `ui_locales`";
+        let expected =
+            "`access_type`, `acr_values`, `claims`, `max_age`, `prompt`, `resource`, `ui_locales`";
         assert_eq!(
             problem,
             format!(
-                "authentication.jwt[0].clients[0].parameters: unknown field `{name}`, expected one of {expected}"
+                "authentication.jwt[0].clients[0].parameters: unknown field `{name}`, expected one \
+                 of {expected}"
             )
         );
     }
     let problem = fixture.problem("binding: required", "parameters: {prompt: consent none}");
-    assert!(problem.contains("`prompt` must not contain `none`"), "{problem}");
+    assert!(
+        problem.contains("`prompt` must not contain `none`"),
+        "{problem}"
+    );
 }
 
 #[test]
@@ -399,7 +434,10 @@ fn rejects_invalid_urls() {
         "h",
         "",
     ] {
-        let problem = fixture.problem("url: \"https://localhost:8443\"", &format!("url: \"{url}\""));
+        let problem = fixture.problem(
+            "url: \"https://localhost:8443\"",
+            &format!("url: \"{url}\""),
+        );
         assert!(
             problem.starts_with(&format!(
                 "cluster.url: invalid value: string \"{url}\", expected an https URL"
@@ -418,7 +456,8 @@ fn rejects_invalid_urls() {
         let problem = fixture.problem("url: \"https://idp.test\"", &format!("url: \"{url}\""));
         assert!(
             problem.starts_with(&format!(
-                "authentication.jwt[0].issuer.url: invalid value: string \"{url}\", expected the provider's https URL"
+                "authentication.jwt[0].issuer.url: invalid value: string \"{url}\", expected the \
+                 provider's https URL"
             )),
             "{problem}"
         );
@@ -437,7 +476,11 @@ fn normalizes_cluster_url() {
         ("https://bücher.example", "https://xn--bcher-kva.example"),
     ] {
         let yaml = fixture.yaml.replacen("https://localhost:8443", input, 1);
-        assert_eq!(fixture.parse(&yaml).unwrap().cluster.url, expected, "{input}");
+        assert_eq!(
+            fixture.parse(&yaml).unwrap().cluster.url,
+            expected,
+            "{input}"
+        );
     }
 }
 
@@ -456,7 +499,11 @@ fn rejects_unsupported_settings() {
     let fixture = Fixture::new();
     for (old, new, key) in [
         ("cluster:", "policy: {rules: []}\ncluster:", "policy"),
-        ("  name: \"demo\"", "  name: demo\n  nmae: demo", "cluster.nmae"),
+        (
+            "  name: \"demo\"",
+            "  name: demo\n  nmae: demo",
+            "cluster.nmae",
+        ),
         (
             "  jwt:",
             "  anonymous: {enabled: true}\n  jwt:",
@@ -523,7 +570,11 @@ fn matches_schema(root: &Value, schema: &Value, value: &Value) -> bool {
     };
     schema.iter().all(|(keyword, rule)| match keyword.as_str() {
         "$schema" | "$defs" | "title" | "description" | "default" | "format" | "minimum" => true,
-        "$ref" => matches_schema(root, root.pointer(&rule.as_str().unwrap()[1..]).unwrap(), value),
+        "$ref" => matches_schema(
+            root,
+            root.pointer(&rule.as_str().unwrap()[1..]).unwrap(),
+            value,
+        ),
         "type" => rule
             .as_array()
             .map_or_else(|| has_type(rule), |types| types.iter().any(has_type)),
@@ -540,7 +591,8 @@ fn matches_schema(root: &Value, schema: &Value, value: &Value) -> bool {
             .all(|key| !value[key.as_str().unwrap()].is_null()),
         "properties" => value.as_object().is_none_or(|members| {
             let is_allowed = |(key, value): (&String, &Value)| {
-                rule.get(key).is_none_or(|rule| matches_schema(root, rule, value))
+                rule.get(key)
+                    .is_none_or(|rule| matches_schema(root, rule, value))
             };
             members.iter().all(is_allowed)
         }),
@@ -604,7 +656,10 @@ fn reads_strings_that_helm_leaves_unquoted() {
             .yaml
             .replacen("  name: ", &format!("  name: {name} # "), 1);
         assert_eq!(
-            Configuration::parse_without_files(&yaml).unwrap().cluster.name,
+            Configuration::parse_without_files(&yaml)
+                .unwrap()
+                .cluster
+                .name,
             name
         );
     }
@@ -629,7 +684,10 @@ fn shipped_schema_matches_types() {
     let schema_path = concat!(env!("CARGO_MANIFEST_DIR"), "/config.schema.json");
     if std::fs::read_to_string(schema_path).unwrap_or_default() != schema {
         std::fs::write(schema_path, schema).unwrap();
-        panic!("issuer/config.schema.json was out of date and has been regenerated: review it and commit it");
+        panic!(
+            "issuer/config.schema.json was out of date and has been regenerated: review it and \
+             commit it"
+        );
     }
 }
 
@@ -657,9 +715,15 @@ fn rejects_reserved_prefixes() {
     );
 }
 
-fn with_second_provider(fixture: &Fixture, url: &str, prefix: &str) -> Result<RuntimeConfig, String> {
+fn with_second_provider(
+    fixture: &Fixture,
+    url: &str,
+    prefix: &str,
+) -> Result<RuntimeConfig, String> {
     let provider = format!(
-        "  - issuer: {{url: {url}, audiences: [gatepass]}}\n    claimMappings:\n      username: {{claim: sub, prefix: \"{prefix}\"}}\n\n# Signs client"
+        "  - issuer: {{url: {url}, audiences: [gatepass]}}\n    claimMappings:\n      username: \
+         {{claim: sub, prefix: \"{prefix}\"}}\n\n\
+         # Signs client"
     );
     fixture.parse(&fixture.yaml.replacen("\n# Signs client", &provider, 1))
 }
@@ -683,8 +747,9 @@ fn shared_group_prefix_needs_mutual_opt_in() {
     let fixture = Fixture::new();
     let prefix_conflict = |first_opt_in: &str, second_opt_in: &str, prefix: &str| {
         let provider = format!(
-            "  - issuer: {{url: https://other.test, audiences: [gatepass]}}\n    claimMappings:\n      \
-             username: {{claim: sub, prefix: \"other:\"}}\n      groups: {{claim: groups, prefix: \"{prefix}\"}}\n\
+            "  - issuer: {{url: https://other.test, audiences: [gatepass]}}\n    \
+             claimMappings:\n      username: {{claim: sub, prefix: \"other:\"}}\n      groups: \
+             {{claim: groups, prefix: \"{prefix}\"}}\n\
              {second_opt_in}\n# Signs client"
         );
         let yaml = fixture.yaml.replacen("\n# Signs client", &provider, 1);
@@ -715,11 +780,14 @@ fn shared_group_prefix_needs_mutual_opt_in() {
 #[test]
 fn workload_flow_requires_validation_rule() {
     let fixture = Fixture::new();
-    let workload_yaml = fixture.yaml.replace("flows: [browser]", "flows: [workload]");
+    let workload_yaml = fixture
+        .yaml
+        .replace("flows: [browser]", "flows: [workload]");
     let problem = fixture.parse(&workload_yaml).unwrap_err();
     assert!(
         problem.starts_with(
-            "authentication.jwt[0].claimValidationRules: client \"gatepass\" has the flow `workload`, so at least one rule"
+            "authentication.jwt[0].claimValidationRules: client \"gatepass\" has the flow \
+             `workload`, so at least one rule"
         ),
         "{problem}"
     );
@@ -731,7 +799,9 @@ fn workload_flow_requires_validation_rule() {
     assert!(with_rules(rule).is_ok());
     let problem = with_rules(&format!("{rule}, {rule}")).unwrap_err();
     assert!(
-        problem.starts_with("authentication.jwt[0].claimValidationRules[1].claim: \"owner\" is listed twice"),
+        problem.starts_with(
+            "authentication.jwt[0].claimValidationRules[1].claim: \"owner\" is listed twice"
+        ),
         "{problem}"
     );
     let problem = with_rules("{claim: protected, requiredValue: true}").unwrap_err();
@@ -764,7 +834,10 @@ fn rejects_duplicate_provider_or_client() {
         problem.starts_with("authentication.jwt[1].issuer.url: duplicate of jwt[0]"),
         "{problem}"
     );
-    let problem = fixture.problem("binding: required", "binding: required\n    - clientId: gatepass");
+    let problem = fixture.problem(
+        "binding: required",
+        "binding: required\n    - clientId: gatepass",
+    );
     assert_eq!(
         problem,
         "authentication.jwt[0].clients[1].clientId: \"gatepass\" is listed twice"
@@ -790,14 +863,21 @@ fn rejects_expired_certificates() {
     let years_from_now = |n: i64| NOW.add_seconds(n * 365 * 24 * 3600);
     let older_fixture = Fixture::created_at(years_from_now(-5));
     for name in ["serving-ca.crt", "serving-ca.key"] {
-        std::fs::copy(older_fixture.dir.path().join(name), fixture.dir.path().join(name)).unwrap();
+        std::fs::copy(
+            older_fixture.dir.path().join(name),
+            fixture.dir.path().join(name),
+        )
+        .unwrap();
     }
     for (now, expected) in [
         (
             years_from_now(6),
             "listen.tls.certificate: the certificate expired at ",
         ),
-        (years_from_now(11), "signer.file: the certificate has expired"),
+        (
+            years_from_now(11),
+            "signer.file: the certificate has expired",
+        ),
     ] {
         let problem = fixture.parse_at(&fixture.yaml, now).unwrap_err();
         assert!(problem.starts_with(expected), "{problem}");
@@ -825,12 +905,14 @@ fn validates_webhook_tls_settings() {
         (
             "ca: webhook-ca.crt",
             "ca: ca.crt",
-            "webhooks.clients.ca: this CA also signs user certificates: use a separate CA for API servers",
+            "webhooks.clients.ca: this CA also signs user certificates: use a separate CA for API \
+             servers",
         ),
         (
             "ca: webhook-ca.crt",
             "ca: marker.key",
-            "webhooks.clients.ca: invalid certificate: expected at least one PEM-encoded X.509 certificate",
+            "webhooks.clients.ca: invalid certificate: expected at least one PEM-encoded X.509 \
+             certificate",
         ),
         (
             "names: [kube-apiserver]",
@@ -869,7 +951,10 @@ fn rejects_unknown_revocation_mode() {
 fn validates_revocation_kubeconfig() {
     let fixture = Fixture::new();
     let placeholder = "  # kubeconfig: FILE";
-    assert_eq!(fixture.read(&fixture.yaml).unwrap().revocation.kubeconfig, None);
+    assert_eq!(
+        fixture.read(&fixture.yaml).unwrap().revocation.kubeconfig,
+        None
+    );
     let write_file = |name: &str, text: &str, mode| {
         let file = fixture.dir.path().join(name);
         std::fs::write(&file, text).unwrap();
@@ -895,7 +980,8 @@ fn validates_revocation_kubeconfig() {
     for (new, expected) in [
         (
             "  kubeconfig: none #",
-            "revocation.kubeconfig: the file cannot be read: No such file or directory (os error 2)",
+            "revocation.kubeconfig: the file cannot be read: No such file or directory (os error \
+             2)",
         ),
         (
             "  kubeconfig: secret.txt #",
@@ -920,7 +1006,10 @@ fn validates_detection_rules() {
     let with_appended = |extra_yaml: &str| format!("{}{extra_yaml}", fixture.yaml);
     let problem = |extra_yaml: &str| fixture.parse(&with_appended(extra_yaml)).unwrap_err();
     let unset = ["audit.expected.usernames", "audit.expected.groups"];
-    assert_eq!(fixture.parse(&fixture.yaml).unwrap().rules.unset_keys(), unset);
+    assert_eq!(
+        fixture.parse(&fixture.yaml).unwrap().rules.unset_keys(),
+        unset
+    );
 
     // The settings that `init` suggests, uncommented.
     let suggested_yaml = fixture
@@ -961,7 +1050,8 @@ fn validates_detection_rules() {
     }
     fixture
         .parse(&with_appended(
-            "  allowed:\n  - {username: kube-admin}\n  - {username: x.*, groups: [\"system:masters\"]}\n",
+            "  allowed:\n  - {username: kube-admin}\n  - {username: x.*, groups: \
+             [\"system:masters\"]}\n",
         ))
         .unwrap();
 }

@@ -1,12 +1,11 @@
 //! Validating deserializers for configuration values such as durations and URLs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fmt, fs};
 
 use gatepass_api::{LOGIN_PARAMETERS, is_login_parameter};
 use gatepass_core::encoding::escape::is_control;
@@ -25,7 +24,8 @@ use crate::clock::parse_duration;
 /// The maximum number of bytes of an invalid value that an error message quotes.
 const MAX_QUOTED_LEN: usize = 120;
 
-/// Parses a string. `expected` describes the allowed format, and follows the word "expected" in error messages.
+/// Parses a string. `expected` describes the allowed format, and follows the word "expected" in
+/// error messages.
 pub(super) fn parse_string<'de, D: Deserializer<'de>, T>(
     deserializer: D,
     expected: &str,
@@ -101,7 +101,8 @@ fn parse_https_url(text: &str) -> Option<Url> {
 
 /// Parses and normalizes `cluster.url`, because clients compare it byte for byte.
 pub(super) fn origin<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    let expected = "an https URL with only a host and an optional port, such as https://gatepass.example.com";
+    let expected =
+        "an https URL with only a host and an optional port, such as https://gatepass.example.com";
     parse_string(deserializer, expected, |text| {
         let url = parse_https_url(text)?;
         let origin = url.origin().ascii_serialization();
@@ -109,17 +110,24 @@ pub(super) fn origin<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Strin
     })
 }
 
-pub(super) fn api_server_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+pub(super) fn api_server_url<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<String, D::Error> {
     let expected = "the API server's https URL, as in a kubeconfig";
-    validated_string(deserializer, expected, |text| parse_https_url(text).is_some())
+    validated_string(deserializer, expected, |text| {
+        parse_https_url(text).is_some()
+    })
 }
 
-pub(super) fn download_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+pub(super) fn download_url<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<String>, D::Error> {
     parse_string(deserializer, "an https URL", parse_https_url).map(|url| Some(url.into()))
 }
 
 pub(super) fn issuer_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    let expected = "the provider's https URL, exactly as in the `iss` claim of its tokens, without a query, fragment or username";
+    let expected = "the provider's https URL, exactly as in the `iss` claim of its tokens, without \
+        a query, fragment or username";
     validated_string(deserializer, expected, |text| {
         parse_https_url(text).is_some_and(|url| {
             let extra_parts = [url.query(), url.fragment(), url.password()];
@@ -128,7 +136,9 @@ pub(super) fn issuer_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<S
     })
 }
 
-pub(super) fn certificates<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+pub(super) fn certificates<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<String>, D::Error> {
     let expected = "inline PEM certificates";
     parse_string(deserializer, expected, |text| {
         pki::extract_certificates(text.as_bytes())
@@ -136,7 +146,9 @@ pub(super) fn certificates<'de, D: Deserializer<'de>>(deserializer: D) -> Result
     .map(Some)
 }
 
-pub(super) fn claim<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+pub(super) fn claim<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<String>, D::Error> {
     let expected = "the name of a top-level claim";
     validated_string(deserializer, expected, |name| !name.is_empty()).map(Some)
 }
@@ -156,7 +168,9 @@ impl<'de, const INPUT: bool> Deserialize<'de> for CelExpression<INPUT> {
         let expression = Expression::new(&text, if INPUT == USER { "user" } else { "claims" });
         let excerpt = &text[..text.floor_char_boundary(MAX_QUOTED_LEN)];
         let expression = expression.map_err(|problem| {
-            D::Error::custom(format!("{excerpt:?} is not a valid expression here: {problem}"))
+            D::Error::custom(format!(
+                "{excerpt:?} is not a valid expression here: {problem}"
+            ))
         });
         expression.map(Self)
     }
@@ -164,8 +178,8 @@ impl<'de, const INPUT: bool> Deserialize<'de> for CelExpression<INPUT> {
 
 /// Validates a `claimMappings.extra` key against the format that the API server requires.
 pub(super) fn extra_key<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    let expected = "a lowercase, domain-prefixed key such as example.com/tenant; k8s.io, kubernetes.io and gatepass.dev are \
-                    reserved";
+    let expected = "a lowercase, domain-prefixed key such as example.com/tenant; k8s.io, \
+        kubernetes.io and gatepass.dev are reserved";
     validated_string(deserializer, expected, |key| {
         let is_allowed =
             |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-._".contains(&byte);
@@ -188,9 +202,11 @@ pub(super) fn extra_key<'de, D: Deserializer<'de>>(deserializer: D) -> Result<St
     })
 }
 
-pub(super) fn prefix<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    let expected = "a prefix (\"\" for none) that has no control or format characters and does not begin with whitespace, `system:`, \
-                    `kubeadm:`, `gatepass:` or `break-glass:`";
+pub(super) fn prefix<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<String>, D::Error> {
+    let expected = "a prefix (\"\" for none) that has no control or format characters and does not \
+        begin with whitespace, `system:`, `kubeadm:`, `gatepass:` or `break-glass:`";
     validated_string(deserializer, expected, |prefix| {
         reserved_prefix(prefix).is_none()
             && !prefix.starts_with(char::is_whitespace)
@@ -200,7 +216,9 @@ pub(super) fn prefix<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Optio
 }
 
 /// A non-empty list of unique, non-empty strings.
-pub(super) fn unique_strings<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+pub(super) fn unique_strings<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<String>, D::Error> {
     let strings = Vec::<String>::deserialize(deserializer)?;
     let distinct: BTreeSet<&String> = strings.iter().filter(|text| !text.is_empty()).collect();
     if strings.is_empty() || distinct.len() < strings.len() {
@@ -211,11 +229,14 @@ pub(super) fn unique_strings<'de, D: Deserializer<'de>>(deserializer: D) -> Resu
     Ok(strings)
 }
 
-pub(super) fn scopes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
+pub(super) fn scopes<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Vec<String>>, D::Error> {
     unique_strings(deserializer).map(Some)
 }
 
-/// Extra authorization request parameters. The configuration cannot override those that secure the login.
+/// Extra authorization request parameters. The configuration cannot override those that secure the
+/// login.
 pub(super) fn parameters<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<String, String>, D::Error> {
@@ -243,8 +264,11 @@ pub(super) fn port<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
     }
 }
 
-/// Deserializes an enum that has an `off` value. Accepts `false` too, because YAML and Helm convert an unquoted `off` to `false`.
-pub(super) fn or_off<'de, D: Deserializer<'de>, T: DeserializeOwned>(deserializer: D) -> Result<T, D::Error> {
+/// Deserializes an enum that has an `off` value. Accepts `false` too, because YAML and Helm convert
+/// an unquoted `off` to `false`.
+pub(super) fn or_off<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+    deserializer: D,
+) -> Result<T, D::Error> {
     let value = match Value::deserialize(deserializer)? {
         Value::Bool(false) => "off".into(),
         value => value,
@@ -263,17 +287,25 @@ pub(super) fn none_if_off<'de, D: Deserializer<'de>, T: DeserializeOwned>(
 }
 
 pub(super) fn role_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    validated_string(deserializer, "1 to 63 of the characters a-z 0-9 -", |name| {
-        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-        (1..=63).contains(&name.len()) && name.bytes().all(is_allowed)
-    })
+    validated_string(
+        deserializer,
+        "1 to 63 of the characters a-z 0-9 -",
+        |name| {
+            let is_allowed =
+                |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+            (1..=63).contains(&name.len()) && name.bytes().all(is_allowed)
+        },
+    )
 }
 
-/// Deserializes one `acr` value or a non-empty list of them. Numbers are accepted, because Keycloak's authentication levels are numeric.
+/// Deserializes one `acr` value or a non-empty list of them. Numbers are accepted, because
+/// Keycloak's authentication levels are numeric.
 pub(super) fn acr<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     let to_acr = |value| match value {
         Value::Number(level) => Some(level.to_string()),
-        Value::String(text) if !text.is_empty() && !text.contains(char::is_whitespace) => Some(text),
+        Value::String(text) if !text.is_empty() && !text.contains(char::is_whitespace) => {
+            Some(text)
+        }
         _ => None,
     };
     let values = match Value::deserialize(deserializer)? {
@@ -282,12 +314,14 @@ pub(super) fn acr<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Stri
     };
     values.ok_or_else(|| {
         D::Error::custom(
-            "must be an `acr` value without spaces, such as `phr`, or a non-empty list of such values",
+            "must be an `acr` value without spaces, such as `phr`, or a non-empty list of such \
+             values",
         )
     })
 }
 
-/// A file that the configuration refers to. Two files are equal if their paths and contents are equal.
+/// A file that the configuration refers to. Two files are equal if their paths and contents are
+/// equal.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "PathBuf")]
 pub struct File {
@@ -313,7 +347,8 @@ pub(super) enum FileKind {
     Certificates,
     /// Like `Certificates`, but key service headers are preserved.
     SignerCertificates,
-    /// A secret that must not be world-accessible. Group access is allowed, because `fsGroup` makes mounted Secrets group-readable.
+    /// A secret that must not be world-accessible. Group access is allowed, because `fsGroup` makes
+    /// mounted Secrets group-readable.
     Secret,
 }
 
@@ -343,11 +378,13 @@ enum FileErrorKind {
 }
 
 impl File {
-    /// Reads the file, resolving its path relative to `directory`. From a certificate file, everything but the certificates (and key
-    /// headers) is dropped. If it has no valid certificates, its text is kept, so that the code that parses it reports the error.
+    /// Reads the file, resolving its path relative to `directory`. From a certificate file,
+    /// everything but the certificates (and key headers) is dropped. If it has no valid
+    /// certificates, its text is kept, so that the code that parses it reports the error.
     pub(super) fn read(&mut self, directory: &Path, file_kind: FileKind) -> Result<(), FileError> {
         self.path = directory.join(&self.path);
-        // Never print the path of a secret file: the operator may have pasted the key itself in place of the path.
+        // Never print the path of a secret file: the operator may have pasted the key itself in
+        // place of the path.
         let name = match file_kind {
             FileKind::Secret => "the file".to_owned(),
             _ => self.path.display().to_string(),

@@ -1,5 +1,6 @@
-//! Reports the use of break-glass certificates at the gateway. The issuer normally detects their use in the API server's audit events,
-//! but for a gateway request, the authenticated user in those events is the issuer's own account.
+//! Reports the use of break-glass certificates at the gateway. The issuer normally detects their
+//! use in the API server's audit events, but for a gateway request, the authenticated user in those
+//! events is the issuer's own account.
 
 use std::net::SocketAddr;
 
@@ -11,8 +12,8 @@ use gatepass_core::timestamp::Timestamp;
 
 use crate::app::App;
 
-/// Reports the finding `break-glass-used`, and also `known-bad-credential` if the certificate is revoked. Each finding is reported once per
-/// certificate.
+/// Reports the finding `break-glass-used`, and also `known-bad-credential` if the certificate is
+/// revoked. Each finding is reported once per certificate.
 pub(super) fn report_use(
     app: &App,
     credential: &GatewayCredential,
@@ -27,7 +28,9 @@ pub(super) fn report_use(
     {
         findings.push(Finding::KnownBadCredential);
     }
-    let user_agent = headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
+    let user_agent = headers
+        .get(USER_AGENT)
+        .and_then(|value| value.to_str().ok());
     let mut event = Event::default();
     event.user.username = credential.identity.username.as_str().into();
     event.user.groups = credential.identity.groups.iter().map(Into::into).collect();

@@ -8,7 +8,8 @@ use axum::http::{HeaderMap, HeaderValue};
 const PREFIX: &str = "__Host-gatepass-";
 /// Maximum token bytes per cookie. Browsers silently drop cookies larger than 4096 bytes.
 const MAX_PART_LEN: usize = 4000;
-/// The value that replaces the gateway token after a logout, so that the next page does not log the user in again automatically.
+/// The value that replaces the gateway token after a logout, so that the next page does not log the
+/// user in again automatically.
 pub(crate) const LOGGED_OUT: &str = "out";
 /// Name of the cookie that is set when the last logout failed to revoke its session.
 pub(crate) const NOT_REVOKED: &str = "not-revoked";
@@ -20,13 +21,19 @@ pub(crate) fn get<'a>(request: &'a HeaderMap, name: &str) -> Option<&'a str> {
         .iter()
         .flat_map(|header| header.as_bytes().split(|byte| *byte == b';'));
     let mut pairs = pairs.filter_map(|pair| str::from_utf8(pair.trim_ascii()).ok());
-    pairs.find_map(|pair| pair.strip_prefix(PREFIX)?.strip_prefix(name)?.strip_prefix('='))
+    pairs.find_map(|pair| {
+        pair.strip_prefix(PREFIX)?
+            .strip_prefix(name)?
+            .strip_prefix('=')
+    })
 }
 
-/// Sets a cookie that expires after `max_age`, or when the browser is closed if `max_age` is `None`.
+/// Sets a cookie that expires after `max_age`, or when the browser is closed if `max_age` is
+/// `None`.
 pub(crate) fn set(response: &mut HeaderMap, name: &str, value: &str, max_age: Option<Duration>) {
     let max_age = max_age.map_or(String::new(), |age| format!("; Max-Age={}", age.as_secs()));
-    // With `SameSite=Strict`, the browser would omit the cookie after the identity provider's redirect.
+    // With `SameSite=Strict`, the browser would omit the cookie after the identity provider's
+    // redirect.
     let cookie = format!("{PREFIX}{name}={value}; Path=/; Secure; HttpOnly; SameSite=Lax{max_age}");
     response.append(
         SET_COOKIE,
@@ -34,8 +41,8 @@ pub(crate) fn set(response: &mut HeaderMap, name: &str, value: &str, max_age: Op
     );
 }
 
-/// Reassembles the gateway token from its numbered cookies. A dot marks the end of the token, because the browser may still have cookies
-/// from an earlier, longer token.
+/// Reassembles the gateway token from its numbered cookies. A dot marks the end of the token,
+/// because the browser may still have cookies from an earlier, longer token.
 pub(crate) fn token(request: &HeaderMap) -> Option<String> {
     let parts: String = (0..20)
         .map_while(|number| get(request, &number.to_string()))
@@ -44,7 +51,11 @@ pub(crate) fn token(request: &HeaderMap) -> Option<String> {
 }
 
 pub(crate) fn set_token(response: &mut HeaderMap, token: &str) {
-    for (number, part) in format!("{token}.").as_bytes().chunks(MAX_PART_LEN).enumerate() {
+    for (number, part) in format!("{token}.")
+        .as_bytes()
+        .chunks(MAX_PART_LEN)
+        .enumerate()
+    {
         set(
             response,
             &number.to_string(),

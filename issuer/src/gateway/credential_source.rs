@@ -1,5 +1,6 @@
-//! Reads a request's credential from its `Authorization` header, client certificate or cookie. Credentials for browsers are valid only in a
-//! cookie, and no other credential is valid in a cookie.
+//! Reads a request's credential from its `Authorization` header, client certificate or cookie.
+//! Credentials for browsers are valid only in a cookie, and no other credential is valid in a
+//! cookie.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -18,14 +19,17 @@ use crate::server::Connection;
 pub(crate) enum CredentialSource {
     /// The token in the `Authorization` header or, if there is none, the client certificate.
     TokenOrCertificate,
-    /// A browser cookie. The caller must already have checked that the request comes from one of the issuer's pages.
+    /// A browser cookie. The caller must already have checked that the request comes from one of
+    /// the issuer's pages.
     Cookie,
 }
 
 impl CredentialSource {
-    /// Whether a request carries a credential for [`CredentialSource::TokenOrCertificate`]. Browser requests do not.
+    /// Whether a request carries a credential for [`CredentialSource::TokenOrCertificate`]. Browser
+    /// requests do not.
     pub(crate) fn has_credential(headers: &HeaderMap, extensions: &Extensions) -> bool {
-        headers.contains_key(AUTHORIZATION) || extensions.get().and_then(Connection::key_id).is_some()
+        headers.contains_key(AUTHORIZATION)
+            || extensions.get().and_then(Connection::key_id).is_some()
     }
 
     /// Returns the request's verified credential. Expiry is not checked for a cookie.
@@ -37,17 +41,18 @@ impl CredentialSource {
         now: Timestamp,
     ) -> Result<Arc<GatewayCredential>, Rejection> {
         if self == Self::Cookie {
-            let credential =
-                cookie::token(headers).and_then(|text| connection.credential(cluster, Some(&text)).ok());
+            let credential = cookie::token(headers)
+                .and_then(|text| connection.credential(cluster, Some(&text)).ok());
             return credential
                 .filter(|credential| credential.proof == Proof::Cookie)
                 .ok_or_else(|| Rejection::unauthorized("you are not logged in"));
         }
-        // An invalid token is refused even if the certificate is valid: the client may have meant another identity or a narrower scope.
-        // The lossy conversion is slow, and tokens are long.
+        // An invalid token is refused even if the certificate is valid: the client may have meant
+        // another identity or a narrower scope. The lossy conversion is slow, and tokens are long.
         let header = headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
-        let header = header
-            .map(|bytes| str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::from));
+        let header = header.map(|bytes| {
+            str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::from)
+        });
         let credential = connection.credential(cluster, header.as_deref().and_then(parse_bearer));
         let credential = credential.map_err(Rejection::unauthorized)?;
         credential
@@ -57,7 +62,8 @@ impl CredentialSource {
     }
 }
 
-/// The token in an `Authorization` header. Like the API server, this ignores other schemes and an empty token.
+/// The token in an `Authorization` header. Like the API server, this ignores other schemes and an
+/// empty token.
 fn parse_bearer(header: &str) -> Option<&str> {
     let (scheme, token) = header.trim().split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then_some(token)

@@ -1,4 +1,5 @@
-//! Enforces the limits of delegated credentials (`lend`), and reflects them in `kubectl auth can-i`.
+//! Enforces the limits of delegated credentials (`lend`), and reflects them in
+//! `kubectl auth can-i`.
 
 use axum::Json;
 use axum::extract::Request;
@@ -17,20 +18,23 @@ use crate::kubernetes::api_server::ApiServer;
 
 /// Rejects requests that the delegation does not allow.
 pub(super) fn authorize(delegation: &Delegation, request: &Request) -> Result<(), Rejection> {
-    // The allowlist reads the path as it was sent, to refuse ambiguous spellings. A GET can also open a shell, by upgrading to WebSocket or SPDY.
-    let is_allowed = delegation::allows(delegation, request.method().as_str(), request.uri().path())
-        && !request.headers().contains_key(UPGRADE)
-        && !has_impersonation(request.headers());
+    // The allowlist reads the path as it was sent, to refuse ambiguous spellings. A GET can also
+    // open a shell, by upgrading to WebSocket or SPDY.
+    let is_allowed =
+        delegation::allows(delegation, request.method().as_str(), request.uri().path())
+            && !request.headers().contains_key(UPGRADE)
+            && !has_impersonation(request.headers());
     is_allowed.then_some(()).ok_or_else(|| {
         Rejection::forbidden(format!(
-            "Gatepass: this access was lent to {}: it cannot read Secrets, open shells or make changes",
+            "Gatepass: this access was lent to {}: it cannot read Secrets, open shells or make \
+             changes",
             delegation::describe_for_denial(delegation)
         ))
     })
 }
 
-/// Whether the client is querying its own permissions. The response must reflect the delegation's limits, or the client would attempt
-/// requests that the gateway then denies.
+/// Whether the client is querying its own permissions. The response must reflect the delegation's
+/// limits, or the client would attempt requests that the gateway then denies.
 pub(super) fn is_access_review(info: &RequestInfo<'_>) -> bool {
     info.method == "POST" && [SELF_ACCESS_REVIEWS, SELF_RULES_REVIEWS].contains(&info.path)
 }

@@ -1,13 +1,13 @@
-//! Filters request headers and adds the impersonation headers. A header that is forwarded by mistake could let a client assume another
-//! identity at the API server.
+//! Filters request headers and adds the impersonation headers. A header that is forwarded by
+//! mistake could let a client assume another identity at the API server.
 
 use std::net::SocketAddr;
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use axum::http::HeaderMap;
 use axum::http::header::{
-    CONNECTION, COOKIE, DATE, HeaderName, HeaderValue, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, TE,
-    TRAILER, TRANSFER_ENCODING, UPGRADE, WARNING,
+    CONNECTION, COOKIE, DATE, HeaderName, HeaderValue, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
+    TE, TRAILER, TRANSFER_ENCODING, UPGRADE, WARNING,
 };
 use data_encoding::BASE64;
 use gatepass_api::gateway::SUDO_COMMAND;
@@ -27,7 +27,8 @@ pub(super) const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 pub(super) const IMPERSONATE_PREFIX: &str = "impersonate-";
 /// Key in the user's `extra` that names the real user behind `--as`.
 const EXTRA_IMPERSONATOR: &str = "gatepass.dev/impersonator";
-/// Key in `extra` that names the program that received a delegation, and the delegation's scope. The chart's admission policy reads it.
+/// Key in `extra` that names the program that received a delegation, and the delegation's scope.
+/// The chart's admission policy reads it.
 const EXTRA_DELEGATION: &str = "gatepass.dev/lent";
 /// Key in `extra` that records the user's sudo role and the reason for it.
 const EXTRA_SUDO: &str = "gatepass.dev/sudo";
@@ -41,7 +42,8 @@ static HOP_BY_HOP: [HeaderName; 6] = [
     TRANSFER_ENCODING,
     UPGRADE,
 ];
-/// Other headers that are not forwarded. A client must not choose its identity, source address or audit ID.
+/// Other headers that are not forwarded. A client must not choose its identity, source address or
+/// audit ID.
 const DROPPED: [&str; 8] = [
     "audit-id",
     "authorization",
@@ -53,10 +55,12 @@ const DROPPED: [&str; 8] = [
     "x-real-ip",
 ];
 const DROPPED_PREFIXES: [&str; 4] = [IMPERSONATE_PREFIX, "proxy-", "x-forwarded-", "x-remote-"];
-/// A WebSocket client may send a bearer token as a subprotocol name (k8s.io/apiserver `websocket/protocol.go`).
+/// A WebSocket client may send a bearer token as a subprotocol name (k8s.io/apiserver
+/// `websocket/protocol.go`).
 const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
-/// Removes the headers that must not be forwarded, and adds the impersonation headers and the client's address.
+/// Removes the headers that must not be forwarded, and adds the impersonation headers and the
+/// client's address.
 pub(super) fn rewrite(headers: &mut HeaderMap, identity: HeaderMap, remote: SocketAddr) {
     filter_request(headers);
     // Grow only once. The address, `Host` and the issuer's token are added too.
@@ -73,25 +77,32 @@ pub(super) fn has_impersonation(headers: &HeaderMap) -> bool {
         .any(|name| name.as_str().starts_with(IMPERSONATE_PREFIX))
 }
 
-/// Rejects a WebSocket or SPDY handshake whose `Upgrade` header a proxy has removed. The API server would reject it too, but with an error
-/// that does not mention the proxy.
+/// Rejects a WebSocket or SPDY handshake whose `Upgrade` header a proxy has removed. The API server
+/// would reject it too, but with an error that does not mention the proxy.
 pub(super) fn check_upgrade(headers: &HeaderMap) -> Result<(), Rejection> {
-    let is_handshake =
-        headers.contains_key(SEC_WEBSOCKET_KEY) || headers.contains_key("x-stream-protocol-version");
+    let is_handshake = headers.contains_key(SEC_WEBSOCKET_KEY)
+        || headers.contains_key("x-stream-protocol-version");
     if is_handshake && !headers.contains_key(UPGRADE) {
         return Err(Rejection::bad_request(
-            "a proxy removed the Upgrade header, which exec, attach, cp and port-forward need; run `kubectl gatepass doctor`",
+            "a proxy removed the Upgrade header, which exec, attach, cp and port-forward need; run \
+             `kubectl gatepass doctor`",
         ));
     }
     Ok(())
 }
 
-/// The `Sec-WebSocket-Accept` value for a handshake (RFC 6455 section 4.2.2), or `None` if the request has no key.
+/// The `Sec-WebSocket-Accept` value for a handshake (RFC 6455 section 4.2.2), or `None` if the
+/// request has no key.
 pub(crate) fn websocket_accept(request: &HeaderMap) -> Option<HeaderValue> {
     const GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
     let key = request.get(SEC_WEBSOCKET_KEY)?.as_bytes();
     let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, &[key, GUID].concat());
-    Some(BASE64.encode(hash.as_ref()).try_into().expect("base64 is ASCII"))
+    Some(
+        BASE64
+            .encode(hash.as_ref())
+            .try_into()
+            .expect("base64 is ASCII"),
+    )
 }
 
 /// Joins all cookies into one header. HTTP/2 may split them, but HTTP/1.1 does not allow that.
@@ -122,7 +133,11 @@ fn filter_request(headers: &mut HeaderMap) {
                 .iter()
                 .any(|prefix| name.as_str().starts_with(prefix))
     };
-    let dropped: Vec<HeaderName> = headers.keys().filter(|name| is_dropped(name)).cloned().collect();
+    let dropped: Vec<HeaderName> = headers
+        .keys()
+        .filter(|name| is_dropped(name))
+        .cloned()
+        .collect();
     for name in dropped {
         headers.remove(name);
     }
@@ -132,7 +147,9 @@ fn filter_request(headers: &mut HeaderMap) {
     }
     let subprotocols = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter();
     let subprotocols = subprotocols.filter_map(|value| value.to_str().ok());
-    let subprotocols = subprotocols.flat_map(|value| value.split(',')).map(str::trim);
+    let subprotocols = subprotocols
+        .flat_map(|value| value.split(','))
+        .map(str::trim);
     let subprotocols: Vec<&str> = subprotocols
         .filter(|name| !name.starts_with(TOKEN_PROTOCOL_PREFIX))
         .collect();
@@ -150,7 +167,8 @@ pub(super) fn filter_response(headers: &mut HeaderMap) {
     for name in &HOP_BY_HOP {
         headers.remove(name);
     }
-    // These values do not repeat for long. Keep them out of HTTP/2's compression table, which is searched for every response.
+    // These values do not repeat for long. Keep them out of HTTP/2's compression table, which is
+    // searched for every response.
     for name in [AUDIT_ID, DATE] {
         if let Some(value) = headers.get_mut(name) {
             value.set_sensitive(true);
@@ -168,7 +186,11 @@ pub(super) fn for_user(credential: &GatewayCredential) -> Result<HeaderMap, Reje
     add_extra(&mut headers, EXTRA_CREDENTIAL_ID, &credential.credential_id)?;
     add_extra(&mut headers, EXTRA_SESSION, &login.marker)?;
     if let Some(delegation) = credential.delegation() {
-        add_extra(&mut headers, EXTRA_DELEGATION, &delegation::describe(delegation))?;
+        add_extra(
+            &mut headers,
+            EXTRA_DELEGATION,
+            &delegation::describe(delegation),
+        )?;
     }
     if let Some(elevation) = credential.elevation() {
         headers.append(GROUP, attribute_value(&elevation.group())?);
@@ -182,8 +204,9 @@ pub(super) fn for_user(credential: &GatewayCredential) -> Result<HeaderMap, Reje
     Ok(headers)
 }
 
-/// Returns the headers that impersonate a break-glass user. This is the only function that allows a reserved username: [`identity_headers`]
-/// rejects reserved names for every other credential, and for `--as`.
+/// Returns the headers that impersonate a break-glass user. This is the only function that allows a
+/// reserved username: [`identity_headers`] rejects reserved names for every other credential, and
+/// for `--as`.
 fn for_break_glass(credential: &GatewayCredential) -> Result<HeaderMap, Rejection> {
     let mut headers = HeaderMap::new();
     headers.insert(USER, attribute_value(&credential.identity.username)?);
@@ -199,12 +222,17 @@ pub(super) fn for_impersonation(
     groups: &[String],
     credential: &GatewayCredential,
 ) -> Result<HeaderMap, Rejection> {
-    // The API server adds this group to every impersonated user, so it need not be sent. All other `system:` groups stay reserved.
+    // The API server adds this group to every impersonated user, so it need not be sent. All other
+    // `system:` groups stay reserved.
     let mut groups = groups.to_vec();
     groups.retain(|group| group != "system:authenticated");
     let mut headers = identity_headers(user, uid, &groups)?;
     add_extra(&mut headers, EXTRA_CREDENTIAL_ID, &credential.credential_id)?;
-    add_extra(&mut headers, EXTRA_IMPERSONATOR, &credential.identity.username)?;
+    add_extra(
+        &mut headers,
+        EXTRA_IMPERSONATOR,
+        &credential.identity.username,
+    )?;
     if let Some(elevation) = credential.elevation() {
         add_sudo_extra(&mut headers, elevation)?;
     }
@@ -216,8 +244,13 @@ fn add_sudo_extra(headers: &mut HeaderMap, sudo: &Elevation) -> Result<(), Rejec
     add_extra(headers, EXTRA_SUDO, &value)
 }
 
-/// Adds a sudo hint to a `Forbidden` response if the user may request a role. kubectl prints warnings with code 299.
-pub(super) fn add_sudo_hint(response: &mut HeaderMap, credential: &GatewayCredential, roles: &Roles) {
+/// Adds a sudo hint to a `Forbidden` response if the user may request a role. kubectl prints
+/// warnings with code 299.
+pub(super) fn add_sudo_hint(
+    response: &mut HeaderMap,
+    credential: &GatewayCredential,
+    roles: &Roles,
+) {
     let roles: Vec<_> = roles
         .available_to(&credential.identity.groups)
         .map(|role| &*role.name)
@@ -233,8 +266,8 @@ pub(super) fn add_sudo_hint(response: &mut HeaderMap, credential: &GatewayCreden
         _ => format!("--role {} ", roles.join("|")),
     };
     let warning = format!(
-        "299 - \"Gatepass: you can request more permissions: {SUDO_COMMAND}{role_flag}--reason WHY -- kubectl ... (upgrade the \
-         plugin if it has no sudo command)\""
+        "299 - \"Gatepass: you can request more permissions: {SUDO_COMMAND}{role_flag}--reason WHY \
+         -- kubectl ... (upgrade the plugin if it has no sudo command)\""
     );
     response.append(WARNING, warning.try_into().expect("role names are ASCII"));
 }
@@ -251,8 +284,9 @@ fn identity_headers(user: &str, uid: &str, groups: &[String]) -> Result<HeaderMa
     Ok(headers)
 }
 
-/// Converts a username, UID or group to a header value. Rejects leading and trailing whitespace, because HTTP would strip it and so change
-/// the name. Also rejects an empty name, because without a username the request would run with the issuer's own permissions.
+/// Converts a username, UID or group to a header value. Rejects leading and trailing whitespace,
+/// because HTTP would strip it and so change the name. Also rejects an empty name, because without
+/// a username the request would run with the issuer's own permissions.
 fn name_header_value(name: &str) -> Result<HeaderValue, Rejection> {
     if let Some(prefix) = reserved_prefix(name) {
         return Err(Rejection::reserved_name(prefix));
@@ -262,7 +296,10 @@ fn name_header_value(name: &str) -> Result<HeaderValue, Rejection> {
         .ok()
         .filter(|_| !is_invalid);
     value.ok_or_else(|| {
-        Rejection::bad_request("a username, UID or group is empty, has leading or trailing whitespace, or contains a control character")
+        Rejection::bad_request(
+            "a username, UID or group is empty, has leading or trailing \
+            whitespace, or contains a control character",
+        )
     })
 }
 

@@ -14,7 +14,8 @@ use super::headers::{self, GROUP, IMPERSONATE_PREFIX, UID, USER};
 use super::rejection::Rejection;
 use crate::kubernetes::api_server::ApiServer;
 
-pub(super) const SELF_ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+pub(super) const SELF_ACCESS_REVIEWS: &str =
+    "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 const ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 pub(super) const SELF_RULES_REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
 const AUTHENTICATION_GROUP: &str = "authentication.k8s.io";
@@ -34,11 +35,13 @@ impl Impersonation {
             return Ok(None);
         }
         let supported = [USER, GROUP, UID];
-        let is_unsupported =
-            |name: &HeaderName| name.as_str().starts_with(IMPERSONATE_PREFIX) && !supported.contains(name);
+        let is_unsupported = |name: &HeaderName| {
+            name.as_str().starts_with(IMPERSONATE_PREFIX) && !supported.contains(name)
+        };
         if headers.keys().any(is_unsupported) {
             return Err(Rejection::bad_request(
-                "the gateway can impersonate only a user, a UID and groups; for other attributes, use the API server's own address",
+                "the gateway can impersonate only a user, a UID and groups; for other attributes, \
+                 use the API server's own address",
             ));
         }
         let header_values = |name: HeaderName| -> Result<Vec<String>, Rejection> {
@@ -63,38 +66,50 @@ impl Impersonation {
 
     /// Returns the namespace and name if the impersonated user is a service account.
     fn service_account(&self) -> Option<(&str, &str)> {
-        let account = self.user.strip_prefix("system:serviceaccount:")?.split_once(':');
-        account.filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty() && !name.contains(':'))
+        let account = self
+            .user
+            .strip_prefix("system:serviceaccount:")?
+            .split_once(':');
+        account.filter(|(namespace, name)| {
+            !namespace.is_empty() && !name.is_empty() && !name.contains(':')
+        })
     }
 
-    /// Whether the request is `kubectl auth can-i --as` for a service account. [`Impersonation::review_service_account`] handles such a
-    /// request without impersonating the account. Rejects `can-i --list`, which cannot be answered that way.
-    pub(super) fn is_service_account_review(&self, info: &RequestInfo<'_>) -> Result<bool, Rejection> {
+    /// Whether the request is `kubectl auth can-i --as` for a service account.
+    /// [`Impersonation::review_service_account`] handles such a request without impersonating the
+    /// account. Rejects `can-i --list`, which cannot be answered that way.
+    pub(super) fn is_service_account_review(
+        &self,
+        info: &RequestInfo<'_>,
+    ) -> Result<bool, Rejection> {
         let is_service_account_post = self.service_account().is_some() && info.method == "POST";
         match info.path {
             SELF_RULES_REVIEWS if is_service_account_post => Err(Rejection::bad_request(
-                "the gateway does not support `can-i --list` for service accounts; check a single permission, as in `kubectl auth can-i \
-                 list pods`, or use the API server's own address",
+                "the gateway does not support `can-i --list` for service accounts; check a single \
+                 permission, as in `kubectl auth can-i list pods`, or use the API server's own \
+                 address",
             )),
             path => Ok(is_service_account_post && path == SELF_ACCESS_REVIEWS),
         }
     }
 
-    /// Returns the impersonation headers for the request. kubectl runs API discovery before it checks a service account's permissions, so
-    /// both are sent as the user.
+    /// Returns the impersonation headers for the request. kubectl runs API discovery before it
+    /// checks a service account's permissions, so both are sent as the user.
     pub(super) fn identity(
         &self,
         credential: &GatewayCredential,
         info: &RequestInfo<'_>,
     ) -> Result<HeaderMap, Rejection> {
-        if self.is_service_account_review(info)? || self.service_account().is_some() && info.is_discovery() {
+        if self.is_service_account_review(info)?
+            || self.service_account().is_some() && info.is_discovery()
+        {
             return headers::for_user(credential);
         }
         headers::for_impersonation(&self.user, &self.uid, &self.groups, credential)
     }
 
-    /// Checks with the API server that the user may impersonate each name, either with the `impersonate` verb or with the constrained verbs
-    /// of Kubernetes 1.36 (KEP-5284).
+    /// Checks with the API server that the user may impersonate each name, either with the
+    /// `impersonate` verb or with the constrained verbs of Kubernetes 1.36 (KEP-5284).
     pub(super) async fn authorize(
         &self,
         api_server: &ApiServer,
@@ -104,7 +119,8 @@ impl Impersonation {
         let identity = headers::for_user(credential)?;
         let first_denied = async |specs: Vec<Value>| {
             for spec in specs {
-                let (_, review) = create_review(api_server, SELF_ACCESS_REVIEWS, &identity, &spec).await?;
+                let (_, review) =
+                    create_review(api_server, SELF_ACCESS_REVIEWS, &identity, &spec).await?;
                 if review["status"]["allowed"] != true {
                     return Ok(Some(spec));
                 }
@@ -116,8 +132,12 @@ impl Impersonation {
         };
         let (mode, is_supported) = match self.service_account() {
             None => ("user-info", true),
-            // With constrained impersonation, the API server derives a service account's groups itself and accepts no others.
-            Some(_) => ("serviceaccount", self.groups.is_empty() && self.uid.is_empty()),
+            // With constrained impersonation, the API server derives a service account's groups
+            // itself and accepts no others.
+            Some(_) => (
+                "serviceaccount",
+                self.groups.is_empty() && self.uid.is_empty(),
+            ),
         };
         let mut specs = self.review_specs(AUTHENTICATION_GROUP, &format!("impersonate:{mode}"));
         specs.push(request_info.impersonation_review(mode));
@@ -130,7 +150,8 @@ impl Impersonation {
                 .unwrap_or_default()
         };
         Err(Rejection::forbidden(format!(
-            "{resource} \"{}\" is forbidden: User \"{}\" cannot impersonate resource \"{resource}\" in API group \"{}\"",
+            "{resource} \"{}\" is forbidden: User \"{}\" cannot impersonate resource \
+             \"{resource}\" in API group \"{}\"",
             attribute("name"),
             credential.identity.username,
             attribute("group"),
@@ -148,15 +169,20 @@ impl Impersonation {
             None => spec(api_group, "users", "", &self.user),
             Some((namespace, account)) => spec(api_group, "serviceaccounts", namespace, account),
         }];
-        specs.extend(self.groups.iter().map(|name| spec(api_group, "groups", "", name)));
+        specs.extend(
+            self.groups
+                .iter()
+                .map(|name| spec(api_group, "groups", "", name)),
+        );
         if !self.uid.is_empty() {
             specs.push(spec(AUTHENTICATION_GROUP, "uids", "", &self.uid));
         }
         specs
     }
 
-    /// Handles `kubectl auth can-i` for a service account by sending a SubjectAccessReview as the issuer's own account. The gateway
-    /// cannot impersonate the service account, because `system:` names are reserved.
+    /// Handles `kubectl auth can-i` for a service account by sending a SubjectAccessReview as the
+    /// issuer's own account. The gateway cannot impersonate the service account, because `system:`
+    /// names are reserved.
     pub(super) async fn review_service_account(
         &self,
         api_server: &ApiServer,
@@ -184,8 +210,9 @@ impl Impersonation {
             create_review(api_server, ACCESS_REVIEWS, &HeaderMap::new(), &spec).await?;
         if status == StatusCode::FORBIDDEN {
             return Err(Rejection::forbidden(
-                "Gatepass: the issuer is not allowed to create SubjectAccessReviews, so it cannot check a service account's permissions. \
-                 Your platform team can grant this permission with `helm upgrade` or `init`: see docs/upgrades.md#upgrade-the-issuer",
+                "Gatepass: the issuer is not allowed to create SubjectAccessReviews, so it cannot \
+                 check a service account's permissions. Your platform team can grant this \
+                 permission with `helm upgrade` or `init`: see docs/upgrades.md#upgrade-the-issuer",
             ));
         }
         if status.is_success() {
@@ -208,12 +235,16 @@ async fn create_review(
     };
     let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": kind, "spec": spec});
     let mut headers = identity.clone();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(
+        header::CONTENT_TYPE,
+        HeaderValue::from_static("application/json"),
+    );
     send_review(api_server, path, headers, Body::from(review.to_string())).await
 }
 
-/// Forwards a client's access review, impersonating the client's user. kubectl sends protobuf, which the gateway does not need to decode,
-/// because the API server's JSON response repeats the review's `spec`.
+/// Forwards a client's access review, impersonating the client's user. kubectl sends protobuf,
+/// which the gateway does not need to decode, because the API server's JSON response repeats the
+/// review's `spec`.
 pub(super) async fn forward_review(
     api_server: &ApiServer,
     credential: &GatewayCredential,
@@ -249,5 +280,8 @@ async fn send_review(
     }
     let response = response.into_body().collect().await;
     let response = response.map_err(|_| Rejection::unreachable())?.to_bytes();
-    Ok((status, serde_json::from_slice(&response).unwrap_or_default()))
+    Ok((
+        status,
+        serde_json::from_slice(&response).unwrap_or_default(),
+    ))
 }

@@ -20,14 +20,17 @@ use super::registry::Registration;
 use crate::app::App;
 use crate::recordings::storage::RecordingId;
 use crate::server::RemoteAddr;
-use crate::telemetry::audit::{AuthMethod, Closed, Event, GatewayDetails, GatewayRequest, PodAccess, Record};
+use crate::telemetry::audit::{
+    AuthMethod, Closed, Event, GatewayDetails, GatewayRequest, PodAccess, Record,
+};
 
 /// Maximum recorded length of a path, in bytes.
 pub(super) const MAX_PATH_LEN: usize = 1024;
 /// Maximum recorded length of a command, in bytes. Container runtimes split log lines at 16 KiB.
 const MAX_COMMAND_LEN: usize = 8 * 1024;
 
-/// An open request. Dropping it updates the metrics and writes the audit record, however the request ends.
+/// An open request. Dropping it updates the metrics and writes the audit record, however the
+/// request ends.
 pub(super) struct OpenRequest {
     gateway: Arc<Gateway>,
     registration: Arc<Registration>,
@@ -37,7 +40,8 @@ pub(super) struct OpenRequest {
     remote: RemoteAddr,
     is_mutating: bool,
     target: Option<Box<Target>>,
-    /// Whether the request was sent to the API server. If not, it gets no `gateway.passed` record, except under break-glass.
+    /// Whether the request was sent to the API server. If not, it gets no `gateway.passed` record,
+    /// except under break-glass.
     is_forwarded: bool,
     /// The username from `--as`.
     acting_as: Option<String>,
@@ -45,7 +49,8 @@ pub(super) struct OpenRequest {
     audit_id: String,
     /// The API server's response status, once it has responded.
     status: Option<StatusCode>,
-    /// Extracts the exit code of an `exec` over WebSocket. `None` for `attach`, whose status message has no exit code.
+    /// Extracts the exit code of an `exec` over WebSocket. `None` for `attach`, whose status
+    /// message has no exit code.
     exit_status: Option<Box<ExitStatusReader>>,
     recording: Option<RecordingId>,
 }
@@ -90,13 +95,14 @@ impl OpenRequest {
         (self.is_forwarded, self.acting_as) = (true, acting_as);
     }
 
-    /// Links the request to its recording, and adopts the request ID that the recording's audit records already use.
+    /// Links the request to its recording, and adopts the request ID that the recording's audit
+    /// records already use.
     pub(super) fn mark_recorded(&mut self, recording: &RecordingId, audit_id: &str) {
         (self.recording, self.audit_id) = (Some(recording.clone()), audit_id.to_owned());
     }
 
-    /// Sets the `Audit-ID` header of an upgrade request. The gateway chooses the ID, because the API server does not return a generated ID
-    /// in a 101 response.
+    /// Sets the `Audit-ID` header of an upgrade request. The gateway chooses the ID, because the
+    /// API server does not return a generated ID in a 101 response.
     pub(super) fn set_audit_id(&mut self, request: &mut HeaderMap) {
         if request.contains_key(UPGRADE) {
             if self.audit_id.is_empty() {
@@ -106,17 +112,23 @@ impl OpenRequest {
         }
     }
 
-    /// Records the status, audit ID and latency of the API server's response, and the opening of a stream.
+    /// Records the status, audit ID and latency of the API server's response, and the opening of a
+    /// stream.
     pub(super) fn record_response<B>(&mut self, response: &Response<B>) {
         self.registration.mark_responded();
         if self.audit_id.is_empty() {
-            let id = response.headers().get(AUDIT_ID).and_then(|id| id.to_str().ok());
+            let id = response
+                .headers()
+                .get(AUDIT_ID)
+                .and_then(|id| id.to_str().ok());
             id.unwrap_or_default().clone_into(&mut self.audit_id);
         }
         let status = *self.status.insert(response.status());
         let seconds = (!self.is_long_running()).then(|| self.started.elapsed().as_secs_f64());
         self.gateway.app.metrics.gateway_response(seconds);
-        if self.is_long_running() && (status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS) {
+        if self.is_long_running()
+            && (status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS)
+        {
             let stream = self.describe();
             self.audit(Event::StreamOpened, GatewayDetails::Opened { stream });
         }
@@ -127,7 +139,8 @@ impl OpenRequest {
         }
     }
 
-    /// Looks for the exit code in the next bytes that the API server sends after a protocol upgrade.
+    /// Looks for the exit code in the next bytes that the API server sends after a protocol
+    /// upgrade.
     pub(super) fn inspect_output(&mut self, bytes: &[u8]) {
         if let Some(exit_status) = &mut self.exit_status {
             exit_status.inspect(bytes);
@@ -216,18 +229,29 @@ impl Drop for OpenRequest {
             // Under sudo, reads are audited too, because the role may allow reading Secrets.
             Origin::Login(_) => {
                 self.is_forwarded
-                    && (self.is_long_running() || self.is_mutating || credential.elevation().is_some())
+                    && (self.is_long_running()
+                        || self.is_mutating
+                        || credential.elevation().is_some())
             }
             // Even if the gateway refused the request or handled it itself.
             Origin::Emergency(_) => true,
         };
         if is_audited {
-            self.audit(Event::GatewayRequest, GatewayDetails::Passed(self.describe()));
+            self.audit(
+                Event::GatewayRequest,
+                GatewayDetails::Passed(self.describe()),
+            );
         }
     }
 }
 
-pub(super) fn audit(app: &App, event: Event, request_id: &str, remote: &str, details: GatewayDetails<'_>) {
+pub(super) fn audit(
+    app: &App,
+    event: Event,
+    request_id: &str,
+    remote: &str,
+    details: GatewayDetails<'_>,
+) {
     app.audit.record_best_effort(&Record {
         time: (app.clock)().to_rfc3339(),
         event,

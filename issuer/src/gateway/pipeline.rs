@@ -1,4 +1,5 @@
-//! The steps from an authenticated and registered request to its response. docs/architecture.md describes the whole path.
+//! The steps from an authenticated and registered request to its response. docs/architecture.md
+//! describes the whole path.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use tokio_util::io::InspectReader;
 use super::impersonation::Impersonation;
 use super::open_request::OpenRequest;
 use super::{
-    CredentialSource, Gateway, Rejection, delegation, headers, recording, shell_closer, stream_response,
-    upstream_failure, watch_closer, with_review_timeout,
+    CredentialSource, Gateway, Rejection, delegation, headers, recording, shell_closer,
+    stream_response, upstream_failure, watch_closer, with_review_timeout,
 };
 use crate::kubernetes::api_server::{AllowMultiplexing, batched};
 use crate::server::Connection;
@@ -36,19 +37,23 @@ pub(super) struct Pipeline<'a> {
 }
 
 impl Pipeline<'_> {
-    /// Applies the credential's scope and `--as`, and forwards the request unless the gateway answers it itself.
+    /// Applies the credential's scope and `--as`, and forwards the request unless the gateway
+    /// answers it itself.
     pub(super) async fn serve(
         &self,
         request: Request,
         open_request: OpenRequest,
     ) -> Result<Response, Rejection> {
         let Self {
-            gateway, credential, ..
+            gateway,
+            credential,
+            ..
         } = *self;
         let api_server = &gateway.api_server;
         if let Some(delegation) = credential.delegation() {
-            delegation::authorize(delegation, &request)
-                .inspect_err(|rejection| gateway.record_denial(credential, self.remote, rejection))?;
+            delegation::authorize(delegation, &request).inspect_err(|rejection| {
+                gateway.record_denial(credential, self.remote, rejection)
+            })?;
             if delegation::is_access_review(&self.info) {
                 let review = delegation::review_access(delegation, api_server, credential, request);
                 return self.answer(review).await;
@@ -61,7 +66,8 @@ impl Pipeline<'_> {
         };
         let identity = impersonation.identity(credential, &self.info)?;
         with_review_timeout(impersonation.authorize(api_server, credential, &self.info)).await?;
-        // The access reviews, one for each impersonated name, take time. Authenticate again in case the user was revoked during them.
+        // The access reviews, one for each impersonated name, take time. Authenticate again in case
+        // the user was revoked during them.
         gateway.authenticate(request.headers(), request.extensions(), self.source)?;
         if impersonation.is_service_account_review(&self.info)? {
             let review = impersonation.review_service_account(api_server, credential, request);
@@ -79,7 +85,8 @@ impl Pipeline<'_> {
         with_review_timeout(review).await
     }
 
-    /// Starts a recording if one is required, sends the request as `identity`, and relays the response.
+    /// Starts a recording if one is required, sends the request as `identity`, and relays the
+    /// response.
     async fn forward(
         &self,
         mut request: Request,
@@ -93,7 +100,8 @@ impl Pipeline<'_> {
             acting_as: acting_as.as_deref(),
             remote: self.remote,
         };
-        let recording = recording::start(self.gateway, caller, &mut open_request, &mut request).await?;
+        let recording =
+            recording::start(self.gateway, caller, &mut open_request, &mut request).await?;
         let acts_as_self = acting_as.is_none();
         open_request.mark_forwarded(acting_as);
         self.rewrite_headers(request.headers_mut(), identity);
@@ -122,21 +130,29 @@ impl Pipeline<'_> {
         }
     }
 
-    /// Forwards cookies only to a pod or Service, and never those of a dashboard, which contain its gateway token.
+    /// Forwards cookies only to a pod or Service, and never those of a dashboard, which contain its
+    /// gateway token.
     fn rewrite_headers(&self, headers: &mut HeaderMap, identity: HeaderMap) {
-        let keeps_cookies = self.source != CredentialSource::Cookie && self.info.is_pod_or_service_proxy();
+        let keeps_cookies =
+            self.source != CredentialSource::Cookie && self.info.is_pod_or_service_proxy();
         let cookies = headers::join_cookies(headers).filter(|_| keeps_cookies);
         headers::rewrite(headers, identity, self.remote);
         headers.extend(cookies.map(|cookies| (COOKIE, cookies)));
     }
 
-    /// Returns a permit for a dedicated connection to the API server, or else lets the request share one.
+    /// Returns a permit for a dedicated connection to the API server, or else lets the request
+    /// share one.
     fn choose_connection(
         &self,
         request: &mut Request,
         open_request: &OpenRequest,
     ) -> Option<OwnedSemaphorePermit> {
-        let permit = self.gateway.dedicated_slots.clone().try_acquire_owned().ok();
+        let permit = self
+            .gateway
+            .dedicated_slots
+            .clone()
+            .try_acquire_owned()
+            .ok();
         let permit = permit.filter(|_| !open_request.is_long_running());
         if permit.is_none() {
             request.extensions_mut().insert(AllowMultiplexing);
@@ -150,19 +166,21 @@ impl Pipeline<'_> {
         *request.version_mut() = Version::HTTP_11;
         let result = api_server.send(request).await;
         let response = result.map_err(|error| upstream_failure(&*error, is_safe))?;
-        // If the API server rejected the issuer's own token, forwarding the 401 would make client-go rerun the plugin repeatedly. Any other
-        // 401 comes from a pod, a kubelet or an aggregated API, and is forwarded to the client.
+        // If the API server rejected the issuer's own token, forwarding the 401 would make
+        // client-go rerun the plugin repeatedly. Any other 401 comes from a pod, a kubelet or an
+        // aggregated API, and is forwarded to the client.
         if response.status() == StatusCode::UNAUTHORIZED && api_server.rejects_credentials().await {
             tracing::error!(
-                "the API server rejected the issuer's own credentials, so all gateway requests fail; check its service account or \
-                 kubeconfig"
+                "the API server rejected the issuer's own credentials, so all gateway requests \
+                 fail; check its service account or kubeconfig"
             );
             return Err(Rejection::issuer_unauthorized());
         }
         Ok(response)
     }
 
-    /// Completes a protocol upgrade by copying bytes in both directions, which works for both WebSocket and SPDY.
+    /// Completes a protocol upgrade by copying bytes in both directions, which works for both
+    /// WebSocket and SPDY.
     fn tunnel(
         &self,
         mut response: Response,

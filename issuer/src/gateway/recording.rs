@@ -1,5 +1,5 @@
-//! Records `exec` and `attach`. The gateway calls [`start`] before it forwards a request. If `start` returns a [`Session`], that session
-//! handles the response.
+//! Records `exec` and `attach`. The gateway calls [`start`] before it forwards a request. If
+//! `start` returns a [`Session`], that session handles the response.
 //!
 //! | module | contents |
 //! |---|---|
@@ -25,10 +25,14 @@ use axum::extract::Request;
 use axum::http::header::UPGRADE;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::Response;
+pub(crate) use budget::Budget;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::shell::target::{Shell, Target};
+pub(super) use handshake::is_decodable;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use recorder::Recorder;
+use report::{Failure, Reporter};
 use tokio_util::io::InspectReader;
 
 use super::open_request::OpenRequest;
@@ -39,10 +43,6 @@ use crate::config::sections::recording::{Recording, RecordingMode};
 use crate::recordings::cast::{Header, Metadata, Sudo};
 use crate::recordings::storage::RecordingId;
 use crate::server::Connection;
-pub(crate) use budget::Budget;
-pub(super) use handshake::is_decodable;
-use recorder::Recorder;
-use report::{Failure, Reporter};
 
 /// The sender of a request that the gateway is about to forward.
 pub(super) struct Caller<'a> {
@@ -55,14 +55,16 @@ pub(super) struct Caller<'a> {
 /// A shell whose recording has begun.
 pub(super) struct Session {
     recorder: Recorder,
-    /// The message that notifies the user of the recording. `None` if there is no terminal to show it in.
+    /// The message that notifies the user of the recording. `None` if there is no terminal to show
+    /// it in.
     notice: Option<String>,
     /// See [`handshake::accept_key`].
     accept_key: Option<HeaderValue>,
 }
 
-/// Starts a recording if the request opens a shell that the `recording` settings apply to, and refuses the shell if it cannot be recorded.
-/// Returns `None` for all other requests, and for a shell that the API server would refuse.
+/// Starts a recording if the request opens a shell that the `recording` settings apply to, and
+/// refuses the shell if it cannot be recorded. Returns `None` for all other requests, and for a
+/// shell that the API server would refuse.
 pub(super) async fn start(
     gateway: &Gateway,
     caller: Caller<'_>,
@@ -76,7 +78,9 @@ pub(super) async fn start(
     };
     let settings = gateway.app.config.load().recording.clone();
     let namespace = shell.map(|shell| &*shell.pod.namespace);
-    let Some(settings) = settings.filter(|settings| settings.applies_to(caller.credential, namespace)) else {
+    let Some(settings) =
+        settings.filter(|settings| settings.applies_to(caller.credential, namespace))
+    else {
         return Ok(None);
     };
     let reporter = Reporter::new(gateway.app.clone(), &caller, request.uri().path());
@@ -113,19 +117,30 @@ impl Session {
     ) -> Result<Option<Self>, Rejection> {
         let (api_server, app) = (&gateway.api_server, &gateway.app);
         let uri = request.uri().clone();
-        let preflight =
-            |method| with_review_timeout(handshake::preflight(api_server, method, uri.clone(), caller));
+        let preflight = |method| {
+            with_review_timeout(handshake::preflight(
+                api_server,
+                method,
+                uri.clone(),
+                caller,
+            ))
+        };
         if preflight(request.method().clone()).await?.as_u16() > StatusCode::BAD_REQUEST.as_u16() {
-            // Forward the request, so that the client receives the API server's own error. Without `Upgrade`, it cannot open a shell.
+            // Forward the request, so that the client receives the API server's own error. Without
+            // `Upgrade`, it cannot open a shell.
             request.headers_mut().remove(UPGRADE);
             return Ok(None);
         }
-        // Enforce the per-user and per-replica limits on recorded shells even in `bestEffort` mode. Otherwise a user could open enough
-        // shells to avoid being recorded. Check them before the protocol, so that kubectl's retry with SPDY fails with the same
-        // error.
+        // Enforce the per-user and per-replica limits on recorded shells even in `bestEffort` mode.
+        // Otherwise a user could open enough shells to avoid being recorded. Check them before the
+        // protocol, so that kubectl's retry with SPDY fails with the same error.
         let credential = caller.credential;
         let reservation = match credential.origin {
-            Origin::Login(_) => Some(gateway.recording_budget.reserve(&credential.identity.username)),
+            Origin::Login(_) => Some(
+                gateway
+                    .recording_budget
+                    .reserve(&credential.identity.username),
+            ),
             Origin::Emergency(_) => None,
         };
         let reservation = reservation
@@ -133,17 +148,25 @@ impl Session {
             .map_err(|limit| reporter.refuse(Failure::Limit(limit)))?;
         let (mode, now) = (settings.mode(credential), (app.clock)());
         if !handshake::restrict(request) {
-            // This may be kubectl's SPDY retry after a refused WebSocket request, and kubectl shows only the retry's error. Look for
-            // the cause of that refusal, a missing permission or a storage failure, and report it instead of the unsupported protocol.
-            if request.method() != Method::GET && preflight(Method::GET).await? == StatusCode::FORBIDDEN {
-                let subresource = if shell.command.is_some() { "exec" } else { "attach" };
+            // This may be kubectl's SPDY retry after a refused WebSocket request, and kubectl shows
+            // only the retry's error. Look for the cause of that refusal, a missing permission or a
+            // storage failure, and report it instead of the unsupported protocol.
+            if request.method() != Method::GET
+                && preflight(Method::GET).await? == StatusCode::FORBIDDEN
+            {
+                let subresource = if shell.command.is_some() {
+                    "exec"
+                } else {
+                    "attach"
+                };
                 return Err(reporter.refuse(Failure::Permission(subresource)));
             }
             let probe_result = match mode {
                 RecordingMode::Required => settings.storage.probe(now).await,
                 RecordingMode::BestEffort => Ok(()),
             };
-            let failure = probe_result.map_or_else(|error| Failure::storage(&error), |()| Failure::Protocol);
+            let failure =
+                probe_result.map_or_else(|error| Failure::storage(&error), |()| Failure::Protocol);
             return Err(reporter.refuse(failure));
         }
         let tty = match shell.command {
@@ -156,8 +179,9 @@ impl Session {
             cluster: app.config.load().cluster.id.clone(),
             request_id: reporter.request_id.clone(),
             tty,
-            // Do not record terminal input: it includes passwords, and everything else appears in the output as an echo. If the client did
-            // not request stdout, the gateway sees no echo, so it records the input.
+            // Do not record terminal input: it includes passwords, and everything else appears in
+            // the output as an echo. If the client did not request stdout, the gateway sees no
+            // echo, so it records the input.
             input_recorded: !(tty && shell.stdout),
             stderr_marked: true,
             ..shell_metadata(caller, shell)
@@ -165,8 +189,16 @@ impl Session {
         let header = Header::new(now, metadata);
         let notice = format!("Gatepass: this session is recorded ({id}).\r\n");
         Ok(Some(Self {
-            recorder: Recorder::start(settings, mode, reporter, id, &header, reservation, registration)
-                .await?,
+            recorder: Recorder::start(
+                settings,
+                mode,
+                reporter,
+                id,
+                &header,
+                reservation,
+                registration,
+            )
+            .await?,
             notice: (shell.tty && shell.stdout).then_some(notice),
             accept_key: handshake::accept_key(request.headers()),
         }))
@@ -192,7 +224,9 @@ impl Session {
             };
             connection.set_tunnel(Box::pin(async move {
                 let _guard = open_request;
-                if let (Ok(client_io), error) = tokio::join!(client_io, handshake::error_message(response)) {
+                if let (Ok(client_io), error) =
+                    tokio::join!(client_io, handshake::error_message(response))
+                {
                     relay::report_error(TokioIo::new(client_io), &error).await;
                 }
             }));
@@ -209,7 +243,9 @@ impl Session {
                     open_request.inspect_output(bytes)
                 });
                 recorder.mark_open();
-                let relay = |upstream_io| relay::run(TokioIo::new(client_io), upstream_io, &recorder, notice);
+                let relay = |upstream_io| {
+                    relay::run(TokioIo::new(client_io), upstream_io, &recorder, notice)
+                };
                 shell_closer::run(registration, upstream_io, relay).await;
                 recorder.finish();
             }

@@ -1,4 +1,5 @@
-//! Tracks open requests and closes them when their user loses access. The API server authorizes a request only when it starts.
+//! Tracks open requests and closes them when their user loses access. The API server authorizes a
+//! request only when it starts.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -17,10 +18,11 @@ use crate::server::CancelHandle;
 use crate::sync::lock;
 use crate::telemetry::activity::OpenPaths;
 
-/// Maximum number of open requests per user. The same limit applies to a user's connections. An IDE keeps about a hundred requests open.
+/// Maximum number of open requests per user. The same limit applies to a user's connections. An IDE
+/// keeps about a hundred requests open.
 const MAX_OPEN_PER_USER: usize = 1000;
-/// How long the client of a closed request may take to read the reason. With two intervals of reauthorization, this must stay below the two
-/// seconds in which a revocation takes effect.
+/// How long the client of a closed request may take to read the reason. With two intervals of
+/// reauthorization, this must stay below the two seconds in which a revocation takes effect.
 pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// All open requests, by user.
@@ -32,17 +34,20 @@ pub(super) struct Registry {
 
 #[derive(Default)]
 struct User {
-    /// A request is closed only under this lock, because once it is removed, its connection may serve another user.
+    /// A request is closed only under this lock, because once it is removed, its connection may
+    /// serve another user.
     groups: Mutex<Vec<RequestGroup>>,
     /// See [`Registration::identity_headers`].
     identity_headers: Mutex<Option<(Arc<GatewayCredential>, HeaderMap)>>,
     direct_connections: Counter,
-    /// The connections of TLS-terminating proxies have a separate limit, so that idle ones never lock a user out.
+    /// The connections of TLS-terminating proxies have a separate limit, so that idle ones never
+    /// lock a user out.
     shared_connections: Counter,
 }
 
-/// A user's open requests with one credential, which is authorized once for all of them. Authorizing a user with many groups is slow,
-/// and an IDE opens many watches with the same credential.
+/// A user's open requests with one credential, which is authorized once for all of them.
+/// Authorizing a user with many groups is slow, and an IDE opens many watches with the same
+/// credential.
 struct RequestGroup {
     credential: Arc<GatewayCredential>,
     requests: Vec<Arc<Registration>>,
@@ -57,12 +62,14 @@ pub(super) struct Registration {
     pub(super) credential: Arc<GatewayCredential>,
     user: Arc<User>,
     connection: CancelHandle,
-    /// The decoded path if the request is long-running: a watch, a followed log, a shell or a forwarded port.
+    /// The decoded path if the request is long-running: a watch, a followed log, a shell or a
+    /// forwarded port.
     pub(super) stream_path: Option<String>,
     opened_at: Timestamp,
     /// The latest expiry of a renewal that applies to this request, in Unix seconds, or 0.
     renewed_until: AtomicI64,
-    /// Notifies the request's handler. `None` once the API server has responded or a denial has been sent.
+    /// Notifies the request's handler. `None` once the API server has responded or a denial has
+    /// been sent.
     denial_sender: Mutex<Option<oneshot::Sender<AccessDenied>>>,
     /// Why and when the request was closed.
     closed: OnceLock<(AccessDenied, Instant)>,
@@ -70,7 +77,8 @@ pub(super) struct Registration {
     closer: OnceLock<Notify>,
 }
 
-/// Receives the denial of a request to which the API server has not yet responded. It fails once the API server responds.
+/// Receives the denial of a request to which the API server has not yet responded. It fails once
+/// the API server responds.
 type PendingDenial = oneshot::Receiver<AccessDenied>;
 
 impl Registry {
@@ -81,17 +89,25 @@ impl Registry {
         }
     }
 
-    /// Counts a connection against the user's limit until the returned value is dropped. Idle connections count too.
-    pub(super) fn count_connection(&self, credential: &GatewayCredential) -> Result<Arc<()>, Rejection> {
+    /// Counts a connection against the user's limit until the returned value is dropped. Idle
+    /// connections count too.
+    pub(super) fn count_connection(
+        &self,
+        credential: &GatewayCredential,
+    ) -> Result<Arc<()>, Rejection> {
         let slot = self.user(credential).direct_connections.take_slot();
         slot.ok_or_else(Rejection::user_limit)
     }
 
-    pub(super) fn count_shared_connection(&self, credential: &GatewayCredential) -> Option<Arc<()>> {
+    pub(super) fn count_shared_connection(
+        &self,
+        credential: &GatewayCredential,
+    ) -> Option<Arc<()>> {
         self.user(credential).shared_connections.take_slot()
     }
 
-    /// Registers a request, and closes the user's requests whose older credential has another username or a group that this one lacks.
+    /// Registers a request, and closes the user's requests whose older credential has another
+    /// username or a group that this one lacks.
     pub(super) fn add(
         &self,
         credential: Arc<GatewayCredential>,
@@ -102,7 +118,12 @@ impl Registry {
         let (sender, receiver) = oneshot::channel();
         let user = self.user(&credential);
         let mut groups = lock(&user.groups);
-        if groups.iter().map(|group| group.requests.len()).sum::<usize>() >= MAX_OPEN_PER_USER {
+        if groups
+            .iter()
+            .map(|group| group.requests.len())
+            .sum::<usize>()
+            >= MAX_OPEN_PER_USER
+        {
             return Err(Rejection::user_limit());
         }
         for group in groups.iter() {
@@ -110,10 +131,15 @@ impl Registry {
                 group.close(&AccessDenied::LostPermissions);
             }
         }
-        let index = groups.iter().position(|group| group.has_credential(&credential));
+        let index = groups
+            .iter()
+            .position(|group| group.has_credential(&credential));
         let index = index.unwrap_or_else(|| {
             let requests = Vec::new();
-            groups.push(RequestGroup { credential, requests });
+            groups.push(RequestGroup {
+                credential,
+                requests,
+            });
             groups.len() - 1
         });
         let registration = Arc::new(Registration {
@@ -131,7 +157,8 @@ impl Registry {
         Ok((registration, receiver))
     }
 
-    /// Applies a verified renewal to the user's requests, and returns the number that it keeps open.
+    /// Applies a verified renewal to the user's requests, and returns the number that it keeps
+    /// open.
     pub(super) fn renew(&self, renewal: &GatewayCredential) -> usize {
         let user = self.user(renewal);
         let mut count = 0;
@@ -154,7 +181,8 @@ impl Registry {
     pub(super) fn close_unrenewed(&self, grace: Duration, now: Timestamp) {
         for user in self.active_users() {
             for request in lock(&user.groups).iter().flat_map(|group| &group.requests) {
-                let renewed_until = Timestamp::from_unix(request.renewed_until.load(Ordering::Relaxed));
+                let renewed_until =
+                    Timestamp::from_unix(request.renewed_until.load(Ordering::Relaxed));
                 if let Err(denied) = request.credential.check_renewed(renewed_until, grace, now) {
                     request.close(denied);
                 }
@@ -224,8 +252,8 @@ impl Registry {
 }
 
 impl RequestGroup {
-    /// Compares the ID first only to save time. It does not identify a credential: a certificate and its tokens share one ID, and an attacker
-    /// with a stolen key can copy any ID into a token.
+    /// Compares the ID first only to save time. It does not identify a credential: a certificate
+    /// and its tokens share one ID, and an attacker with a stolen key can copy any ID into a token.
     fn has_credential(&self, credential: &Arc<GatewayCredential>) -> bool {
         self.credential.credential_id == credential.credential_id && self.credential == *credential
     }
@@ -249,8 +277,8 @@ impl Counter {
 }
 
 impl Registration {
-    /// The headers that impersonate the user. They are cached for the user's latest credential, and not for each connection, because they
-    /// can list a thousand groups.
+    /// The headers that impersonate the user. They are cached for the user's latest credential, and
+    /// not for each connection, because they can list a thousand groups.
     pub(super) fn identity_headers(&self) -> Result<HeaderMap, Rejection> {
         let mut cache = lock(&self.user.identity_headers);
         if let Some((credential, headers)) = &*cache
@@ -263,9 +291,11 @@ impl Registration {
         Ok(headers)
     }
 
-    /// Records that the API server has responded. From now on, the request can be stopped only by closing its connection.
+    /// Records that the API server has responded. From now on, the request can be stopped only by
+    /// closing its connection.
     pub(super) fn mark_responded(&self) {
-        // If a denial was sent just as the response arrived, the handler will not receive it, so close the connection instead.
+        // If a denial was sent just as the response arrived, the handler will not receive it, so
+        // close the connection instead.
         if lock(&self.denial_sender).take().is_none() {
             self.connection.cancel();
         }
@@ -278,12 +308,14 @@ impl Registration {
         });
     }
 
-    /// Why the gateway has closed the request, if it has. The reason is set before the request is cancelled.
+    /// Why the gateway has closed the request, if it has. The reason is set before the request is
+    /// cancelled.
     pub(super) fn close_reason(&self) -> Option<&AccessDenied> {
         self.closed.get().map(|(reason, _)| reason)
     }
 
-    /// Waits until the gateway closes the request. From this call on, the caller has [`CLOSE_TIMEOUT`] to end the request itself.
+    /// Waits until the gateway closes the request. From this call on, the caller has
+    /// [`CLOSE_TIMEOUT`] to end the request itself.
     pub(super) async fn until_closed(&self) {
         self.closer.get_or_init(Notify::new).notified().await;
     }
@@ -321,7 +353,12 @@ mod tests {
         registry: &Registry,
         credential: &GatewayCredential,
     ) -> Result<(Arc<Registration>, PendingDenial), Rejection> {
-        registry.add(Arc::new(credential.clone()), CancelHandle::default(), None, NOW)
+        registry.add(
+            Arc::new(credential.clone()),
+            CancelHandle::default(),
+            None,
+            NOW,
+        )
     }
 
     #[tokio::test]
@@ -348,7 +385,8 @@ mod tests {
     async fn authorizes_same_id_from_another_key_separately() {
         let registry = Registry::new(None);
         let [genuine, forged] = [alice(), alice()];
-        let pending_denials = [&genuine, &forged].map(|credential| add(&registry, credential).unwrap().1);
+        let pending_denials =
+            [&genuine, &forged].map(|credential| add(&registry, credential).unwrap().1);
         registry.reauthorize(NOW, |credential| {
             (*credential == genuine)
                 .then_some(())
@@ -367,7 +405,10 @@ mod tests {
         for group in ["admins", "admins", "dev", "admins"] {
             credential.identity.groups = vec![group.into()];
             let (registration, _) = add(&registry, &credential).unwrap();
-            assert_eq!(registration.identity_headers().unwrap()[headers::GROUP], group);
+            assert_eq!(
+                registration.identity_headers().unwrap()[headers::GROUP],
+                group
+            );
         }
     }
 
@@ -394,7 +435,10 @@ mod tests {
             .map(|_| registry.count_connection(&alice).unwrap())
             .collect();
         registry.reauthorize(NOW, |_| Ok(()));
-        assert_eq!(registry.count_connection(&alice), Err(Rejection::user_limit()));
+        assert_eq!(
+            registry.count_connection(&alice),
+            Err(Rejection::user_limit())
+        );
         assert!(registry.count_connection(&bob).is_ok());
         drop(connections);
         assert!(registry.count_connection(&alice).is_ok());

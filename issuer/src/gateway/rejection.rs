@@ -1,4 +1,5 @@
-//! Errors in the Kubernetes format. kubectl displays the message of a `Status` object, but nothing useful for other responses.
+//! Errors in the Kubernetes format. kubectl displays the message of a `Status` object, but nothing
+//! useful for other responses.
 
 use std::fmt::Display;
 
@@ -15,7 +16,8 @@ pub(crate) struct Rejection {
     pub(crate) status: StatusCode,
     reason: &'static str,
     pub(crate) message: String,
-    /// Whether the request has had no effect and may succeed shortly. client-go then retries up to ten times.
+    /// Whether the request has had no effect and may succeed shortly. client-go then retries up to
+    /// ten times.
     is_retryable: bool,
     /// Whether an authenticated user was denied. `kubectl gatepass who` lists such requests.
     pub(super) is_denial: bool,
@@ -24,10 +26,13 @@ pub(crate) struct Rejection {
 impl From<AccessDenied> for Rejection {
     fn from(denied: AccessDenied) -> Self {
         match denied {
-            AccessDenied::RevocationsUnknown(_) => Self::unavailable(&denied.to_string()).retryable(),
+            AccessDenied::RevocationsUnknown(_) => {
+                Self::unavailable(&denied.to_string()).retryable()
+            }
             // client-go reruns the plugin only after a 401.
             AccessDenied::Revoked {
-                is_replaceable: true, ..
+                is_replaceable: true,
+                ..
             } => Self {
                 status: StatusCode::UNAUTHORIZED,
                 reason: "Unauthorized",
@@ -64,7 +69,8 @@ impl Rejection {
         Self::new(StatusCode::UNAUTHORIZED, "Unauthorized", detail)
     }
 
-    /// The user is authenticated but not allowed to do this. Unlike most constructors, this does not add the `Gatepass: ` prefix.
+    /// The user is authenticated but not allowed to do this. Unlike most constructors, this does
+    /// not add the `Gatepass: ` prefix.
     pub(crate) fn forbidden(detail: impl Display) -> Self {
         Self {
             message: detail.to_string(),
@@ -76,7 +82,8 @@ impl Rejection {
     /// Names with this prefix cannot be impersonated.
     pub(super) fn reserved_name(prefix: &str) -> Self {
         let message = format!(
-            "the gateway cannot impersonate `{prefix}…` names; use the API server's own address instead"
+            "the gateway cannot impersonate `{prefix}…` names; use the API server's own address \
+             instead"
         );
         Self::new(StatusCode::FORBIDDEN, "Forbidden", message)
     }
@@ -87,13 +94,15 @@ impl Rejection {
 
     /// `gateway.maxConnections` has been reached.
     pub(super) fn connection_limit() -> Self {
-        let detail = "the gateway has reached its connection limit; your platform team can raise gateway.maxConnections";
+        let detail = "the gateway has reached its connection limit; your platform team can raise \
+            gateway.maxConnections";
         Self::new(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests", detail)
     }
 
     /// The user has too many open requests or connections.
     pub(super) fn user_limit() -> Self {
-        let detail = "you have reached the limit of 1000 open requests or connections; close some of them";
+        let detail =
+            "you have reached the limit of 1000 open requests or connections; close some of them";
         Self::new(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests", detail)
     }
 
@@ -109,7 +118,11 @@ impl Rejection {
 
     pub(super) fn unavailable(detail: &str) -> Self {
         let detail = format!("{detail}; contact your platform team");
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", detail)
+        Self::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "ServiceUnavailable",
+            detail,
+        )
     }
 
     /// Marks the request as safe to retry.
@@ -133,7 +146,8 @@ impl Rejection {
         })
     }
 
-    /// Builds the response. Discovery requests get plain text, because kubectl shows only "unknown" for a `Status` during discovery.
+    /// Builds the response. Discovery requests get plain text, because kubectl shows only "unknown"
+    /// for a `Status` during discovery.
     pub(crate) fn into_response(self, is_discovery: bool) -> Response {
         let warning = self.warning();
         let mut response = if is_discovery {
@@ -151,8 +165,8 @@ impl Rejection {
         response
     }
 
-    /// Repeats the message of a 401 in a `Warning` header. During discovery, client-go replaces the message with its own, but kubectl still
-    /// prints warnings with code 299.
+    /// Repeats the message of a 401 in a `Warning` header. During discovery, client-go replaces the
+    /// message with its own, but kubectl still prints warnings with code 299.
     fn warning(&self) -> Option<HeaderValue> {
         if self.status != StatusCode::UNAUTHORIZED {
             return None;

@@ -1,4 +1,5 @@
-//! Tells the user why the gateway closes their WebSocket shell. If the connection were just cut, kubectl would print only "close 1006".
+//! Tells the user why the gateway closes their WebSocket shell. If the connection were just cut,
+//! kubectl would print only "close 1006".
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -11,8 +12,9 @@ use tokio::time::sleep;
 
 use super::registry::{CLOSE_TIMEOUT, Registration};
 
-/// Runs `relay` between a shell's client and `server`. Once the request is closed, the server gets no more input, and its output ends with
-/// the reason. `relay` is then dropped after [`CLOSE_TIMEOUT`], even if the client does not read.
+/// Runs `relay` between a shell's client and `server`. Once the request is closed, the server gets
+/// no more input, and its output ends with the reason. `relay` is then dropped after
+/// [`CLOSE_TIMEOUT`], even if the client does not read.
 pub(super) async fn run<S, F: Future<Output = ()>>(
     registration: Arc<Registration>,
     server: S,
@@ -40,7 +42,8 @@ pub(super) struct ClosableServer<S> {
     server: S,
     registration: Arc<Registration>,
     decoder: Decoder,
-    /// The unread part of the last frames, once the request is closed and the server's current frame is complete.
+    /// The unread part of the last frames, once the request is closed and the server's current
+    /// frame is complete.
     farewell: Option<Vec<u8>>,
 }
 
@@ -53,12 +56,16 @@ impl<S: AsyncRead + Unpin> AsyncRead for ClosableServer<S> {
         let this = self.get_mut();
         let mut limit = buffer.remaining();
         if let Some(reason) = this.registration.close_reason() {
-            // After a decoding error the frame boundaries are unknown, so no message can be inserted.
-            this.decoder.decode(&[], |_, _| {}).map_err(io::Error::other)?;
+            // After a decoding error the frame boundaries are unknown, so no message can be
+            // inserted.
+            this.decoder
+                .decode(&[], |_, _| {})
+                .map_err(io::Error::other)?;
             match this.decoder.min_bytes_to_frame_end() {
                 0 => {
-                    let message =
-                        || error_frames(&format!("Gatepass closed this shell: {}", reason.message()));
+                    let message = || {
+                        error_frames(&format!("Gatepass closed this shell: {}", reason.message()))
+                    };
                     let farewell = this.farewell.get_or_insert_with(message);
                     buffer.put_slice(farewell.drain(..limit.min(farewell.len())).as_slice());
                     return Poll::Ready(Ok(()));
@@ -82,7 +89,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ClosableServer<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        // Discard the input instead of failing. Closing a socket with unread data resets it, and the client could miss the reason.
+        // Discard the input instead of failing. Closing a socket with unread data resets it, and
+        // the client could miss the reason.
         if self.registration.close_reason().is_some() {
             return Poll::Ready(Ok(bytes.len()));
         }
@@ -104,7 +112,9 @@ mod tests {
 
     use gatepass_core::flows::credential::AccessDenied;
     use gatepass_core::shell::frames::Channel;
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy_bidirectional, duplex};
+    use tokio::io::{
+        AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy_bidirectional, duplex,
+    };
     use tokio::task::JoinHandle;
     use tokio::time::Instant;
 
@@ -128,7 +138,9 @@ mod tests {
             let registry = Registry::new(None);
             let connection = CancelHandle::default();
             let credential = Arc::new(credential(&TestIssuer::new().app, NOW));
-            let (registration, _) = registry.add(credential, connection.clone(), None, NOW).unwrap();
+            let (registration, _) = registry
+                .add(credential, connection.clone(), None, NOW)
+                .unwrap();
             registration.mark_responded();
             let (client, mut client_io) = duplex(16);
             let (server, server_io) = duplex(1024);
@@ -167,7 +179,8 @@ mod tests {
 
         let mut output = Vec::new();
         shell.client.read_to_end(&mut output).await.unwrap();
-        let reason = error_frames("Gatepass closed this shell: your session has expired; log in again");
+        let reason =
+            error_frames("Gatepass closed this shell: your session has expired; log in again");
         assert_eq!(output, [&frame[5..], &reason].concat());
         assert!(!shell.connection.is_cancelled());
         assert_eq!(shell.server.read_to_end(&mut Vec::new()).await.unwrap(), 0);

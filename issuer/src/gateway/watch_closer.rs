@@ -1,4 +1,5 @@
-//! Tells the user why the gateway closes their watch. If the connection were just cut, `kubectl get --watch` would print nothing.
+//! Tells the user why the gateway closes their watch. If the connection were just cut,
+//! `kubectl get --watch` would print nothing.
 
 use std::io;
 use std::sync::Arc;
@@ -15,11 +16,13 @@ use serde_json::json;
 use super::Rejection;
 use super::registry::Registration;
 
-/// Makes a watch end with an `ERROR` event when its request is closed. Only an uncompressed stream of JSON events can take one.
+/// Makes a watch end with an `ERROR` event when its request is closed. Only an uncompressed stream
+/// of JSON events can take one.
 pub(super) fn explain_closing(response: Response, registration: &Arc<Registration>) -> Response {
     let headers = response.headers();
     let media_type = headers.get(CONTENT_TYPE).map(|value| value.as_bytes());
-    let is_json_stream = media_type.is_some_and(|media_type| media_type.starts_with(b"application/json"))
+    let is_json_stream = media_type
+        .is_some_and(|media_type| media_type.starts_with(b"application/json"))
         && !headers.contains_key(CONTENT_ENCODING)
         && !headers.contains_key(CONTENT_LENGTH);
     if response.status() != StatusCode::OK || !is_json_stream {
@@ -47,7 +50,10 @@ struct Watch {
 }
 
 impl Watch {
-    fn poll_chunk(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, axum::Error>>> {
+    fn poll_chunk(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, axum::Error>>> {
         let Some(events) = &mut self.events else {
             return Poll::Ready(None);
         };
@@ -63,8 +69,12 @@ impl Watch {
         }
         let chunk = events.poll_next_unpin(context);
         match &chunk {
-            Poll::Ready(Some(Ok(data))) if !data.is_empty() => self.is_between_events = data.ends_with(b"\n"),
-            Poll::Pending if self.closed.poll_unpin(context).is_ready() => return self.poll_chunk(context),
+            Poll::Ready(Some(Ok(data))) if !data.is_empty() => {
+                self.is_between_events = data.ends_with(b"\n")
+            }
+            Poll::Pending if self.closed.poll_unpin(context).is_ready() => {
+                return self.poll_chunk(context);
+            }
             _ => {}
         }
         chunk
@@ -98,7 +108,9 @@ mod tests {
             let registry = Registry::new(None);
             let connection = CancelHandle::default();
             let credential = Arc::new(credential(&TestIssuer::new().app, NOW));
-            let (registration, _) = registry.add(credential, connection.clone(), None, NOW).unwrap();
+            let (registration, _) = registry
+                .add(credential, connection.clone(), None, NOW)
+                .unwrap();
             registration.mark_responded();
             let (api_server, mut chunks) = unbounded_channel();
             let body = Body::from_stream(stream::poll_fn(move |context| chunks.poll_recv(context)));
@@ -110,7 +122,10 @@ mod tests {
             let response = explain_closing(response.body(body).unwrap(), &registration);
             let mut client = response.into_body().into_data_stream();
             api_server.send(Ok(received)).unwrap();
-            assert_eq!(client.next().now_or_never().unwrap().unwrap().unwrap(), received);
+            assert_eq!(
+                client.next().now_or_never().unwrap().unwrap().unwrap(),
+                received
+            );
             assert!(client.next().now_or_never().is_none());
             Self {
                 api_server,
@@ -131,7 +146,8 @@ mod tests {
         let mut watch = OpenWatch::after("{}\n", &JSON);
         watch.close();
         watch.api_server.send(Ok("{\"secret\":1}\n")).unwrap();
-        let event: Value = serde_json::from_slice(&watch.client.next().await.unwrap().unwrap()).unwrap();
+        let event: Value =
+            serde_json::from_slice(&watch.client.next().await.unwrap().unwrap()).unwrap();
         assert_eq!(event["type"], "ERROR");
         assert_eq!(event["object"]["kind"], "Status");
         assert_eq!(event["object"]["code"], 401);
@@ -154,7 +170,10 @@ mod tests {
 
     #[tokio::test]
     async fn cuts_other_encodings_at_once() {
-        let protobuf = [("content-type", "application/vnd.kubernetes.protobuf;stream=watch")];
+        let protobuf = [(
+            "content-type",
+            "application/vnd.kubernetes.protobuf;stream=watch",
+        )];
         for headers in [&protobuf[..], &[JSON[0], ("content-encoding", "gzip")]] {
             let watch = OpenWatch::after("\n", headers);
             watch.close();

@@ -1,7 +1,7 @@
 //! How a rotation is stored in the Secret.
 //!
-//! The signing keys stay in the entries that every release reads, so a rollback works at any step. The chart renders no entry, so Helm and
-//! Argo CD change none.
+//! The signing keys stay in the entries that every release reads, so a rollback works at any step.
+//! The chart renders no entry, so Helm and Argo CD change none.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +15,8 @@ use crate::config::sections::key_rotation::Unsupported;
 
 /// The annotation that maps each pod's name to the fingerprint of its keys, in JSON.
 const REPORTS_ANNOTATION: &str = "gatepass.dev/loaded-keys";
-/// The field managers that do not write the keys again. The API server records writes of earlier releases as `unknown`, and fields
-/// without a manager as `before-first-apply`.
+/// The field managers that do not write the keys again. The API server records writes of earlier
+/// releases as `unknown`, and fields without a manager as `before-first-apply`.
 const ONE_TIME_MANAGERS: [&str; 7] = [
     FIELD_MANAGER,
     "unknown",
@@ -93,9 +93,11 @@ impl Snapshot {
             .unwrap_or_default()
     }
 
-    /// Fails if another tool, such as External Secrets, Terraform or `kubectl apply`, has written one of the keys.
+    /// Fails if another tool, such as External Secrets, Terraform or `kubectl apply`, has written
+    /// one of the keys.
     pub(super) fn check_manager(&self) -> Result<(), Unsupported> {
-        let mut others = key_managers(&self.secret).filter(|manager| !ONE_TIME_MANAGERS.contains(manager));
+        let mut others =
+            key_managers(&self.secret).filter(|manager| !ONE_TIME_MANAGERS.contains(manager));
         match others.next() {
             Some(manager) => Err(Unsupported::OtherManager(manager.to_owned())),
             None => Ok(()),

@@ -58,7 +58,11 @@ impl Fixture {
         Installation {
             secrets: Api::default_namespaced(self.api_server.client()),
             pods: Api::default_namespaced(self.api_server.client()),
-            record: Record::new(self.api_server.client(), "keys", self.directory.path().into()),
+            record: Record::new(
+                self.api_server.client(),
+                "keys",
+                self.directory.path().into(),
+            ),
             secret_name: "keys".into(),
             selector: "app=gatepass".into(),
             own_pod: name.into(),
@@ -82,7 +86,8 @@ impl Fixture {
         self.issuer.load_keys(&self.keys(), |_| {})
     }
 
-    /// Lets each pod load the current keys, report them, and try to take the next step. Returns the last error.
+    /// Lets each pod load the current keys, report them, and try to take the next step. Returns the
+    /// last error.
     async fn run(&self, pods: &[&str], now: Timestamp) -> Result<(), String> {
         let loaded = self.load();
         let mut result = Ok(());
@@ -103,7 +108,8 @@ async fn every_step_waits_for_and_names_a_lagging_replica() {
             assert_eq!(done.unwrap().name(), "overlap");
             fixture.run(&["a"], NOW.add_seconds(DAY)).await.unwrap();
         }
-        let expected = format!("the rotation is at the step `{step}`, which these pods have not loaded: b. ");
+        let expected =
+            format!("the rotation is at the step `{step}`, which these pods have not loaded: b. ");
         assert!(
             fixture
                 .run(&["a"], NOW.add_seconds(DAY))
@@ -127,7 +133,11 @@ async fn command_does_not_succeed_before_the_keys_switch() {
     let fixture = Fixture::new("");
     let new = fixture.pod("a").start(false, NOW).await.unwrap();
     for pod in ["a", "b"] {
-        fixture.pod(pod).reconcile(&fixture.load(), NOW).await.unwrap();
+        fixture
+            .pod(pod)
+            .reconcile(&fixture.load(), NOW)
+            .await
+            .unwrap();
     }
     let result = fixture.pod("a").wait_for(&new, Duration::ZERO).await;
     assert!(matches!(result, Err(RotationError::Timeout("trust"))));
@@ -174,7 +184,13 @@ async fn replica_that_is_behind_neither_reports_nor_advances() {
     fixture.run(&["a", "b"], NOW).await.unwrap();
     for _ in 0..2 {
         fixture.pod("b").reconcile(&stale, NOW).await.unwrap();
-        assert!(fixture.run(&["a"], NOW).await.unwrap_err().contains("`sign`"));
+        assert!(
+            fixture
+                .run(&["a"], NOW)
+                .await
+                .unwrap_err()
+                .contains("`sign`")
+        );
     }
 }
 
@@ -270,7 +286,11 @@ async fn emergency_keeps_no_key_and_waits_for_every_replica() {
     assert!(matches!(result, Err(RotationError::Waiting { .. })));
     fixture.run(&["b"], NOW).await.unwrap();
     assert_eq!(
-        fixture.pod("a").wait_for(&new, Duration::ZERO).await.unwrap(),
+        fixture
+            .pod("a")
+            .wait_for(&new, Duration::ZERO)
+            .await
+            .unwrap(),
         Step::Idle
     );
     let result = fixture.pod("a").finish(&third, false, Duration::MAX).await;
@@ -329,7 +349,11 @@ async fn emergency_records_every_key_before_replacing_it() {
 #[tokio::test]
 async fn emergency_replaces_keys_that_it_cannot_record_yet() {
     let fixture = Fixture::new("");
-    fixture.api_server.state().failures.insert("keys-dropped", 403);
+    fixture
+        .api_server
+        .state()
+        .failures
+        .insert("keys-dropped", 403);
     let new = fixture.pod("a").start(true, NOW).await.unwrap();
     assert!(fixture.keys().signing == new);
     fixture.run(&["a", "b"], NOW).await.unwrap();
@@ -337,7 +361,11 @@ async fn emergency_replaces_keys_that_it_cannot_record_yet() {
     assert!(matches!(result, Err(RotationError::Unrecorded(_))));
 
     fixture.api_server.state().failures.clear();
-    fixture.pod("a").finish(&new, true, Duration::ZERO).await.unwrap();
+    fixture
+        .pod("a")
+        .finish(&new, true, Duration::ZERO)
+        .await
+        .unwrap();
     let record = fixture.api_server.state().objects["keys-dropped"].clone();
     assert_eq!(record["data"].as_object().unwrap().len(), 2);
 }
@@ -377,15 +405,26 @@ async fn rotation_that_trusts_a_dropped_key_is_rejected() {
     configuration.dropped_keys = fixture.dropped_keys();
     RuntimeConfig::new(&configuration, NOW).unwrap();
 
-    configuration.rotation.text = fixture.keys().start(stolen).unwrap().stored_rotation().into();
-    let error = RuntimeConfig::new(&configuration, NOW).unwrap_err().to_string();
+    configuration.rotation.text = fixture
+        .keys()
+        .start(stolen)
+        .unwrap()
+        .stored_rotation()
+        .into();
+    let error = RuntimeConfig::new(&configuration, NOW)
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("`rotate --emergency` dropped"), "{error}");
 }
 
 #[tokio::test]
 async fn refuses_keys_that_another_tool_writes() {
     for (manager, fields, is_refused) in [
-        ("external-secrets", json!({"f:data": {"f:marker.key": {}}}), true),
+        (
+            "external-secrets",
+            json!({"f:data": {"f:marker.key": {}}}),
+            true,
+        ),
         (
             "argocd-controller",
             json!({"f:stringData": {"f:ca.key": {}}}),
@@ -400,7 +439,8 @@ async fn refuses_keys_that_another_tool_writes() {
     ] {
         let fixture = Fixture::new("keyRotation: {interval: 1d}\n");
         let managed = json!([{"manager": manager, "fieldsV1": fields}]);
-        fixture.api_server.state().objects.get_mut("keys").unwrap()["metadata"]["managedFields"] = managed;
+        fixture.api_server.state().objects.get_mut("keys").unwrap()["metadata"]["managedFields"] =
+            managed;
         let results = [
             fixture.pod("a").check(true).await.is_err(),
             fixture.run(&["a"], NOW.add_seconds(DAY)).await.is_err(),
@@ -438,9 +478,13 @@ async fn unsupported_configuration_is_refused_and_trusts_no_other_key() {
         (Some(Unsupported::DirectMode), 1)
     );
     let api_server = |config: &mut Configuration| {
-        config.cluster.api_server = serde_json::from_value(json!({"url": "https://api.test"})).unwrap();
+        config.cluster.api_server =
+            serde_json::from_value(json!({"url": "https://api.test"})).unwrap();
     };
-    assert_eq!(outcome(&keys, &api_server), (Some(Unsupported::DirectMode), 1));
+    assert_eq!(
+        outcome(&keys, &api_server),
+        (Some(Unsupported::DirectMode), 1)
+    );
     for change in [
         (|config| config.marker.keys.push(config.marker.keys[0].clone())) as fn(&mut Configuration),
         |config| config.marker.keys[0].path.set_file_name("own.key"),

@@ -1,8 +1,9 @@
 //! Connections to the API server, for the gateway and for the issuer's own requests.
 //!
-//! A request has exclusive use of a pooled HTTP/1.1 connection. Reads that the gateway marks, because too many are open, share a few HTTP/2
-//! connections instead: see [`multiplex`]. HTTP/2 cannot carry an upgraded connection such as a shell, and a write cannot be retried if a
-//! shared connection closes.
+//! A request has exclusive use of a pooled HTTP/1.1 connection. Reads that the gateway marks,
+//! because too many are open, share a few HTTP/2 connections instead: see [`multiplex`]. HTTP/2
+//! cannot carry an upgraded connection such as a shell, and a write cannot be retried if a shared
+//! connection closes.
 
 mod batch;
 mod multiplex;
@@ -17,6 +18,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::uri::InvalidUri;
 use axum::http::{Request, Response, StatusCode, Uri};
+pub(crate) use batch::batched;
 use gatepass_http::{CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, tls};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
 use hyper_timeout::TimeoutConnector;
@@ -29,6 +31,9 @@ use k8s_openapi::apimachinery::pkg::version::Info;
 use kube::Config;
 use kube::client::ConfigExt as _;
 use kube::config::{Cluster, KubeConfigOptions, Kubeconfig, KubeconfigError};
+pub(crate) use multiplex::AllowMultiplexing;
+use multiplex::Http2Pool;
+use read_ahead::ReadAhead;
 use rustls::ClientConfig;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
@@ -38,21 +43,20 @@ use tower::{BoxError, Layer as _, ServiceExt as _, service_fn};
 
 use crate::https;
 use crate::workers::PerWorker;
-pub(crate) use batch::batched;
-pub(crate) use multiplex::AllowMultiplexing;
-use multiplex::Http2Pool;
-use read_ahead::ReadAhead;
 
-/// Shorter than the API server's idle timeout of 90 seconds, because a request sent on a closing connection can be lost.
+/// Shorter than the API server's idle timeout of 90 seconds, because a request sent on a closing
+/// connection can be lost.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of response bytes buffered for a slow reader. The response headers must fit.
 const MAX_BUFFER_LEN: usize = 64 * 1024;
-/// Maximum number of response headers. The API server sends one header per warning. It limits the total length of the warnings to 4,096
-/// characters, but not their number.
+/// Maximum number of response headers. The API server sends one header per warning. It limits the
+/// total length of the warnings to 4,096 characters, but not their number.
 const MAX_HEADERS: usize = 2000;
-/// The idle time before TCP keepalive probes start. Firewalls drop connections that are idle for minutes.
+/// The idle time before TCP keepalive probes start. Firewalls drop connections that are idle for
+/// minutes.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
-/// The interval between keepalive probes. With `KEEPALIVE_RETRIES`, a dead API server is detected after a minute.
+/// The interval between keepalive probes. With `KEEPALIVE_RETRIES`, a dead API server is detected
+/// after a minute.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_RETRIES: u32 = 3;
 
@@ -79,7 +83,8 @@ impl ApiServer {
         let mut connector = TimeoutConnector::new(connector);
         connector.set_connect_timeout(config.connect_timeout);
         connector.set_read_timeout(config.read_timeout);
-        // Restart the read timeout for each request. Otherwise, the time that a pooled connection was idle would count toward it.
+        // Restart the read timeout for each request. Otherwise, the time that a pooled connection
+        // was idle would count toward it.
         connector.set_reset_reader_on_write(true);
         // The client clones its connector for every request, so make that cheap.
         let connector = Arc::new(connector);
@@ -98,7 +103,8 @@ impl ApiServer {
         let client = service_fn(move |request: Request<Body>| {
             let pools = Arc::clone(&pools);
             async move {
-                // Box the future, or that of every request would include kilobytes of handshake state.
+                // Box the future, or that of every request would include kilobytes of handshake
+                // state.
                 if let Some(head) = multiplex::replayable_head(&request)
                     && let Some(response) = Box::pin(pools.http2.send(head)).await
                 {
@@ -127,7 +133,8 @@ impl ApiServer {
         self.0.clone().oneshot(request).await
     }
 
-    /// Whether the API server rejects the issuer's credentials. If it does, even public endpoints return 401.
+    /// Whether the API server rejects the issuer's credentials. If it does, even public endpoints
+    /// return 401.
     pub(crate) async fn rejects_credentials(&self) -> bool {
         let request = Request::get("/version").body(Body::empty());
         let response = self.send(request.expect("the request is valid")).await;
@@ -135,7 +142,8 @@ impl ApiServer {
     }
 }
 
-/// Builds a client configuration without credentials. If `ca_bundle` (PEM) is `None`, the system's CAs are trusted.
+/// Builds a client configuration without credentials. If `ca_bundle` (PEM) is `None`, the system's
+/// CAs are trusted.
 pub(crate) fn anonymous_config(url: &str, ca_bundle: Option<&str>) -> Result<Config, InvalidUri> {
     let mut config = Config::new(url.parse()?);
     config.root_cert = ca_bundle.map(|pem| {
@@ -158,7 +166,8 @@ pub(crate) async fn minor_version(client: &kube::Client) -> Result<u32, kube::Er
     Ok(effective_minor(&client.apiserver_version().await?))
 }
 
-/// With `--emulated-version`, features follow the emulated version, while `gitVersion` still names the binary.
+/// With `--emulated-version`, features follow the emulated version, while `gitVersion` still names
+/// the binary.
 fn effective_minor(version: &Info) -> u32 {
     let minors = [
         version.emulation_minor.as_deref(),
@@ -166,13 +175,18 @@ fn effective_minor(version: &Info) -> u32 {
     ];
     // Some distributions append a plus sign.
     let parse = |minor: &str| minor.trim_end_matches('+').parse().ok();
-    minors.into_iter().flatten().find_map(parse).unwrap_or(u32::MAX)
+    minors
+        .into_iter()
+        .flatten()
+        .find_map(parse)
+        .unwrap_or(u32::MAX)
 }
 
 /// kube's TLS configuration, extended to accept a pinned self-signed certificate as kubectl does.
 pub(crate) fn tls_config(config: &Config) -> Result<ClientConfig, kube::Error> {
     let mut tls = config.rustls_client_config()?;
-    // In a pod, kube installs a verifier that reloads the cluster's CA file. Do not replace that verifier.
+    // In a pod, kube installs a verifier that reloads the cluster's CA file. Do not replace that
+    // verifier.
     if let Some(roots) = &config.root_cert
         && config.root_cert_file.is_none()
         && !config.accept_invalid_certs
@@ -195,7 +209,8 @@ fn host(config: &Config) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-/// Timeout for a new connection. It is shorter if no DNS lookup is needed, as in a pod, where the API server's URL has an IP address.
+/// Timeout for a new connection. It is shorter if no DNS lookup is needed, as in a pod, where the
+/// API server's URL has an IP address.
 pub(crate) fn connect_timeout(config: &Config) -> Duration {
     match config.proxy_url.is_none() && host(config).parse::<IpAddr>().is_ok() {
         true => HANDSHAKE_TIMEOUT,
@@ -222,7 +237,10 @@ fn tcp_connector(config: &Config) -> TcpConnector {
         return BoxCloneSyncService::new(connector.map_err(BoxError::from));
     };
     let url = proxy.uri().clone();
-    if url.scheme_str().is_some_and(|scheme| scheme.starts_with("socks")) {
+    if url
+        .scheme_str()
+        .is_some_and(|scheme| scheme.starts_with("socks"))
+    {
         let mut socks = SocksV5::new(url, connector);
         if let Some((user, password)) = proxy.raw_auth() {
             socks = socks.with_auth(user.to_owned(), password.to_owned());
@@ -238,20 +256,33 @@ fn tcp_connector(config: &Config) -> TcpConnector {
 
 pub(crate) fn current_cluster(kubeconfig: &Kubeconfig) -> Option<&Cluster> {
     let name = kubeconfig.current_context.as_ref()?;
-    let context = kubeconfig.contexts.iter().find(|entry| entry.name == *name)?;
+    let context = kubeconfig
+        .contexts
+        .iter()
+        .find(|entry| entry.name == *name)?;
     let name = &context.context.as_ref()?.cluster;
-    let cluster = kubeconfig.clusters.iter().find(|entry| entry.name == *name)?;
+    let cluster = kubeconfig
+        .clusters
+        .iter()
+        .find(|entry| entry.name == *name)?;
     cluster.cluster.as_ref()
 }
 
 /// Builds the client configuration for a kubeconfig's current context.
-pub(crate) async fn config_from_kubeconfig(kubeconfig: Kubeconfig) -> Result<Config, KubeconfigError> {
+pub(crate) async fn config_from_kubeconfig(
+    kubeconfig: Kubeconfig,
+) -> Result<Config, KubeconfigError> {
     let proxy = current_cluster(&kubeconfig).and_then(|cluster| cluster.proxy_url.clone());
-    let mut config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
-    // Choose the proxy here, because kube honors the proxy environment variables but ignores `NO_PROXY`.
+    let mut config =
+        Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
+    // Choose the proxy here, because kube honors the proxy environment variables but ignores
+    // `NO_PROXY`.
     if proxy.is_none_or(|proxy| proxy.is_empty()) {
         let url = &config.cluster_url;
-        let proxy = https::proxy().to(url.host().unwrap_or_default(), url.port_u16().unwrap_or(443));
+        let proxy = https::proxy().to(
+            url.host().unwrap_or_default(),
+            url.port_u16().unwrap_or(443),
+        );
         config.proxy_url = proxy.and_then(|proxy| proxy.parse().ok());
     }
     Ok(config)

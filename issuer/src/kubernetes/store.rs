@@ -1,14 +1,15 @@
-//! Reads and writes `Revocation` objects. Every replica watches them, and the replica that handles a logout creates one.
-//! `report.rs` writes their status, `sudo_requests.rs` stores `SudoRequest` objects, and `resource.rs` has the client for both
-//! kinds.
+//! Reads and writes `Revocation` objects. Every replica watches them, and the replica that handles
+//! a logout creates one. `report.rs` writes their status, `sudo_requests.rs` stores `SudoRequest`
+//! objects, and `resource.rs` has the client for both kinds.
 //!
-//! A watch without events is indistinguishable from a dead connection. The issuer therefore considers its revocation cache up to date only
-//! after it has confirmed two conditions:
+//! A watch without events is indistinguishable from a dead connection. The issuer therefore
+//! considers its revocation cache up to date only after it has confirmed two conditions:
 //!
-//! - *The watch ended cleanly.* The API server closes each watch after a few seconds. If the connection was interrupted, the body ends
-//!   with an error instead.
-//! - *The API server can reach etcd.* Watches keep working without etcd, but a list without a resource version is a consistent read.
-//!   The issuer sends such a list during each watch, selecting a name that no object has.
+//! - *The watch ended cleanly.* The API server closes each watch after a few seconds. If the
+//!   connection was interrupted, the body ends with an error instead.
+//! - *The API server can reach etcd.* Watches keep working without etcd, but a list without a
+//!   resource version is a consistent read. The issuer sends such a list during each watch,
+//!   selecting a name that no object has.
 
 mod claim;
 #[cfg(test)]
@@ -30,48 +31,50 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+pub(crate) use claim::Claim;
 use futures_util::TryStreamExt as _;
 use gatepass_api::revocation::KIND;
 use gatepass_core::policy::revocation::{RevocationCache, RevocationView};
 use kube::api::{ListParams, WatchParams};
 use kube::{Client, Config};
+use probing::Probes;
+use report::{Observations, STATUS_QUEUE_SIZE, StatusQueue};
+pub(crate) use resource::{ResourceClient, WatchChange};
+use revocation_object::RevocationObject;
+pub(crate) use seen::Sighting;
+use sudo_requests::SudoRequests;
+pub(crate) use sudo_requests::{StoredRequest, WriteOutcome};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tower::util::rng::{HasherRng, Rng};
+pub use write::WriteError;
 
 use crate::clock::Clock;
 use crate::https::error_chain;
 use crate::kubernetes::api_server;
 use crate::sync::lock;
-use probing::Probes;
-use report::{Observations, STATUS_QUEUE_SIZE, StatusQueue};
-use revocation_object::RevocationObject;
-use sudo_requests::SudoRequests;
-
-pub(crate) use claim::Claim;
-pub(crate) use resource::{ResourceClient, WatchChange};
-pub(crate) use seen::Sighting;
-pub(crate) use sudo_requests::{StoredRequest, WriteOutcome};
-pub use write::WriteError;
 
 /// The server-side timeout of each watch, in seconds.
 const WATCH_TIMEOUT: u32 = 2;
-/// The timeout for the consistent read. The API server waits up to 3 s for its watch cache to catch up with etcd, so a slower response does
-/// not prove that the watch is current. A read within this limit spans at most two watches, so the revocation cache is confirmed before it
-/// is 10 s old.
+/// The timeout for the consistent read. The API server waits up to 3 s for its watch cache to catch
+/// up with etcd, so a slower response does not prove that the watch is current. A read within this
+/// limit spans at most two watches, so the revocation cache is confirmed before it is 10 s old.
 const CONSISTENT_READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long to keep watching after the consistent read returns, so that all earlier events can arrive on the watch.
+/// How long to keep watching after the consistent read returns, so that all earlier events can
+/// arrive on the watch.
 const WATCH_LAG: Duration = Duration::from_millis(500);
 /// The read timeout. It is longer than [`WATCH_TIMEOUT`], because a watch may have no events.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum delay before a retry. It is short because a newly started API server rejects watches for a while, but already stores
-/// revocations and serves users. During that time, the issuer only sees new revocations by relisting.
+/// The maximum delay before a retry. It is short because a newly started API server rejects watches
+/// for a while, but already stores revocations and serves users. During that time, the issuer only
+/// sees new revocations by relisting.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The retry delay if there are more than [`LARGE_LIST`] revocations, which are expensive for the API server to list.
+/// The retry delay if there are more than [`LARGE_LIST`] revocations, which are expensive for the
+/// API server to list.
 const LONG_RETRY_INTERVAL: Duration = Duration::from_secs(4);
 const LARGE_LIST: usize = 2000;
-/// How long the same API server error must persist before it is logged. The API server briefly rejects all requests while it starts or
-/// installs a CRD.
+/// How long the same API server error must persist before it is logged. The API server briefly
+/// rejects all requests while it starts or installs a CRD.
 const LOG_DELAY: Duration = Duration::from_secs(5);
 /// The maximum number of attempts for a write that conflicts with concurrent updates.
 pub(crate) const MAX_WRITE_ATTEMPTS: usize = 5;
@@ -87,7 +90,8 @@ pub struct Store {
     probes: Probes,
     /// Revocations that this replica writes during a relist. `None` at other times.
     pending_writes: Mutex<Option<Vec<RevocationObject>>>,
-    /// A logout holds one of these locks while it checks the limit and writes. All logouts of one user take the same lock.
+    /// A logout holds one of these locks while it checks the limit and writes. All logouts of one
+    /// user take the same lock.
     logout_locks: [tokio::sync::Mutex<()>; 32],
     /// Varies the delay before a retry.
     jitter: Mutex<Box<dyn Rng + Send>>,
@@ -97,8 +101,9 @@ pub struct Store {
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     #[error(
-        "no pod service account was found: {0}. An issuer outside the cluster needs `revocation.kubeconfig`. To create one, run \
-         `gatepass-issuer init --dir NEW_DIR --kubeconfig ADMIN_KUBECONFIG` and use NEW_DIR/issuer.kubeconfig"
+        "no pod service account was found: {0}. An issuer outside the cluster needs \
+         `revocation.kubeconfig`. To create one, run `gatepass-issuer init --dir NEW_DIR \
+         --kubeconfig ADMIN_KUBECONFIG` and use NEW_DIR/issuer.kubeconfig"
     )]
     InCluster(#[from] kube::config::InClusterError),
     #[error("the kubeconfig cannot be used: {0}")]
@@ -115,11 +120,13 @@ struct RetryState {
     /// The last remedy that was logged, or `None` while healthy.
     logged_remedy: Option<&'static str>,
     delay: Duration,
-    /// The resource version of the latest list or consistent read. A lower version later on means that etcd was restored.
+    /// The resource version of the latest list or consistent read. A lower version later on means
+    /// that etcd was restored.
     newest_version: u64,
 }
 
-/// Loads the client configuration from the kubeconfig, or from the pod's service account if there is none.
+/// Loads the client configuration from the kubeconfig, or from the pod's service account if there
+/// is none.
 pub async fn client_config(kubeconfig: Option<&Path>) -> Result<Config, ConnectError> {
     match kubeconfig {
         Some(path) => Ok(api_server::config_from_kubeconfig(super::kubeconfig::read(path)?).await?),
@@ -128,7 +135,8 @@ pub async fn client_config(kubeconfig: Option<&Path>) -> Result<Config, ConnectE
 }
 
 impl Store {
-    /// Creates the store without connecting. [`Store::watch_forever`] makes the first connection and keeps `revocations` up to date.
+    /// Creates the store without connecting. [`Store::watch_forever`] makes the first connection
+    /// and keeps `revocations` up to date.
     pub fn new(
         mut config: Config,
         revocations: Arc<RevocationCache>,
@@ -159,14 +167,18 @@ impl Store {
 
     /// Checks that the issuer can list revocations. The error includes a remedy.
     pub async fn check(&self) -> Result<(), String> {
-        let result = self.resource.api.list(&ListParams::default().limit(1)).await;
+        let result = self
+            .resource
+            .api
+            .list(&ListParams::default().limit(1))
+            .await;
         result
             .map(drop)
             .map_err(|error| format!("{}; {}", error_message(&error), remedy(&error)))
     }
 
-    /// Keeps the revocation cache up to date and deletes expired revocations. Never returns. The cached revocations stay in effect during a
-    /// relist.
+    /// Keeps the revocation cache up to date and deletes expired revocations. Never returns. The
+    /// cached revocations stay in effect during a relist.
     pub async fn watch_forever(self: Arc<Self>) {
         let (status_queue, status_receiver) = mpsc::channel(STATUS_QUEUE_SIZE);
         let watch_loop = async {
@@ -204,7 +216,8 @@ impl Store {
         if list_version < retry.newest_version {
             tracing::error!(
                 next = "recreate the revocations that were made after the backup",
-                "etcd was restored from a backup: later revocations are lost, and the affected users have access again"
+                "etcd was restored from a backup: later revocations are lost, and the affected \
+                 users have access again"
             );
         }
         retry.newest_version = list_version;
@@ -214,7 +227,8 @@ impl Store {
         loop {
             let started_at = (self.clock)();
             let mut pending_read = pin!(self.consistent_read());
-            // Only a watch that ends after the consistent read has all events up to that read. A slow read needs a second watch.
+            // Only a watch that ends after the consistent read has all events up to that read. A
+            // slow read needs a second watch.
             let read_result = loop {
                 let mut watch = pin!(self.watch(&mut version, &mut invalid_names, status_queue));
                 tokio::select! {
@@ -226,8 +240,8 @@ impl Store {
                 }
             };
             match read_result {
-                // The resource version went backwards, as after an etcd restore. Relist, because the watch would miss all events until etcd
-                // reaches the old version again.
+                // The resource version went backwards, as after an etcd restore. Relist, because
+                // the watch would miss all events until etcd reaches the old version again.
                 Ok(etcd_version) if etcd_version < retry.newest_version => return Ok(()),
                 Ok(etcd_version) => {
                     retry.newest_version = etcd_version;
@@ -243,8 +257,12 @@ impl Store {
         }
     }
 
-    /// Lists all revocations and replaces the cache's contents. Returns the resource version and the names of the invalid revocations.
-    async fn relist(&self, status_queue: &StatusQueue) -> Result<(String, HashSet<String>), kube::Error> {
+    /// Lists all revocations and replaces the cache's contents. Returns the resource version and
+    /// the names of the invalid revocations.
+    async fn relist(
+        &self,
+        status_queue: &StatusQueue,
+    ) -> Result<(String, HashSet<String>), kube::Error> {
         let started_at = (self.clock)();
         *lock(&self.pending_writes) = Some(Vec::new());
         let (mut view, mut invalid_names) = (RevocationView::default(), HashSet::new());
@@ -257,7 +275,8 @@ impl Store {
             }
         });
         let version = listing.await?;
-        // Writes also take this lock, so a concurrent write cannot be lost when the cache's contents are replaced.
+        // Writes also take this lock, so a concurrent write cannot be lost when the cache's
+        // contents are replaced.
         let mut pending = lock(&self.pending_writes);
         for revocation in pending.take().unwrap_or_default() {
             // Older writes are already in the list, unless they have since been deleted.
@@ -265,11 +284,14 @@ impl Store {
                 apply_to_view(&revocation, &mut view, &mut invalid_names);
             }
         }
-        // Swap instead of assigning, so that the old contents are dropped after the cache's lock is released.
-        self.revocations.update(|old| std::mem::swap(old, &mut view));
+        // Swap instead of assigning, so that the old contents are dropped after the cache's lock is
+        // released.
+        self.revocations
+            .update(|old| std::mem::swap(old, &mut view));
         self.revocations.set_invalid_count(invalid_names.len());
         self.revocations.mark_synced(started_at);
-        // Queue these only now, because a status must not confirm a revocation before it is in effect.
+        // Queue these only now, because a status must not confirm a revocation before it is in
+        // effect.
         for revocation in outdated {
             queue_status(revocation, status_queue);
         }
@@ -314,10 +336,12 @@ impl Store {
     async fn consistent_read(&self) -> Result<u64, kube::Error> {
         // No object can have this name.
         let no_objects = ListParams::default().fields("metadata.name=-");
-        let timed_out =
-            |_| kube::Error::Service("timed out waiting for the API server to read from etcd".into());
+        let timed_out = |_| {
+            kube::Error::Service("timed out waiting for the API server to read from etcd".into())
+        };
         let response =
-            tokio::time::timeout(CONSISTENT_READ_TIMEOUT, self.resource.api.list(&no_objects)).await;
+            tokio::time::timeout(CONSISTENT_READ_TIMEOUT, self.resource.api.list(&no_objects))
+                .await;
         let version = response.map_err(timed_out)??.metadata.resource_version;
         tokio::time::sleep(WATCH_LAG).await;
         Ok(parse_version(&version.unwrap_or_default()))
@@ -333,8 +357,9 @@ fn queue_status(revocation: RevocationObject, status_queue: &StatusQueue) {
     let _full = status_queue.try_send((Instant::now(), revocation));
 }
 
-/// Adds a revocation to `view`, replacing any earlier version, or records its name in `invalid_names` if it is invalid. The earlier
-/// version is looked up by target, which is immutable.
+/// Adds a revocation to `view`, replacing any earlier version, or records its name in
+/// `invalid_names` if it is invalid. The earlier version is looked up by target, which is
+/// immutable.
 fn apply_to_view(
     revocation: &RevocationObject,
     view: &mut RevocationView,
@@ -356,18 +381,23 @@ fn remove_from_view(revocation: &RevocationObject, view: &mut RevocationView) {
 }
 
 impl RetryState {
-    /// Logs an error, unless its remedy was the last one logged. An API server error must first persist for [`LOG_DELAY`].
+    /// Logs an error, unless its remedy was the last one logged. An API server error must first
+    /// persist for [`LOG_DELAY`].
     fn log_once(&mut self, error: &kube::Error) {
         let (next, is_api_error) = (remedy(error), matches!(error, kube::Error::Api(_)));
         let now = Instant::now();
-        let ongoing = self.error.filter(|(previous_remedy, _)| *previous_remedy == next);
+        let ongoing = self
+            .error
+            .filter(|(previous_remedy, _)| *previous_remedy == next);
         let (_, first_seen) = *self.error.insert(ongoing.unwrap_or((next, now)));
-        if (!is_api_error || now - first_seen >= LOG_DELAY) && self.logged_remedy.replace(next) != Some(next)
+        if (!is_api_error || now - first_seen >= LOG_DELAY)
+            && self.logged_remedy.replace(next) != Some(next)
         {
             tracing::error!(
                 error = error_message(error),
                 next,
-                "the revocations cannot be read from the API server, so new revocations may not be enforced"
+                "the revocations cannot be read from the API server, so new revocations may not be \
+                 enforced"
             );
         }
     }
@@ -381,13 +411,21 @@ fn remedy(error: &kube::Error) -> &'static str {
     };
     match code {
         401 => {
-            "the API server rejected the issuer's credentials: check the service account or the kubeconfig"
+            "the API server rejected the issuer's credentials: check the service account or the \
+             kubeconfig"
         }
-        403 => "restore the issuer's ClusterRole and its binding: see docs/upgrades.md#upgrade-the-issuer",
+        403 => {
+            "restore the issuer's ClusterRole and its binding: see \
+             docs/upgrades.md#upgrade-the-issuer"
+        }
         404 => {
-            "install the Revocation CRD: kubectl apply --server-side --force-conflicts -f deploy/chart/crds"
+            "install the Revocation CRD: kubectl apply --server-side --force-conflicts -f \
+             deploy/chart/crds"
         }
-        _ => "check that the API server and etcd are running, and that the issuer can reach the API server",
+        _ => {
+            "check that the API server and etcd are running, and that the issuer can reach the API \
+             server"
+        }
     }
 }
 

@@ -17,8 +17,8 @@ use tower::util::rng::{HasherRng, Rng as _};
 use crate::https::error_chain;
 
 const USER_PREFIX: &str = "gatepass:probe:";
-/// Each webhook entry of `authorization.yaml`, and a group that selects it. Neither group is a valid
-/// session marker, so every release of the webhook denies both.
+/// Each webhook entry of `authorization.yaml`, and a group that selects it. Neither group is a
+/// valid session marker, so every release of the webhook denies both.
 const ENTRIES: [(&str, &str); 2] = [
     ("gatepass", "gatepass:session:probe"),
     ("gatepass-others", "gatepass:probe"),
@@ -44,8 +44,8 @@ pub(crate) enum ProbeFailure {
     #[error("the API server cannot call the issuer's authorization webhook ({0})")]
     CallFailed(String),
     #[error(
-        "the API server does not call the issuer's authorization webhook: its --authorization-config \
-         lacks the entry `{0}`, or lists another authorizer first"
+        "the API server does not call the issuer's authorization webhook: its \
+         --authorization-config lacks the entry `{0}`, or lists another authorizer first"
     )]
     NotCalled(&'static str),
     #[error("the API server did not complete a test of the issuer's authorization webhook ({0})")]
@@ -85,7 +85,9 @@ pub(crate) async fn probe(client: &Client) -> ProbeResult {
     let Ok(results) = tokio::time::timeout(TIMEOUT, join_all(reviews)).await else {
         return ProbeResult::Failed(ProbeFailure::NoReview("timed out".into()));
     };
-    let problem = results.into_iter().find(|result| *result != ProbeResult::Passed);
+    let problem = results
+        .into_iter()
+        .find(|result| *result != ProbeResult::Passed);
     problem.unwrap_or(ProbeResult::Passed)
 }
 
@@ -105,7 +107,9 @@ async fn review(client: &Client, entry: &'static str, user: &str, groups: &[&str
         Err(kube::Error::Api(status)) => status.message,
         Err(error) => error_chain(&error),
     };
-    ProbeResult::Failed(ProbeFailure::NoReview(sanitize(&error, MAX_ERROR_LEN).into()))
+    ProbeResult::Failed(ProbeFailure::NoReview(
+        sanitize(&error, MAX_ERROR_LEN).into(),
+    ))
 }
 
 fn evaluate(entry: &'static str, status: SubjectAccessReviewStatus) -> ProbeResult {
@@ -139,9 +143,15 @@ mod tests {
                 json!({"denied": true, "reason": "Gatepass: forged"}),
                 ProbeResult::Passed,
             ),
-            (json!({"denied": true, "reason": "another policy"}), not_called()),
+            (
+                json!({"denied": true, "reason": "another policy"}),
+                not_called(),
+            ),
             (json!({"reason": "Gatepass: forged"}), not_called()),
-            (json!({"denied": true, "evaluationError": "refused"}), call_failed),
+            (
+                json!({"denied": true, "evaluationError": "refused"}),
+                call_failed,
+            ),
         ] {
             status["allowed"] = false.into();
             assert_eq!(

@@ -1,4 +1,5 @@
-//! Delivers queued messages one at a time, within the receiver's rate limit and with bounded retries.
+//! Delivers queued messages one at a time, within the receiver's rate limit and with bounded
+//! retries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +14,17 @@ use crate::config::active::SharedConfig;
 use crate::kubernetes::store::{Claim, Store};
 use crate::telemetry::metrics::{Metrics, NotificationOutcome};
 
-/// The pause after each attempt. Slack allows one message a second. Teams allows four, but only 60 in 30 seconds.
+/// The pause after each attempt. Slack allows one message a second. Teams allows four, but only 60
+/// in 30 seconds.
 const SEND_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// With the intervals above, the attempts span six minutes.
 const MAX_ATTEMPTS: u32 = 12;
-/// A message that could not be sent within this time is dropped, so that a backlog does not delay newer messages.
+/// A message that could not be sent within this time is dropped, so that a backlog does not delay
+/// newer messages.
 const MAX_MESSAGE_AGE: Duration = Duration::from_mins(15);
-/// Timeout for creating the Kubernetes Event that lets only one replica send a break-glass notification. After the timeout, this replica
-/// sends the notification anyway.
+/// Timeout for creating the Kubernetes Event that lets only one replica send a break-glass
+/// notification. After the timeout, this replica sends the notification anyway.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The receiving end of a [`super::Notifier`].
@@ -37,7 +40,9 @@ impl Outbox {
     pub async fn run(mut self, store: Arc<Store>, clock: Clock) {
         let mut schedule = Schedule::new();
         while let Some((queued_at, message)) = self.next().await {
-            if message.kind == Kind::BreakGlassUsed && is_claimed_by_other_replica(&store, &message).await {
+            if message.kind == Kind::BreakGlassUsed
+                && is_claimed_by_other_replica(&store, &message).await
+            {
                 continue;
             }
             // Each attempt uses the current configuration.
@@ -74,24 +79,34 @@ impl Outbox {
     #[cfg(test)]
     pub(crate) fn drain(&mut self) -> Vec<&'static str> {
         use futures_util::FutureExt as _;
-        let next = || tokio::task::unconstrained(self.next()).now_or_never().flatten();
+        let next = || {
+            tokio::task::unconstrained(self.next())
+                .now_or_never()
+                .flatten()
+        };
         std::iter::from_fn(next)
             .map(|(_, message)| message.kind.name())
             .collect()
     }
 }
 
-/// Tries to claim a break-glass message, and returns `true` if another replica already has. Returns `false` on an error, because a
-/// duplicate notification is better than a missing one.
+/// Tries to claim a break-glass message, and returns `true` if another replica already has. Returns
+/// `false` on an error, because a duplicate notification is better than a missing one.
 async fn is_claimed_by_other_replica(store: &Store, message: &Message) -> bool {
-    let error = match timeout(CLAIM_TIMEOUT, store.claim_break_glass_notification(&message.id)).await {
+    let error = match timeout(
+        CLAIM_TIMEOUT,
+        store.claim_break_glass_notification(&message.id),
+    )
+    .await
+    {
         Ok(Ok(claim)) => return claim == Claim::Lost,
         Ok(Err(error)) => error,
         Err(elapsed) => elapsed.to_string(),
     };
     tracing::warn!(
         error,
-        "failed to create the Kubernetes Event that deduplicates a break-glass notification, so several replicas may send it"
+        "failed to create the Kubernetes Event that deduplicates a break-glass notification, so \
+         several replicas may send it"
     );
     false
 }
@@ -103,13 +118,14 @@ enum DeliveryError {
     #[error("gave up after {MAX_ATTEMPTS} attempts: {0}")]
     TooManyAttempts(Failure),
     #[error(
-        "the notification expired in the queue, because the webhook was failing or limiting the request rate"
+        "the notification expired in the queue, because the webhook was failing or limiting the \
+         request rate"
     )]
     Expired,
 }
 
-/// The earliest time for the next call to the webhook. It carries over between messages, because rate limits apply to the webhook as a
-/// whole.
+/// The earliest time for the next call to the webhook. It carries over between messages, because
+/// rate limits apply to the webhook as a whole.
 struct Schedule {
     next_attempt: Instant,
 }
@@ -140,7 +156,9 @@ impl Schedule {
             match result {
                 Ok(()) => return Ok(()),
                 Err(error) if !error.is_temporary() => return Err(DeliveryError::Rejected(error)),
-                Err(error) if attempts == MAX_ATTEMPTS => return Err(DeliveryError::TooManyAttempts(error)),
+                Err(error) if attempts == MAX_ATTEMPTS => {
+                    return Err(DeliveryError::TooManyAttempts(error));
+                }
                 Err(error) => {
                     metrics.notification(NotificationOutcome::Retried);
                     tracing::warn!(%error, attempts, "a notification attempt failed");

@@ -3,11 +3,11 @@
 mod inert;
 
 use gatepass_api::sudo::duration;
+use inert::Inert;
 use serde_json::{Value, json};
 
 use super::message::{Details, Kind, Message};
 use crate::config::NotificationFormat;
-use inert::Inert;
 
 pub(super) fn body(message: &Message, format: NotificationFormat) -> String {
     let body = match format {
@@ -70,7 +70,8 @@ impl<'a> ChatMessage<'a> {
                 add_field("Denied by", denied_by.as_deref());
                 add_field("Expires", until.as_deref());
                 add_field("To review, run", approve_command.as_deref());
-                // Place the reason after the role and duration, so that a truncated preview on a phone still shows the user and role.
+                // Place the reason after the role and duration, so that a truncated preview on a
+                // phone still shows the user and role.
                 fields.insert(4, ("Reason", Inert::text(reason)));
                 approve_url.as_deref()
             }
@@ -92,22 +93,29 @@ impl<'a> ChatMessage<'a> {
     }
 }
 
-/// Builds a Slack message. It uses only `text`, because Slack-compatible services such as Mattermost ignore blocks. Those services also
-/// always parse Markdown, so each value is in a code span. See <https://docs.slack.dev/messaging/formatting-message-text>.
+/// Builds a Slack message. It uses only `text`, because Slack-compatible services such as
+/// Mattermost ignore blocks. Those services also always parse Markdown, so each value is in a code
+/// span. See <https://docs.slack.dev/messaging/formatting-message-text>.
 fn slack_body(message: &ChatMessage<'_>) -> Value {
     let mut lines = vec![format!("*{}*", message.title)];
     for (label, value) in &message.fields {
-        // Slack requires `&`, `<` and `>` to be escaped. Of these, an inert string can contain only `&`.
-        lines.push(format!("{label}: `{}`", value.as_str().replace('&', "&amp;")));
+        // Slack requires `&`, `<` and `>` to be escaped. Of these, an inert string can contain only
+        // `&`.
+        lines.push(format!(
+            "{label}: `{}`",
+            value.as_str().replace('&', "&amp;")
+        ));
     }
     lines.extend(message.approve_url.map(|url| format!("Or open <{url}>")));
     json!({"text": lines.join("\n"), "unfurl_links": false, "unfurl_media": false})
 }
 
-/// Builds a Teams card. Each value is a `TextRun`, because Teams would parse a `TextBlock` or `FactSet` as Markdown. See
+/// Builds a Teams card. Each value is a `TextRun`, because Teams would parse a `TextBlock` or
+/// `FactSet` as Markdown. See
 /// <https://learn.microsoft.com/adaptive-cards/authoring-cards/text-features>.
 fn teams_body(message: &ChatMessage<'_>) -> Value {
-    let title = json!({"type": "TextBlock", "text": message.title, "size": "Medium", "weight": "Bolder"});
+    let title =
+        json!({"type": "TextBlock", "text": message.title, "size": "Medium", "weight": "Bolder"});
     let fields = message.fields.iter().map(|(label, value)| {
         json!({"type": "RichTextBlock", "spacing": "Small", "inlines": [
             {"type": "TextRun", "text": format!("{label}: "), "weight": "Bolder"},
@@ -115,7 +123,8 @@ fn teams_body(message: &ChatMessage<'_>) -> Value {
         ]})
     });
     let body: Vec<_> = [title].into_iter().chain(fields).collect();
-    let review_action = |url| json!({"type": "Action.OpenUrl", "title": "Review the request", "url": url});
+    let review_action =
+        |url| json!({"type": "Action.OpenUrl", "title": "Review the request", "url": url});
     let actions: Vec<_> = message.approve_url.into_iter().map(review_action).collect();
     json!({"type": "message", "attachments": [{
         "contentType": "application/vnd.microsoft.card.adaptive",

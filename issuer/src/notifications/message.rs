@@ -35,8 +35,8 @@ impl Kind {
 #[derive(Clone, Debug)]
 pub(super) struct Message {
     pub(super) kind: Kind,
-    /// The message ID, which is the same on every replica. It is a MAC, so that an attacker cannot predict the ID and suppress the message
-    /// by claiming it in advance.
+    /// The message ID, which is the same on every replica. It is a MAC, so that an attacker cannot
+    /// predict the ID and suppress the message by claiming it in advance.
     pub(super) id: String,
     /// When the event happened, in RFC 3339 format.
     pub(super) time: String,
@@ -82,8 +82,13 @@ pub(super) enum Details {
 }
 
 impl Message {
-    /// Returns `None` for changes that are not reported: a withdrawal, an expiry, or an approval that does not yet grant the role.
-    pub(super) fn for_role(request: &SudoRequest, cluster: &Cluster, now: Timestamp) -> Option<Self> {
+    /// Returns `None` for changes that are not reported: a withdrawal, an expiry, or an approval
+    /// that does not yet grant the role.
+    pub(super) fn for_role(
+        request: &SudoRequest,
+        cluster: &Cluster,
+        now: Timestamp,
+    ) -> Option<Self> {
         let kind = match request.state {
             State::Waiting if request.approved_by.is_empty() => Kind::Requested,
             State::Granted => Kind::Granted,
@@ -127,11 +132,19 @@ impl Message {
         let sanitize_field = |text: &str| sanitize(text, MAX_EVENT_FIELD_LEN).into_owned();
         let details = Details::BreakGlass {
             credential_id: sanitize_field(credential_id),
-            // The API server lists the connection's peer last. The addresses before it come from headers that the client controls.
+            // The API server lists the connection's peer last. The addresses before it come from
+            // headers that the client controls.
             source_ip: event.source_ips.last().map(|ip| sanitize_field(ip)),
         };
         let user = sanitize_field(&event.user.username);
-        Self::new(Kind::BreakGlassUsed, credential_id, user, details, cluster, now)
+        Self::new(
+            Kind::BreakGlassUsed,
+            credential_id,
+            user,
+            details,
+            cluster,
+            now,
+        )
     }
 
     fn new(

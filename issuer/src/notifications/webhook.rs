@@ -1,7 +1,7 @@
 //! Makes one attempt to deliver a notification to the webhook.
 //!
-//! The URL is a secret. A [`Failure`] therefore holds neither the HTTP client's error, which quotes the URL, nor the response body, which
-//! may echo it.
+//! The URL is a secret. A [`Failure`] therefore holds neither the HTTP client's error, which quotes
+//! the URL, nor the response body, which may echo it.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use super::message::Message;
 use crate::config::{NotificationFormat, Notifications};
 use crate::https::{self, root_cause};
 
-/// A Teams connector reports errors, including rate limiting, in a 200 response with this text and the actual status.
+/// A Teams connector reports errors, including rate limiting, in a 200 response with this text and
+/// the actual status.
 const TEAMS_ERROR: &str = "Microsoft Teams endpoint returned HTTP error ";
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,11 +40,14 @@ pub(super) enum Failure {
 }
 
 impl Failure {
-    /// Whether a later attempt may succeed. A configuration error is temporary, because the kubelet may not have mounted the Secret yet.
+    /// Whether a later attempt may succeed. A configuration error is temporary, because the kubelet
+    /// may not have mounted the Secret yet.
     pub(super) fn is_temporary(&self) -> bool {
         match self {
             Self::Misconfigured(_) | Self::NoResponse(_) => true,
-            Self::Status { status, .. } => status.is_server_error() || matches!(status.as_u16(), 408 | 429),
+            Self::Status { status, .. } => {
+                status.is_server_error() || matches!(status.as_u16(), 408 | 429)
+            }
         }
     }
 
@@ -62,10 +66,14 @@ pub(super) async fn post(
     now: Timestamp,
 ) -> Result<(), Failure> {
     let format = webhook.format;
-    // Loading the secrets and building the client both read files, so they run on a blocking thread.
+    // Loading the secrets and building the client both read files, so they run on a blocking
+    // thread.
     let prepared = tokio::task::spawn_blocking(move || {
         let secrets = webhook.read_secrets()?;
-        Ok::<_, BoxError>((secrets, https::client(webhook.certificate_authority.as_deref())?))
+        Ok::<_, BoxError>((
+            secrets,
+            https::client(webhook.certificate_authority.as_deref())?,
+        ))
     });
     let prepared = prepared.await.unwrap_or_else(|error| Err(error.into()));
     let (secrets, client) = prepared.map_err(|error| Failure::Misconfigured(error.to_string()))?;
@@ -83,24 +91,30 @@ pub(super) async fn post(
     let retry_after = retry_after(response.headers(), now);
     match effective_status(response, format).await {
         status if status.is_success() => Ok(()),
-        status => Err(Failure::Status { status, retry_after }),
+        status => Err(Failure::Status {
+            status,
+            retry_after,
+        }),
     }
 }
 
-/// See <https://github.com/standard-webhooks/standard-webhooks/blob/main/spec/standard-webhooks.md#signature-scheme>.
+/// See
+/// <https://github.com/standard-webhooks/standard-webhooks/blob/main/spec/standard-webhooks.md#signature-scheme>.
 fn signature(key: &hmac::Key, id: &str, now: Timestamp, body: &str) -> String {
     let tag = hmac::sign(key, format!("{id}.{}.{body}", now.to_unix()).as_bytes());
     format!("v1,{}", BASE64.encode(tag.as_ref()))
 }
 
-/// Converts a connection error, and removes the webhook's hostname from it. TLS errors quote the hostname, and some services put the
-/// webhook's secret in the hostname.
+/// Converts a connection error, and removes the webhook's hostname from it. TLS errors quote the
+/// hostname, and some services put the webhook's secret in the hostname.
 fn no_response(error: &(dyn Error + 'static), url: &str) -> Failure {
     let cause = root_cause(error).to_string();
-    Failure::NoResponse(match Url::parse(url).ok().as_ref().and_then(Url::host_str) {
-        Some(host) => cause.replace(host, "HOST"),
-        None => cause,
-    })
+    Failure::NoResponse(
+        match Url::parse(url).ok().as_ref().and_then(Url::host_str) {
+            Some(host) => cause.replace(host, "HOST"),
+            None => cause,
+        },
+    )
 }
 
 /// Returns the response's status, or the status that a Teams connector reports in the body.
@@ -167,7 +181,9 @@ mod tests {
     async fn finds_teams_error_in_successful_response() {
         for (body, expected) in [
             (
-                format!("Webhook message delivery failed with error: {TEAMS_ERROR}429 with ContextId"),
+                format!(
+                    "Webhook message delivery failed with error: {TEAMS_ERROR}429 with ContextId"
+                ),
                 429,
             ),
             ("1".to_owned(), 200),

@@ -1,12 +1,13 @@
-//! The authorization code flow with PKCE, for logins in which the issuer is the OAuth client. `gatepass-core` validates the ID token.
+//! The authorization code flow with PKCE, for logins in which the issuer is the OAuth client.
+//! `gatepass-core` validates the ID token.
 
 use std::collections::BTreeMap;
 
 use gatepass_api::Token;
 use gatepass_http::oauth::{self, Client};
 use oauth2::{
-    AuthUrl, AuthorizationCode, CsrfToken, HttpRequest, HttpResponse, PkceCodeChallenge, PkceCodeVerifier,
-    RedirectUrl, TokenUrl,
+    AuthUrl, AuthorizationCode, CsrfToken, HttpRequest, HttpResponse, PkceCodeChallenge,
+    PkceCodeVerifier, RedirectUrl, TokenUrl,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -73,7 +74,11 @@ impl CodeFlow<'_> {
     }
 
     /// Exchanges the authorization code for an ID token.
-    pub(crate) async fn redeem(&self, code: String, flow_state: FlowState) -> Result<Token, FlowError> {
+    pub(crate) async fn redeem(
+        &self,
+        code: String,
+        flow_state: FlowState,
+    ) -> Result<Token, FlowError> {
         let client = self
             .client()
             .set_token_uri(TokenUrl::from_url(self.endpoint("token_endpoint")?));
@@ -99,13 +104,18 @@ impl CodeFlow<'_> {
     }
 
     fn client(&self) -> Client {
-        let redirect = RedirectUrl::new(self.redirect.clone()).expect("the redirect URI is a valid URL");
+        let redirect =
+            RedirectUrl::new(self.redirect.clone()).expect("the redirect URI is a valid URL");
         oauth::client(self.client_id, self.secret).set_redirect_uri(redirect)
     }
 }
 
-/// Sends a token request. Drops the response headers, so that the `oauth2` crate accepts JSON with any `Content-Type`.
-async fn send(client: reqwest::Client, request: HttpRequest) -> Result<HttpResponse, reqwest::Error> {
+/// Sends a token request. Drops the response headers, so that the `oauth2` crate accepts JSON with
+/// any `Content-Type`.
+async fn send(
+    client: reqwest::Client,
+    request: HttpRequest,
+) -> Result<HttpResponse, reqwest::Error> {
     let response = client.execute(request.try_into()?).await?;
     let status = response.status();
     let mut response = HttpResponse::new(response.bytes().await?.to_vec());
@@ -124,8 +134,7 @@ mod tests {
     #[tokio::test]
     async fn redeem_tolerates_nonstandard_token_response() {
         let provider = FakeProvider::start().await;
-        let response =
-            json!({"access_token": "a", "expires_in": "3599", "scope": ["openid"], "id_token": "as.it.is"});
+        let response = json!({"access_token": "a", "expires_in": "3599", "scope": ["openid"], "id_token": "as.it.is"});
         provider.respond("/token", &response.to_string());
         let endpoint = format!("{}/token", provider.idp.issuer());
         let metadata = json!({"authorization_endpoint": endpoint, "token_endpoint": endpoint});

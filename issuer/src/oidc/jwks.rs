@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+pub(crate) use fetch::supported_scopes;
+pub use fetch::{ClientError, FetchError, Fetcher};
 use futures_util::future::join_all;
 use gatepass_core::token::id_token::{KeySet, KeySets};
 use gatepass_core::token::idp::IdentityProvider;
@@ -13,15 +15,13 @@ use serde_json::{Map, Value};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-pub(crate) use fetch::supported_scopes;
-pub use fetch::{ClientError, FetchError, Fetcher};
-
 /// The minimum interval between fetches from one provider, including failed ones.
 const COOLDOWN: Duration = Duration::from_secs(10);
-/// How long a request waits for a fetch. It is short enough for the plugin to receive an error before its own timeout. The fetch itself
-/// continues in the background.
+/// How long a request waits for a fetch. It is short enough for the plugin to receive an error
+/// before its own timeout. The fetch itself continues in the background.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(10);
-/// The interval between background fetches. While fetches succeed, it bounds how long a withdrawn key is accepted.
+/// The interval between background fetches. While fetches succeed, it bounds how long a withdrawn
+/// key is accepted.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// How long a starting replica waits for an unresponsive provider.
 const FIRST_FETCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,20 +56,30 @@ pub struct JwksSources {
 
 impl JwksSources {
     /// Creates one source per provider, without fetching anything.
-    pub fn new<'a>(idps: impl IntoIterator<Item = &'a IdentityProvider>) -> Result<Self, ClientError> {
-        Self::reusing(idps, &Self { sources: Vec::new() })
+    pub fn new<'a>(
+        idps: impl IntoIterator<Item = &'a IdentityProvider>,
+    ) -> Result<Self, ClientError> {
+        Self::reusing(
+            idps,
+            &Self {
+                sources: Vec::new(),
+            },
+        )
     }
 
-    /// Creates one source per provider. A provider that is also in `old` keeps its keys and the time of its last fetch.
+    /// Creates one source per provider. A provider that is also in `old` keeps its keys and the
+    /// time of its last fetch.
     ///
-    /// If the provider's `certificate_authority` has changed, its cached keys are discarded, because the old CA may have been compromised.
+    /// If the provider's `certificate_authority` has changed, its cached keys are discarded,
+    /// because the old CA may have been compromised.
     pub fn reusing<'a>(
         idps: impl IntoIterator<Item = &'a IdentityProvider>,
         old: &Self,
     ) -> Result<Self, ClientError> {
         let source_for = |idp: &IdentityProvider| {
             let is_same_provider = |source: &&Arc<Source>| {
-                source.issuer == idp.issuer && source.certificate_authority == idp.certificate_authority
+                source.issuer == idp.issuer
+                    && source.certificate_authority == idp.certificate_authority
             };
             if let Some(existing) = old.sources.iter().find(is_same_provider) {
                 return Ok(Arc::clone(existing));
@@ -87,7 +97,8 @@ impl JwksSources {
         })
     }
 
-    /// Creates sources with preloaded keys. They do not use the network until the cooldown has passed.
+    /// Creates sources with preloaded keys. They do not use the network until the cooldown has
+    /// passed.
     #[cfg(test)]
     pub(crate) fn with_keys<'a>(
         idps: impl IntoIterator<Item = &'a IdentityProvider>,
@@ -115,7 +126,10 @@ impl JwksSources {
 
     /// The current keys of all providers.
     pub fn snapshot(&self) -> KeySets {
-        self.sources.iter().map(|source| source.current_keys()).collect()
+        self.sources
+            .iter()
+            .map(|source| source.current_keys())
+            .collect()
     }
 
     /// The `scopes_supported` of the provider at `index`, if known.
@@ -123,8 +137,12 @@ impl JwksSources {
         supported_scopes(&self.sources.get(index)?.cache.load().as_ref()?.metadata)
     }
 
-    /// Returns the HTTP client and metadata for the provider at `index`, or `None` until the metadata has been fetched.
-    pub(crate) fn client_and_metadata(&self, index: usize) -> Option<(reqwest::Client, Map<String, Value>)> {
+    /// Returns the HTTP client and metadata for the provider at `index`, or `None` until the
+    /// metadata has been fetched.
+    pub(crate) fn client_and_metadata(
+        &self,
+        index: usize,
+    ) -> Option<(reqwest::Client, Map<String, Value>)> {
         let source = self.sources.get(index)?;
         Some((
             source.fetcher.client.clone(),
@@ -141,14 +159,16 @@ impl JwksSources {
             .collect()
     }
 
-    /// Fetches the keys of the provider at `index`, unless the last attempt was less than 10 s ago. Returns whether the last
-    /// attempt succeeded, or `false` if there is no result within `REFRESH_TIMEOUT`.
+    /// Fetches the keys of the provider at `index`, unless the last attempt was less than 10 s ago.
+    /// Returns whether the last attempt succeeded, or `false` if there is no result within
+    /// `REFRESH_TIMEOUT`.
     pub async fn refresh(&self, index: usize) -> bool {
         let Some(source) = self.sources.get(index).cloned() else {
             return false;
         };
-        // A separate task survives cancellation of the request that triggered it. Otherwise an attacker could start and cancel a fetch
-        // after each cooldown, and the issuer would never see new keys.
+        // A separate task survives cancellation of the request that triggered it. Otherwise an
+        // attacker could start and cancel a fetch after each cooldown, and the issuer would never
+        // see new keys.
         let fetch_task = tokio::spawn(async move { source.fetch().await });
         matches!(
             tokio::time::timeout(REFRESH_TIMEOUT, fetch_task).await,
@@ -170,7 +190,12 @@ impl JwksSources {
     async fn refresh_provider_forever(&self, index: usize) {
         loop {
             let succeeded = self.sources[index].fetch().await;
-            tokio::time::sleep(if succeeded { REFRESH_INTERVAL } else { COOLDOWN }).await;
+            tokio::time::sleep(if succeeded {
+                REFRESH_INTERVAL
+            } else {
+                COOLDOWN
+            })
+            .await;
         }
     }
 }
@@ -206,8 +231,8 @@ impl Source {
         match fetched {
             Ok((keys, metadata)) => {
                 if keys.is_empty() {
-                    tracing::warn!(issuer = %self.issuer, "the identity provider publishes no usable signing key, so its users cannot log \
-                     in");
+                    tracing::warn!(issuer = %self.issuer, "the identity provider publishes no \
+                        usable signing key, so its users cannot log in");
                 }
                 tracing::debug!(issuer = %self.issuer, keys = keys.len(), "fetched keys");
                 self.cache.store(Some(Arc::new(JwksCache {

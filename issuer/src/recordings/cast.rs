@@ -1,5 +1,5 @@
-//! The plaintext of a recording: [asciicast v2](https://docs.asciinema.org/manual/asciicast/v2/), with one more header member and three more
-//! event types, which players ignore.
+//! The plaintext of a recording: [asciicast v2](https://docs.asciinema.org/manual/asciicast/v2/),
+//! with one more header member and three more event types, which players ignore.
 
 use data_encoding::BASE64;
 use gatepass_core::timestamp::Timestamp;
@@ -21,7 +21,8 @@ pub(crate) struct Header<M = Metadata> {
 }
 
 impl<M> Header<M> {
-    /// Uses a default size of 80x24. The terminal's actual size follows in a [`Kind::Resize`] event.
+    /// Uses a default size of 80x24. The terminal's actual size follows in a [`Kind::Resize`]
+    /// event.
     pub(crate) fn new(timestamp: Timestamp, metadata: M) -> Self {
         Self {
             version: 2,
@@ -59,7 +60,8 @@ pub(crate) struct Metadata {
     /// Whether the process has a terminal.
     pub(crate) tty: bool,
     pub(crate) input_recorded: bool,
-    /// Whether [`Kind::Stderr`] precedes all data from standard error. Recordings from before 87ec89ba lack that event.
+    /// Whether [`Kind::Stderr`] precedes all data from standard error. Recordings from before
+    /// 87ec89ba lack that event.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) stderr_marked: bool,
 }
@@ -73,7 +75,8 @@ pub(crate) struct Sudo {
     pub(crate) approved_by: Vec<String>,
 }
 
-/// A line after the header: the seconds since the start of the session, the event type, and the data.
+/// A line after the header: the seconds since the start of the session, the event type, and the
+/// data.
 #[derive(Debug, PartialEq, Deserialize, Serialize)]
 pub(crate) struct Event(pub(crate) f64, pub(crate) Kind, pub(crate) String);
 
@@ -87,17 +90,19 @@ pub(crate) enum Kind {
     /// `COLUMNSxROWS`.
     #[serde(rename = "r")]
     Resize,
-    /// A note for auditors, such as the start of a gap, in which data was forwarded but not recorded.
+    /// A note for auditors, such as the start of a gap, in which data was forwarded but not
+    /// recorded.
     #[serde(rename = "m")]
     Marker,
     /// Marks the next [`Kind::Output`] as standard error. It has no data.
     #[serde(rename = "s")]
     Stderr,
-    /// The exact bytes of the next event, in base64, if they are binary. They replace that event's text, which is only a placeholder or a
-    /// lossy copy.
+    /// The exact bytes of the next event, in base64, if they are binary. They replace that event's
+    /// text, which is only a placeholder or a lossy copy.
     #[serde(rename = "b")]
     Bytes,
-    /// An [`End`] as JSON. This event is missing if the session is still open or the replica was killed.
+    /// An [`End`] as JSON. This event is missing if the session is still open or the replica was
+    /// killed.
     #[serde(rename = "e")]
     End,
     /// An event type that a later version of Gatepass has written.
@@ -157,7 +162,8 @@ impl Entry {
     }
 }
 
-/// Parses a segment that follows the header. Returns `None` if it is empty or any part of it is invalid.
+/// Parses a segment that follows the header. Returns `None` if it is empty or any part of it is
+/// invalid.
 pub(crate) fn decode(lines: &[u8]) -> Option<Vec<Entry>> {
     let mut entries = Vec::new();
     let mut events = serde_json::Deserializer::from_slice(lines).into_iter::<Event>();
@@ -173,7 +179,8 @@ pub(crate) fn decode(lines: &[u8]) -> Option<Vec<Entry>> {
             event = events.next()?.ok()?;
         }
         let Event(time, kind, data) = event;
-        let bytes = |text: String, exact: Option<Vec<u8>>| exact.unwrap_or_else(|| text.into_bytes());
+        let bytes =
+            |text: String, exact: Option<Vec<u8>>| exact.unwrap_or_else(|| text.into_bytes());
         let content = match (kind, is_stderr, exact_bytes) {
             (Kind::Input, false, exact) => Content::Data(StdStream::Stdin, bytes(data, exact)),
             (Kind::Output, false, exact) => Content::Data(StdStream::Stdout, bytes(data, exact)),
@@ -198,7 +205,8 @@ pub(crate) fn write_data(lines: &mut Vec<u8>, time: f64, stream: StdStream, byte
         .ok()
         .filter(|_| !is_smaller_in_base64(bytes));
     if text.is_none() {
-        // Base64 needs no escaping, so encode it in place. Copies of large files spend most of their time here.
+        // Base64 needs no escaping, so encode it in place. Copies of large files spend most of
+        // their time here.
         write_line(lines, &(time, Kind::Bytes, ""));
         let suffix = b"\"]\n";
         let start = lines.len() - suffix.len();
@@ -209,7 +217,8 @@ pub(crate) fn write_data(lines: &mut Vec<u8>, time: f64, stream: StdStream, byte
     write_line(lines, &(time, stream.kind(), text.unwrap_or("\u{fffd}")));
 }
 
-/// Whether valid UTF-8 has many control characters that terminals do not use, as a file of zeros does. JSON needs six bytes for each.
+/// Whether valid UTF-8 has many control characters that terminals do not use, as a file of zeros
+/// does. JSON needs six bytes for each.
 fn is_smaller_in_base64(bytes: &[u8]) -> bool {
     let controls = bytes
         .iter()
@@ -242,7 +251,8 @@ mod tests {
         }
     }
 
-    /// Players, and readers before 87ec89ba, skip unknown events, and expect `b` directly before its event.
+    /// Players, and readers before 87ec89ba, skip unknown events, and expect `b` directly before
+    /// its event.
     #[test]
     fn standard_error_stays_an_output_event() {
         let mut lines = Vec::new();

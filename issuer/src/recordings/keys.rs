@@ -1,4 +1,5 @@
-//! Encrypts and decrypts segments with age. The gateway has only public keys, so it cannot read the recordings that it writes.
+//! Encrypts and decrypts segments with age. The gateway has only public keys, so it cannot read the
+//! recordings that it writes.
 
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;
@@ -36,7 +37,8 @@ impl Recipient {
 
     pub(crate) fn parse(text: &str) -> Option<Self> {
         // An SSH key's comment would swallow a second key. The data of every SSH key starts so.
-        let is_key = |word: &&str| word.starts_with("AAAA") || word.parse::<x25519::Recipient>().is_ok();
+        let is_key =
+            |word: &&str| word.starts_with("AAAA") || word.parse::<x25519::Recipient>().is_ok();
         if text.split([' ', '\t', ',', ';']).filter(is_key).count() > 1 {
             return None;
         }
@@ -46,7 +48,8 @@ impl Recipient {
     }
 }
 
-/// Encrypts a segment so that each of the recipients can decrypt it. The result reuses the memory of `buffer`.
+/// Encrypts a segment so that each of the recipients can decrypt it. The result reuses the memory
+/// of `buffer`.
 pub(crate) fn encrypt(
     recipients: &[Recipient],
     plaintext: &[u8],
@@ -57,7 +60,8 @@ pub(crate) fn encrypt(
         Recipient::Ssh(key) => key,
     });
     let encryptor = Encryptor::with_recipients(recipients).map_err(io::Error::other)?;
-    // Leave room for age's header and authentication tags, so that the buffer is not reallocated while it is written.
+    // Leave room for age's header and authentication tags, so that the buffer is not reallocated
+    // while it is written.
     buffer.clear();
     buffer.reserve(plaintext.len() + 4096);
     let mut writer = encryptor.wrap_output(buffer)?;
@@ -75,10 +79,12 @@ pub(crate) fn hash(ciphertext: &[u8]) -> String {
 pub(crate) struct Identities(Vec<Box<dyn age::Identity>>);
 
 impl Identities {
-    /// Adds the keys from an age identity file or an SSH private key file. Errors never include the file's contents.
+    /// Adds the keys from an age identity file or an SSH private key file. Errors never include the
+    /// file's contents.
     pub(crate) fn add_file(&mut self, path: &Path) -> io::Result<()> {
         let contents = Reader::SMALL.lossy().read(path)?;
-        if let Ok(key @ ssh::Identity::Unencrypted(_)) = ssh::Identity::from_buffer(contents.as_bytes(), None)
+        if let Ok(key @ ssh::Identity::Unencrypted(_)) =
+            ssh::Identity::from_buffer(contents.as_bytes(), None)
         {
             self.0.push(Box::new(key));
             return Ok(());
@@ -87,8 +93,8 @@ impl Identities {
         let keys = keys.and_then(|file| file.into_identities().ok());
         let keys = keys.filter(|keys| !keys.is_empty()).ok_or_else(|| {
             io::Error::other(
-                "expected a file from age-keygen or an SSH private key, without a passphrase; for an encrypted file, use \
-                 --identity <(age --decrypt FILE)",
+                "expected a file from age-keygen or an SSH private key, without a passphrase; for \
+                 an encrypted file, use --identity <(age --decrypt FILE)",
             )
         })?;
         self.0.extend(keys.into_iter().map(|key| key as _));
@@ -96,7 +102,8 @@ impl Identities {
     }
 
     pub(crate) fn decrypt(&self, ciphertext: &[u8]) -> Result<Vec<u8>, DecryptError> {
-        let mut reader = Decryptor::new_buffered(ciphertext)?.decrypt(self.0.iter().map(Box::as_ref))?;
+        let mut reader =
+            Decryptor::new_buffered(ciphertext)?.decrypt(self.0.iter().map(Box::as_ref))?;
         let mut plaintext = Vec::new();
         reader.read_to_end(&mut plaintext)?;
         Ok(plaintext)
@@ -113,8 +120,14 @@ mod tests {
     #[test]
     fn second_key_in_an_entry_is_never_dropped() {
         let count = |entry: String| Recipient::parse_all(&[entry]).map(|keys| keys.len());
-        for second in [SSH_KEY, &x25519::Identity::generate().to_public().to_string()] {
-            assert_eq!(count(format!("{SSH_KEY}\r\n# spare\n\n{second}\n")), Some(2));
+        for second in [
+            SSH_KEY,
+            &x25519::Identity::generate().to_public().to_string(),
+        ] {
+            assert_eq!(
+                count(format!("{SSH_KEY}\r\n# spare\n\n{second}\n")),
+                Some(2)
+            );
             assert_eq!(count(format!("{SSH_KEY} {second}")), None);
             assert_eq!(count(format!("{SSH_KEY},{second}")), None);
         }

@@ -1,4 +1,5 @@
-//! Stores recordings in a directory or a bucket, with one object per segment at `DATE/ID/NUMBER.age`.
+//! Stores recordings in a directory or a bucket, with one object per segment at
+//! `DATE/ID/NUMBER.age`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -27,8 +28,9 @@ use url::Url;
 
 /// How long a write may take, including retries.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of concurrent writes to a directory. Each write occupies a thread until the file system responds, even after it has
-/// timed out. Without a limit, a hung mount would use up all blocking threads, which DNS lookups also need.
+/// The maximum number of concurrent writes to a directory. Each write occupies a thread until the
+/// file system responds, even after it has timed out. Without a limit, a hung mount would use up
+/// all blocking threads, which DNS lookups also need.
 const MAX_CONCURRENT_FILE_WRITES: usize = 32;
 /// How often a write to a bucket is sent if its connection breaks.
 const MAX_CREATE_ATTEMPTS: u32 = 5;
@@ -38,22 +40,30 @@ const MAX_SEGMENT_LEN: u64 = 16 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     #[error(
-        "{0}; check that the storage location is correct and reachable, and that the credentials allow access to it"
+        "{0}; check that the storage location is correct and reachable, and that the credentials \
+         allow access to it"
     )]
     Store(#[from] object_store::Error),
     #[error("{0}; correct the path in the storage location")]
     Path(#[from] object_store::path::Error),
-    #[error("the storage did not respond within {} s; check that it is running and reachable", WRITE_TIMEOUT.as_secs())]
+    #[error(
+        "the storage did not respond within {} s; check that it is running and reachable",
+        WRITE_TIMEOUT.as_secs()
+    )]
     Timeout,
     #[error(
-        "the object is larger than any segment that the gateway writes; check who else can write to the storage"
+        "the object is larger than any segment that the gateway writes; check who else can write \
+         to the storage"
     )]
     TooLarge,
 }
 
 impl StorageError {
     pub(crate) fn is_forbidden(&self) -> bool {
-        matches!(self, Self::Store(object_store::Error::PermissionDenied { .. }))
+        matches!(
+            self,
+            Self::Store(object_store::Error::PermissionDenied { .. })
+        )
     }
 
     pub(crate) fn already_exists(&self) -> bool {
@@ -79,7 +89,10 @@ impl FromStr for Location {
         if !text.is_empty() && !text.contains(':') || text.starts_with(['/', '.']) {
             return Ok(Self::Directory(text.into()));
         }
-        let url = Url::parse(text).ok().filter(Url::has_host).ok_or(SYNTAX_ERROR)?;
+        let url = Url::parse(text)
+            .ok()
+            .filter(Url::has_host)
+            .ok_or(SYNTAX_ERROR)?;
         let allowed_options: &[&str] = match url.scheme() {
             "s3" => &["endpoint", "region", "checksum_algorithm"],
             "az" => &["endpoint", "account_name"],
@@ -93,12 +106,14 @@ impl FromStr for Location {
                 .any(|(name, _)| !allowed_options.contains(&&*name))
         {
             return Err(
-                "the URL contains credentials or an unsupported parameter: s3 URLs support endpoint, region and checksum_algorithm, az \
-                 URLs support endpoint and account_name, and gs URLs support none. Pass credentials in environment variables",
+                "the URL contains credentials or an unsupported parameter: s3 URLs support \
+                 endpoint, region and checksum_algorithm, az URLs support endpoint and \
+                 account_name, and gs URLs support none. Pass credentials in environment variables",
             );
         }
-        let is_http =
-            |text: &str| Url::parse(text).is_ok_and(|url| ["http", "https"].contains(&url.scheme()));
+        let is_http = |text: &str| {
+            Url::parse(text).is_ok_and(|url| ["http", "https"].contains(&url.scheme()))
+        };
         if url
             .query_pairs()
             .any(|(name, value)| name == "endpoint" && !is_http(&value))
@@ -161,7 +176,9 @@ impl FromStr for RecordingId {
             && parse_start(text).is_some()
         {
             true => Ok(Self(text.to_owned())),
-            false => Err("expected an ID from `recordings list`, such as 2026-03-17T091500Z-5f2c81d0a7b3"),
+            false => Err(
+                "expected an ID from `recordings list`, such as 2026-03-17T091500Z-5f2c81d0a7b3",
+            ),
         }
     }
 }
@@ -184,7 +201,8 @@ pub(crate) struct Storage {
     store: Arc<dyn ObjectStore>,
     /// Limits the concurrent writes to a directory.
     write_permits: Option<Arc<Semaphore>>,
-    /// Whether the bucket has rejected a conditional write as unsupported, and has accepted every plain write since.
+    /// Whether the bucket has rejected a conditional write as unsupported, and has accepted every
+    /// plain write since.
     lacks_conditional_writes: Arc<AtomicBool>,
 }
 
@@ -211,15 +229,19 @@ impl Storage {
         }
     }
 
-    /// Opens the storage without sending a request, so that the issuer can start during a storage outage. A relative directory is resolved
-    /// against `base`.
+    /// Opens the storage without sending a request, so that the issuer can start during a storage
+    /// outage. A relative directory is resolved against `base`.
     pub(crate) fn open(location: &Location, base: &Path) -> Result<Self, StorageError> {
         Ok(match location {
             Location::Directory(path) => {
                 let path = base.join(path);
-                let path = (path.canonicalize().or_else(|_| std::path::absolute(&path))).unwrap_or(path);
+                let path =
+                    (path.canonicalize().or_else(|_| std::path::absolute(&path))).unwrap_or(path);
                 let files = LocalFileSystem::new().with_fsync(true);
-                Self::for_directory(Arc::new(PrefixStore::new(files, Key::from_absolute_path(path)?)))
+                Self::for_directory(Arc::new(PrefixStore::new(
+                    files,
+                    Key::from_absolute_path(path)?,
+                )))
             }
             Location::Bucket(url) => Self::new(Arc::new(PrefixStore::new(
                 bucket_client(url)?,
@@ -237,8 +259,8 @@ impl Storage {
         self.put(&id.segment_key(number), data).await
     }
 
-    /// Checks that the storage accepts writes. Each call leaves a small object behind, because the issuer should not have permission to
-    /// overwrite or delete objects.
+    /// Checks that the storage accepts writes. Each call leaves a small object behind, because the
+    /// issuer should not have permission to overwrite or delete objects.
     pub(crate) async fn probe(&self, now: Timestamp) -> Result<(), StorageError> {
         let key = format!("probes/{}", RecordingId::new(now));
         self.put(&key.into(), "probe\n".into()).await
@@ -251,8 +273,9 @@ impl Storage {
             };
             let permit = Arc::clone(write_permits).acquire_owned().await;
             let (store, key) = (Arc::clone(&self.store), key.clone());
-            // The task outlives a timeout, and so holds the permit for as long as the thread is occupied. The write is unconditional,
-            // because `PutMode::Create` needs hard links, which many shared volumes lack.
+            // The task outlives a timeout, and so holds the permit for as long as the thread is
+            // occupied. The write is unconditional, because `PutMode::Create` needs hard links,
+            // which many shared volumes lack.
             let task = tokio::spawn(async move {
                 let _permit = permit;
                 store.put(&key, data).await.map(drop)
@@ -264,8 +287,9 @@ impl Storage {
         Ok(())
     }
 
-    /// Writes to a bucket on the condition that the object does not exist. On S3, a bucket policy can forbid overwriting only by requiring
-    /// that condition. Falls back to a plain write if the server does not support it.
+    /// Writes to a bucket on the condition that the object does not exist. On S3, a bucket policy
+    /// can forbid overwriting only by requiring that condition. Falls back to a plain write if the
+    /// server does not support it.
     async fn create_object(&self, key: &Key, data: PutPayload) -> object_store::Result<()> {
         let mut attempts = 0;
         while !self.lacks_conditional_writes.load(Ordering::Relaxed) {
@@ -287,7 +311,11 @@ impl Storage {
         result.map(drop)
     }
 
-    pub(crate) async fn read(&self, id: &RecordingId, number: u32) -> Result<Vec<u8>, StorageError> {
+    pub(crate) async fn read(
+        &self,
+        id: &RecordingId,
+        number: u32,
+    ) -> Result<Vec<u8>, StorageError> {
         let object = self.store.get(&id.segment_key(number)).await?;
         if object.meta.size > MAX_SEGMENT_LEN {
             return Err(StorageError::TooLarge);
@@ -314,12 +342,21 @@ impl Storage {
             .await
     }
 
-    pub(crate) async fn segments(&self, id: &RecordingId) -> Result<Option<Segments>, StorageError> {
+    pub(crate) async fn segments(
+        &self,
+        id: &RecordingId,
+    ) -> Result<Option<Segments>, StorageError> {
         Ok(self.list_under(&id.key_prefix()).await?.remove(id))
     }
 
-    async fn list_under(&self, prefix: &Key) -> Result<BTreeMap<RecordingId, Segments>, StorageError> {
-        let (mut objects, mut recordings) = (self.store.list(Some(prefix)), BTreeMap::<_, Segments>::new());
+    async fn list_under(
+        &self,
+        prefix: &Key,
+    ) -> Result<BTreeMap<RecordingId, Segments>, StorageError> {
+        let (mut objects, mut recordings) = (
+            self.store.list(Some(prefix)),
+            BTreeMap::<_, Segments>::new(),
+        );
         while let Some(object) = objects.try_next().await? {
             if let Some((id, number)) = parse_key(&object.location) {
                 let segments = recordings.entry(id).or_default();
@@ -340,12 +377,17 @@ fn is_unsupported(error: &object_store::Error) -> bool {
 }
 
 fn is_interrupted(error: &object_store::Error) -> bool {
-    find_cause::<HttpError>(error)
-        .is_some_and(|error| matches!(error.kind(), HttpErrorKind::Interrupted | HttpErrorKind::Timeout))
+    find_cause::<HttpError>(error).is_some_and(|error| {
+        matches!(
+            error.kind(),
+            HttpErrorKind::Interrupted | HttpErrorKind::Timeout
+        )
+    })
 }
 
 fn find_cause<T: Error + 'static>(error: &object_store::Error) -> Option<&T> {
-    std::iter::successors(error.source(), |&cause| cause.source()).find_map(|cause| cause.downcast_ref())
+    std::iter::successors(error.source(), |&cause| cause.source())
+        .find_map(|cause| cause.downcast_ref())
 }
 
 fn parse_key(key: &Key) -> Option<(RecordingId, u32)> {
@@ -355,7 +397,8 @@ fn parse_key(key: &Key) -> Option<(RecordingId, u32)> {
     (id.segment_key(number) == *key).then_some((id, number))
 }
 
-/// Creates a client that takes its credentials from the environment or from the cloud's workload identity.
+/// Creates a client that takes its credentials from the environment or from the cloud's workload
+/// identity.
 fn bucket_client(url: &Url) -> Result<Box<dyn ObjectStore>, object_store::Error> {
     let retry = RetryConfig {
         backoff: BackoffConfig {
@@ -371,13 +414,16 @@ fn bucket_client(url: &Url) -> Result<Box<dyn ObjectStore>, object_store::Error>
             "allow_http".into(),
             endpoint.starts_with("http:").to_string().into(),
         ));
-        // Also set the S3-specific option, because the environment variable `AWS_ENDPOINT_URL_S3` would otherwise override `endpoint`.
+        // Also set the S3-specific option, because the environment variable `AWS_ENDPOINT_URL_S3`
+        // would otherwise override `endpoint`.
         options.extend((url.scheme() == "s3").then(|| ("aws_endpoint_url_s3".into(), endpoint)));
     }
     // The builders have the same methods, but no common trait.
     macro_rules! build {
         ($builder:ty) => {{
-            let mut builder = <$builder>::from_env().with_url(url.as_str()).with_retry(retry);
+            let mut builder = <$builder>::from_env()
+                .with_url(url.as_str())
+                .with_retry(retry);
             for (name, value) in options {
                 builder = builder.with_config(name.parse()?, value);
             }
@@ -425,7 +471,10 @@ mod tests {
     fn rejects_path_traversal_in_id() {
         let id = RecordingId::new(Timestamp::from_unix(0));
         assert_eq!(parse_key(&id.segment_key(7)), Some((id.clone(), 7)));
-        assert_eq!(parse_key(&format!("1999-01-01/{id}/00000007.age").into()), None);
+        assert_eq!(
+            parse_key(&format!("1999-01-01/{id}/00000007.age").into()),
+            None
+        );
         for text in [
             "",
             "../../etc",
@@ -447,7 +496,8 @@ mod tests {
             wait_put_per_call: write_delay,
             ..ThrottleConfig::default()
         };
-        let storage = Storage::for_directory(Arc::new(ThrottledStore::new(InMemory::new(), config)));
+        let storage =
+            Storage::for_directory(Arc::new(ThrottledStore::new(InMemory::new(), config)));
         let id = RecordingId::new(Timestamp::from_unix(0));
         for number in 0..100 {
             let result = storage.write(&id, number, "data".into()).await;

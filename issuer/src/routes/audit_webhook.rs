@@ -30,7 +30,8 @@ impl Default for BodySlots {
     }
 }
 
-/// `POST /v1/audit`: the API server's audit webhook (audit.k8s.io/v1 EventList). Analyzes each event as it arrives.
+/// `POST /v1/audit`: the API server's audit webhook (audit.k8s.io/v1 EventList). Analyzes each
+/// event as it arrives.
 pub(super) async fn receive(
     State(app): State<App>,
     Extension(BodySlots(slots)): Extension<BodySlots>,
@@ -66,7 +67,8 @@ pub(super) async fn receive(
         tracing::error!(
             unreadable,
             of = count,
-            "failed to parse some of the API server's audit events, so they were not checked for suspicious certificates"
+            "failed to parse some of the API server's audit events, so they were not checked for \
+             suspicious certificates"
         );
     }
     read_result?;

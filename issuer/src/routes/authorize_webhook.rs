@@ -1,4 +1,5 @@
-//! The authorization webhook, which denies revoked users, and the client certificate check for the webhook listener.
+//! The authorization webhook, which denies revoked users, and the client certificate check for the
+//! webhook listener.
 
 use std::time::Duration;
 
@@ -8,7 +9,9 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use gatepass_api::{Code, limit};
 use gatepass_core::encoding::escape::sanitize;
-use gatepass_core::policy::authorize::{Decision, DenyReason, ReviewResponse, SubjectAccessReview, decide};
+use gatepass_core::policy::authorize::{
+    Decision, DenyReason, ReviewResponse, SubjectAccessReview, decide,
+};
 use tokio::sync::Semaphore;
 
 use super::body;
@@ -17,21 +20,29 @@ use crate::app::App;
 use crate::kubernetes::webhook_probe::is_probe;
 use crate::server::ClientName;
 
-/// Maximum size of a SubjectAccessReview, in bytes. A user can exceed it with long selectors in a URL. The webhook denies an oversized
-/// review instead of returning an error, because with `failurePolicy: NoOpinion` an error would let a revoked user through.
+/// Maximum size of a SubjectAccessReview, in bytes. A user can exceed it with long selectors in a
+/// URL. The webhook denies an oversized review instead of returning an error, because with
+/// `failurePolicy: NoOpinion` an error would let a revoked user through.
 const MAX_REVIEW: usize = 1024 * 1024;
-/// Every review tries to take a permit, and only one that gets it may be as long as `MAX_REVIEW`. Hundreds of such reviews at once would
-/// exhaust memory, and a crashed issuer cannot deny revoked users.
+/// Every review tries to take a permit, and only one that gets it may be as long as `MAX_REVIEW`.
+/// Hundreds of such reviews at once would exhaust memory, and a crashed issuer cannot deny revoked
+/// users.
 static LONG_REVIEWS: Semaphore = Semaphore::const_new(32);
-/// Maximum size of a review while `LONG_REVIEWS` has no free permit. It is large enough for a user with the maximum number of groups.
+/// Maximum size of a review while `LONG_REVIEWS` has no free permit. It is large enough for a user
+/// with the maximum number of groups.
 const MAX_SHORT_REVIEW: usize = 2 * limit::NAMES;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum logged length of a name, in bytes.
 const MAX_LOGGED_LEN: usize = 1024;
 
-/// Rejects a client unless its certificate has one of the configured common names. Verifying the certificate is not enough, because its CA
-/// may also sign certificates for other clients. Also logs this listener's error responses, with a rate limit.
-pub(super) async fn require_allowed_client(State(app): State<App>, request: Request, next: Next) -> Response {
+/// Rejects a client unless its certificate has one of the configured common names. Verifying the
+/// certificate is not enough, because its CA may also sign certificates for other clients. Also
+/// logs this listener's error responses, with a rate limit.
+pub(super) async fn require_allowed_client(
+    State(app): State<App>,
+    request: Request,
+    next: Next,
+) -> Response {
     let id = request.extensions().get::<RequestId>().cloned();
     let client_name = request.extensions().get::<ClientName>().cloned();
     let active = app.config.load_full();
@@ -58,7 +69,8 @@ pub(super) async fn require_allowed_client(State(app): State<App>, request: Requ
     response
 }
 
-/// `POST /v1/authorize`: the API server's authorization webhook. It either denies or has no opinion.
+/// `POST /v1/authorize`: the API server's authorization webhook. It either denies or has no
+/// opinion.
 pub(super) async fn authorize(
     State(app): State<App>,
     request: Request,
@@ -89,8 +101,8 @@ async fn decide_review(app: &App, request: Request) -> Result<Decision, Problem>
         }
         bytes => bytes?,
     };
-    let review =
-        SubjectAccessReview::parse(&bytes).map_err(|error| Problem::new(Code::MalformedRequest, error))?;
+    let review = SubjectAccessReview::parse(&bytes)
+        .map_err(|error| Problem::new(Code::MalformedRequest, error))?;
     let user_info = review.user_info();
     let cluster = app.config.load_full().cluster.clone();
     let now = (app.clock)();
@@ -118,7 +130,8 @@ async fn decide_review(app: &App, request: Request) -> Result<Decision, Problem>
         && app.may_log("revoked")
     {
         let revoked = match why {
-            // Log the revocation's target type, such as user or group, to help an operator find the revocation.
+            // Log the revocation's target type, such as user or group, to help an operator find the
+            // revocation.
             DenyReason::Revoked { target, .. } => Some(target),
             DenyReason::Forged | DenyReason::Expired(_) | DenyReason::TooLong => None,
         };

@@ -10,9 +10,10 @@ use hyper::body::Body as _;
 
 use super::problem::Problem;
 
-/// The maximum number of bytes beyond the size limit that are read and discarded. If the connection were closed while the client is still
-/// sending, the client would get a TCP reset instead of the response. The value is large because the API server must receive the denial of
-/// an oversized SubjectAccessReview, and a 1 MiB URL produces a review of about 16 MiB.
+/// The maximum number of bytes beyond the size limit that are read and discarded. If the connection
+/// were closed while the client is still sending, the client would get a TCP reset instead of the
+/// response. The value is large because the API server must receive the denial of an oversized
+/// SubjectAccessReview, and a 1 MiB URL produces a review of about 16 MiB.
 const MAX_DISCARDED: usize = 32 * 1024 * 1024;
 
 #[derive(Clone, Copy, Debug)]
@@ -46,15 +47,24 @@ impl From<Error> for Problem {
     }
 }
 
-/// Reads and discards a body, so that a client that is still sending receives the response instead of a TCP reset.
+/// Reads and discards a body, so that a client that is still sending receives the response instead
+/// of a TCP reset.
 pub(super) async fn drain(mut body: Body, timeout: Duration) {
     let read_all = async { while let Some(Ok(_)) = body.frame().await {} };
     let _timed_out = tokio::time::timeout(timeout, read_all).await;
 }
 
-pub(super) async fn read(headers: &HeaderMap, body: Body, limits: BodyLimits) -> Result<Vec<u8>, Error> {
-    // Reserve the whole declared length when the first chunk arrives: a vector that grows incrementally uses up to twice as much memory.
-    let declared_len = body.size_hint().exact().and_then(|length| length.try_into().ok());
+pub(super) async fn read(
+    headers: &HeaderMap,
+    body: Body,
+    limits: BodyLimits,
+) -> Result<Vec<u8>, Error> {
+    // Reserve the whole declared length when the first chunk arrives: a vector that grows
+    // incrementally uses up to twice as much memory.
+    let declared_len = body
+        .size_hint()
+        .exact()
+        .and_then(|length| length.try_into().ok());
     let declared_len: usize = declared_len
         .filter(|length| *length <= limits.max_len)
         .unwrap_or_default();
@@ -67,8 +77,8 @@ pub(super) async fn read(headers: &HeaderMap, body: Body, limits: BodyLimits) ->
     Ok(bytes)
 }
 
-/// Reads a body and passes each chunk to `on_chunk` as it arrives. Chunks are not retained, because the client chooses their size and a
-/// one-byte chunk uses about thirty bytes of memory.
+/// Reads a body and passes each chunk to `on_chunk` as it arrives. Chunks are not retained, because
+/// the client chooses their size and a one-byte chunk uses about thirty bytes of memory.
 pub(super) async fn read_chunks(
     headers: &HeaderMap,
     mut body: Body,
@@ -81,7 +91,9 @@ pub(super) async fn read_chunks(
     let mut length = 0_usize;
     let read_all = async {
         while let Some(frame) = body.frame().await {
-            let Ok(data) = frame?.into_data() else { continue };
+            let Ok(data) = frame?.into_data() else {
+                continue;
+            };
             length = length.saturating_add(data.len());
             if length <= limits.max_len {
                 on_chunk(&data);
@@ -104,7 +116,9 @@ fn has_media_type(media_type: &str, headers: &HeaderMap) -> bool {
     let (Some(value), None) = (values.next(), values.next()) else {
         return false;
     };
-    let Ok(value) = value.to_str() else { return false };
+    let Ok(value) = value.to_str() else {
+        return false;
+    };
     let mut parts = value.split(';').map(str::trim);
     let essence = parts.next().unwrap_or_default();
     essence.eq_ignore_ascii_case(media_type)
@@ -126,7 +140,8 @@ mod tests {
 
     const CHUNK_COUNT: usize = 1000;
 
-    /// A body of many chunks. It records the highest number of its chunks that were in memory at the same time.
+    /// A body of many chunks. It records the highest number of its chunks that were in memory at
+    /// the same time.
     struct ChunkedBody {
         remaining: usize,
         live_chunks: Arc<()>,
@@ -169,7 +184,8 @@ mod tests {
             live_chunks: Arc::new(()),
             max_live_chunks: Arc::clone(&max_live_chunks),
         };
-        let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"))]);
+        let headers =
+            HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"))]);
         let limits = BodyLimits {
             media_type: "text/plain",
             max_len: CHUNK_COUNT,

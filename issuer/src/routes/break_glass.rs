@@ -1,4 +1,5 @@
-//! `POST /v1/break-glass/evidence`: records why a break-glass certificate was signed, and by whom. Access never depends on this request.
+//! `POST /v1/break-glass/evidence`: records why a break-glass certificate was signed, and by whom.
+//! Access never depends on this request.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,7 +21,8 @@ use crate::server::Connection;
 use crate::sync::lock;
 use crate::telemetry::audit::{BreakGlassGrant, Event, GatewayDetails, Record};
 
-/// The credential IDs for which this replica has written a record, with their expiry. Only a quorum can add an entry.
+/// The credential IDs for which this replica has written a record, with their expiry. Only a quorum
+/// can add an entry.
 #[derive(Clone, Default)]
 pub(super) struct Recorded(Arc<Mutex<HashMap<String, Timestamp>>>);
 

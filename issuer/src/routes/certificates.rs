@@ -70,7 +70,8 @@ async fn exchange(
     if approved.identity().missing_groups_claim().is_some() {
         app.metrics.missing_claim(NameKind::Group);
     }
-    // TLS verifiers reject a scoped certificate's critical extension, so the client gets a placeholder to present in the handshake.
+    // TLS verifiers reject a scoped certificate's critical extension, so the client gets a
+    // placeholder to present in the handshake.
     let placeholder = approved
         .is_scoped()
         .then(|| signer.ca().placeholder_certificate(&approved))
@@ -84,15 +85,18 @@ async fn exchange(
         None => None,
     };
     let audited = record_issuance(app, context, &approved, &leaf, audit_context).await?;
-    let gateway_token = cluster.has_gateway.then(|| match approved.is_gateway_token() {
-        true => leaf.to_token(&audited),
-        false => cluster.issue_token(&approved, &leaf.ids),
-    });
+    let gateway_token = cluster
+        .has_gateway
+        .then(|| match approved.is_gateway_token() {
+            true => leaf.to_token(&audited),
+            false => cluster.issue_token(&approved, &leaf.ids),
+        });
     let tls_certificate = placeholder.unwrap_or(leaf);
     let gateway_auth = cluster.has_gateway.then(|| {
         let mut gateway = Authentication::new(!approved.is_scoped(), cluster.bearer_tokens);
-        gateway.requires_renewal =
-            cluster.renewal_grace.is_some() && !approved.is_workload() && approved.elevation().is_none();
+        gateway.requires_renewal = cluster.renewal_grace.is_some()
+            && !approved.is_workload()
+            && approved.elevation().is_none();
         gateway
     });
     let response = build_response(&approved, tls_certificate, audited, gateway_token, now);

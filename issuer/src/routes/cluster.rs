@@ -6,7 +6,8 @@ use gatepass_api::{CertificateLimits, ClusterInfo, Code, IdentityProvider, Sessi
 use super::Problem;
 use crate::app::App;
 
-/// `GET /v1/cluster`: describes the cluster and its identity providers. A provider is listed once for each of its OIDC clients.
+/// `GET /v1/cluster`: describes the cluster and its identity providers. A provider is listed once
+/// for each of its OIDC clients.
 pub(super) async fn discovery(State(app): State<App>) -> Json<Discovery> {
     let active = app.config.load();
     let cluster = &active.cluster;
@@ -58,7 +59,8 @@ pub(super) async fn discovery(State(app): State<App>) -> Json<Discovery> {
     Json(discovery)
 }
 
-/// `GET /v1/authority`: returns the CA certificate that `kubectl gatepass setup --ca-hash` verifies before it trusts this issuer.
+/// `GET /v1/authority`: returns the CA certificate that `kubectl gatepass setup --ca-hash` verifies
+/// before it trusts this issuer.
 pub(super) async fn ca_certificate(State(app): State<App>) -> Result<String, Problem> {
     let ca = app.config.load().cluster.issuer_ca.clone();
     ca.ok_or_else(|| {

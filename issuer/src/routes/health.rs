@@ -24,12 +24,13 @@ pub struct Health {
     pub config: SharedConfig,
     /// Whether this replica accepts requests.
     pub readiness: Readiness,
-    /// When the configuration was loaded, and whether a change to it was rejected or needs a restart.
+    /// When the configuration was loaded, and whether a change to it was rejected or needs a
+    /// restart.
     pub config_status: Arc<ArcSwap<ConfigurationStatus>>,
     pub revocations: Arc<RevocationCache>,
     pub metrics: Arc<Metrics>,
-    /// True while a new installation has not yet fetched the keys of all its identity providers. No user depends on the installation yet,
-    /// so it can safely report that it is not ready.
+    /// True while a new installation has not yet fetched the keys of all its identity providers. No
+    /// user depends on the installation yet, so it can safely report that it is not ready.
     pub is_new_installation: Arc<AtomicBool>,
     pub heartbeats: Heartbeats,
     pub clock: Clock,
@@ -81,7 +82,8 @@ pub fn health_router(health: Health) -> Router {
         .with_state(health)
 }
 
-/// Fails if a gateway thread hangs. This listener runs on other threads, so a response alone would not show that.
+/// Fails if a gateway thread hangs. This listener runs on other threads, so a response alone would
+/// not show that.
 async fn serve_liveness(State(health): State<Health>) -> Response {
     let Some(number) = health.heartbeats.stuck_worker() else {
         return "ok\n".into_response();
@@ -91,13 +93,16 @@ async fn serve_liveness(State(health): State<Health>) -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, problem).into_response()
 }
 
-/// Reports ready once the listeners are bound, the revocations are loaded, and the issuer has tried to fetch each identity provider's keys.
-/// Reports not ready once shutdown begins and, in strict mode, while the revocation cache is stale.
+/// Reports ready once the listeners are bound, the revocations are loaded, and the issuer has tried
+/// to fetch each identity provider's keys. Reports not ready once shutdown begins and, in strict
+/// mode, while the revocation cache is stale.
 ///
-/// The issuer stays ready while an identity provider is down: users of other providers can still get certificates, and existing
-/// certificates keep working. Only a new installation waits for its providers, so that `helm install --wait` fails if they are unreachable.
-/// Even a new installation does not wait if break-glass access is configured, because the gateway may be the only route to the cluster
-/// while a provider is down. The issuer also stays ready if a new configuration is rejected, because the previous one remains active.
+/// The issuer stays ready while an identity provider is down: users of other providers can still
+/// get certificates, and existing certificates keep working. Only a new installation waits for its
+/// providers, so that `helm install --wait` fails if they are unreachable. Even a new installation
+/// does not wait if break-glass access is configured, because the gateway may be the only route to
+/// the cluster while a provider is down. The issuer also stays ready if a new configuration is
+/// rejected, because the previous one remains active.
 async fn serve_readiness(State(health): State<Health>) -> Response {
     let is_cache_usable = health.revocations.query((health.clock)(), |_| ()).is_ok();
     let active = health.config.load();

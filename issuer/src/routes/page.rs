@@ -12,11 +12,10 @@ use crate::config::kubeconfig::setup_line;
 pub(super) async fn landing_page(State(app): State<App>) -> Response {
     let active = app.config.load();
     let cluster = &active.cluster;
-    let dashboard_link = active
-        .web
-        .headlamp
-        .as_ref()
-        .map_or("", |_| r#"<a class="button" href="/ui/">Open the dashboard</a>"#);
+    let dashboard_link = active.web.headlamp.as_ref().map_or(
+        "",
+        |_| r#"<a class="button" href="/ui/">Open the dashboard</a>"#,
+    );
     let web_links = cluster.browser_auth.as_ref().map_or(String::new(), |_| {
         format!(
             r#"<p class="actions">{dashboard_link}<a class="button plain" href="/v1/people">Active users</a></p>"#
@@ -27,19 +26,17 @@ pub(super) async fn landing_page(State(app): State<App>) -> Response {
         Some(url) => format!("<a href=\"{}\">Download it</a>", text(url)),
         None => "Get it from your platform team".into(),
     };
-    // Never show a private CA's hash here. A user who bypasses the browser's certificate warning may be reading an attacker's page, so
-    // users must not learn to copy the hash from this page.
+    // Never show a private CA's hash here. A user who bypasses the browser's certificate warning
+    // may be reading an attacker's page, so users must not learn to copy the hash from this page.
     let setup_instructions = match &cluster.issuer_ca {
-        Some(_) => {
-            "<p>Run the full command that your platform team sent you. It begins with <code>kubectl gatepass setup</code> and ends \
-             with <code>--ca-hash sha256:…</code></p>\
-             <p class=\"soft\">The command is deliberately not shown here, because an attacker who intercepts your connection could \
-              replace it.</p>"
-                .into()
-        }
+        Some(_) => "<p>Run the full command that your platform team sent you. It begins with \
+             <code>kubectl gatepass setup</code> and ends with <code>--ca-hash \
+             sha256:…</code></p><p class=\"soft\">The command is deliberately not shown here, \
+             because an attacker who intercepts your connection could replace it.</p>"
+            .into(),
         None => format!(
-            "<pre>{}</pre>\
-             <p class=\"soft\">Click the command to select it. The command asks for confirmation before it changes anything.</p>",
+            "<pre>{}</pre><p class=\"soft\">Click the command to select it. The command asks for \
+             confirmation before it changes anything.</p>",
             text(&setup_line(&cluster.url, None))
         ),
     };
@@ -54,12 +51,14 @@ pub(super) async fn landing_page(State(app): State<App>) -> Response {
     html_page(&format!("Cluster {name}"), &body)
 }
 
-/// Returns the default name that `kubectl gatepass setup` gives the cluster's context. `setup` picks another if this one is taken.
+/// Returns the default name that `kubectl gatepass setup` gives the cluster's context. `setup`
+/// picks another if this one is taken.
 fn context_name(cluster_name: &str) -> String {
     cluster_name.replace(|c: char| !c.is_alphanumeric() && !"-_.".contains(c), "-")
 }
 
-/// A page that shows a short message. Handlers put it into the response's extensions, and [`super::problem::finish_response`] renders it.
+/// A page that shows a short message. Handlers put it into the response's extensions, and
+/// [`super::problem::finish_response`] renders it.
 #[derive(Clone)]
 pub(super) struct Notice {
     /// The heading, as HTML.
@@ -78,7 +77,11 @@ impl Notice {
             message,
             links,
         } = self;
-        let mut message = text(message.trim_start_matches(MESSAGE_PREFIX).trim_end_matches('.'));
+        let mut message = text(
+            message
+                .trim_start_matches(MESSAGE_PREFIX)
+                .trim_end_matches('.'),
+        );
         if let Some(first) = message.get_mut(..1) {
             first.make_ascii_uppercase();
         }
@@ -96,11 +99,12 @@ impl Notice {
 pub(super) fn html_page(title: &str, body: &str) -> Response {
     let style_hash = BASE64.encode(digest(&SHA256, STYLE.as_bytes()).as_ref());
     let headers = [
-        // Allow forms to target any HTTPS URL, because browsers also apply `form-action` to the redirects of a login, and the identity
-        // provider may redirect to any host.
+        // Allow forms to target any HTTPS URL, because browsers also apply `form-action` to the
+        // redirects of a login, and the identity provider may redirect to any host.
         ("content-security-policy", policy(&style_hash, "https:")),
         ("referrer-policy", "no-referrer".into()),
-        // Prevents a script in the dashboard (Headlamp), which has the same origin, from opening this page in a window and reading it.
+        // Prevents a script in the dashboard (Headlamp), which has the same origin, from opening
+        // this page in a window and reading it.
         ("cross-origin-opener-policy", "same-origin".into()),
     ];
     (headers, Html(html(title, body))).into_response()

@@ -1,4 +1,5 @@
-//! `GET /v1/probe`: reports how a request arrived, so that clients can diagnose the proxies in front of the gateway.
+//! `GET /v1/probe`: reports how a request arrived, so that clients can diagnose the proxies in
+//! front of the gateway.
 
 use axum::Json;
 use axum::extract::Request;
@@ -11,8 +12,8 @@ use hyper::upgrade::OnUpgrade;
 use crate::gateway::websocket_accept;
 use crate::server::{ClientName, Connection};
 
-/// Accepts an upgrade request, or else describes what arrived. The request is not authenticated, so the response must not echo any request
-/// header values.
+/// Accepts an upgrade request, or else describes what arrived. The request is not authenticated, so
+/// the response must not echo any request header values.
 pub(super) async fn probe(request: Request) -> Response {
     let (headers, extensions) = (request.headers(), request.extensions());
     if extensions.get::<OnUpgrade>().is_some() {
@@ -27,8 +28,8 @@ pub(super) async fn probe(request: Request) -> Response {
     Json(received).into_response()
 }
 
-/// Completes the WebSocket or SPDY handshake, because some proxies verify it. The upgraded connection is not used, so it is closed after
-/// the response.
+/// Completes the WebSocket or SPDY handshake, because some proxies verify it. The upgraded
+/// connection is not used, so it is closed after the response.
 fn switch_protocols(request_headers: &HeaderMap) -> Response {
     let mut headers = HeaderMap::from_iter([(CONNECTION, HeaderValue::from_static("upgrade"))]);
     let protocol = match websocket_accept(request_headers) {

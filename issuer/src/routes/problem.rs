@@ -1,4 +1,5 @@
-//! Error responses. A handler returns a [`Problem`], and [`finish_response`] turns it into a problem document (RFC 9457).
+//! Error responses. A handler returns a [`Problem`], and [`finish_response`] turns it into a
+//! problem document (RFC 9457).
 
 use aws_lc_rs::rand;
 use axum::body::Body;
@@ -15,8 +16,8 @@ use gatepass_core::timestamp::Timestamp;
 use super::page::Notice;
 use crate::app::App;
 
-/// The request ID used in the response, the log and the audit record. The issuer always generates it, because a client that could choose
-/// the ID could reuse another request's ID.
+/// The request ID used in the response, the log and the audit record. The issuer always generates
+/// it, because a client that could choose the ID could reuse another request's ID.
 #[derive(Clone, Debug)]
 pub(super) struct RequestId(pub(super) String);
 
@@ -26,7 +27,8 @@ pub(super) struct Problem {
     pub(super) code: Code,
     pub(super) detail: String,
     login_after: Option<Timestamp>,
-    /// The name of the external signer that failed, such as Vault. The response includes this name, but not the cause of the failure.
+    /// The name of the external signer that failed, such as Vault. The response includes this name,
+    /// but not the cause of the failure.
     failed_signer: Option<&'static str>,
 }
 
@@ -40,7 +42,8 @@ impl Problem {
         }
     }
 
-    /// Returns the message for the client. For a 5xx error, the message omits the details, which are in the issuer's log.
+    /// Returns the message for the client. For a 5xx error, the message omits the details, which
+    /// are in the issuer's log.
     pub(super) fn client_message(&self) -> String {
         if let Some(service) = self.failed_signer {
             format!("{service} failed to sign")
@@ -81,13 +84,19 @@ impl From<Refusal> for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let status = StatusCode::from_u16(self.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let status =
+            StatusCode::from_u16(self.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         (status, axum::Extension(self)).into_response()
     }
 }
 
-/// Assigns each request an ID, renders problem documents and notice pages, and sets the headers common to all responses.
-pub(super) async fn finish_response(State(app): State<App>, mut request: Request, next: Next) -> Response {
+/// Assigns each request an ID, renders problem documents and notice pages, and sets the headers
+/// common to all responses.
+pub(super) async fn finish_response(
+    State(app): State<App>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let mut bytes = [0; 16];
     let id = match rand::fill(&mut bytes) {
         Ok(()) => HEXLOWER.encode(&bytes),
@@ -101,8 +110,8 @@ pub(super) async fn finish_response(State(app): State<App>, mut request: Request
     );
     if let Some(notice) = response.extensions_mut().remove::<Notice>() {
         let is_refusal = !response.status().is_success();
-        // The page shows the request ID, so log it for the operator to find. The log line is rate-limited, because unauthenticated clients
-        // can trigger it.
+        // The page shows the request ID, so log it for the operator to find. The log line is
+        // rate-limited, because unauthenticated clients can trigger it.
         if is_refusal && app.may_log("refusal page") {
             let (path, detail) = (sanitize(&path, 128), sanitize(&notice.message, 500));
             tracing::info!(request_id = id, %path, %detail, "served an error page");
@@ -117,7 +126,10 @@ pub(super) async fn finish_response(State(app): State<App>, mut request: Request
         *response.body_mut() = Body::from(serde_json::to_vec(&document).unwrap_or_default());
         let headers = response.headers_mut();
         headers.remove(header::CONTENT_LENGTH);
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_MEDIA_TYPE));
+        headers.insert(
+            header::CONTENT_TYPE,
+            HeaderValue::from_static(PROBLEM_MEDIA_TYPE),
+        );
     }
     let headers = response.headers_mut();
     headers

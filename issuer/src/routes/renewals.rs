@@ -1,5 +1,6 @@
-//! Renewals of open requests, for `gateway.streams.requireRenewal`. A client presents its newest token to any replica, which forwards it to
-//! the others. Each replica verifies the token itself, so none has to trust another.
+//! Renewals of open requests, for `gateway.streams.requireRenewal`. A client presents its newest
+//! token to any replica, which forwards it to the others. Each replica verifies the token itself,
+//! so none has to trust another.
 
 use std::sync::Arc;
 
@@ -41,7 +42,8 @@ pub(super) async fn renew_everywhere(
     if !missing.is_empty() && app.may_log("missed renewal") {
         tracing::warn!(
             ?missing,
-            "some of listen.replicas missed a renewal; if this persists, their shells and watches are closed"
+            "some of listen.replicas missed a renewal; if this persists, their shells and watches \
+             are closed"
         );
     }
     counts.insert(*REPLICA_ID, response.open_requests);
@@ -50,7 +52,8 @@ pub(super) async fn renew_everywhere(
     Ok(Json(response))
 }
 
-/// `POST /v1/renewals/here`: returns this replica's ID and the number of its requests that the renewal keeps open.
+/// `POST /v1/renewals/here`: returns this replica's ID and the number of its requests that the
+/// renewal keeps open.
 pub(super) async fn renew_locally(
     State(app): State<App>,
     Extension(gateway): Extension<Arc<Gateway>>,
@@ -77,8 +80,12 @@ fn apply(
             "the body must be a JSON object with only the member `token`",
         )
     })?;
-    let renewal =
-        cluster.authenticate_renewal(request.token.expose(), grace, &app.revocations, (app.clock)());
+    let renewal = cluster.authenticate_renewal(
+        request.token.expose(),
+        grace,
+        &app.revocations,
+        (app.clock)(),
+    );
     let renewal = renewal.map_err(|denied| match denied {
         AccessDenied::RevocationsUnknown(_) => Problem::new(Code::RevocationViewStale, denied),
         AccessDenied::Revoked { .. } => Problem::new(Code::Revoked, denied),

@@ -1,5 +1,5 @@
-//! Calls the other replicas. Each replica tracks only the requests that it serves, so the one that is asked for the active users queries
-//! the others.
+//! Calls the other replicas. Each replica tracks only the requests that it serves, so the one that
+//! is asked for the active users queries the others.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,16 +28,18 @@ use crate::https;
 use crate::kubernetes::api_server;
 
 pub(super) const PATH: &str = "/v1/people/here";
-/// The header that authenticates a request from another replica. It contains a timestamp and its MAC, and is valid for `MAX_AUTH_AGE`.
+/// The header that authenticates a request from another replica. It contains a timestamp and its
+/// MAC, and is valid for `MAX_AUTH_AGE`.
 const AUTH_HEADER: &str = "gatepass-replica";
 const MAX_AUTH_AGE: Duration = Duration::from_mins(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A random ID of this process, used to deduplicate responses. Duplicates occur because a replica also queries its own address, and because
-/// a replica may have several addresses.
+/// A random ID of this process, used to deduplicate responses. Duplicates occur because a replica
+/// also queries its own address, and because a replica may have several addresses.
 pub(super) static REPLICA_ID: LazyLock<u64> = LazyLock::new(|| HasherRng::new().next_u64());
 
-/// `GET /v1/people/here`: returns this replica's ID, active sessions and recent refusals to another replica.
+/// `GET /v1/people/here`: returns this replica's ID, active sessions and recent refusals to another
+/// replica.
 pub(super) async fn local_activity(
     State(app): State<App>,
     Extension(gateway): Extension<Arc<Gateway>>,
@@ -56,9 +58,17 @@ pub(super) async fn local_activity(
     }
 }
 
-pub(super) async fn cluster_activity(gateway: &Gateway, cluster: &Cluster, now: Timestamp) -> Activity {
+pub(super) async fn cluster_activity(
+    gateway: &Gateway,
+    cluster: &Cluster,
+    now: Timestamp,
+) -> Activity {
     let auth = cluster.encode_with_mac(MacDomain::ReplicaRequest, &now);
-    let request = || Request::get(PATH).header(AUTH_HEADER, &auth).body(Vec::new());
+    let request = || {
+        Request::get(PATH)
+            .header(AUTH_HEADER, &auth)
+            .body(Vec::new())
+    };
     let (mut replicas, missing) = call_all(cluster, request).await;
     replicas.insert(*REPLICA_ID, gateway.activity());
     Activity {
@@ -67,7 +77,8 @@ pub(super) async fn cluster_activity(gateway: &Gateway, cluster: &Cluster, now: 
     }
 }
 
-/// Sends a request to every address in `listen.replicas`. Returns the responses by replica ID, and an error for each failed address.
+/// Sends a request to every address in `listen.replicas`. Returns the responses by replica ID, and
+/// an error for each failed address.
 pub(super) async fn call_all<T: DeserializeOwned>(
     cluster: &Cluster,
     request: impl Fn() -> axum::http::Result<Request<Vec<u8>>>,
@@ -99,10 +110,16 @@ async fn call<T: DeserializeOwned>(
     cluster: &Cluster,
     request: axum::http::Result<Request<Vec<u8>>>,
 ) -> Result<(u64, T), BoxError> {
-    let mut config =
-        api_server::anonymous_config(&format!("https://{address}"), cluster.replicas.ca.as_deref())?;
+    let mut config = api_server::anonymous_config(
+        &format!("https://{address}"),
+        cluster.replicas.ca.as_deref(),
+    )?;
     config.tls_server_name = Some(cluster.replicas.server_name.clone());
-    Ok(timeout(REQUEST_TIMEOUT, api_server::client(&config)?.request(request?)).await??)
+    Ok(timeout(
+        REQUEST_TIMEOUT,
+        api_server::client(&config)?.request(request?),
+    )
+    .await??)
 }
 
 /// Merges the replicas' activity into one entry per session, sorted by user.
@@ -114,7 +131,9 @@ fn merge(replicas: impl Iterator<Item = Activity>) -> Activity {
             let key = (entry.user.clone(), entry.session.clone());
             if let Some(duplicate) = sessions.remove(&key) {
                 entry.last_seen = entry.last_seen.max(duplicate.last_seen);
-                entry.from.retain(|address| !duplicate.from.contains(address));
+                entry
+                    .from
+                    .retain(|address| !duplicate.from.contains(address));
                 entry.from.extend(duplicate.from);
                 entry.open.extend(duplicate.open);
             }

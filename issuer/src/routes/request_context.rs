@@ -22,7 +22,8 @@ use crate::telemetry::audit::{Event, Record, RefusalDetails};
 
 pub(super) struct RequestContext {
     pub(super) body: Vec<u8>,
-    /// The configuration that was active when the request was read. A later reload does not affect the request.
+    /// The configuration that was active when the request was read. A later reload does not affect
+    /// the request.
     pub(super) config: Arc<ActiveConfig>,
     pub(super) id: String,
     pub(super) remote: String,
@@ -30,7 +31,11 @@ pub(super) struct RequestContext {
 }
 
 impl RequestContext {
-    pub(super) async fn read(app: &App, request: Request, media_type: &'static str) -> Result<Self, Problem> {
+    pub(super) async fn read(
+        app: &App,
+        request: Request,
+        media_type: &'static str,
+    ) -> Result<Self, Problem> {
         let limits = body::BodyLimits {
             media_type,
             max_len: limit::BODY,
@@ -74,8 +79,8 @@ impl RequestContext {
         }
     }
 
-    /// Calls `verify` with the identity providers' signing keys. If no cached key verifies the token, refreshes the keys and retries once,
-    /// because the provider may have rotated them.
+    /// Calls `verify` with the identity providers' signing keys. If no cached key verifies the
+    /// token, refreshes the keys and retries once, because the provider may have rotated them.
     pub(super) async fn verify<T>(
         &self,
         app: &App,
@@ -103,11 +108,19 @@ impl RequestContext {
         &'a self,
         app: &App,
         audit_context: &mut AuditContext,
-        verify: impl Fn(&'a Cluster, RawRequest<'_>, &KeySets, Timestamp, &mut AuditContext) -> Result<T, Refusal>,
+        verify: impl Fn(
+            &'a Cluster,
+            RawRequest<'_>,
+            &KeySets,
+            Timestamp,
+            &mut AuditContext,
+        ) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         // A non-ASCII value becomes an empty string, which is rejected as malformed.
         let values = self.head.headers.get_all(PROOF_HEADER).iter();
-        let proofs: Vec<_> = values.map(|value| value.to_str().unwrap_or_default()).collect();
+        let proofs: Vec<_> = values
+            .map(|value| value.to_str().unwrap_or_default())
+            .collect();
         let raw_request = RawRequest {
             proofs: &proofs,
             body: &self.body,
@@ -138,8 +151,8 @@ impl RequestContext {
         }
     }
 
-    /// Audits and logs a refused request, and returns its error response. Above the rate limit, refusals are only counted, because
-    /// anonymous clients could otherwise fill the disk.
+    /// Audits and logs a refused request, and returns its error response. Above the rate limit,
+    /// refusals are only counted, because anonymous clients could otherwise fill the disk.
     pub(super) fn refuse(
         &self,
         app: &App,
@@ -164,25 +177,31 @@ impl RequestContext {
         }
         let problem = Problem::from(refusal);
         let (code, detail) = (&problem.code, &problem.detail);
-        // Show only notable refusals on the active-users page. Omit routine ones, such as a stale token that the plugin replaces
-        // automatically.
-        let is_notable = code.status() == 403 || [Code::BindingMismatch, Code::TooLarge].contains(code);
+        // Show only notable refusals on the active-users page. Omit routine ones, such as a stale
+        // token that the plugin replaces automatically.
+        let is_notable =
+            code.status() == 403 || [Code::BindingMismatch, Code::TooLarge].contains(code);
         if let (true, Some(SubjectKind::User), Some(RemoteAddr(address))) = (
             is_notable,
             audit_context.subject_kind(),
             self.head.extensions.get(),
         ) {
-            app.activity
-                .record_refusal(&audit_context.display_name, address.ip(), detail, (app.clock)());
+            app.activity.record_refusal(
+                &audit_context.display_name,
+                address.ip(),
+                detail,
+                (app.clock)(),
+            );
         }
-        // Use a separate rate limit for each kind of caller, so that a flood of anonymous requests cannot suppress the audit records that
-        // show the use of a stolen user token.
+        // Use a separate rate limit for each kind of caller, so that a flood of anonymous requests
+        // cannot suppress the audit records that show the use of a stolen user token.
         let rate_limit_key = match audit_context.subject_kind() {
             Some(SubjectKind::User) => "refused with a user's token",
             Some(SubjectKind::Workload) => "refused with a workload's token",
             None => "refused without a token",
         };
-        let Some(suppressed_count) = app.audit.rate_limiter.allow(rate_limit_key, (app.clock)()) else {
+        let Some(suppressed_count) = app.audit.rate_limiter.allow(rate_limit_key, (app.clock)())
+        else {
             return problem;
         };
         app.audit.record_best_effort(&Record {

@@ -25,7 +25,8 @@ use crate::telemetry::audit::Event;
 
 /// Maximum number of requests in a list response.
 const MAX_LISTED_REQUESTS: usize = 500;
-/// Maximum number of role requests per user per day. It limits storage, because each request stays in etcd for a month.
+/// Maximum number of role requests per user per day. It limits storage, because each request stays
+/// in etcd for a month.
 const MAX_DAILY_REQUESTS: usize = 200;
 const DAY: Duration = Duration::from_hours(24);
 
@@ -37,15 +38,19 @@ pub(super) struct SudoHandler<'a> {
 }
 
 /// `POST /v1/sudo`: creates, approves, denies or lists role requests.
-pub(super) async fn handle(State(app): State<App>, request: extract::Request) -> Result<Response, Problem> {
+pub(super) async fn handle(
+    State(app): State<App>,
+    request: extract::Request,
+) -> Result<Response, Problem> {
     let context = RequestContext::read(&app, request, "application/json").await?;
     let mut audit_context = AuditContext::default();
     let result = perform_action(&app, &context, &mut audit_context).await;
     result.map_err(|refusal| context.refuse(&app, Event::SudoRefused, &audit_context, refusal))
 }
 
-/// `POST /v1/sudo/wait`: waits up to a few seconds for a pending role request to change, and returns its current state. The caller
-/// authenticates with the ticket that it received when it made the request. Only refusals are audited.
+/// `POST /v1/sudo/wait`: waits up to a few seconds for a pending role request to change, and
+/// returns its current state. The caller authenticates with the ticket that it received when it
+/// made the request. Only refusals are audited.
 pub(super) async fn wait(
     State(app): State<App>,
     request: extract::Request,
@@ -59,8 +64,9 @@ pub(super) async fn wait(
             .and_then(|ticket| cluster.decode_with_mac(MacDomain::SudoTicket, ticket.as_str()?));
         let (id, session): (String, String) = ticket.ok_or(Error::NotFound)?;
         let stored = requests.get(&id, cluster).await?;
-        // Compare the session too. The ID is only a short hash of the request, so an attacker could craft a request with the same ID as
-        // another user's, and use its ticket to read that user's request.
+        // Compare the session too. The ID is only a short hash of the request, so an attacker could
+        // craft a request with the same ID as another user's, and use its ticket to read that
+        // user's request.
         if stored.request.terms().session != session {
             return Err(Error::NotFound.into());
         }
@@ -69,10 +75,9 @@ pub(super) async fn wait(
         }
         to_api_request(&app, cluster, &requests.get(&id, cluster).await?.request)
     };
-    wait_and_reread
-        .await
-        .map(Json)
-        .map_err(|refusal| context.refuse(&app, Event::SudoRefused, &AuditContext::default(), refusal))
+    wait_and_reread.await.map(Json).map_err(|refusal| {
+        context.refuse(&app, Event::SudoRefused, &AuditContext::default(), refusal)
+    })
 }
 
 async fn perform_action(
@@ -98,8 +103,10 @@ async fn perform_action(
         Action::Ask(parameters) => {
             let request = handler.request_role(&parameters, audit_context).await?;
             SudoRequest {
-                ticket: cluster
-                    .encode_with_mac(MacDomain::SudoTicket, &(&request.id, &request.terms.session)),
+                ticket: cluster.encode_with_mac(
+                    MacDomain::SudoTicket,
+                    &(&request.id, &request.terms.session),
+                ),
                 ..request
             }
         }
@@ -121,8 +128,8 @@ impl<'a> SudoHandler<'a> {
         let step = self.participant.request_role(parameters, now)?;
         let (NextStep::Store(request) | NextStep::Confirm(request, _)) = &step;
         audit_context.add_sudo_request(&request.id(), request.terms());
-        // Check for a duplicate and the daily limit even if the user has yet to confirm the request by logging in again, so that they do
-        // not log in only to be refused.
+        // Check for a duplicate and the daily limit even if the user has yet to confirm the request
+        // by logging in again, so that they do not log in only to be refused.
         let previous_requests = requests.list(Some(request.requester()), cluster).await?;
         if let Some(duplicate) = previous_requests
             .iter()
@@ -146,7 +153,9 @@ impl<'a> SudoHandler<'a> {
             NextStep::Store(request) => {
                 let api_request = self.to_api(&request)?;
                 self.audit(Event::SudoRequested, audit_context).await?;
-                self.store(None, request, &api_request).await.map(|_| api_request)
+                self.store(None, request, &api_request)
+                    .await
+                    .map(|_| api_request)
             }
         }
     }
@@ -203,8 +212,9 @@ impl<'a> SudoHandler<'a> {
         )))
     }
 
-    /// Creates a request or replaces `old`, and queues the notification. This runs in its own task, because a client could otherwise
-    /// suppress the notification by disconnecting during the write.
+    /// Creates a request or replaces `old`, and queues the notification. This runs in its own task,
+    /// because a client could otherwise suppress the notification by disconnecting during the
+    /// write.
     async fn store(
         &self,
         old: Option<StoredRequest>,
@@ -226,12 +236,14 @@ impl<'a> SudoHandler<'a> {
                     .map(|()| WriteOutcome::Done)?,
             };
             if outcome == WriteOutcome::Done {
-                app.notifier.role_request_stored(&api_request, (app.clock)());
+                app.notifier
+                    .role_request_stored(&api_request, (app.clock)());
             }
             Ok(outcome)
         });
-        task.await
-            .map_err(|error| Refusal::Internal(format!("failed to store the sudo request: {error}")))?
+        task.await.map_err(|error| {
+            Refusal::Internal(format!("failed to store the sudo request: {error}"))
+        })?
     }
 
     async fn list(&self) -> Result<Vec<SudoRequest>, Refusal> {
@@ -266,11 +278,15 @@ impl<'a> SudoHandler<'a> {
     }
 }
 
-fn to_api_request(app: &App, cluster: &Cluster, request: &RoleRequest) -> Result<SudoRequest, Refusal> {
+fn to_api_request(
+    app: &App,
+    cluster: &Cluster,
+    request: &RoleRequest,
+) -> Result<SudoRequest, Refusal> {
     let now = (app.clock)();
-    let api_request = app
-        .revocations
-        .query(now, |view| request.to_api(&cluster.sudo_policy(), view, now))?;
+    let api_request = app.revocations.query(now, |view| {
+        request.to_api(&cluster.sudo_policy(), view, now)
+    })?;
     Ok(SudoRequest {
         has_page: cluster.browser_auth.is_some(),
         ..api_request

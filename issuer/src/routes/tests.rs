@@ -1,6 +1,7 @@
-//! Fixtures for tests that go through the real router. Each way to reject a request has one test, which checks the exact status and error
-//! code. Checks that several routes share are tested through `/v1/certificates`: ID tokens in `exchange/token.rs`, and proofs of possession
-//! in `exchange/proof.rs`. The JWS parser's unit tests cover JWS syntax in detail.
+//! Fixtures for tests that go through the real router. Each way to reject a request has one test,
+//! which checks the exact status and error code. Checks that several routes share are tested
+//! through `/v1/certificates`: ID tokens in `exchange/token.rs`, and proofs of possession in
+//! `exchange/proof.rs`. The JWS parser's unit tests cover JWS syntax in detail.
 
 mod audit;
 mod authorize;
@@ -169,7 +170,8 @@ impl TestIssuer {
         }
     }
 
-    /// Activates the cluster settings of a modified `issuer.yaml`. Each call starts from the original file.
+    /// Activates the cluster settings of a modified `issuer.yaml`. Each call starts from the
+    /// original file.
     pub(crate) fn reload(&self, change: impl Fn(String) -> String) {
         let (original_path, changed_path) = (
             self.dir.path().join("issuer.yaml"),
@@ -211,11 +213,22 @@ impl TestIssuer {
         let trust = self.keys().start(new).unwrap();
         let sign = trust.clone().advance(NOW);
         let overlap = sign.clone().advance(NOW);
-        [self.keys(), trust, sign, overlap.clone(), overlap.advance(NOW)]
+        [
+            self.keys(),
+            trust,
+            sign,
+            overlap.clone(),
+            overlap.advance(NOW),
+        ]
     }
 
-    /// Activates `keys` as a gateway in a pod does, with the issuer's directory as the copy of the Secret.
-    pub(crate) fn load_keys(&self, keys: &Keys, change: impl FnOnce(&mut Configuration)) -> LoadedKeys {
+    /// Activates `keys` as a gateway in a pod does, with the issuer's directory as the copy of the
+    /// Secret.
+    pub(crate) fn load_keys(
+        &self,
+        keys: &Keys,
+        change: impl FnOnce(&mut Configuration),
+    ) -> LoadedKeys {
         for (name, text) in [
             ("ca.crt", &keys.signing.verifying.ca_certificate),
             ("ca.key", &keys.signing.ca_key),
@@ -224,7 +237,8 @@ impl TestIssuer {
         ] {
             let path = self.dir.path().join(name);
             std::fs::write(&path, text).unwrap();
-            std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+            std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o600))
+                .unwrap();
         }
         let mut configuration = Configuration::read(&self.config_path()).unwrap();
         configuration.read_rotation(self.dir.path()).unwrap();
@@ -251,7 +265,10 @@ impl TestIssuer {
     }
 
     pub(super) async fn send(&self, request: Request<Body>) -> Response {
-        router(self.app.clone(), None).oneshot(request).await.unwrap()
+        router(self.app.clone(), None)
+            .oneshot(request)
+            .await
+            .unwrap()
     }
 
     /// Posts a request with its proof to `/v1/certificates`, as a client would.
@@ -375,8 +392,9 @@ impl ExchangeRequest {
         exchange_request
     }
 
-    /// A valid request for an identity provider that omits the nonce from refreshed ID tokens. Only the login token is then bound to the
-    /// session key. `changes` is merged into the login token's claims.
+    /// A valid request for an identity provider that omits the nonce from refreshed ID tokens. Only
+    /// the login token is then bound to the session key. `changes` is merged into the login token's
+    /// claims.
     pub(super) fn with_login_token(changes: Value) -> Self {
         let mut exchange_request = Self::with_claims(json!({"nonce": null}));
         let mut login_claims = claims(&exchange_request.login);

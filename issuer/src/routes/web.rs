@@ -1,6 +1,7 @@
-//! The routes for browsers. The credential is in a cookie, which browsers also attach to requests that other sites trigger, so each route
-//! that uses the cookie to return a user's data or to act for a user first checks the request's `Sec-Fetch-*` or `Origin` headers. The OIDC
-//! callback checks its `state` parameter instead.
+//! The routes for browsers. The credential is in a cookie, which browsers also attach to requests
+//! that other sites trigger, so each route that uses the cookie to return a user's data or to act
+//! for a user first checks the request's `Sec-Fetch-*` or `Origin` headers. The OIDC callback
+//! checks its `state` parameter instead.
 //!
 //! | module | contents |
 //! |---|---|
@@ -25,7 +26,8 @@ use gatepass_api::path;
 use super::replicas;
 use crate::app::App;
 
-/// Returns the browser routes, and the route that replicas use to query each other. They require the gateway as a request extension.
+/// Returns the browser routes, and the route that replicas use to query each other. They require
+/// the gateway as a request extension.
 pub(super) fn routes() -> Router<App> {
     Router::new()
         .route("/ui", get(async || Redirect::to("/ui/")))
@@ -40,7 +42,10 @@ pub(super) fn routes() -> Router<App> {
         .route("/v1/login", get(login::log_in_again))
         .route(path::CALLBACK, get(callback::complete_login))
         .route("/v1/welcome", get(callback::check_cookies))
-        .route(path::PEOPLE, get(active_users::show).post(active_users::revoke))
+        .route(
+            path::PEOPLE,
+            get(active_users::show).post(active_users::revoke),
+        )
         .route(replicas::PATH, get(replicas::local_activity))
         .route(
             &format!("{}{{id}}", path::APPROVE),

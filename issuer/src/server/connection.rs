@@ -19,22 +19,29 @@ use crate::sync::lock;
 /// Maximum number of requests per connection that may wait for an earlier body to be read.
 const MAX_WAITING_BODIES: usize = 4;
 
-/// A request's connection, stored in its extensions. Handlers use it to keep the connection open or to take it over.
+/// A request's connection, stored in its extensions. Handlers use it to keep the connection open or
+/// to take it over.
 #[derive(Clone)]
 pub struct Connection {
     state: Arc<State>,
     cancel_handle: CancelHandle,
-    /// The request's client and the listener's body limits, if the connection is [shared](Self::is_shared).
+    /// The request's client and the listener's body limits, if the connection is
+    /// [shared](Self::is_shared).
     proxied: Option<(IpAddr, BodySlots)>,
 }
 
 /// Allows a request to read its body into memory.
 pub enum BodyPermit<'a> {
-    Connection { _guard: tokio::sync::MutexGuard<'a, ()> },
-    Client { _slot: BodySlot },
+    Connection {
+        _guard: tokio::sync::MutexGuard<'a, ()>,
+    },
+    Client {
+        _slot: BodySlot,
+    },
 }
 
-/// The configuration that a credential was verified with, its token (`None` for a client certificate alone), and the verified credential.
+/// The configuration that a credential was verified with, its token (`None` for a client
+/// certificate alone), and the verified credential.
 type CachedCredential = (Weak<Cluster>, Option<String>, Arc<GatewayCredential>);
 
 struct State {
@@ -54,8 +61,8 @@ struct State {
     body_queue: Semaphore,
 }
 
-/// Keeps a connection alive or closes it. The handle does not own the connection: a connection owns its tunnel, which holds a handle, so
-/// ownership would create a reference cycle.
+/// Keeps a connection alive or closes it. The handle does not own the connection: a connection owns
+/// its tunnel, which holds a handle, so ownership would create a reference cycle.
 #[derive(Clone, Default)]
 pub struct CancelHandle {
     is_authenticated: Arc<AtomicBool>,
@@ -69,8 +76,9 @@ impl CancelHandle {
         self.uses.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Closes the connection immediately, aborting all requests on it. Ending only the response would not affect a client that has stopped
-    /// reading. If the connection is [shared](Connection::is_shared), this aborts only the request that the handle came from.
+    /// Closes the connection immediately, aborting all requests on it. Ending only the response
+    /// would not affect a client that has stopped reading. If the connection is
+    /// [shared](Connection::is_shared), this aborts only the request that the handle came from.
     pub fn cancel(&self) {
         self.cancel.send_replace(true);
     }
@@ -141,7 +149,8 @@ impl Connection {
             .for_proxied_request([127, 0, 0, 1].into(), BodySlots::default())
     }
 
-    /// Returns the connection state for one request from a TLS-terminating proxy. Must be called in the request's own task.
+    /// Returns the connection state for one request from a TLS-terminating proxy. Must be called in
+    /// the request's own task.
     pub(super) fn for_proxied_request(mut self, client: IpAddr, body_slots: BodySlots) -> Self {
         if let Some(reset) = stream_reset::reset_handle() {
             self.cancel_handle.cancel = reset;
@@ -150,19 +159,21 @@ impl Connection {
         self
     }
 
-    /// Whether the peer is a TLS-terminating proxy, which sends many users' requests over one connection. Such a connection has no client
-    /// certificate.
+    /// Whether the peer is a TLS-terminating proxy, which sends many users' requests over one
+    /// connection. Such a connection has no client certificate.
     pub fn is_shared(&self) -> bool {
         self.proxied.is_some()
     }
 
-    /// Returns the ID (`gatepass_core::token::ids::key_id`) of the key that the client proved possession of in the handshake.
+    /// Returns the ID (`gatepass_core::token::ids::key_id`) of the key that the client proved
+    /// possession of in the handshake.
     pub fn key_id(&self) -> Option<&str> {
         Some(&self.state.certificate.as_ref()?.key_id)
     }
 
-    /// Verifies a token, or the client certificate if there is no token. The last result is cached until the configuration in `cluster` is
-    /// replaced, so consecutive requests with the same credential share one verification and one copy.
+    /// Verifies a token, or the client certificate if there is no token. The last result is cached
+    /// until the configuration in `cluster` is replaced, so consecutive requests with the same
+    /// credential share one verification and one copy.
     pub fn credential(
         &self,
         cluster: &Arc<Cluster>,
@@ -185,30 +196,39 @@ impl Connection {
             token.map(str::to_owned),
             Arc::clone(&credential),
         ));
-        self.state.is_credential_changed.store(true, Ordering::Relaxed);
+        self.state
+            .is_credential_changed
+            .store(true, Ordering::Relaxed);
         Ok(credential)
     }
 
     /// Whether [`Self::credential`] has verified a credential since the last call.
     pub(crate) fn take_credential_change(&self) -> bool {
-        self.state.is_credential_changed.swap(false, Ordering::Relaxed)
+        self.state
+            .is_credential_changed
+            .swap(false, Ordering::Relaxed)
     }
 
     pub fn cancel_handle(&self) -> &CancelHandle {
         &self.cancel_handle
     }
 
-    /// Exempts the connection from the maximum age, so it stays open while it is [used](CancelHandle::mark_used). Releases its slot in the
-    /// listener's connection limit. Instead, it holds `slot` in the gateway's limit and `user_slot` in the user's limit.
+    /// Exempts the connection from the maximum age, so it stays open while it is
+    /// [used](CancelHandle::mark_used). Releases its slot in the listener's connection limit.
+    /// Instead, it holds `slot` in the gateway's limit and `user_slot` in the user's limit.
     pub fn mark_authenticated(&self, slot: OwnedSemaphorePermit, user_slot: Arc<()>) {
         *lock(&self.state.slot) = Some(slot);
         *lock(&self.state.user_slot) = Some(user_slot);
-        self.cancel_handle.is_authenticated.store(true, Ordering::Release);
+        self.cancel_handle
+            .is_authenticated
+            .store(true, Ordering::Release);
     }
 
-    /// Counts a shared connection against the limit of the user who sent its latest request. A proxy cannot reuse an HTTP/1.1 connection
-    /// until its client has read the response, so one user could otherwise occupy all of the proxy's connections. Such a connection looks
-    /// the same as an idle one, so a user without a free slot is still served, but the connection is closed after the response.
+    /// Counts a shared connection against the limit of the user who sent its latest request. A
+    /// proxy cannot reuse an HTTP/1.1 connection until its client has read the response, so one
+    /// user could otherwise occupy all of the proxy's connections. Such a connection looks the same
+    /// as an idle one, so a user without a free slot is still served, but the connection is closed
+    /// after the response.
     pub fn reassign_user_slot(&self, take_slot: impl FnOnce() -> Option<Arc<()>>) {
         let mut user_slot = lock(&self.state.user_slot);
         // Release the previous slot first. It may belong to the same user.
@@ -216,14 +236,16 @@ impl Connection {
         *user_slot = take_slot();
     }
 
-    /// Whether the connection may stay open after the current response. See [`Self::reassign_user_slot`].
+    /// Whether the connection may stay open after the current response. See
+    /// [`Self::reassign_user_slot`].
     pub(crate) fn is_reusable(&self) -> bool {
         lock(&self.state.user_slot).is_some()
     }
 
-    /// Waits for this request's turn to read a body into memory. Returns `None` if too many are already waiting: HTTP/2 lets a client start
-    /// a hundred requests, and their headers use memory too. On a shared connection, this never waits, and returns `None` if too many
-    /// bodies from the client's address are being read.
+    /// Waits for this request's turn to read a body into memory. Returns `None` if too many are
+    /// already waiting: HTTP/2 lets a client start a hundred requests, and their headers use memory
+    /// too. On a shared connection, this never waits, and returns `None` if too many bodies from
+    /// the client's address are being read.
     pub async fn acquire_body_permit(&self) -> Option<BodyPermit<'_>> {
         if let Some((client, slots)) = &self.proxied {
             return slots

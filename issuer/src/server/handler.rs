@@ -1,4 +1,5 @@
-//! Serves one connection: the PROXY protocol header, the TLS handshake, HTTP, and the tunnel after an upgrade.
+//! Serves one connection: the PROXY protocol header, the TLS handshake, HTTP, and the tunnel after
+//! an upgrade.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -33,26 +34,31 @@ use super::proxies::BodySlots;
 use super::stream_reset::StreamExecutor;
 use super::tls::{ClientCertificate, common_name};
 use super::{
-    ClientName, Limits, ListenerConfig, RemoteAddr, SharedListenerConfig, proxy_protocol, wait_for_stop,
+    ClientName, Limits, ListenerConfig, RemoteAddr, SharedListenerConfig, proxy_protocol,
+    wait_for_stop,
 };
 use crate::clock;
 
-/// Maximum total size of a request's headers. The largest header is a gateway token, which contains up to [`gatepass_api::limit::NAMES`]
-/// bytes of group names, encoded in base64.
+/// Maximum total size of a request's headers. The largest header is a gateway token, which contains
+/// up to [`gatepass_api::limit::NAMES`] bytes of group names, encoded in base64.
 const MAX_HEADER_BYTES: usize = 80 * 1024;
 const MAX_HEADER_COUNT: usize = 64;
-/// The number of `Cookie` headers allowed in addition to `MAX_HEADER_COUNT`. Browsers keep at most this many cookies per domain. Over
-/// HTTP/2, each cookie is a separate header, including those of the parent domain.
+/// The number of `Cookie` headers allowed in addition to `MAX_HEADER_COUNT`. Browsers keep at most
+/// this many cookies per domain. Over HTTP/2, each cookie is a separate header, including those of
+/// the parent domain.
 const MAX_COOKIES: usize = 180;
-/// Idle timeout for authenticated connections, and the HTTP/1.1 header timeout for those with a client certificate. It exceeds client-go's
-/// 90 s, so that the client closes the connection first: a request can be lost if it is sent while the server is closing the connection.
+/// Idle timeout for authenticated connections, and the HTTP/1.1 header timeout for those with a
+/// client certificate. It exceeds client-go's 90 s, so that the client closes the connection first:
+/// a request can be lost if it is sent while the server is closing the connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(100);
-/// Idle timeout for a TLS-terminating proxy's connections. It exceeds AWS ALB's maximum idle timeout of 4000 s, so that the proxy never
-/// sends a request on a connection that the issuer is closing.
+/// Idle timeout for a TLS-terminating proxy's connections. It exceeds AWS ALB's maximum idle
+/// timeout of 4000 s, so that the proxy never sends a request on a connection that the issuer is
+/// closing.
 const PROXY_IDLE_TIMEOUT: Duration = Duration::from_mins(70);
 /// Maximum number of concurrent HTTP/2 requests per connection.
 const MAX_STREAMS: u32 = 100;
-/// Maximum inbound bytes buffered per HTTP/2 connection or, on a terminating proxy's connection, per request.
+/// Maximum inbound bytes buffered per HTTP/2 connection or, on a terminating proxy's connection,
+/// per request.
 const WINDOW_SIZE: u32 = 128 * 1024;
 /// Maximum outbound bytes buffered per HTTP/2 request.
 const SEND_BUFFER_SIZE: usize = 16 * 1024;
@@ -81,7 +87,8 @@ struct ActiveConnection {
     handler: ConnectionHandler,
     peer: Peer,
     connection: Connection,
-    /// Notified if a reload has added the peer to the terminating proxies, or removed it. The connection must then be replaced.
+    /// Notified if a reload has added the peer to the terminating proxies, or removed it. The
+    /// connection must then be replaced.
     proxy_status_changed: Notify,
 }
 
@@ -104,7 +111,8 @@ impl ConnectionHandler {
             let connection = Connection::new(None, Some(slot), cancel_handle);
             return self.into_active(peer, connection).serve_http(stream).await;
         };
-        // Box the handshake and its stream. Otherwise each would add its size to this future for the connection's lifetime.
+        // Box the handshake and its stream. Otherwise each would add its size to this future for
+        // the connection's lifetime.
         let handshake = Box::pin(handshake(stream, remote, config));
         let (stream, peer) = tokio::select! {
             accepted = timeout(self.limits.handshake_timeout, handshake) => match accepted {
@@ -129,7 +137,8 @@ impl ConnectionHandler {
     }
 }
 
-/// Reads the PROXY protocol header if the peer may send one, and completes the TLS handshake. Logs a failure.
+/// Reads the PROXY protocol header if the peer may send one, and completes the TLS handshake. Logs
+/// a failure.
 async fn handshake(
     mut stream: TcpStream,
     mut remote: SocketAddr,
@@ -137,8 +146,8 @@ async fn handshake(
 ) -> Option<(Box<TlsStream<TcpStream>>, Peer)> {
     if config.proxy_protocol.contains(remote.ip()) {
         let source = proxy_protocol::read_source(&mut stream).await;
-        let source =
-            source.inspect_err(|error| tracing::debug!(%remote, %error, "invalid PROXY protocol header"));
+        let source = source
+            .inspect_err(|error| tracing::debug!(%remote, %error, "invalid PROXY protocol header"));
         remote = source.ok()?.unwrap_or(remote);
     } else {
         proxy_protocol::warn_if_present(&stream, remote).await;
@@ -152,19 +161,24 @@ async fn handshake(
     let peer = Peer {
         address: remote,
         is_terminating_proxy: proxy.is_some(),
-        name: client_certificate(&stream).and_then(common_name).map(ClientName),
+        name: client_certificate(&stream)
+            .and_then(common_name)
+            .map(ClientName),
     };
     Some((Box::new(stream), peer))
 }
 
 /// Adds the headers that every response needs, whichever route it comes from.
 fn finish(mut response: Response) -> Response {
-    // Break-glass reads this clock. hyper would repeat its last `Date` until a clock that was set back has caught up.
+    // Break-glass reads this clock. hyper would repeat its last `Date` until a clock that was set
+    // back has caught up.
     response.headers_mut().entry(DATE).or_insert_with(|| {
-        let date = httpdate::fmt_http_date(UNIX_EPOCH + clock::now().since(Timestamp::from_unix(0)));
+        let date =
+            httpdate::fmt_http_date(UNIX_EPOCH + clock::now().since(Timestamp::from_unix(0)));
         date.try_into().expect("a date is ASCII")
     });
-    // kubectl stores any response to a discovery request, and replays it while its own clock is behind the `Date`.
+    // kubectl stores any response to a discovery request, and replays it while its own clock is
+    // behind the `Date`.
     if response.status().as_u16() >= 400 {
         let no_store = HeaderValue::from_static("no-store");
         response.headers_mut().insert(CACHE_CONTROL, no_store);
@@ -177,16 +191,21 @@ fn client_certificate(stream: &TlsStream<TcpStream>) -> Option<&[u8]> {
 }
 
 impl ActiveConnection {
-    async fn serve_http(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
+    async fn serve_http(
+        self: Arc<Self>,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    ) {
         let (cancel_handle, remote) = (self.connection.cancel_handle(), self.peer.address);
         let this = Arc::clone(&self);
         let service = service_fn(move |request| Arc::clone(&this).respond(request));
         let http = self.http_settings();
-        let mut http_connection = pin!(http.serve_connection_with_upgrades(TokioIo::new(stream), service));
-        // `FuturesUnordered` gives this future its own waker, so it is not polled for each frame on the connection.
+        let mut http_connection =
+            pin!(http.serve_connection_with_upgrades(TokioIo::new(stream), service));
+        // `FuturesUnordered` gives this future its own waker, so it is not polled for each frame on
+        // the connection.
         let mut drain = FuturesUnordered::from_iter([self.until_drain_starts()]);
-        // Check for cancellation first, so that a cancelled connection never starts its next request, which behind a proxy may be another
-        // user's.
+        // Check for cancellation first, so that a cancelled connection never starts its next
+        // request, which behind a proxy may be another user's.
         let result = tokio::select! {
             biased;
             () = cancel_handle.cancelled() => return,
@@ -238,8 +257,8 @@ impl ActiveConnection {
             .max_send_buf_size(SEND_BUFFER_SIZE)
             .max_header_list_size(MAX_HEADER_BYTES as u32);
         if is_shared {
-            // On a shared connection, one user's stalled upload must not exhaust the flow-control window, and one user's cancelled requests
-            // must not close the connection.
+            // On a shared connection, one user's stalled upload must not exhaust the flow-control
+            // window, and one user's cancelled requests must not close the connection.
             http.http2()
                 .initial_connection_window_size(MAX_STREAMS * WINDOW_SIZE)
                 .max_pending_accept_reset_streams(MAX_STREAMS as usize);
@@ -247,8 +266,12 @@ impl ActiveConnection {
         http
     }
 
-    async fn respond(self: Arc<Self>, mut request: Request<Incoming>) -> Result<Response, Infallible> {
-        // Postpone the idle timeout. On a user's authenticated connection, the gateway does this once it has authorized the request.
+    async fn respond(
+        self: Arc<Self>,
+        mut request: Request<Incoming>,
+    ) -> Result<Response, Infallible> {
+        // Postpone the idle timeout. On a user's authenticated connection, the gateway does this
+        // once it has authorized the request.
         if self.peer.is_terminating_proxy || !self.connection.cancel_handle().is_authenticated() {
             self.connection.cancel_handle().mark_used();
         }
@@ -260,7 +283,8 @@ impl ActiveConnection {
         let client = self.client_address(&request);
         let mut connection = self.connection.clone();
         if self.peer.is_terminating_proxy {
-            connection = connection.for_proxied_request(client.ip(), self.handler.body_slots.clone());
+            connection =
+                connection.for_proxied_request(client.ip(), self.handler.body_slots.clone());
         }
         request.extensions_mut().insert(RemoteAddr(client));
         request.extensions_mut().insert(connection);
@@ -269,7 +293,9 @@ impl ActiveConnection {
         }
         let is_http1 = request.version() < Version::HTTP_2;
         let mut response = self.handler.router.clone().oneshot(request).await?;
-        if is_http1 && !self.connection.is_reusable() && response.status() != StatusCode::SWITCHING_PROTOCOLS
+        if is_http1
+            && !self.connection.is_reusable()
+            && response.status() != StatusCode::SWITCHING_PROTOCOLS
         {
             response
                 .headers_mut()
@@ -278,11 +304,17 @@ impl ActiveConnection {
         Ok(finish(response))
     }
 
-    /// Returns the address of the request's client. Uses the current list of trusted proxies, because a proxy's connection can stay open
-    /// across configuration reloads. If the peer has joined or left that list, this also starts draining the connection.
+    /// Returns the address of the request's client. Uses the current list of trusted proxies,
+    /// because a proxy's connection can stay open across configuration reloads. If the peer has
+    /// joined or left that list, this also starts draining the connection.
     fn client_address(&self, request: &Request<Incoming>) -> SocketAddr {
-        let (config, peer) = (self.handler.tls.as_ref().map(|tls| tls.load()), self.peer.address);
-        let proxy = config.as_ref().and_then(|config| config.terminating_proxy(peer));
+        let (config, peer) = (
+            self.handler.tls.as_ref().map(|tls| tls.load()),
+            self.peer.address,
+        );
+        let proxy = config
+            .as_ref()
+            .and_then(|config| config.terminating_proxy(peer));
         if proxy.is_some() != self.peer.is_terminating_proxy {
             self.proxy_status_changed.notify_one();
         }
@@ -311,7 +343,8 @@ impl ActiveConnection {
             () = cancel_handle.until_idle(idle_timeout) => {}
             () = self.proxy_status_changed.notified() => {}
             () = wait_for_stop(self.handler.stopping.clone()) => {
-                // hyper would close a connection that has not read anything yet, losing a request in transit. Wait for that request.
+                // hyper would close a connection that has not read anything yet, losing a request
+                // in transit. Wait for that request.
                 let first_request = async {
                     while cancel_handle.is_unused() {
                         sleep(Duration::from_millis(5)).await;
@@ -323,8 +356,9 @@ impl ActiveConnection {
     }
 }
 
-/// Extends the HTTP/1.1 header timeout, which includes the time between requests, once the connection has authenticated. hyper's timeout is
-/// fixed when the connection opens, before a client with a bearer token can be told from an anonymous one.
+/// Extends the HTTP/1.1 header timeout, which includes the time between requests, once the
+/// connection has authenticated. hyper's timeout is fixed when the connection opens, before a
+/// client with a bearer token can be told from an anonymous one.
 struct HeaderTimer(CancelHandle);
 
 impl Timer for HeaderTimer {
@@ -344,8 +378,8 @@ impl Timer for HeaderTimer {
     }
 }
 
-/// Enables TCP keepalive. HTTP/2 has its own pings, but shells use HTTP/1.1 and would otherwise stay open for hours after the client
-/// disappears.
+/// Enables TCP keepalive. HTTP/2 has its own pings, but shells use HTTP/1.1 and would otherwise
+/// stay open for hours after the client disappears.
 fn enable_tcp_keepalive(stream: &TcpStream) -> rustix::io::Result<()> {
     sockopt::set_tcp_keepidle(stream, KEEP_ALIVE_INTERVAL)?;
     sockopt::set_tcp_keepintvl(stream, KEEP_ALIVE_INTERVAL)?;

@@ -11,7 +11,8 @@ use tokio_rustls::rustls::ServerConfig;
 
 use crate::sync::lock;
 
-/// Maximum number of request bodies that are read into memory at once for one client address behind a terminating proxy.
+/// Maximum number of request bodies that are read into memory at once for one client address behind
+/// a terminating proxy.
 pub(super) const MAX_BODIES_PER_CLIENT: usize = 64;
 
 /// The networks of the proxies that may report a client's address.
@@ -29,9 +30,10 @@ impl TrustedProxies {
 
     /// Returns the client's address for a request from `peer`.
     ///
-    /// Each proxy appends its own peer's address to `X-Forwarded-For`. The header is therefore read from the right, up to the first address
-    /// that is not a trusted proxy. The client may have forged all entries to the left of that address. The port is 0 if the proxy does not
-    /// report one.
+    /// Each proxy appends its own peer's address to `X-Forwarded-For`. The header is therefore read
+    /// from the right, up to the first address that is not a trusted proxy. The client may have
+    /// forged all entries to the left of that address. The port is 0 if the proxy does not report
+    /// one.
     pub(super) fn client_address(&self, peer: SocketAddr, headers: &HeaderMap) -> SocketAddr {
         let lines = headers.get_all("x-forwarded-for").iter().rev();
         let mut entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
@@ -45,19 +47,27 @@ impl TrustedProxies {
     }
 }
 
-/// Parses an `X-Forwarded-For` entry, with or without a port. Azure Application Gateway includes the port, and AWS ALB optionally does.
+/// Parses an `X-Forwarded-For` entry, with or without a port. Azure Application Gateway includes
+/// the port, and AWS ALB optionally does.
 fn parse_entry(entry: &[u8]) -> Option<SocketAddr> {
     let entry = str::from_utf8(entry.trim_ascii()).ok()?;
-    let without_port = || Some(SocketAddr::new(entry.trim_matches(['[', ']']).parse().ok()?, 0));
+    let without_port = || {
+        Some(SocketAddr::new(
+            entry.trim_matches(['[', ']']).parse().ok()?,
+            0,
+        ))
+    };
     entry.parse().ok().or_else(without_port).map(canonical)
 }
 
-/// Converts `::ffff:192.0.2.1`, which is how a dual-stack socket reports an IPv4 address, to `192.0.2.1`.
+/// Converts `::ffff:192.0.2.1`, which is how a dual-stack socket reports an IPv4 address, to
+/// `192.0.2.1`.
 pub(super) fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// Proxies that terminate TLS. Their connections are shared: each carries the requests of many users.
+/// Proxies that terminate TLS. Their connections are shared: each carries the requests of many
+/// users.
 #[derive(Debug)]
 pub struct TerminatingProxies {
     pub(super) trusted: TrustedProxies,
@@ -65,11 +75,13 @@ pub struct TerminatingProxies {
 }
 
 impl TerminatingProxies {
-    /// `tls` must not request a client certificate, which would identify the proxy rather than a user.
+    /// `tls` must not request a client certificate, which would identify the proxy rather than a
+    /// user.
     pub fn new(trusted: TrustedProxies, tls: Arc<ServerConfig>) -> Self {
         let mut tls = Arc::unwrap_or_clone(tls);
-        // Disable ALPN, so that a proxy uses HTTP/1.1 unless it is forced to use HTTP/2. Concurrent requests then have separate
-        // connections. Over HTTP/2, HAProxy stops reading the whole connection when the client of one stream stops reading.
+        // Disable ALPN, so that a proxy uses HTTP/1.1 unless it is forced to use HTTP/2. Concurrent
+        // requests then have separate connections. Over HTTP/2, HAProxy stops reading the whole
+        // connection when the client of one stream stops reading.
         tls.alpn_protocols.clear();
         Self {
             trusted,
@@ -78,8 +90,9 @@ impl TerminatingProxies {
     }
 }
 
-/// Counts the request bodies that are being read for each client address. The limit is per address, because a limit per connection would
-/// let one slow client delay the logins of all users who share a proxy's connection.
+/// Counts the request bodies that are being read for each client address. The limit is per address,
+/// because a limit per connection would let one slow client delay the logins of all users who share
+/// a proxy's connection.
 #[derive(Clone, Default)]
 pub(super) struct BodySlots(Arc<Mutex<HashMap<IpAddr, usize>>>);
 
@@ -120,13 +133,17 @@ mod tests {
         for line in lines {
             headers.append("x-forwarded-for", HeaderValue::from_bytes(line).unwrap());
         }
-        let client = TrustedProxies::new(trusted.into()).client_address(peer.parse().unwrap(), &headers);
+        let client =
+            TrustedProxies::new(trusted.into()).client_address(peer.parse().unwrap(), &headers);
         client.to_string()
     }
 
     #[test]
     fn ignores_header_from_unlisted_peer() {
-        assert_eq!(client_address("192.0.2.1:5", &[b"203.0.113.9"]), "192.0.2.1:5");
+        assert_eq!(
+            client_address("192.0.2.1:5", &[b"203.0.113.9"]),
+            "192.0.2.1:5"
+        );
     }
 
     #[test]
@@ -139,7 +156,11 @@ mod tests {
             &[b"\xff forged, 203.0.113.9"],
             &[b"::ffff:203.0.113.9, ::ffff:10.0.0.2"],
         ] {
-            assert_eq!(client_address("10.0.0.1:5", lines), "203.0.113.9:0", "{lines:?}");
+            assert_eq!(
+                client_address("10.0.0.1:5", lines),
+                "203.0.113.9:0",
+                "{lines:?}"
+            );
         }
     }
 
@@ -157,8 +178,17 @@ mod tests {
 
     #[test]
     fn stops_at_missing_or_invalid_entry() {
-        for lines in [&[][..], &[&b""[..]], &[b"192.0.2.66, unknown"], &[b"192.0.2.66,"]] {
-            assert_eq!(client_address("10.0.0.1:5", lines), "10.0.0.1:5", "{lines:?}");
+        for lines in [
+            &[][..],
+            &[&b""[..]],
+            &[b"192.0.2.66, unknown"],
+            &[b"192.0.2.66,"],
+        ] {
+            assert_eq!(
+                client_address("10.0.0.1:5", lines),
+                "10.0.0.1:5",
+                "{lines:?}"
+            );
         }
     }
 

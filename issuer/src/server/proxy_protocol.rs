@@ -1,5 +1,5 @@
-//! Reads the header with which a layer 4 proxy reports its client's address. Supports versions 1 and 2 of the
-//! [PROXY protocol](https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt).
+//! Reads the header with which a layer 4 proxy reports its client's address. Supports versions 1
+//! and 2 of the [PROXY protocol](https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt).
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,9 +26,10 @@ pub(super) enum HeaderError {
     Version2(#[from] v2::ParseError),
 }
 
-/// Reads the client's address from the header, and consumes nothing after it. Returns `None` if the header has no address, as in a health
-/// check, or if there is no header. The header is optional because other replicas connect directly, often from the proxy's network. The
-/// first byte distinguishes a header from a TLS handshake.
+/// Reads the client's address from the header, and consumes nothing after it. Returns `None` if the
+/// header has no address, as in a health check, or if there is no header. The header is optional
+/// because other replicas connect directly, often from the proxy's network. The first byte
+/// distinguishes a header from a TLS handshake.
 pub(super) async fn read_source(stream: &mut TcpStream) -> Result<Option<SocketAddr>, HeaderError> {
     let mut first_byte = [0];
     stream.peek(&mut first_byte).await?;
@@ -40,8 +41,8 @@ pub(super) async fn read_source(stream: &mut TcpStream) -> Result<Option<SocketA
     Ok(source.map(canonical))
 }
 
-/// Logs a warning if an untrusted peer has sent a PROXY protocol header. The peer's TLS handshake will fail, so if the peer is a load
-/// balancer, no user can connect.
+/// Logs a warning if an untrusted peer has sent a PROXY protocol header. The peer's TLS handshake
+/// will fail, so if the peer is a load balancer, no user can connect.
 pub(super) async fn warn_if_present(stream: &TcpStream, peer: SocketAddr) {
     static COUNT: AtomicU64 = AtomicU64::new(0);
     let mut prefix = [0; 6];
@@ -53,27 +54,39 @@ pub(super) async fn warn_if_present(stream: &TcpStream, peer: SocketAddr) {
     // Any client can trigger this warning, so log it exponentially less often.
     let count = COUNT.fetch_add(1, Ordering::Relaxed) + 1;
     if count.is_power_of_two() {
-        tracing::warn!(%peer, count, "refused a PROXY protocol header: if this peer is your load balancer, add it to listen.proxyProtocol.trustedProxies");
+        tracing::warn!(%peer, count, "refused a PROXY protocol header: if this peer is your load \
+            balancer, add it to listen.proxyProtocol.trustedProxies");
     }
 }
 
-async fn read_version_1(mut stream: impl AsyncRead + Unpin) -> Result<Option<SocketAddr>, HeaderError> {
+async fn read_version_1(
+    mut stream: impl AsyncRead + Unpin,
+) -> Result<Option<SocketAddr>, HeaderError> {
     let mut line = Vec::new();
     while !line.ends_with(b"\n") && line.len() < MAX_LINE_LEN {
         line.push(stream.read_u8().await?);
     }
     Ok(match v1::Header::try_from(&line[..])?.addresses {
-        v1::Addresses::Tcp4(addresses) => Some((addresses.source_address, addresses.source_port).into()),
-        v1::Addresses::Tcp6(addresses) => Some((addresses.source_address, addresses.source_port).into()),
+        v1::Addresses::Tcp4(addresses) => {
+            Some((addresses.source_address, addresses.source_port).into())
+        }
+        v1::Addresses::Tcp6(addresses) => {
+            Some((addresses.source_address, addresses.source_port).into())
+        }
         v1::Addresses::Unknown => None,
     })
 }
 
-async fn read_version_2(mut stream: impl AsyncRead + Unpin) -> Result<Option<SocketAddr>, HeaderError> {
+async fn read_version_2(
+    mut stream: impl AsyncRead + Unpin,
+) -> Result<Option<SocketAddr>, HeaderError> {
     let mut bytes = vec![0; FIXED_LEN];
     stream.read_exact(&mut bytes).await?;
     let remaining_len = u16::from_be_bytes([bytes[FIXED_LEN - 2], bytes[FIXED_LEN - 1]]);
-    stream.take(remaining_len.into()).read_to_end(&mut bytes).await?;
+    stream
+        .take(remaining_len.into())
+        .read_to_end(&mut bytes)
+        .await?;
     let header = v2::Header::try_from(&bytes[..])?;
     Ok(match (header.command, header.addresses) {
         (v2::Command::Proxy, v2::Addresses::IPv4(addresses)) => {

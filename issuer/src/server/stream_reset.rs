@@ -1,7 +1,8 @@
 //! Resets one HTTP/2 stream without closing its connection.
 //!
-//! hyper stops polling a response body while the client is not reading, so the body cannot end the stream. However, hyper runs each stream
-//! as a task, and dropping that task discards the buffered data and sends `RST_STREAM`.
+//! hyper stops polling a response body while the client is not reading, so the body cannot end the
+//! stream. However, hyper runs each stream as a task, and dropping that task discards the buffered
+//! data and sends `RST_STREAM`.
 
 use hyper::rt::Executor;
 use tokio::sync::watch;
@@ -37,8 +38,9 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for StreamExecutor {
     }
 }
 
-/// Returns a sender that resets the current task's stream when set to true. Returns `None` if the stream is not resettable, and over
-/// HTTP/1.1, where the connection carries only one request at a time.
+/// Returns a sender that resets the current task's stream when set to true. Returns `None` if the
+/// stream is not resettable, and over HTTP/1.1, where the connection carries only one request at a
+/// time.
 pub(super) fn reset_handle() -> Option<watch::Sender<bool>> {
     RESET.try_with(Clone::clone).ok()
 }

@@ -44,15 +44,30 @@ struct TestServer {
     task: JoinHandle<()>,
 }
 
-async fn start_server(router: Router, limits: Limits, tls: Option<Arc<ServerConfig>>) -> TestServer {
+async fn start_server(
+    router: Router,
+    limits: Limits,
+    tls: Option<Arc<ServerConfig>>,
+) -> TestServer {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (stop, stopped) = oneshot::channel();
     let tls = tls.map(|tls| Arc::new(ArcSwap::new(ListenerConfig::without_proxies(tls))));
-    let task = tokio::spawn(serve(listener, tls, router, limits, Workers::none(), async {
-        let _sent_or_dropped = stopped.await;
-    }));
-    TestServer { address, stop, task }
+    let task = tokio::spawn(serve(
+        listener,
+        tls,
+        router,
+        limits,
+        Workers::none(),
+        async {
+            let _sent_or_dropped = stopped.await;
+        },
+    ));
+    TestServer {
+        address,
+        stop,
+        task,
+    }
 }
 
 fn hello_router() -> Router {
@@ -93,14 +108,16 @@ async fn enables_tcp_keepalive() {
     let mut client = TcpStream::connect(server.address).await.unwrap();
     client.write_all(GET.as_bytes()).await.unwrap();
     client.read_exact(&mut [0; 12]).await.unwrap();
-    let ports =
-        [server.address, client.local_addr().unwrap()].map(|address| format!(":{:04X}", address.port()));
+    let ports = [server.address, client.local_addr().unwrap()]
+        .map(|address| format!(":{:04X}", address.port()));
     // `/proc/net/tcp` shows a pending keepalive timer as type 02.
     let has_keepalive_timer = || {
         let connections = std::fs::read_to_string("/proc/net/tcp").unwrap();
         connections.lines().any(|line| {
             let fields: Vec<_> = line.split_ascii_whitespace().collect();
-            fields[1].ends_with(&ports[0]) && fields[2].ends_with(&ports[1]) && fields[5].starts_with("02:")
+            fields[1].ends_with(&ports[0])
+                && fields[2].ends_with(&ports[1])
+                && fields[5].starts_with("02:")
         })
     };
     let timer_set = async {
@@ -131,7 +148,10 @@ async fn errors_are_never_cached() {
 async fn rejects_oversized_header() {
     let server = start_server(hello_router(), limits(), None).await;
     let mut stream = TcpStream::connect(server.address).await.unwrap();
-    let request = format!("GET / HTTP/1.1\r\nHost: h\r\nX: {}\r\n\r\n", "a".repeat(200_000));
+    let request = format!(
+        "GET / HTTP/1.1\r\nHost: h\r\nX: {}\r\n\r\n",
+        "a".repeat(200_000)
+    );
     let response = send(&mut stream, &request).await;
     assert!(response.starts_with("HTTP/1.1 4"), "{response}");
 }
@@ -156,7 +176,10 @@ async fn limits_http1_headers_to_80_kib() {
 #[tokio::test]
 async fn cancel_closes_upgraded_connection() {
     let shell = async |Extension(connection): Extension<Connection>, request: Request<Body>| {
-        let (upgrade, cancel_handle) = (hyper::upgrade::on(request), connection.cancel_handle().clone());
+        let (upgrade, cancel_handle) = (
+            hyper::upgrade::on(request),
+            connection.cancel_handle().clone(),
+        );
         connection.set_tunnel(Box::pin(async move {
             let mut client = hyper_util::rt::TokioIo::new(upgrade.await.unwrap());
             client.write_all(b"$ ").await.unwrap();
@@ -173,16 +196,23 @@ async fn cancel_closes_upgraded_connection() {
     assert!(response.ends_with("\r\n\r\n$ "), "{response}");
 }
 
-/// HTTP/2 lets a client start a hundred requests on one connection, so the server limits each request's header count and the number of
-/// requests that wait for their body to be read.
+/// HTTP/2 lets a client start a hundred requests on one connection, so the server limits each
+/// request's header count and the number of requests that wait for their body to be read.
 #[tokio::test]
 async fn limits_http2_request_memory() {
-    let read_body =
-        async |Extension(connection): Extension<Connection>| match connection.acquire_body_permit().await {
-            Some(_guard) => std::future::pending().await,
-            None => StatusCode::TOO_MANY_REQUESTS,
-        };
-    let server = start_server(hello_router().route("/read", get(read_body)), limits(), None).await;
+    let read_body = async |Extension(connection): Extension<Connection>| match connection
+        .acquire_body_permit()
+        .await
+    {
+        Some(_guard) => std::future::pending().await,
+        None => StatusCode::TOO_MANY_REQUESTS,
+    };
+    let server = start_server(
+        hello_router().route("/read", get(read_body)),
+        limits(),
+        None,
+    )
+    .await;
     let client = Client::builder(TokioExecutor::new())
         .http2_only(true)
         .build_http();
@@ -201,11 +231,18 @@ async fn limits_http2_request_memory() {
     }
     for _ in 0..45 {
         assert_eq!(
-            requests.join_next().await.unwrap().unwrap().unwrap().status(),
+            requests
+                .join_next()
+                .await
+                .unwrap()
+                .unwrap()
+                .unwrap()
+                .status(),
             429
         );
     }
-    let next_response = tokio::time::timeout(Duration::from_millis(200), requests.join_next()).await;
+    let next_response =
+        tokio::time::timeout(Duration::from_millis(200), requests.join_next()).await;
     assert!(
         next_response.is_err(),
         "one request should hold the body lock, and four should be queued"
@@ -241,8 +278,12 @@ async fn queues_connections_above_limit() {
     let mut second = TcpStream::connect(server.address).await.unwrap();
     second.write_all(GET_AND_CLOSE.as_bytes()).await.unwrap();
     let mut response = [0; 12];
-    let read = tokio::time::timeout(Duration::from_millis(200), second.read_exact(&mut response)).await;
-    assert!(read.is_err(), "the first connection should hold the only slot");
+    let read =
+        tokio::time::timeout(Duration::from_millis(200), second.read_exact(&mut response)).await;
+    assert!(
+        read.is_err(),
+        "the first connection should hold the only slot"
+    );
     drop(first);
     second.read_exact(&mut response).await.unwrap();
     assert_eq!(&response, b"HTTP/1.1 200");
@@ -261,7 +302,8 @@ async fn evicts_idle_unauthenticated_connections() {
         anonymous.push(TcpStream::connect(server.address).await.unwrap());
     }
     let mut stream = TcpStream::connect(server.address).await.unwrap();
-    let response = tokio::time::timeout(Duration::from_secs(30), send(&mut stream, GET_AND_CLOSE)).await;
+    let response =
+        tokio::time::timeout(Duration::from_secs(30), send(&mut stream, GET_AND_CLOSE)).await;
     assert!(response.unwrap().starts_with("HTTP/1.1 200"));
 }
 
@@ -338,7 +380,11 @@ async fn keeps_idle_connection_that_authenticated_without_certificate() {
     tokio::time::pause();
     tokio::time::sleep(Duration::from_secs(60)).await;
     tokio::time::resume();
-    assert!(send(&mut stream, GET_AND_CLOSE).await.contains("HTTP/1.1 200"));
+    assert!(
+        send(&mut stream, GET_AND_CLOSE)
+            .await
+            .contains("HTTP/1.1 200")
+    );
 }
 
 #[tokio::test]
@@ -376,7 +422,8 @@ async fn shutdown_drains_accepted_connections() {
     let mut idle = TcpStream::connect(server.address).await.unwrap();
     idle.write_all(GET.as_bytes()).await.unwrap();
     idle.read_exact(&mut [0; 12]).await.unwrap();
-    // This client has connected but sent nothing, as if its request were in transit when shutdown begins.
+    // This client has connected but sent nothing, as if its request were in transit when shutdown
+    // begins.
     let mut silent_client = TcpStream::connect(server.address).await.unwrap();
 
     server.stop.send(()).unwrap();
@@ -389,7 +436,11 @@ async fn shutdown_drains_accepted_connections() {
         TcpStream::connect(server.address).await.is_err(),
         "new connections should be refused"
     );
-    assert!(send(&mut silent_client, GET).await.starts_with("HTTP/1.1 200"));
+    assert!(
+        send(&mut silent_client, GET)
+            .await
+            .starts_with("HTTP/1.1 200")
+    );
     release.notify_one();
     let mut response = String::new();
     in_flight.read_to_string(&mut response).await.unwrap();
@@ -407,7 +458,10 @@ async fn shutdown_drains_accepted_connections() {
 
 #[tokio::test]
 async fn shutdown_times_out() {
-    let hanging_router = Router::new().route("/", get(async || std::future::pending::<&'static str>().await));
+    let hanging_router = Router::new().route(
+        "/",
+        get(async || std::future::pending::<&'static str>().await),
+    );
     let server = start_server(
         hanging_router,
         Limits {
@@ -441,7 +495,13 @@ fn server_tls_with_client_auth(
         .unwrap()
         .self_signed(&key)
         .unwrap();
-    let tls = server_config(&certificate.pem(), &key.serialize_pem(), min_version, client_auth).unwrap();
+    let tls = server_config(
+        &certificate.pem(),
+        &key.serialize_pem(),
+        min_version,
+        client_auth,
+    )
+    .unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(certificate.der().clone()).unwrap();
     (tls, roots)
@@ -470,7 +530,9 @@ async fn connect_with_config(
 ) -> std::io::Result<tokio_rustls::client::TlsStream<TcpStream>> {
     let stream = TcpStream::connect(address).await.unwrap();
     let name = rustls::pki_types::ServerName::try_from("localhost").unwrap();
-    TlsConnector::from(Arc::new(config)).connect(name, stream).await
+    TlsConnector::from(Arc::new(config))
+        .connect(name, stream)
+        .await
 }
 
 /// Presents a certificate, and signs with a key that may not match it.
@@ -506,7 +568,8 @@ async fn gateway_handshake_checks_only_key_possession() {
     let router = Router::new().route("/", get(echo_key_id));
     for version in [&version::TLS13, &version::TLS12] {
         let verifier = AnyClientVerifier::new([vec![0x30, 0]]);
-        let (tls, roots) = server_tls_with_client_auth(ClientAuthMode::Any(verifier), TlsVersion::V1_2);
+        let (tls, roots) =
+            server_tls_with_client_auth(ClientAuthMode::Any(verifier), TlsVersion::V1_2);
         let server = start_server(router.clone(), limits(), Some(tls)).await;
         let get_with_key = async |key: &rcgen::KeyPair| {
             let key = PrivatePkcs8KeyDer::from(key.serialize_der());
@@ -522,7 +585,10 @@ async fn gateway_handshake_checks_only_key_possession() {
             std::io::Result::Ok(response)
         };
         let text = get_with_key(&matching_key).await.unwrap();
-        assert!(text.ends_with(&key_id(matching_key.public_key_raw())), "{text}");
+        assert!(
+            text.ends_with(&key_id(matching_key.public_key_raw())),
+            "{text}"
+        );
         assert!(get_with_key(&other_key).await.is_err());
     }
 }
@@ -547,7 +613,10 @@ async fn tls_reload_affects_only_new_connections() {
         .await
         .unwrap();
     tls.store(ListenerConfig::without_proxies(new_tls));
-    old_connection.write_all(GET_AND_CLOSE.as_bytes()).await.unwrap();
+    old_connection
+        .write_all(GET_AND_CLOSE.as_bytes())
+        .await
+        .unwrap();
     let mut response = Vec::new();
     old_connection.read_to_end(&mut response).await.unwrap();
     assert!(response.starts_with(b"HTTP/1.1 200"));
@@ -555,7 +624,10 @@ async fn tls_reload_affects_only_new_connections() {
     assert!(connect(address, new_roots, &version::TLS13).await.is_ok());
 }
 
-async fn can_connect(min_version: TlsVersion, client_version: &'static SupportedProtocolVersion) -> bool {
+async fn can_connect(
+    min_version: TlsVersion,
+    client_version: &'static SupportedProtocolVersion,
+) -> bool {
     let (tls, roots) = server_tls(min_version);
     let server = start_server(hello_router(), limits(), Some(tls)).await;
     let Ok(mut stream) = connect(server.address, roots, client_version).await else {

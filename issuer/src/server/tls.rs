@@ -5,9 +5,13 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer, UnixTime};
 use serde::Deserialize;
 use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
-use tokio_rustls::rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use tokio_rustls::rustls::crypto::{
+    WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key,
+};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use tokio_rustls::rustls::server::{NoServerSessionStorage, VerifierBuilderError, WebPkiClientVerifier};
+use tokio_rustls::rustls::server::{
+    NoServerSessionStorage, VerifierBuilderError, WebPkiClientVerifier,
+};
 use tokio_rustls::rustls::{
     self, CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig,
     SignatureScheme,
@@ -71,7 +75,8 @@ pub(super) fn common_name(certificate: &[u8]) -> Option<Arc<str>> {
     Some(name.as_str().ok()?.into())
 }
 
-/// The client certificate. The handshake proved possession of its key. Nothing else about it is verified.
+/// The client certificate. The handshake proved possession of its key. Nothing else about it is
+/// verified.
 pub struct ClientCertificate {
     pub(crate) der: Box<[u8]>,
     /// The [`key_id`] of its public key.
@@ -95,16 +100,18 @@ pub enum ClientAuthMode {
     Disabled,
     /// Every client must present a certificate that this CA has signed.
     SignedBy(ClientCa),
-    /// Clients may present any certificate, or none. The handshake only proves possession of the key, and the gateway verifies the
-    /// certificate later. An expired certificate must get a 401, because client-go does not rerun the plugin after a failed handshake.
+    /// Clients may present any certificate, or none. The handshake only proves possession of the
+    /// key, and the gateway verifies the certificate later. An expired certificate must get a 401,
+    /// because client-go does not rerun the plugin after a failed handshake.
     Any(AnyClientVerifier),
 }
 
 /// Accepts any client certificate, provided that the client proves possession of its key.
 #[derive(Clone, Debug)]
 pub struct AnyClientVerifier {
-    /// The CA names that the server advertises in the handshake. A browser prompts for a certificate only if it has one from these CAs.
-    /// `break-glass drill` reads the names to check that the issuer trusts its break-glass CA.
+    /// The CA names that the server advertises in the handshake. A browser prompts for a
+    /// certificate only if it has one from these CAs. `break-glass drill` reads the names to check
+    /// that the issuer trusts its break-glass CA.
     ca_names: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -114,7 +121,8 @@ impl AnyClientVerifier {
     pub fn new(ca_names: impl IntoIterator<Item = Vec<u8>>) -> Self {
         Self {
             ca_names: ca_names.into_iter().map(Into::into).collect(),
-            algorithms: rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms,
+            algorithms: rustls::crypto::aws_lc_rs::default_provider()
+                .signature_verification_algorithms,
         }
     }
 }
@@ -143,9 +151,11 @@ impl ClientCertVerifier for AnyClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        // rustls has no such function for a raw key in TLS 1.2, where one scheme stands for several algorithms.
+        // rustls has no such function for a raw key in TLS 1.2, where one scheme stands for several
+        // algorithms.
         let key = public_key(certificate)?;
-        let key = webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
+        let key = webpki::RawPublicKeyEntity::try_from(&key)
+            .map_err(|_| CertificateError::BadEncoding)?;
         let schemes = self.algorithms.mapping.iter();
         let mut algorithms = schemes
             .filter(|(scheme, _)| *scheme == signature.scheme)
@@ -166,7 +176,12 @@ impl ClientCertVerifier for AnyClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature_with_raw_key(message, &public_key(certificate)?, signature, &self.algorithms)
+        verify_tls13_signature_with_raw_key(
+            message,
+            &public_key(certificate)?,
+            signature,
+            &self.algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -174,11 +189,11 @@ impl ClientCertVerifier for AnyClientVerifier {
     }
 }
 
-/// The key of a client certificate, as [`ClientCertificate::parse`] reads it. rustls's own parser rejects the critical extension of a
-/// fleet's break-glass certificate.
+/// The key of a client certificate, as [`ClientCertificate::parse`] reads it. rustls's own parser
+/// rejects the critical extension of a fleet's break-glass certificate.
 fn public_key(certificate: &[u8]) -> Result<SubjectPublicKeyInfoDer<'_>, CertificateError> {
-    let (_, certificate) =
-        x509_parser::parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    let (_, certificate) = x509_parser::parse_x509_certificate(certificate)
+        .map_err(|_| CertificateError::BadEncoding)?;
     Ok(certificate.tbs_certificate.subject_pki.raw.into())
 }
 
@@ -201,8 +216,8 @@ pub fn server_config(
         TlsVersion::V1_3 => &[&rustls::version::TLS13],
     };
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let builder =
-        ServerConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(versions)?;
+    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
+        .with_protocol_versions(versions)?;
     let mut protocols = vec![b"http/1.1".to_vec()];
     let builder = match client_auth {
         ClientAuthMode::Disabled => builder.with_no_client_auth(),
@@ -215,7 +230,8 @@ pub fn server_config(
             for certificate in certificates {
                 roots.add(certificate)?;
             }
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
+            let verifier =
+                WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
             builder.with_client_cert_verifier(verifier)
         }
     };

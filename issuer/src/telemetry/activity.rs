@@ -1,5 +1,5 @@
-//! Tracks recently active sessions and rejected requests at this replica. The data is in memory only; the audit log is the durable
-//! record.
+//! Tracks recently active sessions and rejected requests at this replica. The data is in memory
+//! only; the audit log is the durable record.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
@@ -18,10 +18,11 @@ use crate::sync::lock;
 
 /// Seconds without a request after which a session is forgotten.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
-/// The maximum number of addresses kept per session. A second address can indicate a stolen credential.
+/// The maximum number of addresses kept per session. A second address can indicate a stolen
+/// credential.
 const MAX_ADDRESSES: usize = 4;
-/// The maximum number of rejections kept in total. `MAX_REFUSALS_PER_USER` is the limit per user, so that one user cannot evict other
-/// users' entries.
+/// The maximum number of rejections kept in total. `MAX_REFUSALS_PER_USER` is the limit per user,
+/// so that one user cannot evict other users' entries.
 const MAX_REFUSALS: usize = 100;
 const MAX_REFUSALS_PER_USER: usize = 3;
 
@@ -73,7 +74,8 @@ impl ActivityTracker {
     /// Records the rejection of an authenticated user's request.
     pub(crate) fn record_refusal(&self, user: &str, address: IpAddr, reason: &str, now: Timestamp) {
         let reason = sanitize(reason.trim_start_matches(MESSAGE_PREFIX), 300).into_owned();
-        // Drop this user's earlier entry with the same reason, and their oldest entries above the limit. The count includes the new entry.
+        // Drop this user's earlier entry with the same reason, and their oldest entries above the
+        // limit. The count includes the new entry.
         let (mut refusals, mut user_entry_count) = (lock(&self.refusals), 1);
         refusals.retain(|entry| {
             user_entry_count += usize::from(entry.user == user && entry.why != reason);
@@ -135,7 +137,9 @@ fn client_description(credential: &GatewayCredential) -> String {
             Some(ScopeKind::Delegation(delegation)) => {
                 format!("lent to {}", delegation::describe(delegation))
             }
-            Some(ScopeKind::Sudo(elevation)) => format!("sudo {}: {}", elevation.role, elevation.reason),
+            Some(ScopeKind::Sudo(elevation)) => {
+                format!("sudo {}: {}", elevation.role, elevation.reason)
+            }
             Some(ScopeKind::Browser { .. }) => "browser".into(),
             None if login.is_workload => "workload".into(),
             None => "kubectl".into(),
@@ -153,11 +157,19 @@ mod tests {
         let (tracker, address) = (ActivityTracker::default(), IpAddr::from([192, 0, 2, 1]));
         tracker.record_refusal("alice", address, "revoked", Timestamp::from_unix(0));
         for reason in (0..500).chain([499]) {
-            tracker.record_refusal("mallory", address, &reason.to_string(), Timestamp::from_unix(0));
+            tracker.record_refusal(
+                "mallory",
+                address,
+                &reason.to_string(),
+                Timestamp::from_unix(0),
+            );
         }
         let refused = tracker.snapshot(OpenPaths::new(), |_| true).refused;
         assert_eq!(
-            refused.iter().map(|refusal| &refusal.why).collect::<Vec<_>>(),
+            refused
+                .iter()
+                .map(|refusal| &refusal.why)
+                .collect::<Vec<_>>(),
             ["499", "498", "497", "revoked"]
         );
     }

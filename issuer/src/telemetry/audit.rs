@@ -12,9 +12,8 @@ use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::flows::credential::Proof;
 use gatepass_core::flows::exchange::ApprovedCertificate;
 use gatepass_core::policy::scope::Elevation;
-use serde::Serialize;
-
 pub use rate_limit::LogRateLimiter;
+use serde::Serialize;
 pub use sink::{AuditLog, Sink};
 
 /// The maximum number of bytes of a rejection message in a record.
@@ -61,12 +60,13 @@ pub enum Event {
     SudoDenied,
     #[serde(rename = "sudo.refused")]
     SudoRefused,
-    /// A request through the gateway has completed. Recorded for mutating and long-running requests, and for every request under sudo or
-    /// break-glass.
+    /// A request through the gateway has completed. Recorded for mutating and long-running
+    /// requests, and for every request under sudo or break-glass.
     #[serde(rename = "gateway.passed")]
     GatewayRequest,
-    /// The API server accepted a long-running request: a watch, a followed log, a shell or a port-forward. Its `gateway.passed` record,
-    /// with the same `requestId`, follows when it is closed.
+    /// The API server accepted a long-running request: a watch, a followed log, a shell or a
+    /// port-forward. Its `gateway.passed` record, with the same `requestId`, follows when it is
+    /// closed.
     #[serde(rename = "gateway.opened")]
     StreamOpened,
     /// The gateway verified why a break-glass certificate was signed, and by whom.
@@ -128,8 +128,9 @@ impl<'a> RefusalDetails<'a> {
     }
 }
 
-/// The members that are specific to the gateway's audit records. Only `gateway.passed` has the request's members at the top level. The
-/// other records nest them, so that a query by `path` or `credentialId` counts each request once.
+/// The members that are specific to the gateway's audit records. Only `gateway.passed` has the
+/// request's members at the top level. The other records nest them, so that a query by `path` or
+/// `credentialId` counts each request once.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 pub enum GatewayDetails<'a> {
@@ -224,7 +225,8 @@ pub enum AuthMethod {
 pub struct PodAccess {
     pub namespace: String,
     pub pod: String,
-    /// Absent if the client did not specify a container, in which case the pod's only container is used.
+    /// Absent if the client did not specify a container, in which case the pod's only container is
+    /// used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container: Option<String>,
     /// The command of `exec`, with its arguments.
@@ -233,7 +235,8 @@ pub struct PodAccess {
     /// Whether `exec` or `attach` requested a terminal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tty: Option<bool>,
-    /// The exit code of `exec`, if the command has exited and the client used WebSocket protocol 4 or 5.
+    /// The exit code of `exec`, if the command has exited and the client used WebSocket protocol 4
+    /// or 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
     /// The ID of the session's recording.
@@ -267,7 +270,8 @@ pub struct Certificate<'a> {
 }
 
 impl<'a> Certificate<'a> {
-    /// Combines the approved identity and validity period with the identifiers of the signed certificate.
+    /// Combines the approved identity and validity period with the identifiers of the signed
+    /// certificate.
     pub fn new(approved: &'a ApprovedCertificate, serial: &'a str, credential_id: &'a str) -> Self {
         let (identity, validity) = (approved.identity(), approved.validity());
         Self {

@@ -4,6 +4,7 @@ mod dedup;
 
 use std::sync::{Arc, Mutex};
 
+use dedup::ReportedFindings;
 use gatepass_api::Marker;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::detection::{Analysis, Event, Finding};
@@ -11,7 +12,6 @@ use gatepass_core::timestamp::Timestamp;
 
 use crate::sync::lock;
 use crate::telemetry::metrics::Metrics;
-use dedup::ReportedFindings;
 
 /// The maximum number of bytes logged of an untrusted string.
 const MAX_FIELD_LEN: usize = 256;
@@ -36,11 +36,20 @@ impl FindingReporter {
     }
 
     /// Reports the findings in `analysis` that are new, and returns them.
-    pub fn report(&self, event: &Event<'_>, analysis: &Analysis<'_>, now: Timestamp) -> Vec<Finding> {
+    pub fn report(
+        &self,
+        event: &Event<'_>,
+        analysis: &Analysis<'_>,
+        now: Timestamp,
+    ) -> Vec<Finding> {
         let mut reported = Vec::new();
         for finding in &analysis.findings {
-            let is_new =
-                lock(&self.history).is_new(*finding, analysis.credential_id, &event.user.username, now);
+            let is_new = lock(&self.history).is_new(
+                *finding,
+                analysis.credential_id,
+                &event.user.username,
+                now,
+            );
             if is_new {
                 self.metrics.finding_reported(*finding);
                 log_finding(*finding, event, analysis, now);
@@ -93,7 +102,8 @@ mod tests {
         let log = tempfile::NamedTempFile::new().unwrap();
         let subscriber = tracing_subscriber::fmt().json().flatten_event(true);
         let subscriber = subscriber.with_writer(Arc::new(log.reopen().unwrap()));
-        // With only one dispatcher, tracing caches a log statement as disabled if another test's thread reaches it first.
+        // With only one dispatcher, tracing caches a log statement as disabled if another test's
+        // thread reaches it first.
         let _second_dispatcher = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
         let _logging = tracing::subscriber::set_default(subscriber.finish());
         let id = "a".repeat(26);
@@ -112,7 +122,8 @@ mod tests {
             findings: vec![Finding::ForeignCertificate; 2],
         };
         FindingReporter::new(Arc::default()).report(&event, &analysis, Timestamp::from_unix(0));
-        let line: Value = serde_json::from_str(&std::fs::read_to_string(log.path()).unwrap()).unwrap();
+        let line: Value =
+            serde_json::from_str(&std::fs::read_to_string(log.path()).unwrap()).unwrap();
         assert_eq!(line["user"], r"idp:\u{202e}bob");
         assert_eq!(line["groups"], r"dev\u{a},sre");
         assert_eq!(line["user_agent"], format!("{}…", "x".repeat(256)));

@@ -1,7 +1,7 @@
 //! Prometheus metrics in the OpenMetrics text format.
 //!
-//! Label values are always constants, never request data. Each value creates a time series, so an attacker could otherwise cause
-//! unbounded cardinality.
+//! Label values are always constants, never request data. Each value creates a time series, so an
+//! attacker could otherwise cause unbounded cardinality.
 
 use std::time::Duration;
 
@@ -30,7 +30,8 @@ struct Counters {
 }
 
 impl Counters {
-    /// Initializes every series to 0. Prometheus would miss the first increase of a series that only appeared with its first event.
+    /// Initializes every series to 0. Prometheus would miss the first increase of a series that
+    /// only appeared with its first event.
     fn new(label: &'static str, values: impl IntoIterator<Item = &'static str>) -> Self {
         let family = Family::default();
         for value in values {
@@ -54,7 +55,8 @@ pub enum NotificationOutcome {
     Failed,
 }
 
-/// All metrics except the revocation gauges and the build version, which are computed when rendering.
+/// All metrics except the revocation gauges and the build version, which are computed when
+/// rendering.
 #[derive(Debug)]
 pub struct Metrics {
     certificates: Counters,
@@ -80,7 +82,10 @@ pub struct Metrics {
 impl Default for Metrics {
     fn default() -> Self {
         let metrics = Self {
-            certificates: Counters::new("outcome", Code::ALL.iter().map(Code::as_str).chain(["issued"])),
+            certificates: Counters::new(
+                "outcome",
+                Code::ALL.iter().map(Code::as_str).chain(["issued"]),
+            ),
             missing_claims: Counters::new("claim", NameKind::ALL.map(NameKind::key)),
             decisions: Counters::new("decision", ["deny", "no_opinion", "error"]),
             webhook_probes: Counters::new("outcome", ["passed", "failed", "not_tested"]),
@@ -120,7 +125,8 @@ impl Metrics {
     /// Counts a rejected certificate request.
     pub fn certificate_refused(&self, code: &Code) {
         let known = Code::ALL.iter().find(|known| *known == code);
-        self.certificates.increment(known.map_or("other", Code::as_str));
+        self.certificates
+            .increment(known.map_or("other", Code::as_str));
     }
 
     /// Counts an ID token that lacks a mapped claim.
@@ -128,7 +134,8 @@ impl Metrics {
         self.missing_claims.increment(kind.key());
     }
 
-    /// Counts an authorization webhook decision. `None` is an error, in which case the API server's `failurePolicy` applies.
+    /// Counts an authorization webhook decision. `None` is an error, in which case the API server's
+    /// `failurePolicy` applies.
     pub fn webhook_decision(&self, decision: Option<&Decision>) {
         self.decisions.increment(match decision {
             Some(Decision::Deny(_)) => "deny",
@@ -147,8 +154,8 @@ impl Metrics {
         self.in_flight.inc_by(delta);
     }
 
-    /// Counts an API server response to a gateway request. `seconds` is its latency, or `None` for long-running requests such as
-    /// watches.
+    /// Counts an API server response to a gateway request. `seconds` is its latency, or `None` for
+    /// long-running requests such as watches.
     pub fn gateway_response(&self, seconds: Option<f64>) {
         self.requests.increment("answered");
         if let Some(seconds) = seconds {
@@ -214,16 +221,19 @@ impl Metrics {
         let mut registry = Registry::with_prefix("gatepass");
         let help = "Certificate requests by outcome: `issued`, or the error code";
         registry.register("certificates", help, self.certificates.family.clone());
-        let help = "ID tokens that lack a mapped claim; some identity providers omit the groups claim when it is empty";
+        let help = "ID tokens that lack a mapped claim; some identity providers omit the groups \
+                    claim when it is empty";
         registry.register("missing_claims", help, self.missing_claims.family.clone());
         let help = "Authorization webhook requests by decision";
         registry.register("authorize", help, self.decisions.family.clone());
-        let help = "Direct mode: tests of whether the API server calls the authorization webhook, by outcome";
+        let help = "Direct mode: tests of whether the API server calls the authorization webhook, \
+                    by outcome";
         registry.register("webhook_probes", help, self.webhook_probes.family.clone());
-        let help = "Suspicious certificate uses by finding, counted once a day per certificate and user";
-        registry.register("findings", help, self.findings.family.clone());
         let help =
-            "Gateway requests by outcome: answered by the API server, refused by the issuer, or failed";
+            "Suspicious certificate uses by finding, counted once a day per certificate and user";
+        registry.register("findings", help, self.findings.family.clone());
+        let help = "Gateway requests by outcome: answered by the API server, refused by the \
+                    issuer, or failed";
         registry.register("gateway_requests", help, self.requests.family.clone());
         let help = "Open requests, such as watches and shells, that the gateway closed, by reason";
         registry.register(
@@ -238,26 +248,37 @@ impl Metrics {
         let help = "Audit events received from API servers";
         registry.register("audit_events", help, self.audit_events.clone());
         let help = "Received audit events that could not be parsed";
-        registry.register("audit_events_unreadable", help, self.unreadable_events.clone());
+        registry.register(
+            "audit_events_unreadable",
+            help,
+            self.unreadable_events.clone(),
+        );
         let help = "The issuer's own audit records that were dropped or could not be written";
         registry.register("audit_records_lost", help, self.lost_records.clone());
-        let help =
-            "Webhook notifications by outcome: delivered, retried (once per attempt), or failed and lost";
+        let help = "Webhook notifications by outcome: delivered, retried (once per attempt), or \
+                    failed and lost";
         registry.register("notifications", help, self.notifications.family.clone());
         registry.register(
             "recordings",
             "Session recordings that were started",
             self.recordings.clone(),
         );
-        let help = "Failures to record a shell, by outcome: the shell was refused, closed, or continued. Counts storage failures, the \
-                    limit on shells per replica, and recording.maxSize";
-        registry.register("recording_failures", help, self.recording_failures.family.clone());
-        let help = "Seconds since the client CA was created; a rotation replaces the marker key with it";
-        registry.register("key_age_seconds", help, self.key_age.clone());
-        let help = "1 for the step of the key rotation that this replica has loaded, and 0 for the others";
-        registry.register("key_rotation_step", help, self.rotation_step.clone());
+        let help = "Failures to record a shell, by outcome: the shell was refused, closed, or \
+                    continued. Counts storage failures, the limit on shells per replica, and \
+                    recording.maxSize";
+        registry.register(
+            "recording_failures",
+            help,
+            self.recording_failures.family.clone(),
+        );
         let help =
-            "Unix time at which the Secret last held keys that an emergency rotation had dropped, or 0";
+            "Seconds since the client CA was created; a rotation replaces the marker key with it";
+        registry.register("key_age_seconds", help, self.key_age.clone());
+        let help =
+            "1 for the step of the key rotation that this replica has loaded, and 0 for the others";
+        registry.register("key_rotation_step", help, self.rotation_step.clone());
+        let help = "Unix time at which the Secret last held keys that an emergency rotation had \
+                    dropped, or 0";
         registry.register("dropped_keys_seen_seconds", help, self.write_back.clone());
         let count = ConstGauge::new(revocations.count() as i64);
         registry.register("revocations", "Revocations in this replica's cache", count);
@@ -269,14 +290,15 @@ impl Metrics {
                 .age(now)
                 .map_or(f64::INFINITY, |age| age.as_secs_f64()),
         );
-        let help =
-            "Seconds since the revocation cache was last known to be current; infinite before the first sync";
+        let help = "Seconds since the revocation cache was last known to be current; infinite \
+                    before the first sync";
         registry.register("revocation_view_age_seconds", help, age);
         let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("build", "The version of the running issuer", version);
         let mut text = String::new();
         encode(&mut text, &registry).expect("writing to a String cannot fail");
-        // Prometheus 2 compares `le` labels as strings, so `le="2.0"` would start a new series next to the existing `le="2"`.
+        // Prometheus 2 compares `le` labels as strings, so `le="2.0"` would start a new series next
+        // to the existing `le="2"`.
         text.replace(r#"le="2.0""#, r#"le="2""#)
             .replace(r#"le="10.0""#, r#"le="10""#)
     }
@@ -284,9 +306,10 @@ impl Metrics {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use gatepass_core::policy::authorize::DenyReason;
     use gatepass_core::policy::revocation::Mode;
+
+    use super::*;
 
     const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 

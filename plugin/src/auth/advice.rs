@@ -1,24 +1,27 @@
-//! Explains why a session cannot be renewed, if the platform team can fix that. The explanation is derived from the stored session, because
-//! the first process to notice may be the background process, which has no terminal.
+//! Explains why a session cannot be renewed, if the platform team can fix that. The explanation is
+//! derived from the stored session, because the first process to notice may be the background
+//! process, which has no terminal.
 
 use std::cmp::Ordering;
 
 use gatepass_api::sudo::duration;
 
-use crate::{
-    config::trusted_issuers::PinnedIdp,
-    session::{CannotRefresh, Session},
-};
+use crate::config::trusted_issuers::PinnedIdp;
+use crate::session::{CannotRefresh, Session};
 
-const ENABLE_REFRESH_TOKENS: &str = "enable refresh tokens for public clients there (which may need the scope `offline_access`, or \
-    `parameters: {prompt: consent}` under `idp` in the chart values)";
+const ENABLE_REFRESH_TOKENS: &str = "enable refresh tokens for public clients there (which may \
+    need the scope `offline_access`, or `parameters: {prompt: consent}` under `idp` in the chart \
+    values)";
 
 /// Returns the problem and the next step.
 pub fn for_session(session: &Session, idp: &PinnedIdp) -> Option<(String, String)> {
     let (missing, fix) = if session.refresh_token.is_none() {
         ("refresh token", ENABLE_REFRESH_TOKENS)
     } else if session.cannot_refresh == Some(CannotRefresh::NoIdToken) {
-        ("ID token when refreshing", "enable ID tokens on refresh there")
+        (
+            "ID token when refreshing",
+            "enable ID tokens on refresh there",
+        )
     } else {
         return None;
     };
@@ -42,10 +45,8 @@ mod tests {
     use time::{Duration, OffsetDateTime};
 
     use super::*;
-    use crate::{
-        config::trusted_issuers::tests::pinned,
-        session::{test_id_token, test_session},
-    };
+    use crate::config::trusted_issuers::tests::pinned;
+    use crate::session::{test_id_token, test_session};
 
     /// The advice at an issuer whose `maxTokenAge` is ten minutes.
     fn advice(lifetime: Duration, change: impl FnOnce(&mut Session)) -> String {
@@ -55,7 +56,8 @@ mod tests {
         let mut session = test_session("alice", now, "t");
         session.apply_refresh(Some(id_token), Some(Token::new("r".into())));
         change(&mut session);
-        let (problem, hint) = for_session(&session, &pinned().identity_provider).unwrap_or_default();
+        let (problem, hint) =
+            for_session(&session, &pinned().identity_provider).unwrap_or_default();
         problem + &hint
     }
 

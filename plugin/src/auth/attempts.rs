@@ -1,21 +1,22 @@
-//! Records the result of the last login or renewal attempt for each issuer, identity provider and profile.
+//! Records the result of the last login or renewal attempt for each issuer, identity provider and
+//! profile.
 //!
-//! client-go runs a failing plugin five times per command and shows every message, and dozens of processes may need the same
-//! login. Each process checks these records first, so that it does not repeat a message, wait for the same timeout or open
-//! another browser.
+//! client-go runs a failing plugin five times per command and shows every message, and dozens of
+//! processes may need the same login. Each process checks these records first, so that it does not
+//! repeat a message, wait for the same timeout or open another browser.
 
-use std::{collections::BTreeMap, path::Path};
+use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 
-use crate::{
-    error::Error,
-    keys::sha256_base64url,
-    os::{clock::seconds, state_file::StateFile},
-    session::Session,
-    store::Entry,
-};
+use crate::error::Error;
+use crate::keys::sha256_base64url;
+use crate::os::clock::seconds;
+use crate::os::state_file::StateFile;
+use crate::session::Session;
+use crate::store::Entry;
 
 /// The time after a failed login during which no process opens another browser.
 const LOGIN_RETRY_INTERVAL: Duration = Duration::seconds(10);
@@ -24,25 +25,30 @@ const LOGIN_RETRY_INTERVAL: Duration = Duration::seconds(10);
 /// for this long, or until the new session is refreshed. They may run the plugin every few seconds.
 const BROWSER_INTERVAL: Duration = Duration::hours(1);
 
-/// After they have opened this many login pages for a session, processes without a terminal open no more until the next login.
+/// After they have opened this many login pages for a session, processes without a terminal open no
+/// more until the next login.
 const MAX_UNANSWERED_PAGES: u8 = 3;
 
-/// After a failure is reported to a calling process, such as kubectl, the plugin neither retries nor repeats the message for that caller
-/// for this long. The interval covers client-go's five consecutive runs of the plugin, but lets a long-lived caller retry soon.
+/// After a failure is reported to a calling process, such as kubectl, the plugin neither retries
+/// nor repeats the message for that caller for this long. The interval covers client-go's five
+/// consecutive runs of the plugin, but lets a long-lived caller retry soon.
 const REPORT_INTERVAL: Duration = Duration::seconds(5);
 
-/// How long login prompts are suppressed after the issuer has rejected a new login. They must resume eventually, because a later rejection
-/// may have a cause that a new login fixes, such as session expiry.
+/// How long login prompts are suppressed after the issuer has rejected a new login. They must
+/// resume eventually, because a later rejection may have a cause that a new login fixes, such as
+/// session expiry.
 const REJECTED_LOGIN_MAX_AGE: Duration = Duration::hours(8);
 
-/// The last attempt to obtain one keyring entry: a credential from an issuer, or a session from an identity provider.
+/// The last attempt to obtain one keyring entry: a credential from an issuer, or a session from an
+/// identity provider.
 pub struct Attempts {
     file: StateFile<BTreeMap<String, Attempt>>,
     key: String,
     now: OffsetDateTime,
 }
 
-/// Whether the user has been prompted to log in. Only a failure after the prompt delays the next login, because it interrupted the user.
+/// Whether the user has been prompted to log in. Only a failure after the prompt delays the next
+/// login, because it interrupted the user.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
     BeforePrompt,
@@ -57,16 +63,19 @@ struct Attempt {
     /// The calling processes that the failure was reported to, with the time of each report.
     #[serde(rename = "told")]
     reported: BTreeMap<String, OffsetDateTime>,
-    /// The last login, if the issuer rejected the first certificate request after it. The plugin keeps trying that session, because the
-    /// cause of the rejection may be fixed, but does not prompt the user to log in again.
+    /// The last login, if the issuer rejected the first certificate request after it. The plugin
+    /// keeps trying that session, because the cause of the rejection may be fixed, but does not
+    /// prompt the user to log in again.
     #[serde(rename = "useless")]
     rejected_login: Option<RejectedLogin>,
     #[serde(rename = "asked")]
     browser_opened: Option<OffsetDateTime>,
-    /// The number of login pages that processes without a terminal have opened since the last login.
+    /// The number of login pages that processes without a terminal have opened since the last
+    /// login.
     unanswered_pages: u8,
-    /// The time and account of the last login, used to detect a stale session. If the keyring could neither store the new session nor
-    /// delete the old one, it still holds the old session, which may belong to another account.
+    /// The time and account of the last login, used to detect a stale session. If the keyring could
+    /// neither store the new session nor delete the old one, it still holds the old session, which
+    /// may belong to another account.
     login: Option<LastLogin>,
     /// When the session was logged out or found revoked. The next login clears it.
     ended: Option<OffsetDateTime>,
@@ -90,7 +99,8 @@ struct RejectedLogin {
     at: OffsetDateTime,
     /// The [`Session::fingerprint`] of the rejected session.
     login: String,
-    /// The time after which a new login can succeed, as reported in the rejection, by the issuer's clock.
+    /// The time after which a new login can succeed, as reported in the rejection, by the issuer's
+    /// clock.
     #[serde(default, with = "seconds")]
     login_after: Option<OffsetDateTime>,
 }
@@ -123,8 +133,9 @@ impl Attempts {
         }
     }
 
-    /// Returns a failure that another process recorded since `started`, while the current process was waiting. Earlier failures are
-    /// ignored, so that a process that starts after a failure makes its own attempt.
+    /// Returns a failure that another process recorded since `started`, while the current process
+    /// was waiting. Earlier failures are ignored, so that a process that starts after a failure
+    /// makes its own attempt.
     pub fn failure_since(&self, started: OffsetDateTime) -> Option<Error> {
         let failure = self.last().failure?;
         // Ignore a failure dated in the future: the clock has been set back since.
@@ -149,24 +160,34 @@ impl Attempts {
         browser_opened.is_some_and(|at| self.is_within(BROWSER_INTERVAL, at))
     }
 
-    /// Whether the user seems to be away, because they have ignored several login pages for this session.
+    /// Whether the user seems to be away, because they have ignored several login pages for this
+    /// session.
     pub fn is_unattended(&self) -> bool {
         self.last().unanswered_pages >= MAX_UNANSWERED_PAGES
     }
 
-    /// Records that a process without a terminal opened a login page. The page counts as unanswered until [`Self::record_login`].
+    /// Records that a process without a terminal opened a login page. The page counts as unanswered
+    /// until [`Self::record_login`].
     pub fn record_unanswered_page(&self) {
-        self.update(|attempt| attempt.unanswered_pages = attempt.unanswered_pages.saturating_add(1));
+        self.update(|attempt| {
+            attempt.unanswered_pages = attempt.unanswered_pages.saturating_add(1)
+        });
     }
 
-    /// Whether prompting for a new login is pointless, because the issuer already rejected `session` immediately after its login.
-    /// `login_after` is the time after which a login can succeed, according to the issuer's latest response.
-    pub fn would_reject_login(&self, session: &Session, login_after: Option<OffsetDateTime>) -> bool {
+    /// Whether prompting for a new login is pointless, because the issuer already rejected
+    /// `session` immediately after its login. `login_after` is the time after which a login can
+    /// succeed, according to the issuer's latest response.
+    pub fn would_reject_login(
+        &self,
+        session: &Session,
+        login_after: Option<OffsetDateTime>,
+    ) -> bool {
         let Some(rejected) = self.last().rejected_login else {
             return false;
         };
-        // If the login was rejected only because it happened before `login_after`, a new login may succeed. But if the issuer has since
-        // moved `login_after` forward, it may do so after every login, and no login would ever succeed.
+        // If the login was rejected only because it happened before `login_after`, a new login may
+        // succeed. But if the issuer has since moved `login_after` forward, it may do so after
+        // every login, and no login would ever succeed.
         let was_early = login_after.is_some() && login_after <= rejected.login_after;
         rejected.login == session.fingerprint()
             && !was_early
@@ -227,8 +248,9 @@ impl Attempts {
     /// Records that the issuer rejected a new login immediately.
     pub fn record_rejected_login(&self, session: &Session, login_after: Option<OffsetDateTime>) {
         self.update(|attempt| {
-            // A stored `login_after` lets `would_reject_login` allow another login. Store it only for the first rejection, so that the user
-            // is not prompted a third time after two consecutive logins were rejected as too early.
+            // A stored `login_after` lets `would_reject_login` allow another login. Store it only
+            // for the first rejection, so that the user is not prompted a third time after two
+            // consecutive logins were rejected as too early.
             let last = attempt.rejected_login.take();
             let is_first = last.is_none_or(|last| !self.is_within(REJECTED_LOGIN_MAX_AGE, last.at));
             attempt.rejected_login = Some(RejectedLogin {
@@ -256,7 +278,8 @@ impl Attempts {
         });
     }
 
-    /// The time since the session was logged out or found revoked. `None` if the user has logged in since.
+    /// The time since the session was logged out or found revoked. `None` if the user has logged in
+    /// since.
     pub fn since_session_ended(&self) -> Option<Duration> {
         Some(self.now - self.last().ended?)
     }
@@ -272,8 +295,13 @@ impl Attempts {
     }
 
     /// Succeeds for one process in each `interval`, and for none if that cannot be recorded.
-    fn claim(&self, interval: Duration, last_claim: fn(&mut Attempt) -> &mut Option<OffsetDateTime>) -> bool {
-        let is_due = |at: Option<OffsetDateTime>| at.is_none_or(|at| (self.now - at).abs() >= interval);
+    fn claim(
+        &self,
+        interval: Duration,
+        last_claim: fn(&mut Attempt) -> &mut Option<OffsetDateTime>,
+    ) -> bool {
+        let is_due =
+            |at: Option<OffsetDateTime>| at.is_none_or(|at| (self.now - at).abs() >= interval);
         if !is_due(*last_claim(&mut self.last())) {
             return false;
         }
@@ -301,8 +329,8 @@ impl Attempts {
         attempts.remove(&self.key).unwrap_or_default()
     }
 
-    /// Updates an attempt and returns whether the write succeeded. A write error is only logged, so that it does not hide the
-    /// error that the user needs to see.
+    /// Updates an attempt and returns whether the write succeeded. A write error is only logged, so
+    /// that it does not hide the error that the user needs to see.
     fn update(&self, update: impl FnOnce(&mut Attempt)) -> bool {
         let key = self.key.clone();
         let result = self.file.update(|all| update(all.entry(key).or_default()));
@@ -329,7 +357,8 @@ mod tests {
         profile: "default",
     };
 
-    /// A temporary directory, and a function that returns the attempts in it as seen the given number of seconds after [`START`].
+    /// A temporary directory, and a function that returns the attempts in it as seen the given
+    /// number of seconds after [`START`].
     fn temp_attempts() -> (tempfile::TempDir, impl Fn(Entry<'_>, i64) -> Attempts) {
         let dir = tempfile::tempdir().unwrap();
         let state = dir.path().join("state");
@@ -343,16 +372,26 @@ mod tests {
         let (_dir, attempts) = temp_attempts();
         let time_at = |seconds| START + Duration::seconds(seconds);
         attempts(ISSUER, 0).record_failure(&Error::LoginTimeout(5));
-        let is_shared = |entry, now, started| attempts(entry, now).failure_since(time_at(started)).is_some();
+        let is_shared = |entry, now, started| {
+            attempts(entry, now)
+                .failure_since(time_at(started))
+                .is_some()
+        };
         let delays_login = |entry, now| attempts(entry, now).recent_login_failure().is_some();
-        assert!(is_shared(ISSUER, 20, -20), "a waiting process gets the failure");
+        assert!(
+            is_shared(ISSUER, 20, -20),
+            "a waiting process gets the failure"
+        );
         assert!(!is_shared(ISSUER, 1, 1), "a later process retries");
         assert!(!delays_login(ISSUER, 1), "the user was not prompted");
         assert!(!is_shared(IDP, 1, -20), "failures are per entry");
         attempts(IDP, 0).record_failure_at(Stage::AfterPrompt, &Error::LoginTimeout(5));
         assert!(delays_login(IDP, 9) && !delays_login(IDP, 11));
         assert!(is_shared(IDP, 60, -60));
-        assert!(!is_shared(IDP, -60, -60), "a record in the future is ignored");
+        assert!(
+            !is_shared(IDP, -60, -60),
+            "a record in the future is ignored"
+        );
         attempts(IDP, 1).record_success();
         assert!(!delays_login(IDP, 1) && is_shared(ISSUER, 1, 0));
     }
@@ -403,7 +442,8 @@ mod tests {
         let rejected_session = test_session("a", START, "t");
         let other_session = test_session("a", START, "t");
         attempts(ISSUER, 0).record_rejected_login(&rejected_session, None);
-        let would_reject = |seconds, session| attempts(ISSUER, seconds).would_reject_login(session, None);
+        let would_reject =
+            |seconds, session| attempts(ISSUER, seconds).would_reject_login(session, None);
         let max_age = REJECTED_LOGIN_MAX_AGE.whole_seconds();
         assert!(would_reject(0, &rejected_session) && would_reject(max_age - 1, &rejected_session));
         assert!(!would_reject(0, &other_session) && !would_reject(max_age, &rejected_session));
@@ -423,7 +463,10 @@ mod tests {
             attempts(ISSUER, seconds).record_rejected_login(&session, Some(START));
             attempts(ISSUER, seconds + 1).would_reject_login(&session, Some(START))
         };
-        assert!(!gives_up_after_rejection(0), "a second login may still succeed");
+        assert!(
+            !gives_up_after_rejection(0),
+            "a second login may still succeed"
+        );
         assert!(gives_up_after_rejection(60) && gives_up_after_rejection(120));
         attempts(ISSUER, 121).record_success();
         assert!(!gives_up_after_rejection(180));

@@ -7,28 +7,26 @@
 
 pub mod roster;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
+use roster::Roster;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::{
-    auth::{
-        cache::Cached,
-        context::{AuthContext, Purpose, TrustedContext},
-        credential::Credential,
-        streams::{Lease, Progress, needs_user},
-    },
-    config::{settings::IssuerUrl, trusted_issuers::TrustedIssuer},
-    os::{parallel::MAX_CONCURRENCY, platform::spawn_detached, state_file::StateFile},
-    store::{
-        Entry, Store,
-        lock::{LockKind, Locks},
-    },
-    text::escape::Escaped,
-};
-use roster::Roster;
+use crate::auth::cache::Cached;
+use crate::auth::context::{AuthContext, Purpose, TrustedContext};
+use crate::auth::credential::Credential;
+use crate::auth::streams::{Lease, Progress, needs_user};
+use crate::config::settings::IssuerUrl;
+use crate::config::trusted_issuers::TrustedIssuer;
+use crate::os::parallel::MAX_CONCURRENCY;
+use crate::os::platform::spawn_detached;
+use crate::os::state_file::StateFile;
+use crate::store::lock::{LockKind, Locks};
+use crate::store::{Entry, Store};
+use crate::text::escape::Escaped;
 
 /// How long a login waits for an issuer to report open requests.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
@@ -94,7 +92,8 @@ pub fn start(ctx: &AuthContext<'_>) {
         && let Err(error) = spawn_detached(&arguments)
     {
         ctx.say(&format!(
-            "cannot start the background process that renews your session, so shells and watches will be closed after a few minutes: {error}"
+            "cannot start the background process that renews your session, so shells and watches \
+             will be closed after a few minutes: {error}"
         ));
     }
 }
@@ -111,14 +110,15 @@ pub fn restart_if_needed(ctx: &AuthContext<'_>, cached: &Cached) {
     }
 }
 
-/// Warns that a login replaces a session that has open requests. They are not handed over to the new session, because that would also keep
-/// a thief's requests open.
+/// Warns that a login replaces a session that has open requests. They are not handed over to the
+/// new session, because that would also keep a thief's requests open.
 pub async fn warn_before_login(ctx: &TrustedContext<'_>) {
     let issuers = ctx.issuers_sharing_session().unwrap_or_default();
     let count_open = async |trusted: &TrustedIssuer| {
         let issuer = &IssuerUrl::parse(&trusted.url).ok()?;
         let ctx = AuthContext { issuer, ..**ctx };
-        let record = state(ctx.store, &ctx.credential_entry()).filter(|record| record.pid.is_some())?;
+        let record =
+            state(ctx.store, &ctx.credential_entry()).filter(|record| record.pid.is_some())?;
         // Ask the gateway, because the record does not include the requests of the last minute.
         let lease = Lease::from_credential(&ctx.credential()?, ctx.clock.now())?;
         let count = match timeout(WARNING_TIMEOUT, lease.present(&ctx)).await {
@@ -128,12 +128,20 @@ pub async fn warn_before_login(ctx: &TrustedContext<'_>) {
         };
         (count > 0).then(|| format!("{count} in cluster {}", Escaped(&trusted.cluster_name)))
     };
-    let counts = stream::iter(&issuers).map(count_open).buffered(MAX_CONCURRENCY);
-    let counts: Vec<_> = counts.collect::<Vec<_>>().await.into_iter().flatten().collect();
+    let counts = stream::iter(&issuers)
+        .map(count_open)
+        .buffered(MAX_CONCURRENCY);
+    let counts: Vec<_> = counts
+        .collect::<Vec<_>>()
+        .await
+        .into_iter()
+        .flatten()
+        .collect();
     if !counts.is_empty() {
         ctx.say(&format!(
-            "this login replaces your session, so its open shells, port forwards and watches will be closed within minutes: {}\n  \
-             next: to keep them, press Ctrl-C instead of logging in",
+            "this login replaces your session, so its open shells, port forwards and watches will \
+             be closed within minutes: {}\n  next: to keep them, press Ctrl-C instead of logging \
+             in",
             counts.join(", ")
         ));
     }

@@ -1,52 +1,55 @@
 //! Obtains credentials for many clusters in one process.
 //!
-//! A standard renewal reads the session from the keyring several times, takes its lock, and rewrites the trusted issuers file. A batch
-//! does that once for all clusters that share a session. Its credentials stay in memory, because so many may not fit in a keyring.
+//! A standard renewal reads the session from the keyring several times, takes its lock, and
+//! rewrites the trusted issuers file. A batch does that once for all clusters that share a session.
+//! Its credentials stay in memory, because so many may not fit in a keyring.
 
-use std::{cell::RefCell, collections::HashMap, rc::Rc};
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::rc::Rc;
 
 use gatepass_api::Code;
 use time::Duration;
 use tokio::sync::OnceCell;
 
-use crate::{
-    auth::{
-        context::{AuthContext, TrustedContext},
-        credential::Credential,
-        exchange::{self, Scope},
-        login::check_settings,
-        renewal::with_session,
-    },
-    clients::issuer::IssuerError,
-    config::{
-        settings::IssuerUrl,
-        trusted_issuers::{TrustError, TrustedIssuer, TrustedIssuersFile},
-    },
-    error::{CommandError, Error},
-    keys::CredentialKey,
-    session::Session,
-};
+use crate::auth::context::{AuthContext, TrustedContext};
+use crate::auth::credential::Credential;
+use crate::auth::exchange::{self, Scope};
+use crate::auth::login::check_settings;
+use crate::auth::renewal::with_session;
+use crate::clients::issuer::IssuerError;
+use crate::config::settings::IssuerUrl;
+use crate::config::trusted_issuers::{TrustError, TrustedIssuer, TrustedIssuersFile};
+use crate::error::{CommandError, Error};
+use crate::keys::CredentialKey;
+use crate::session::Session;
 
-/// Caches the sessions that a set of clusters share. Create a new batch after a login, because the cached sessions are then stale.
+/// Caches the sessions that a set of clusters share. Create a new batch after a login, because the
+/// cached sessions are then stale.
 pub struct Batch {
     file: TrustedIssuersFile,
     /// The clusters' trusted issuers, by URL.
     issuers: HashMap<String, TrustedIssuer>,
     /// By profile, identity provider and client ID.
     sessions: RefCell<HashMap<[String; 3], Rc<OnceCell<SharedSession>>>>,
-    /// The session lifetimes that issuers granted, by issuer URL. Contains only values that exceed the one in the trusted issuers file.
+    /// The session lifetimes that issuers granted, by issuer URL. Contains only values that exceed
+    /// the one in the trusted issuers file.
     lifetimes: RefCell<HashMap<String, Option<Duration>>>,
 }
 
 type SharedSession = Result<Session, SharedFailure>;
 
-/// An error in reading or refreshing a session, which every cluster that shares the session reports.
+/// An error in reading or refreshing a session, which every cluster that shares the session
+/// reports.
 #[derive(Clone, Debug, thiserror::Error)]
 enum SharedFailure {
     #[error("{0}")]
     LoginNeeded(String),
     #[error("{message}")]
-    Other { message: String, hint: Option<String> },
+    Other {
+        message: String,
+        hint: Option<String>,
+    },
 }
 
 impl CommandError for SharedFailure {
@@ -70,7 +73,8 @@ impl Batch {
         })
     }
 
-    /// Returns the issuer's pins and the shared session, or `None` if the issuer is not yet trusted or requires more OAuth scopes.
+    /// Returns the issuer's pins and the shared session, or `None` if the issuer is not yet trusted
+    /// or requires more OAuth scopes.
     pub async fn session<'a>(
         &self,
         ctx: &AuthContext<'a>,
@@ -91,12 +95,14 @@ impl Batch {
         }
     }
 
-    /// Whether the issuer requires a newer ID token or has revoked the session, which only the standard renewal can handle.
+    /// Whether the issuer requires a newer ID token or has revoked the session, which only the
+    /// standard renewal can handle.
     pub fn needs_standard_renewal(error: &IssuerError) -> bool {
         error.refresh_or_login_may_help() || error.code() == Some(&Code::Revoked)
     }
 
-    /// Requests a credential with the shared session. Returns `None` if the caller must fall back to the standard renewal.
+    /// Requests a credential with the shared session. Returns `None` if the caller must fall back
+    /// to the standard renewal.
     pub async fn credential(&self, ctx: &AuthContext<'_>) -> Result<Option<Credential>, Error> {
         let Some((ref ctx, ref session)) = self.session(ctx).await? else {
             return Ok(None);
@@ -108,13 +114,16 @@ impl Batch {
         };
         let lifetime = exchange::session_lifetime(&issued, session);
         if lifetime > ctx.pins.longest_session {
-            self.lifetimes.borrow_mut().insert(ctx.pins.url.clone(), lifetime);
+            self.lifetimes
+                .borrow_mut()
+                .insert(ctx.pins.url.clone(), lifetime);
         }
         exchange::accept(ctx, issued, &key).map(Some)
     }
 
-    /// Reads the session and refreshes it if necessary. Also records the session in the trusted issuers file for every issuer that may
-    /// receive it, so that a logout contacts all of those issuers.
+    /// Reads the session and refreshes it if necessary. Also records the session in the trusted
+    /// issuers file for every issuer that may receive it, so that a logout contacts all of those
+    /// issuers.
     async fn load_session(&self, ctx: &AuthContext<'_>, trusted: &TrustedIssuer) -> SharedSession {
         // Skip the scope check here, because `credential` checks each cluster's scopes separately.
         let mut without_scopes = trusted.clone();
@@ -122,7 +131,8 @@ impl Batch {
         let clone_session = async |session: &Session| Ok(session.clone());
         let loaded = with_session(&ctx.with_pins(without_scopes), clone_session).await;
         let session = loaded.map_err(|error| match error {
-            // A rejection after a login is specific to the cluster that `ctx` names. A new login can still succeed at the others.
+            // A rejection after a login is specific to the cluster that `ctx` names. A new login
+            // can still succeed at the others.
             Error::LoginRequired { why, .. } | Error::RejectedAfterLogin(why) => {
                 SharedFailure::LoginNeeded(why)
             }
@@ -170,10 +180,8 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        auth::renewal::tests::expired_session,
-        tests::fake_home::{FakeHome, UNREACHABLE_URL},
-    };
+    use crate::auth::renewal::tests::expired_session;
+    use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
 
     #[tokio::test]
     async fn rejection_by_one_cluster_does_not_prevent_login() {

@@ -1,9 +1,7 @@
 //! The cached credential, which serves most commands.
 
-use crate::auth::{
-    context::{AuthContext, Purpose},
-    credential::{Credential, Freshness},
-};
+use crate::auth::context::{AuthContext, Purpose};
+use crate::auth::credential::{Credential, Freshness};
 
 #[must_use]
 pub enum Cached {
@@ -30,7 +28,8 @@ impl Cached {
     }
 }
 
-/// Reads the cache. Call this again after each wait, because another process may have renewed the credential.
+/// Reads the cache. Call this again after each wait, because another process may have renewed the
+/// credential.
 pub fn load(ctx: &AuthContext<'_>) -> Cached {
     let Some(stored) = ctx
         .credential()

@@ -1,6 +1,8 @@
-//! Validates an issued certificate before it is stored, so that kubectl does not receive an unusable certificate from the cache.
+//! Validates an issued certificate before it is stored, so that kubectl does not receive an
+//! unusable certificate from the cache.
 
-use gatepass_api::{CertificateResponse, revocation::CREDENTIAL_ID_PREFIX};
+use gatepass_api::CertificateResponse;
+use gatepass_api::revocation::CREDENTIAL_ID_PREFIX;
 use time::OffsetDateTime;
 use x509_parser::pem::parse_x509_pem;
 
@@ -21,8 +23,8 @@ pub fn credential_id(der: &[u8]) -> String {
     format!("{CREDENTIAL_ID_PREFIX}{}", sha256_hex(der))
 }
 
-/// Checks that the certificate matches `key` and the credential ID in the response. Returns the certificate's own expiry,
-/// because that is what the API server enforces.
+/// Checks that the certificate matches `key` and the credential ID in the response. Returns the
+/// certificate's own expiry, because that is what the API server enforces.
 pub fn check(
     response: &CertificateResponse,
     key: &CredentialKey,
@@ -68,7 +70,10 @@ mod tests {
     fn takes_expiry_from_certificate() {
         let key = CredentialKey::generate().unwrap();
 
-        assert_eq!(check(&response(&key), &key), Ok(date_time_ymd(2026, 11, 22)));
+        assert_eq!(
+            check(&response(&key), &key),
+            Ok(date_time_ymd(2026, 11, 22))
+        );
     }
 
     #[test]
@@ -87,6 +92,9 @@ mod tests {
         );
         let mut malformed = response(&key);
         malformed.certificate = "junk".into();
-        assert_eq!(check(&malformed, &key).err(), Some(CertificateError::Malformed));
+        assert_eq!(
+            check(&malformed, &key).err(),
+            Some(CertificateError::Malformed)
+        );
     }
 }

@@ -4,37 +4,30 @@ use std::ops::Deref;
 
 use time::{Duration, OffsetDateTime};
 
+use crate::auth::advice;
+use crate::auth::attempts::Attempts;
+use crate::auth::credential::Credential;
 #[cfg(unix)]
 use crate::auth::forwarded_sockets;
-use crate::{
-    auth::{advice, attempts::Attempts, credential::Credential},
-    clients::{
-        issuer::{IssuerClient, IssuerError},
-        ssh_agent::{SshAgent, extra_timeout},
-    },
-    config::{
-        settings::{IssuerUrl, Settings},
-        trusted_issuers::{TrustError, TrustedIssuer, TrustedIssuersFile},
-    },
-    error::{Error, with_hint},
-    http::Route,
-    os::{
-        clock::{Clock, describe_offset},
-        files::LockGuard,
-        paths::Paths,
-        terminal::Ui,
-    },
-    session::Session,
-    store::{
-        Entry, Store, StoreError,
-        lock::{LockError, LockKind, Locks},
-    },
-};
+use crate::clients::issuer::{IssuerClient, IssuerError};
+use crate::clients::ssh_agent::{SshAgent, extra_timeout};
+use crate::config::settings::{IssuerUrl, Settings};
+use crate::config::trusted_issuers::{TrustError, TrustedIssuer, TrustedIssuersFile};
+use crate::error::{Error, with_hint};
+use crate::http::Route;
+use crate::os::clock::{Clock, describe_offset};
+use crate::os::files::LockGuard;
+use crate::os::paths::Paths;
+use crate::os::terminal::Ui;
+use crate::session::Session;
+use crate::store::lock::{LockError, LockKind, Locks};
+use crate::store::{Entry, Store, StoreError};
 
 /// How long to wait for another process's refresh, which takes one request and a few keyring reads.
 const REFRESH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(45);
 
-/// How long to wait for another process to obtain this cluster's certificate: a refresh and two issuer requests with retries.
+/// How long to wait for another process to obtain this cluster's certificate: a refresh and two
+/// issuer requests with retries.
 const ISSUE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
 
 #[derive(Clone, Copy)]
@@ -56,14 +49,16 @@ pub struct AuthContext<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     Command,
-    /// A client library other than client-go, which connects to a gateway and may run the plugin only once.
+    /// A client library other than client-go, which connects to a gateway and may run the plugin
+    /// only once.
     Library,
     /// The background process that renews while streams are open.
     Background,
 }
 
-/// Returns the stored session and the name of the backend that holds it. `(None, Some(backend))` means that the entry exists but is
-/// unusable: it is unreadable or too old, or another account has logged in since it was stored. The next login replaces such an entry.
+/// Returns the stored session and the name of the backend that holds it. `(None, Some(backend))`
+/// means that the entry exists but is unusable: it is unreadable or too old, or another account has
+/// logged in since it was stored. The next login replaces such an entry.
 pub fn stored_session(
     store: &Store,
     entry: &Entry<'_>,
@@ -135,7 +130,10 @@ impl<'a> AuthContext<'a> {
     }
 
     pub fn with_pins(self, pins: TrustedIssuer) -> TrustedContext<'a> {
-        TrustedContext { context: self, pins }
+        TrustedContext {
+            context: self,
+            pins,
+        }
     }
 
     /// Adds the stored pins, for a command that never trusts a new issuer.
@@ -144,7 +142,8 @@ impl<'a> AuthContext<'a> {
         Ok(self.with_pins(pins.ok_or_else(|| TrustError::NotTrusted(self.issuer.clone()))?))
     }
 
-    /// Updates the issuer's entry in the trusted issuers file. A failure is logged and does not fail the command.
+    /// Updates the issuer's entry in the trusted issuers file. A failure is logged and does not
+    /// fail the command.
     pub fn update_issuer(&self, update: impl FnOnce(&mut TrustedIssuer)) {
         if let Err(error) = self.trusted_issuers().update(self.issuer.as_str(), update) {
             tracing::warn!(%error, "failed to update the trusted issuers file");
@@ -175,12 +174,17 @@ impl<'a> AuthContext<'a> {
         let ttl = Some(credential.storage_ttl(self.clock.now()));
         let entry = self.credential_entry();
         if let Err(error) = self.store.save(&entry, &credential.write(), ttl) {
-            self.warn_not_saved("credential", "the next command will request a new one", &error);
+            self.warn_not_saved(
+                "credential",
+                "the next command will request a new one",
+                &error,
+            );
         }
     }
 
-    /// Warns the user that a secret could not be stored. `kind` names the secret, and `consequence` describes the effect on the user. If
-    /// the session and the credential fail for the same reason, the reason and the hint are shown only once.
+    /// Warns the user that a secret could not be stored. `kind` names the secret, and `consequence`
+    /// describes the effect on the user. If the session and the credential fail for the same
+    /// reason, the reason and the hint are shown only once.
     fn warn_not_saved(&self, kind: &str, consequence: &str, error: &StoreError) {
         self.say(&match self.store.check_hint_shown(error) {
             false => format!(
@@ -227,7 +231,9 @@ impl TrustedContext<'_> {
     }
 
     pub fn session_entry(&self) -> Entry<'_> {
-        self.pins.identity_provider.session_entry(&self.settings.profile)
+        self.pins
+            .identity_provider
+            .session_entry(&self.settings.profile)
     }
 
     pub fn session_attempts(&self) -> Attempts {
@@ -235,7 +241,8 @@ impl TrustedContext<'_> {
         Attempts::new(&self.store.metadata_dir(), &entry, self.clock.now())
     }
 
-    /// Loads the stored session. Returns `None` if there is no usable session, or if another account has logged in since it was stored.
+    /// Loads the stored session. Returns `None` if there is no usable session, or if another
+    /// account has logged in since it was stored.
     pub fn session(&self) -> Result<Option<Session>, StoreError> {
         Ok(stored_session(self.store, &self.session_entry(), self.clock.now())?.0)
     }
@@ -251,18 +258,23 @@ impl TrustedContext<'_> {
     /// Stores a session, and returns whether that succeeded. `kind` names it in the warning.
     pub fn save_session(&self, session: &Session, kind: &str) -> bool {
         let ttl = Some(session.remaining(self.clock.now()));
-        let saved = self.store.save(&self.session_entry(), &session.write(), ttl);
+        let saved = self
+            .store
+            .save(&self.session_entry(), &session.write(), ttl);
         let consequence = "you will have to log in again when the credential expires";
         saved
             .map_err(|error| self.warn_not_saved(kind, consequence, &error))
             .is_ok()
     }
 
-    /// Records that a session is about to be sent to the issuer, so that a logout contacts this issuer even if the response is lost.
+    /// Records that a session is about to be sent to the issuer, so that a logout contacts this
+    /// issuer even if the response is lost.
     pub fn record_session_use(&self, session: &Session) {
         let fingerprint = session.fingerprint();
         if !self.pins.logins.contains(&fingerprint) {
-            self.update_issuer(|trusted| trusted.record_login(&self.settings.profile, &fingerprint));
+            self.update_issuer(|trusted| {
+                trusted.record_login(&self.settings.profile, &fingerprint)
+            });
         }
     }
 
@@ -282,8 +294,8 @@ impl TrustedContext<'_> {
         self.issuer_client(self.pins.certificate_authority.as_deref())
     }
 
-    /// Stores `offset`, the issuer's clock minus the local clock, and warns if it exceeds a minute. Does neither if the offset is within
-    /// 5 s of the stored one, to avoid needless writes.
+    /// Stores `offset`, the issuer's clock minus the local clock, and warns if it exceeds a minute.
+    /// Does neither if the offset is within 5 s of the stored one, to avoid needless writes.
     pub fn save_clock_offset(&self, offset: Duration) {
         if (offset - self.pins.clock_offset()).abs() <= Duration::seconds(5) {
             return;
@@ -291,7 +303,8 @@ impl TrustedContext<'_> {
         if offset.abs() > Duration::minutes(1) {
             let difference = describe_offset(-offset);
             self.say(&format!(
-                "this machine's clock is {difference} the issuer's; check this machine's time synchronization"
+                "this machine's clock is {difference} the issuer's; check this machine's time \
+                 synchronization"
             ));
         }
         self.update_issuer(|trusted| trusted.measured_offset = offset);

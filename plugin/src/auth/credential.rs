@@ -2,17 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use gatepass_api::{CertificateResponse, Token, gateway::Authentication};
+use gatepass_api::gateway::Authentication;
+use gatepass_api::{CertificateResponse, Token};
 use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 use zeroize::Zeroizing;
 
-use crate::{
-    clients::exec_credential::{ClientIdentity, ExecCredential, ServerKind},
-    http::Route,
-    os::clock::{from_rfc3339, seconds},
-    text::escape::Escaped,
-};
+use crate::clients::exec_credential::{ClientIdentity, ExecCredential, ServerKind};
+use crate::http::Route;
+use crate::os::clock::{from_rfc3339, seconds};
+use crate::text::escape::Escaped;
 
 /// A credential as stored in the keyring.
 #[derive(Clone, Serialize, Deserialize)]
@@ -26,14 +25,15 @@ pub struct Credential {
     /// The certificate-bound gateway token, if the cluster has a gateway.
     #[serde(default)]
     pass: Option<String>,
-    /// The authentication methods that the gateway accepts besides the gateway token. `None` if the cluster has no gateway, or if the
-    /// credential was issued or stored before 8bdbab4f.
+    /// The authentication methods that the gateway accepts besides the gateway token. `None` if the
+    /// cluster has no gateway, or if the credential was issued or stored before 8bdbab4f.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Authentication>,
     /// A token that authenticates without the key, if the gateway allows that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bearer_token: Option<Token>,
-    /// The route by which the credential was obtained, if the gateway requires renewals. The background process takes the same route.
+    /// The route by which the credential was obtained, if the gateway requires renewals. The
+    /// background process takes the same route.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route: Option<Route>,
     /// The first certificate issued for this key, if `certificate` is a later one.
@@ -62,7 +62,8 @@ pub struct Credential {
     pub username: String,
     /// The UID attribute of the certificate's subject.
     pub uid: String,
-    /// The user's groups, without the session marker (the group that the issuer adds to identify the session).
+    /// The user's groups, without the session marker (the group that the issuer adds to identify
+    /// the session).
     pub groups: Vec<String>,
     /// Explanations for missing groups. Not stored, because they are shown only at login.
     #[serde(skip)]
@@ -70,18 +71,20 @@ pub struct Credential {
     pub session: String,
     /// Session expiry, RFC 3339.
     pub session_end: String,
-    /// Digests of the CAs of the API servers that this credential was obtained for, including those of the credentials that it replaced.
-    /// Empty if unknown.
+    /// Digests of the CAs of the API servers that this credential was obtained for, including those
+    /// of the credentials that it replaced. Empty if unknown.
     #[serde(default)]
     clusters: BTreeSet<String>,
 }
 
 const VERSION: u8 = 1;
 
-/// A credential with less time left is not served, because it could expire before the request arrives.
+/// A credential with less time left is not served, because it could expire before the request
+/// arrives.
 const MIN_REMAINING: Duration = Duration::seconds(10);
 
-/// Renewal is due at a random point between 70% and 85% of the lifetime, so that clients do not all renew at once.
+/// Renewal is due at a random point between 70% and 85% of the lifetime, so that clients do not all
+/// renew at once.
 const RENEW_FROM_PERMILLE: u32 = 700;
 const RENEW_SPREAD_PERMILLE: u32 = 150;
 
@@ -111,8 +114,8 @@ pub enum Freshness {
 }
 
 impl Credential {
-    /// Wraps a newly issued certificate that expires at `not_after`. `now` is by the local clock, `offset` is the issuer's clock
-    /// minus the local one, and `jitter` is a random number.
+    /// Wraps a newly issued certificate that expires at `not_after`. `now` is by the local clock,
+    /// `offset` is the issuer's clock minus the local one, and `jitter` is a random number.
     pub fn new(
         issued: CertificateResponse,
         not_after: OffsetDateTime,
@@ -124,7 +127,8 @@ impl Credential {
         let obtained = now.truncate_to_second();
         let issuer_now = obtained.saturating_add(offset);
         let lifetime = (not_after - issuer_now).clamp(Duration::ZERO, MAX_LIFETIME);
-        let permille = RENEW_FROM_PERMILLE + u32::from(jitter) * RENEW_SPREAD_PERMILLE / u32::from(u16::MAX);
+        let permille =
+            RENEW_FROM_PERMILLE + u32::from(jitter) * RENEW_SPREAD_PERMILLE / u32::from(u16::MAX);
         let escaped = |text: &String| Escaped(text).to_string();
         Self {
             version: VERSION,
@@ -152,8 +156,8 @@ impl Credential {
         }
     }
 
-    /// Marks the credential as obtained for the API server with this CA. It also inherits the clusters of `previous`, which it
-    /// replaces.
+    /// Marks the credential as obtained for the API server with this CA. It also inherits the
+    /// clusters of `previous`, which it replaces.
     pub fn with_cluster_ca(mut self, cluster_ca: Option<&str>, previous: Option<&Self>) -> Self {
         let inherited = previous.into_iter().flat_map(|previous| &previous.clusters);
         self.clusters.extend(inherited.cloned());
@@ -161,7 +165,8 @@ impl Credential {
         self
     }
 
-    /// Records where the credential came from. `previous` is the previous credential with the same key.
+    /// Records where the credential came from. `previous` is the previous credential with the same
+    /// key.
     pub fn with_origin(mut self, origin: Origin<'_>, previous: Option<Self>) -> Self {
         (self.login, self.ssh_client) = match origin {
             Origin::Login(fingerprint) => (fingerprint.into(), String::new()),
@@ -176,12 +181,15 @@ impl Credential {
     pub fn origin(&self) -> Origin<'_> {
         match self.login.as_str() {
             "job" => Origin::Job,
-            login if !login.is_empty() && login == self.session => Origin::SshClient(&self.ssh_client),
+            login if !login.is_empty() && login == self.session => {
+                Origin::SshClient(&self.ssh_client)
+            }
             fingerprint => Origin::Login(fingerprint),
         }
     }
 
-    /// Whether the gateway closes this credential's open requests unless the session keeps renewing.
+    /// Whether the gateway closes this credential's open requests unless the session keeps
+    /// renewing.
     pub fn requires_renewal(&self) -> bool {
         self.gateway
             .as_ref()
@@ -196,8 +204,9 @@ impl Credential {
         matches!(self.origin(), Origin::SshClient(_))
     }
 
-    /// Builds the `ExecCredential` for this kind of server. If the kind is unknown, returns the newest certificate and the gateway token.
-    /// That combination works with both kinds, because an API server that accepts the certificate ignores the token.
+    /// Builds the `ExecCredential` for this kind of server. If the kind is unknown, returns the
+    /// newest certificate and the gateway token. That combination works with both kinds, because an
+    /// API server that accepts the certificate ignores the token.
     pub fn into_exec_credential(self, server: ServerKind) -> ExecCredential {
         ExecCredential {
             expires: self.expires(),
@@ -212,15 +221,17 @@ impl Credential {
         }
     }
 
-    /// Whether the credential may be valid for the API server with this CA. A recreated API server has a new CA and trusts
-    /// different client certificates. If API servers with different CAs share an issuer, the first use of each causes a
-    /// renewal, and [`Self::with_cluster_ca`] then records its CA.
+    /// Whether the credential may be valid for the API server with this CA. A recreated API server
+    /// has a new CA and trusts different client certificates. If API servers with different CAs
+    /// share an issuer, the first use of each causes a renewal, and [`Self::with_cluster_ca`] then
+    /// records its CA.
     pub fn matches_cluster(&self, cluster_ca: Option<&str>) -> bool {
         cluster_ca.is_none_or(|ca| self.clusters.is_empty() || self.clusters.contains(ca))
     }
 
-    /// Whether this cached credential may be returned to a client library. The library may never run the plugin again, so at least half of
-    /// the lifetime must remain. `gateway` must also be set, because it tells which form of the credential the library can use.
+    /// Whether this cached credential may be returned to a client library. The library may never
+    /// run the plugin again, so at least half of the lifetime must remain. `gateway` must also be
+    /// set, because it tells which form of the credential the library can use.
     pub fn is_usable_by_library(&self, now: OffsetDateTime) -> bool {
         self.gateway.is_some() && now.truncate_to_second() - self.obtained <= self.remaining(now)
     }
@@ -253,7 +264,9 @@ impl Credential {
             return OffsetDateTime::UNIX_EPOCH;
         }
 
-        let unusable_from = self.not_after.saturating_sub(MIN_REMAINING - Duration::SECOND);
+        let unusable_from = self
+            .not_after
+            .saturating_sub(MIN_REMAINING - Duration::SECOND);
         self.renew_at.min(unusable_from).saturating_sub(self.offset)
     }
 
@@ -268,8 +281,8 @@ impl Credential {
         self
     }
 
-    /// The time to keep the credential in the store. With a gateway token, it is kept until the session expires, because the next
-    /// credential must reuse its key.
+    /// The time to keep the credential in the store. With a gateway token, it is kept until the
+    /// session expires, because the next credential must reuse its key.
     pub fn storage_ttl(&self, now: OffsetDateTime) -> std::time::Duration {
         let session_end = from_rfc3339(&self.session_end).filter(|_| self.pass.is_some());
         let ttl = session_end.unwrap_or(self.not_after) - self.issuer_time(now);
@@ -281,9 +294,10 @@ impl Credential {
         self.not_after - self.issuer_time(now)
     }
 
-    /// The expiry reported to kubectl, by the local clock. It is slightly early, so that the certificate does not expire with a
-    /// request in flight. It is still later than the time at which [`Self::freshness`] starts to return [`Freshness::Expired`], so kubectl
-    /// never receives an expiry in the past.
+    /// The expiry reported to kubectl, by the local clock. It is slightly early, so that the
+    /// certificate does not expire with a request in flight. It is still later than the time at
+    /// which [`Self::freshness`] starts to return [`Freshness::Expired`], so kubectl never receives
+    /// an expiry in the past.
     pub fn expires(&self) -> OffsetDateTime {
         let expiry = self.not_after.saturating_sub(self.offset);
         expiry.saturating_sub(MIN_REMAINING / 2)
@@ -323,7 +337,10 @@ pub(crate) mod tests {
     }
 
     /// A credential that is issued at `now`, and valid for ten minutes.
-    pub(crate) fn test_credential(response: CertificateResponse, now: OffsetDateTime) -> Credential {
+    pub(crate) fn test_credential(
+        response: CertificateResponse,
+        now: OffsetDateTime,
+    ) -> Credential {
         let not_after = now.truncate_to_second() + Duration::minutes(10);
         Credential::new(
             response,
@@ -339,7 +356,14 @@ pub(crate) mod tests {
         let offset = Duration::seconds(offset);
         let not_after = NOW + offset + Duration::minutes(10);
         let key = Zeroizing::default();
-        Credential::new(issuer_response("alice"), not_after, key, NOW, offset, jitter)
+        Credential::new(
+            issuer_response("alice"),
+            not_after,
+            key,
+            NOW,
+            offset,
+            jitter,
+        )
     }
 
     fn freshness_after(credential: &Credential, seconds: i64) -> Freshness {
@@ -363,7 +387,11 @@ pub(crate) mod tests {
         let matches = |credential: &Credential| {
             [None, Some("a"), Some("b"), Some("c")].map(|ca| credential.matches_cluster(ca))
         };
-        assert_eq!(matches(&credential(0, 0)), [true; 4], "no cluster was recorded");
+        assert_eq!(
+            matches(&credential(0, 0)),
+            [true; 4],
+            "no cluster was recorded"
+        );
         let first = credential(0, 0).with_cluster_ca(Some("a"), None);
         assert_eq!(matches(&first), [true, true, false, false]);
         let second = credential(0, 0).with_cluster_ca(Some("b"), Some(&first));
@@ -424,7 +452,10 @@ pub(crate) mod tests {
 
     #[test]
     fn jitters_renewal_time() {
-        assert_eq!(freshness_after(&credential(0, u16::MAX), 509), Freshness::Fresh);
+        assert_eq!(
+            freshness_after(&credential(0, u16::MAX), 509),
+            Freshness::Fresh
+        );
         assert_eq!(
             freshness_after(&credential(0, u16::MAX), 510),
             Freshness::RenewalDue
@@ -437,7 +468,10 @@ pub(crate) mod tests {
         assert_eq!(freshness_after(&credential, 529), Freshness::Fresh);
         assert_eq!(freshness_after(&credential, 530), Freshness::RenewalDue);
         assert_eq!(
-            freshness_after(&credential.postpone_renewal(NOW + Duration::seconds(585)), 591),
+            freshness_after(
+                &credential.postpone_renewal(NOW + Duration::seconds(585)),
+                591
+            ),
             Freshness::Expired
         );
     }

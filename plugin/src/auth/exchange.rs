@@ -1,21 +1,19 @@
-//! The certificate request: the issuer exchanges a session's ID token for a certificate. Logins and renewals make the same request.
+//! The certificate request: the issuer exchanges a session's ID token for a certificate. Logins and
+//! renewals make the same request.
 
 use aws_lc_rs::rand::SystemRandom;
-use gatepass_api::{CertificateRequest, Delegation, gateway::Issued};
+use gatepass_api::gateway::Issued;
+use gatepass_api::{CertificateRequest, Delegation};
 use time::Duration;
 
-use crate::{
-    auth::{
-        certificate::check,
-        context::{AuthContext, TrustedContext},
-        credential::{Credential, Origin},
-    },
-    clients::issuer::{IssuerError, IssuerRequest, clock_offset},
-    error::Error,
-    keys::{CredentialKey, KeyError, random},
-    os::clock::from_rfc3339,
-    session::Session,
-};
+use crate::auth::certificate::check;
+use crate::auth::context::{AuthContext, TrustedContext};
+use crate::auth::credential::{Credential, Origin};
+use crate::clients::issuer::{IssuerError, IssuerRequest, clock_offset};
+use crate::error::Error;
+use crate::keys::{CredentialKey, KeyError, random};
+use crate::os::clock::from_rfc3339;
+use crate::session::Session;
 
 /// The scope of the gateway token to request.
 #[derive(Clone, Copy)]
@@ -44,7 +42,9 @@ pub async fn certificate(
     let issued = send(ctx, session, csr, scope).await?;
     let lifetime = session_lifetime(&issued, session);
     if lifetime > ctx.pins.longest_session {
-        ctx.update_issuer(|trusted| trusted.longest_session = lifetime.max(trusted.longest_session));
+        ctx.update_issuer(|trusted| {
+            trusted.longest_session = lifetime.max(trusted.longest_session)
+        });
     }
     Ok(issued)
 }
@@ -88,8 +88,8 @@ pub(super) fn session_lifetime(issued: &Issued, session: &Session) -> Option<Dur
     Some(from_rfc3339(&issued.response.session_end)?.truncate_to_second() - session.login_time())
 }
 
-/// Fails with a clear error unless the issuer supports this scope. Otherwise, the issuer would report only that it cannot parse the
-/// request.
+/// Fails with a clear error unless the issuer supports this scope. Otherwise, the issuer would
+/// report only that it cannot parse the request.
 pub async fn require_scope(ctx: &TrustedContext<'_>, scope: &str) -> Result<(), Error> {
     let (info, offset) = ctx.client()?.cluster().await?;
     ctx.save_clock_offset(offset);
@@ -101,8 +101,8 @@ pub async fn require_scope(ctx: &TrustedContext<'_>, scope: &str) -> Result<(), 
 
 /// Returns the key for the next credential, and the cached credential if it has the same key.
 ///
-/// kubectl drops its connections when its certificate changes. At a gateway it therefore keeps the login's first certificate, and each new
-/// gateway token must be bound to that certificate's key.
+/// kubectl drops its connections when its certificate changes. At a gateway it therefore keeps the
+/// login's first certificate, and each new gateway token must be bound to that certificate's key.
 pub fn choose_key(
     ctx: &AuthContext<'_>,
     is_same_login: impl Fn(&Credential) -> bool,
@@ -116,13 +116,18 @@ pub fn choose_key(
 }
 
 /// Checks the issuer's response, and combines it with the key.
-pub fn accept(ctx: &AuthContext<'_>, issued: Issued, key: &CredentialKey) -> Result<Credential, Error> {
+pub fn accept(
+    ctx: &AuthContext<'_>,
+    issued: Issued,
+    key: &CredentialKey,
+) -> Result<Credential, Error> {
     let offset = clock_offset(ctx.issuer, ctx.clock, &issued.response.server_time)?;
     let not_after = check(&issued.response, key)
         .map_err(|problem| IssuerError::InvalidResponse(ctx.issuer.clone(), problem.to_string()))?;
     let jitter = u16::from_be_bytes(random(&SystemRandom::new())?);
     let now = ctx.clock.now();
-    let mut credential = Credential::new(issued.response, not_after, key.pem(), now, offset, jitter);
+    let mut credential =
+        Credential::new(issued.response, not_after, key.pem(), now, offset, jitter);
     credential.gateway = issued.gateway;
     credential.bearer_token = issued.bearer_token;
     credential.route = ctx.route.filter(|_| credential.requires_renewal()).cloned();
@@ -132,10 +137,8 @@ pub fn accept(ctx: &AuthContext<'_>, issued: Issued, key: &CredentialKey) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        auth::credential::tests::{issuer_response, test_credential},
-        tests::fake_home::{FakeHome, UNREACHABLE_URL},
-    };
+    use crate::auth::credential::tests::{issuer_response, test_credential};
+    use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
 
     #[test]
     fn reuses_key_only_for_same_login_at_gateway() {
@@ -148,10 +151,12 @@ mod tests {
         ] {
             let mut response = issuer_response("alice");
             response.pass = token.map(Into::into);
-            let mut cached = test_credential(response, ctx.clock.now()).with_origin(Origin::Login("a"), None);
+            let mut cached =
+                test_credential(response, ctx.clock.now()).with_origin(Origin::Login("a"), None);
             cached.key = CredentialKey::generate().unwrap().pem();
             ctx.save_credential(&cached);
-            let (key, _) = choose_key(&ctx, |cached| cached.origin() == Origin::Login(login)).unwrap();
+            let (key, _) =
+                choose_key(&ctx, |cached| cached.origin() == Origin::Login(login)).unwrap();
             assert_eq!(key.pem() == cached.key, is_reused, "{token:?} {login}");
         }
     }

@@ -1,10 +1,9 @@
-//! The sockets that `kubectl gatepass ssh` creates on a remote host. Each leads back to the plugin on an SSH client's machine.
+//! The sockets that `kubectl gatepass ssh` creates on a remote host. Each leads back to the plugin
+//! on an SSH client's machine.
 
-use std::{
-    fs::{self, Metadata},
-    os::unix::fs::{FileTypeExt as _, MetadataExt as _},
-    path::{Path, PathBuf},
-};
+use std::fs::{self, Metadata};
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
 
 use rustix::process::geteuid;
 
@@ -24,7 +23,8 @@ pub fn sockets(dir: &Path) -> impl Iterator<Item = (PathBuf, Metadata)> {
             .then(|| fs::symlink_metadata(&path).ok())
             .flatten()?;
         // Ignore other users' sockets, which could return credentials for the wrong account.
-        let is_own_socket = metadata.uid() == geteuid().as_raw() && metadata.file_type().is_socket();
+        let is_own_socket =
+            metadata.uid() == geteuid().as_raw() && metadata.file_type().is_socket();
         is_own_socket.then_some((path, metadata))
     })
 }
@@ -33,12 +33,16 @@ pub fn sockets(dir: &Path) -> impl Iterator<Item = (PathBuf, Metadata)> {
 pub fn client_id(socket: &Path) -> String {
     let name = socket.file_name().unwrap_or_default().to_string_lossy();
     let name = name.trim_start_matches("gatepass-");
-    // Plugins before 286d326a name their sockets `gatepass-CONNECTION.sock`, so use the whole remainder if there is no hyphen.
-    name.split_once('-').map_or(name, |(client, _)| client).to_owned()
+    // Plugins before 286d326a name their sockets `gatepass-CONNECTION.sock`, so use the whole
+    // remainder if there is no hyphen.
+    name.split_once('-')
+        .map_or(name, |(client, _)| client)
+        .to_owned()
 }
 
-/// Whether a cached credential may be used for this command. A forwarded credential is not used while another SSH client is connected,
-/// because the command may come from that client's user, who shares this Unix account.
+/// Whether a cached credential may be used for this command. A forwarded credential is not used
+/// while another SSH client is connected, because the command may come from that client's user, who
+/// shares this Unix account.
 pub fn may_use_cached(dir: &Path, stored: &Credential) -> bool {
     !stored.is_forwarded()
         || sockets(dir).all(|(path, _)| stored.origin() == Origin::SshClient(&client_id(&path)))

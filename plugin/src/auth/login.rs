@@ -1,7 +1,8 @@
-//! Login: obtains tokens from the identity provider through one of the login flows, then validates and stores them.
+//! Login: obtains tokens from the identity provider through one of the login flows, then validates
+//! and stores them.
 //!
-//! The ID token is bound to a session key: its nonce is a digest of the public key and a salt. A stolen token is useless without the
-//! private key, which never leaves this machine.
+//! The ID token is bound to a session key: its nonce is a digest of the public key and a salt. A
+//! stolen token is useless without the private key, which never leaves this machine.
 
 mod browser;
 mod confirm;
@@ -13,41 +14,38 @@ mod shared;
 mod trust;
 mod workload;
 
-use std::{cell::Cell, time::Duration};
-
-use gatepass_api::{Flow, IdentityProvider, seconds_dated_back};
-use time::OffsetDateTime;
-
-use crate::{
-    auth::{
-        attempts::Stage,
-        background,
-        context::{AuthContext, TrustedContext},
-        credential::Credential,
-        exchange, store,
-    },
-    cli::{LoginArgs, LoginFlow},
-    clients::{
-        issuer::{IssuerError, proxy},
-        oidc::Provider,
-    },
-    config::{settings::Settings, trusted_issuers::TrustedIssuer},
-    error::Error,
-    keys::SessionKey,
-    os::{clock::describe_offset, files::LockGuard, terminal::is_completing},
-    session::{Commitment, LoginCa, Session, Tokens},
-    text::{escape::Escaped, hints::login_command},
-};
+use std::cell::Cell;
+use std::time::Duration;
 
 use browser::PendingResponse;
 pub use confirm::{Confirmation, confirm};
+use gatepass_api::{Flow, IdentityProvider, seconds_dated_back};
 use pending::PendingLogin;
 pub use pending::lock_login;
 pub use pinned::PinnedSession;
 use replace::{profile_of_same_account, replace_session, would_replace_other_account};
 pub use shared::{LoginNeed, once, retry_after_login, stored_fingerprint};
+use time::OffsetDateTime;
 pub use trust::{check_settings, ensure_trusted, propose_pins, show_pins, trust_for_login};
 pub use workload::{WorkloadError, credential as workload_credential};
+
+use crate::auth::attempts::Stage;
+use crate::auth::context::{AuthContext, TrustedContext};
+use crate::auth::credential::Credential;
+use crate::auth::{background, exchange, store};
+use crate::cli::{LoginArgs, LoginFlow};
+use crate::clients::issuer::{IssuerError, proxy};
+use crate::clients::oidc::Provider;
+use crate::config::settings::Settings;
+use crate::config::trusted_issuers::TrustedIssuer;
+use crate::error::Error;
+use crate::keys::SessionKey;
+use crate::os::clock::describe_offset;
+use crate::os::files::LockGuard;
+use crate::os::terminal::is_completing;
+use crate::session::{Commitment, LoginCa, Session, Tokens};
+use crate::text::escape::Escaped;
+use crate::text::hints::login_command;
 
 /// Time allowed for a login's network requests, in addition to the time allowed for the user.
 const REQUESTS_TIMEOUT: Duration = Duration::from_secs(180);
@@ -83,8 +81,8 @@ impl SupportedFlow {
     }
 }
 
-/// Selects one of the flows that the issuer offers. Without a local browser the device flow is preferred, because typing a code
-/// is easier than pasting the redirect URL.
+/// Selects one of the flows that the issuer offers. Without a local browser the device flow is
+/// preferred, because typing a code is easier than pasting the redirect URL.
 fn choose_flow(ctx: &AuthContext<'_>, args: &LoginArgs, offered: &[Flow]) -> Option<SupportedFlow> {
     use SupportedFlow::{Browser, Device};
 
@@ -94,7 +92,10 @@ fn choose_flow(ctx: &AuthContext<'_>, args: &LoginArgs, offered: &[Flow]) -> Opt
         None if opens_browser(ctx, args) => &[Browser, Device],
         None => &[Device, Browser],
     };
-    preference_order.iter().copied().find(|flow| flow.is_in(offered))
+    preference_order
+        .iter()
+        .copied()
+        .find(|flow| flow.is_in(offered))
 }
 
 fn opens_browser(ctx: &AuthContext<'_>, args: &LoginArgs) -> bool {
@@ -114,15 +115,18 @@ struct FlowInput<'a> {
     /// Why a login is needed, for the prompt. `None` if the user ran `login` explicitly.
     reason: Option<&'a str>,
     stage: &'a Cell<Stage>,
-    /// Publishes the login URL to waiting commands. `None` when the user re-authenticates to confirm an action, because other commands must
-    /// not offer that login page.
+    /// Publishes the login URL to waiting commands. `None` when the user re-authenticates to
+    /// confirm an action, because other commands must not offer that login page.
     pending: Option<&'a PendingLogin>,
 }
 
 impl FlowInput<'_> {
-    /// Obtains tokens that carry the nonce. The browser flow also returns the response to the browser's redirect, which is held back until
-    /// the result of the login is known.
-    async fn tokens(&self, flow: SupportedFlow) -> Result<(Tokens, Option<PendingResponse>), Error> {
+    /// Obtains tokens that carry the nonce. The browser flow also returns the response to the
+    /// browser's redirect, which is held back until the result of the login is known.
+    async fn tokens(
+        &self,
+        flow: SupportedFlow,
+    ) -> Result<(Tokens, Option<PendingResponse>), Error> {
         match flow {
             SupportedFlow::Browser => browser::get_tokens(self).await,
             SupportedFlow::Device => Ok((device::get_tokens(self).await?, None)),
@@ -159,7 +163,8 @@ impl LoggedIn<'_> {
     }
 }
 
-/// A login that has no credential yet. Until it has one, the browser and other processes wait for it.
+/// A login that has no credential yet. Until it has one, the browser and other processes wait for
+/// it.
 pub struct Login<'a> {
     ctx: TrustedContext<'a>,
     session: Session,
@@ -169,7 +174,8 @@ pub struct Login<'a> {
     _login_lock: LockGuard,
 }
 
-/// Performs one login. `login_lock` comes from [`lock_login`], and `reason` is `None` if the user ran `login` explicitly.
+/// Performs one login. `login_lock` comes from [`lock_login`], and `reason` is `None` if the user
+/// ran `login` explicitly.
 pub async fn log_in<'a>(
     ctx: &TrustedContext<'a>,
     login_lock: LockGuard,
@@ -180,7 +186,8 @@ pub async fn log_in<'a>(
         let credential = workload_credential(ctx, source).await?;
         return Ok(LoggedIn::Credential(credential.into()));
     }
-    // Record each failure for the processes that are waiting, and so that kubectl's next attempt does not prompt the user again.
+    // Record each failure for the processes that are waiting, and so that kubectl's next attempt
+    // does not prompt the user again.
     let refreshed = trust::refresh_pins(ctx, args).await;
     let (ctx, idp, flow) = refreshed.inspect_err(|error| ctx.attempts().record_failure(error))?;
     background::warn_before_login(&ctx).await;
@@ -203,8 +210,8 @@ pub async fn log_in<'a>(
     };
     let authenticated = authenticate.await;
     pending.clear();
-    let ((tokens, browser), commitment) =
-        authenticated.inspect_err(|error| ctx.session_attempts().record_failure_at(stage.get(), error))?;
+    let ((tokens, browser), commitment) = authenticated
+        .inspect_err(|error| ctx.session_attempts().record_failure_at(stage.get(), error))?;
     let account = tokens.id_token.display_name.clone();
     match start_session(&ctx, &commitment, tokens, reason).await {
         Ok((session, credential_lock)) => Ok(LoggedIn::Session(Box::new(Login {
@@ -220,7 +227,8 @@ pub async fn log_in<'a>(
 }
 
 impl Login<'_> {
-    /// Reports the result of the first certificate request to the browser, the terminal and the waiting processes.
+    /// Reports the result of the first certificate request to the browser, the terminal and the
+    /// waiting processes.
     async fn finish(self, result: Result<Credential, Error>) -> Result<Credential, Error> {
         let ctx = &self.ctx;
         let result = result.map_err(|error| self.record_rejection(error));
@@ -229,7 +237,8 @@ impl Login<'_> {
         ctx.advise(&self.session);
         for warning in &credential.warnings {
             ctx.say(&format!(
-                "{warning}\n  next: if you lack access that you need, send this message to your platform team"
+                "{warning}\n  next: if you lack access that you need, send this message to your \
+                 platform team"
             ));
         }
         warn_about_header_limit(ctx, &credential).await;
@@ -289,11 +298,13 @@ async fn commit_to_key(ctx: &TrustedContext<'_>) -> Result<Commitment, Error> {
     Ok(Commitment::with_key(key, ctx.issuer_time())?)
 }
 
-/// Detects clock skew by comparing the start of the login (issuer's clock) with the ID token's `iat` (identity provider's clock).
+/// Detects clock skew by comparing the start of the login (issuer's clock) with the ID token's
+/// `iat` (identity provider's clock).
 ///
-/// `iat` must lie between the start of the login and its timeout, give or take [`LEEWAY`] and allowing for a provider that backdates its
-/// tokens. With more skew, the session would expire early or never become valid, at every cluster that shares it. The local clock serves as
-/// the reference to decide which of the two clocks the error reports as wrong.
+/// `iat` must lie between the start of the login and its timeout, give or take [`LEEWAY`] and
+/// allowing for a provider that backdates its tokens. With more skew, the session would expire
+/// early or never become valid, at every cluster that shares it. The local clock serves as the
+/// reference to decide which of the two clocks the error reports as wrong.
 fn check_clocks(
     pins: &TrustedIssuer,
     login_time: OffsetDateTime,
@@ -303,7 +314,8 @@ fn check_clocks(
     let offset = pins.clock_offset();
     let iat_delay = iat - login_time;
     let backdating = time::Duration::seconds(seconds_dated_back(&pins.identity_provider.issuer));
-    let is_plausible = |delay: time::Duration| delay >= -LEEWAY - backdating && delay <= LEEWAY + timeout;
+    let is_plausible =
+        |delay: time::Duration| delay >= -LEEWAY - backdating && delay <= LEEWAY + timeout;
     if is_plausible(iat_delay) {
         return Ok(());
     }
@@ -312,9 +324,14 @@ fn check_clocks(
         let idp = format!("the identity provider {}", pins.identity_provider.issuer);
         (idp, iat_delay, "the issuer's and this machine's")
     } else if is_plausible(iat_delay + offset) {
-        (issuer, -iat_delay, "the identity provider's and this machine's")
+        (
+            issuer,
+            -iat_delay,
+            "the identity provider's and this machine's",
+        )
     } else {
-        let reference_clocks = "the identity provider's, and this machine's clock differs from both";
+        let reference_clocks =
+            "the identity provider's, and this machine's clock differs from both";
         (issuer, -iat_delay, reference_clocks)
     };
     Err(Error::ClockSkew {
@@ -324,7 +341,8 @@ fn check_clocks(
     })
 }
 
-/// Replaces the old session for all clusters that share it. Also returns the lock for the first certificate request.
+/// Replaces the old session for all clusters that share it. Also returns the lock for the first
+/// certificate request.
 async fn start_session(
     ctx: &TrustedContext<'_>,
     commitment: &Commitment,
@@ -332,8 +350,14 @@ async fn start_session(
     reason: Option<&str>,
 ) -> Result<(Session, LockGuard), Error> {
     let timeout = ctx.settings.login_timeout();
-    if let Err(error) = check_clocks(&ctx.pins, commitment.login_time(), tokens.id_token.iat, timeout) {
-        // The timer stops while the machine is suspended, so a login can finish after its timeout. Do not report that as clock skew.
+    if let Err(error) = check_clocks(
+        &ctx.pins,
+        commitment.login_time(),
+        tokens.id_token.iat,
+        timeout,
+    ) {
+        // The timer stops while the machine is suspended, so a login can finish after its timeout.
+        // Do not report that as clock skew.
         if ctx.issuer_time() - commitment.login_time() > LEEWAY + timeout {
             return Err(Error::LoginTimeout(timeout.as_secs()));
         }
@@ -354,8 +378,9 @@ async fn start_session(
     replace_session(ctx, &mut session).await?;
     if let Some(other_profile) = profile_of_same_account(ctx, &session) {
         ctx.say(&format!(
-            "the profiles {} and {} now use the same account, {}: your browser was already logged in with it\n  \
-             next: to use another account, run this command and open the URL that it prints in a private window: {} --flow paste",
+            "the profiles {} and {} now use the same account, {}: your browser was already logged \
+             in with it\n  next: to use another account, run this command and open the URL that it \
+             prints in a private window: {} --flow paste",
             Escaped(&ctx.settings.profile),
             Escaped(&other_profile),
             Escaped(&account),
@@ -366,12 +391,17 @@ async fn start_session(
     Ok((session, credential_lock))
 }
 
-/// Warns if a proxy in front of the gateway rejects the user's bearer token as too large, because kubectl would show only the proxy's error
-/// page. The gateway is probed only if the token may exceed a common header limit.
+/// Warns if a proxy in front of the gateway rejects the user's bearer token as too large, because
+/// kubectl would show only the proxy's error page. The gateway is probed only if the token may
+/// exceed a common header limit.
 async fn warn_about_header_limit(ctx: &TrustedContext<'_>, credential: &Credential) {
-    /// The smallest common header limit is 8 KiB. Some proxies apply it to all headers together, so leave room for the other headers.
+    /// The smallest common header limit is 8 KiB. Some proxies apply it to all headers together, so
+    /// leave room for the other headers.
     const SAFE_TOKEN_BYTES: usize = 7 * 1024;
-    let token_bytes = credential.bearer_token.as_ref().map(|token| token.expose().len());
+    let token_bytes = credential
+        .bearer_token
+        .as_ref()
+        .map(|token| token.expose().len());
     let is_large = token_bytes > Some(SAFE_TOKEN_BYTES);
     let Some(gateway) = credential.gateway.as_ref().filter(|_| is_large) else {
         return;
@@ -390,11 +420,9 @@ async fn warn_about_header_limit(ctx: &TrustedContext<'_>, credential: &Credenti
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        config::trusted_issuers::tests::pinned,
-        os::clock::from_unix,
-        tests::fake_home::{FakeHome, UNREACHABLE_URL},
-    };
+    use crate::config::trusted_issuers::tests::pinned;
+    use crate::os::clock::from_unix;
+    use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
 
     #[test]
     fn selects_requested_or_best_available_flow() {
@@ -404,8 +432,18 @@ mod tests {
             (None, false, &both, Some(SupportedFlow::Device)),
             (None, false, &both[..1], Some(SupportedFlow::Browser)),
             (None, true, &both[1..], Some(SupportedFlow::Device)),
-            (Some(LoginFlow::Paste), false, &both, Some(SupportedFlow::Browser)),
-            (Some(LoginFlow::Device), true, &both, Some(SupportedFlow::Device)),
+            (
+                Some(LoginFlow::Paste),
+                false,
+                &both,
+                Some(SupportedFlow::Browser),
+            ),
+            (
+                Some(LoginFlow::Device),
+                true,
+                &both,
+                Some(SupportedFlow::Device),
+            ),
             (Some(LoginFlow::Device), true, &both[..1], None),
             (None, true, &[], None),
         ] {
@@ -416,7 +454,10 @@ mod tests {
                 ..LoginArgs::default()
             };
             let chosen = choose_flow(&home.context(), &args, offered);
-            assert_eq!(chosen, expected, "{requested_flow:?} {has_browser} {offered:?}");
+            assert_eq!(
+                chosen, expected,
+                "{requested_flow:?} {has_browser} {offered:?}"
+            );
         }
     }
 
@@ -434,7 +475,10 @@ mod tests {
                 from_unix(idp),
                 Duration::from_secs(180),
             );
-            result.err().map(|error| error.to_string()).unwrap_or_default()
+            result
+                .err()
+                .map(|error| error.to_string())
+                .unwrap_or_default()
         };
         assert_eq!(
             [skew_message(1000, 970, 0), skew_message(1000, 1210, 0)],
@@ -442,7 +486,8 @@ mod tests {
         );
         let mut entra = pinned();
         entra.identity_provider.issuer = "https://login.microsoftonline.com/T/v2.0".into();
-        let check_entra = |iat| check_clocks(&entra, from_unix(1000), from_unix(iat), Duration::ZERO);
+        let check_entra =
+            |iat| check_clocks(&entra, from_unix(1000), from_unix(iat), Duration::ZERO);
         assert!(check_entra(670).is_ok() && check_entra(669).is_err());
         for (clocks, expected) in [
             (

@@ -1,4 +1,5 @@
-//! Renewal: uses the stored session at the issuer without user interaction, after refreshing its [`id_token`] if necessary.
+//! Renewal: uses the stored session at the issuer without user interaction, after refreshing its
+//! [`id_token`] if necessary.
 //!
 //! These functions fail with [`Error::LoginRequired`] if only a new login can help.
 
@@ -7,26 +8,26 @@ mod id_token;
 use gatepass_api::Code;
 use time::OffsetDateTime;
 
-use crate::{
-    auth::{
-        cache,
-        context::{AuthContext, Purpose, TrustedContext},
-        credential::Credential,
-        exchange,
-        store::{self, Stored},
-    },
-    clients::issuer::IssuerError,
-    error::Error,
-    os::files::LockGuard,
-    session::Session,
-};
+use crate::auth::context::{AuthContext, Purpose, TrustedContext};
+use crate::auth::credential::Credential;
+use crate::auth::store::{self, Stored};
+use crate::auth::{cache, exchange};
+use crate::clients::issuer::IssuerError;
+use crate::error::Error;
+use crate::os::files::LockGuard;
+use crate::session::Session;
 
 const NO_SESSION: &str = "you are not logged in";
 
-/// Renews and stores the credential. `held_lock` is the guard from [`AuthContext::lock_credential`], if the caller already has it.
-pub async fn renew(ctx: &TrustedContext<'_>, held_lock: Option<LockGuard>) -> Result<Credential, Error> {
+/// Renews and stores the credential. `held_lock` is the guard from
+/// [`AuthContext::lock_credential`], if the caller already has it.
+pub async fn renew(
+    ctx: &TrustedContext<'_>,
+    held_lock: Option<LockGuard>,
+) -> Result<Credential, Error> {
     let started = ctx.clock.now();
-    // Read the session once before locking. If the keyring hangs, all processes then time out in parallel instead of one after another.
+    // Read the session once before locking. If the keyring hangs, all processes then time out in
+    // parallel instead of one after another.
     if ctx.session()?.is_none() {
         return Err(ctx.login_required(NO_SESSION.into()));
     }
@@ -51,7 +52,8 @@ pub async fn replace(
     let renewed = request_and_save(ctx, started, request, save).await;
     if let Err(error) = &renewed
         && !matches!(error, Error::LoginRequired { .. })
-        // The background process may have an outdated environment, so a waiting command must make its own attempt.
+        // The background process may have an outdated environment, so a waiting command must make
+        // its own attempt.
         && ctx.purpose != Purpose::Background
     {
         ctx.attempts().record_failure(error);
@@ -68,7 +70,8 @@ pub fn concurrent_result(
     cache::load(ctx).fresh().map(Ok).or_else(failure)
 }
 
-/// Calls `request`, which sends the session to the issuer. Calls it again if the ID token had to be refreshed.
+/// Calls `request`, which sends the session to the issuer. Calls it again if the ID token had to be
+/// refreshed.
 pub async fn with_session<T>(
     ctx: &TrustedContext<'_>,
     request: impl AsyncFn(&Session) -> Result<T, Error>,
@@ -85,7 +88,8 @@ async fn request_and_save<T>(
 ) -> Result<T, Error> {
     let mut session = suitable_session(ctx)?;
     let now = ctx.issuer_time();
-    // The result of the refresh, if there was one. After a failure, the issuer may still accept the old ID token until that expires.
+    // The result of the refresh, if there was one. After a failure, the issuer may still accept the
+    // old ID token until that expires.
     let mut refreshed = None;
     if session.needs_refresh(now, ctx.pins.identity_provider.max_token_age()) {
         match id_token::refresh(ctx, &mut session, started).await {
@@ -99,10 +103,12 @@ async fn request_and_save<T>(
         }
         ctx.record_session_use(&session);
         match request(&session).await {
-            Ok(response) => match store::unless_replaced(ctx, &session, || save(&response)).await? {
-                Stored::Done => return Ok(response),
-                Stored::SessionReplaced(new_session) => session = *new_session,
-            },
+            Ok(response) => {
+                match store::unless_replaced(ctx, &session, || save(&response)).await? {
+                    Stored::Done => return Ok(response),
+                    Stored::SessionReplaced(new_session) => session = *new_session,
+                }
+            }
             Err(Error::Issuer(error)) => match refreshed.take() {
                 None if error.refresh_may_help() => {
                     refreshed = Some(id_token::refresh(ctx, &mut session, started).await)
@@ -124,8 +130,8 @@ fn suitable_session(ctx: &TrustedContext<'_>) -> Result<Session, Error> {
         let reason = "`sessionKey` in the configuration file has changed since the last login";
         return Err(ctx.login_required(reason.into()));
     }
-    // The session may come from a login for another cluster that requested fewer scopes. Its ID token could then lack groups that this
-    // cluster needs.
+    // The session may come from a login for another cluster that requested fewer scopes. Its ID
+    // token could then lack groups that this cluster needs.
     if let Some(scopes) = session.missing_scopes(&ctx.pins.identity_provider.scopes) {
         let reason = "the last login did not request OAuth scopes that this cluster requires";
         return Err(ctx.login_required(format!("{reason}: {scopes}")));
@@ -137,7 +143,8 @@ fn suitable_session(ctx: &TrustedContext<'_>) -> Result<Session, Error> {
 fn handle_rejection(ctx: &TrustedContext<'_>, session: &Session, error: IssuerError) -> Error {
     let mut login_may_help = error.refresh_or_login_may_help();
     if error.code() == Some(&Code::Revoked) {
-        // Delete the cached credential, because it will never work again, even if a new login succeeds.
+        // Delete the cached credential, because it will never work again, even if a new login
+        // succeeds.
         if let Err(error) = ctx.store.delete(&ctx.credential_entry()) {
             tracing::warn!(%error, "cannot delete a revoked credential");
         }
@@ -145,18 +152,24 @@ fn handle_rejection(ctx: &TrustedContext<'_>, session: &Session, error: IssuerEr
         // A new login can succeed if the revocation covers only earlier logins.
         let now = ctx.clock.now() + error.offset().unwrap_or(ctx.pins.clock_offset());
         let since_login = session.login_time()..now.truncate_to_second();
-        login_may_help = error.login_after().is_some_and(|at| since_login.contains(&at));
+        login_may_help = error
+            .login_after()
+            .is_some_and(|at| since_login.contains(&at));
     }
     if !login_may_help {
         error.into()
-    } else if ctx.attempts().would_reject_login(session, error.login_after()) {
+    } else if ctx
+        .attempts()
+        .would_reject_login(session, error.login_after())
+    {
         Error::RejectedAfterLogin(error.to_string())
     } else {
         ctx.login_required(error.login_reason())
     }
 }
 
-/// Requires a login, unless that is pointless because the issuer rejected this session immediately after its login.
+/// Requires a login, unless that is pointless because the issuer rejected this session immediately
+/// after its login.
 fn login_needed(ctx: &AuthContext<'_>, session: &Session, reason: String) -> Error {
     if ctx.attempts().would_reject_login(session, None) {
         return Error::RejectedAfterLogin(reason);

@@ -1,19 +1,16 @@
 //! Stores a new credential in the keyring.
 
-use crate::{
-    auth::{
-        background,
-        context::{AuthContext, TrustedContext},
-        credential::Credential,
-    },
-    error::Error,
-    session::Session,
-};
+use crate::auth::background;
+use crate::auth::context::{AuthContext, TrustedContext};
+use crate::auth::credential::Credential;
+use crate::error::Error;
+use crate::session::Session;
 
 #[must_use]
 pub enum Stored {
     Done,
-    /// A login replaced the session during the request, perhaps with another account. Nothing was stored.
+    /// A login replaced the session during the request, perhaps with another account. Nothing was
+    /// stored.
     SessionReplaced(Box<Session>),
 }
 
@@ -33,7 +30,8 @@ pub async fn unless_replaced(
 ) -> Result<Stored, Error> {
     let _session_lock = ctx.lock_session().await?;
     match ctx.session() {
-        // The user logged out after this command started. The command still gets its credential, without a login prompt.
+        // The user logged out after this command started. The command still gets its credential,
+        // without a login prompt.
         Ok(None) => return Ok(Stored::Done),
         Ok(Some(stored)) if !stored.is_same_login(session) => {
             return Ok(Stored::SessionReplaced(stored.into()));

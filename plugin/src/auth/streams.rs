@@ -1,32 +1,30 @@
 //! Keeps a session's shells, port forwards and watches open at a gateway that requires renewals.
 //!
-//! No Kubernetes client runs the plugin while a stream is open, so something else must renew: the [`background`](super::background) process
-//! for the stored credential, and `lend` and `ssh` for the tokens that they hand out.
+//! No Kubernetes client runs the plugin while a stream is open, so something else must renew: the
+//! [`background`](super::background) process for the stored credential, and `lend` and `ssh` for
+//! the tokens that they hand out.
 
-use std::{cell::RefCell, convert::Infallible};
+use std::cell::RefCell;
+use std::convert::Infallible;
 
-use gatepass_api::{
-    Code, Token,
-    gateway::{
-        Issued,
-        renewal::{RenewalRequest, RenewalResponse},
-    },
-};
+use gatepass_api::gateway::Issued;
+use gatepass_api::gateway::renewal::{RenewalRequest, RenewalResponse};
+use gatepass_api::{Code, Token};
 use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 use tokio::sync::Notify;
 
-use crate::{
-    auth::{context::AuthContext, credential::Credential},
-    error::Error,
-    http::Route,
-    os::clock::{from_rfc3339, sleep},
-};
+use crate::auth::context::AuthContext;
+use crate::auth::credential::Credential;
+use crate::error::Error;
+use crate::http::Route;
+use crate::os::clock::{from_rfc3339, sleep};
 
 /// The grace period to assume until the gateway has responded.
 const DEFAULT_GRACE: Duration = Duration::minutes(2);
 const MAX_INTERVAL: Duration = Duration::minutes(1);
-/// The interval after a failure. It leaves room for several attempts within the shortest grace period.
+/// The interval after a failure. It leaves room for several attempts within the shortest grace
+/// period.
 const RETRY_INTERVAL: Duration = Duration::seconds(5);
 /// How long each renewal process leaves to the one before it.
 const TURN_INTERVAL: Duration = Duration::seconds(5);
@@ -112,7 +110,8 @@ impl Failure {
     pub(super) fn missing_replicas() -> Self {
         Self::new(
             "the issuer cannot reach all of its replicas",
-            "if this persists, ask your platform team to check the issuer's log and `listen.replicas`",
+            "if this persists, ask your platform team to check the issuer's log and \
+             `listen.replicas`",
         )
     }
 
@@ -147,7 +146,8 @@ pub async fn keep_open(
     // The expiry of the last token that the gateway acknowledged.
     let mut acknowledged = OffsetDateTime::UNIX_EPOCH;
     let mut finished: Option<Token> = None;
-    // Look for a newer token just before returning, because the command that obtained it relies on this loop.
+    // Look for a newer token just before returning, because the command that obtained it relies on
+    // this loop.
     let is_finished = |lease: &Lease, finished: &Option<Token>| {
         finished.as_ref().map(Token::expose) == Some(lease.token.expose())
     };
@@ -174,7 +174,9 @@ pub async fn keep_open(
                 grace = Duration::seconds(response.grace_seconds.into());
                 response.open_requests
             }
-            Err(_) if ctx.clock.now() <= acknowledged.saturating_add(grace) => progress.open_requests,
+            Err(_) if ctx.clock.now() <= acknowledged.saturating_add(grace) => {
+                progress.open_requests
+            }
             Err(_) => 0,
         };
 
@@ -195,7 +197,8 @@ pub async fn keep_open(
             open_requests,
             failure: failure(&outcome),
         };
-        // The loop goes on with the old count, because one replica's refusal may be due to a rollout.
+        // The loop goes on with the old count, because one replica's refusal may be due to a
+        // rollout.
         let is_refused = outcome.as_ref().is_err_and(needs_user);
         report(&Progress {
             open_requests: if is_refused { 0 } else { open_requests },
@@ -236,12 +239,19 @@ pub fn needs_user(error: &Error) -> bool {
     }
 }
 
-/// The time until the next round. A request that was opened with an older token just after this round must see the next one within the
-/// grace period.
-fn delay(progress: &Progress, grace: Duration, until_due: Duration, remaining: Duration) -> Duration {
+/// The time until the next round. A request that was opened with an older token just after this
+/// round must see the next one within the grace period.
+fn delay(
+    progress: &Progress,
+    grace: Duration,
+    until_due: Duration,
+    remaining: Duration,
+) -> Duration {
     let interval = match progress.failure {
         Some(_) => RETRY_INTERVAL,
-        None => (grace / 2_i32).min(remaining).clamp(RETRY_INTERVAL, MAX_INTERVAL),
+        None => (grace / 2_i32)
+            .min(remaining)
+            .clamp(RETRY_INTERVAL, MAX_INTERVAL),
     };
 
     // Wake when the renewal is due, so that the processes try in their order.
@@ -270,7 +280,8 @@ impl HeldLease {
         self.lease.borrow().clone()
     }
 
-    /// Takes over another command's lease if that is newer, and this command has no valid one. Returns whether it did.
+    /// Takes over another command's lease if that is newer, and this command has no valid one.
+    /// Returns whether it did.
     pub fn adopt(&self, other: Lease, now: OffsetDateTime) -> bool {
         let is_adopted = self
             .lease

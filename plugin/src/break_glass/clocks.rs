@@ -1,27 +1,30 @@
-//! Chooses the clock by which a certificate is dated, and finds the servers whose own clock would reject it.
+//! Chooses the clock by which a certificate is dated, and finds the servers whose own clock would
+//! reject it.
 
-use std::{cmp::Reverse, collections::HashMap};
+use std::cmp::Reverse;
+use std::collections::HashMap;
 
-use gatepass_break_glass::{kit::Kit, request::format_time};
+use gatepass_break_glass::kit::Kit;
+use gatepass_break_glass::request::format_time;
 use time::{Duration, OffsetDateTime};
 
-use super::{
-    hints::REPLACE_KIT,
-    route::{Problem, Route, Verdict},
-};
+use super::hints::REPLACE_KIT;
+use super::route::{Problem, Route, Verdict};
 
-/// The shortest certificate is valid from five minutes before its request until five minutes after it. This leaves a minute to spare.
+/// The shortest certificate is valid from five minutes before its request until five minutes after
+/// it. This leaves a minute to spare.
 const MAX_SKEW: Duration = Duration::minutes(4);
 
-/// Returns the route by whose clock the certificate must be dated, and withdraws the acceptance of each route at which that certificate may
-/// not be valid. `routes` must not be empty.
+/// Returns the route by whose clock the certificate must be dated, and withdraws the acceptance of
+/// each route at which that certificate may not be valid. `routes` must not be empty.
 pub fn reconcile(mut routes: Vec<&mut Route>, kit: &Kit, local_time: OffsetDateTime) -> Route {
     // A server has one vote, however many contexts use it.
     let clocks: HashMap<_, _> = routes
         .iter()
         .filter_map(|route| Some((&route.endpoint.url, route.time?)))
         .collect();
-    // The majority decides, and this machine has a vote, because two servers cannot tell which of them is wrong.
+    // The majority decides, and this machine has a vote, because two servers cannot tell which of
+    // them is wrong.
     let rank = |route: &Route| {
         let time = route.time?;
         let votes = clocks
@@ -51,8 +54,17 @@ fn agree(time: OffsetDateTime, other: OffsetDateTime) -> bool {
     (time - other).abs() < MAX_SKEW
 }
 
-fn verdict_at(time: OffsetDateTime, reference_time: OffsetDateTime, route: &Route, kit: &Kit) -> Verdict {
-    let clock = format!("the {}'s clock shows {} UTC", route.noun(), format_time(time));
+fn verdict_at(
+    time: OffsetDateTime,
+    reference_time: OffsetDateTime,
+    route: &Route,
+    kit: &Kit,
+) -> Verdict {
+    let clock = format!(
+        "the {}'s clock shows {} UTC",
+        route.noun(),
+        format_time(time)
+    );
     // Only an API server checks the start of the CA's validity.
     let validity = kit.validity();
     if time >= validity.end || !route.is_gateway && time < validity.start {
@@ -75,13 +87,9 @@ fn verdict_at(time: OffsetDateTime, reference_time: OffsetDateTime, route: &Rout
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        super::{
-            health::tests::{NOW, kit},
-            probe::Endpoint,
-        },
-        *,
-    };
+    use super::super::health::tests::{NOW, kit};
+    use super::super::probe::Endpoint;
+    use super::*;
 
     const DAY: i64 = 24 * 60;
 
@@ -94,12 +102,16 @@ mod tests {
         }
     }
 
-    /// Returns by how many minutes the chosen clock is ahead, and which servers still accept the certificate.
+    /// Returns by how many minutes the chosen clock is ahead, and which servers still accept the
+    /// certificate.
     fn reconciled(local_minutes_ahead: i64, mut routes: Vec<Route>) -> (i64, Vec<bool>) {
         let local_time = NOW + Duration::minutes(local_minutes_ahead);
         let reference = reconcile(routes.iter_mut().collect(), &kit(), local_time);
         let accepts = routes.iter().map(|route| route.verdict == Verdict::Accepts);
-        ((reference.time.unwrap() - NOW).whole_minutes(), accepts.collect())
+        (
+            (reference.time.unwrap() - NOW).whole_minutes(),
+            accepts.collect(),
+        )
     }
 
     #[test]
@@ -107,8 +119,14 @@ mod tests {
         for wrong in [-600, -10, -4, 4, 10, 600] {
             for local in [-1, 0, 1] {
                 let servers = |minutes: [i64; 2]| minutes.map(api_server).into();
-                assert_eq!(reconciled(local, servers([0, wrong])), (0, vec![true, false]));
-                assert_eq!(reconciled(local, servers([wrong, 0])), (0, vec![false, true]));
+                assert_eq!(
+                    reconciled(local, servers([0, wrong])),
+                    (0, vec![true, false])
+                );
+                assert_eq!(
+                    reconciled(local, servers([wrong, 0])),
+                    (0, vec![false, true])
+                );
             }
         }
     }

@@ -2,28 +2,24 @@
 
 use gatepass_break_glass::kit::Kit;
 
-use super::{
-    error::{BreakGlassError, OPEN_COMMAND},
-    hints::OPT_IN,
-    kits::KitStore,
-    kubeconfig_entry,
-    probe::{self, Endpoint, PROBE_TIMEOUT},
-    route,
-    session::{EmergencySession, EmergencySessionStore, EmergencySessions},
-};
-use crate::{
-    clients::{
-        exec_credential::{ClientIdentity, ExecCredential, ServerKind},
-        issuer::IssuerError,
-        kubeconfig,
-        oidc::ErrorKind,
-    },
-    config::settings::{IssuerUrl, Settings, SettingsError},
-    error::{CommandError as _, Error, with_hint},
-    os::{clock::Clock, paths::Paths, runtime::block_on, terminal::Ui},
-    store::{Store, StoreError},
-    text::escape::Escaped,
-};
+use super::error::{BreakGlassError, OPEN_COMMAND};
+use super::hints::OPT_IN;
+use super::kits::KitStore;
+use super::probe::{self, Endpoint, PROBE_TIMEOUT};
+use super::session::{EmergencySession, EmergencySessionStore, EmergencySessions};
+use super::{kubeconfig_entry, route};
+use crate::clients::exec_credential::{ClientIdentity, ExecCredential, ServerKind};
+use crate::clients::issuer::IssuerError;
+use crate::clients::kubeconfig;
+use crate::clients::oidc::ErrorKind;
+use crate::config::settings::{IssuerUrl, Settings, SettingsError};
+use crate::error::{CommandError as _, Error, with_hint};
+use crate::os::clock::Clock;
+use crate::os::paths::Paths;
+use crate::os::runtime::block_on;
+use crate::os::terminal::Ui;
+use crate::store::{Store, StoreError};
+use crate::text::escape::Escaped;
 
 /// The parts of kubectl's credential request that emergency sessions need.
 pub struct CredentialRequest<'a> {
@@ -43,10 +39,12 @@ pub struct CredentialRequest<'a> {
 
 #[must_use]
 pub enum Emergency {
-    /// The credential of the cluster's emergency session. It takes precedence until the session expires or is closed, so that an operator
-    /// does not lose permissions during a repair when the issuer recovers.
+    /// The credential of the cluster's emergency session. It takes precedence until the session
+    /// expires or is closed, so that an operator does not lose permissions during a repair when the
+    /// issuer recovers.
     Open(ExecCredential),
-    /// A session is open, but the gateway does not accept its kit. Holds a warning, because the normal credential has other permissions.
+    /// A session is open, but the gateway does not accept its kit. Holds a warning, because the
+    /// normal credential has other permissions.
     NotAccepted(String),
     None,
 }
@@ -56,7 +54,8 @@ pub fn credential(request: &CredentialRequest<'_>) -> Emergency {
     request.clean_up(&sessions);
     match request.server_kind {
         ServerKind::Gateway => return request.at_gateway(&sessions.open),
-        // An API server rejects a fleet's certificate, but may accept the normal credential or another session's.
+        // An API server rejects a fleet's certificate, but may accept the normal credential or
+        // another session's.
         ServerKind::Api => sessions
             .open
             .retain(|session| !session.is_for_fleet() || request.reaches_gateway_of(session)),
@@ -76,14 +75,20 @@ fn is_outage(error: &Error) -> bool {
 }
 
 impl CredentialRequest<'_> {
-    /// Adds break-glass to the error's hint if the error may indicate an outage and the cluster's kit is stored on this machine. A missing
-    /// issuer becomes "no emergency session is open", because a kubeconfig that is only for break-glass has no issuer.
+    /// Adds break-glass to the error's hint if the error may indicate an outage and the cluster's
+    /// kit is stored on this machine. A missing issuer becomes "no emergency session is open",
+    /// because a kubeconfig that is only for break-glass has no issuer.
     pub fn suggest_break_glass(&self, error: Error) -> Error {
         if matches!(error, Error::Settings(SettingsError::NoIssuer)) {
-            return match self.stored_kits().iter().find(|kit| self.is_cluster_of(kit)) {
-                Some(kit) => {
-                    BreakGlassError::NoSessionForCluster(Escaped(&kit.payload().cluster).to_string()).into()
-                }
+            return match self
+                .stored_kits()
+                .iter()
+                .find(|kit| self.is_cluster_of(kit))
+            {
+                Some(kit) => BreakGlassError::NoSessionForCluster(
+                    Escaped(&kit.payload().cluster).to_string(),
+                )
+                .into(),
                 None => error,
             };
         }
@@ -116,7 +121,8 @@ impl CredentialRequest<'_> {
 
         let fleet = kits.iter().find(|kit| kit.payload().fleet)?;
         Some(format!(
-            "if you still cannot log in, and this cluster belongs to the fleet {}, switch to its context and run: {OPEN_COMMAND}",
+            "if you still cannot log in, and this cluster belongs to the fleet {}, switch to its \
+             context and run: {OPEN_COMMAND}",
             Escaped(&fleet.payload().cluster)
         ))
     }
@@ -132,7 +138,8 @@ impl CredentialRequest<'_> {
 
         let kit_issuer = server.issuer.as_ref().unwrap_or(&server.url);
         let issuer = self.settings.issuer.as_ref();
-        let has_issuer = issuer.is_some_and(|issuer| kubeconfig::same_url(issuer.as_str(), kit_issuer));
+        let has_issuer =
+            issuer.is_some_and(|issuer| kubeconfig::same_url(issuer.as_str(), kit_issuer));
         let has_server = self
             .server
             .is_some_and(|url| kubeconfig::same_url(url, &server.url));
@@ -149,12 +156,15 @@ impl CredentialRequest<'_> {
         if let Some(credential) = self.first_usable_credential(usable) {
             return Emergency::Open(credential);
         }
-        let Some(session) = unusable.iter().find(|session| session.is_for_issuer(issuer)) else {
+        let Some(session) = unusable
+            .iter()
+            .find(|session| session.is_for_issuer(issuer))
+        else {
             return Emergency::None;
         };
         Emergency::NotAccepted(format!(
-            "kubectl-gatepass: the emergency session for {} is open but is not being used: the gateway does not accept certificates from \
-             its break-glass kit\n  next: {}",
+            "kubectl-gatepass: the emergency session for {} is open but is not being used: the \
+             gateway does not accept certificates from its break-glass kit\n  next: {}",
             Escaped(&session.cluster),
             self.refusal_remedy(session)
         ))
@@ -169,10 +179,11 @@ impl CredentialRequest<'_> {
         kubeconfig_entry::remedy(&kit_arg)
     }
 
-    /// Whether the gateway would accept the session's certificate. An operator can add a kit to the gateway or remove it during an
-    /// emergency, so the result of the probe is not cached.
+    /// Whether the gateway would accept the session's certificate. An operator can add a kit to the
+    /// gateway or remove it during an emergency, so the result of the probe is not cached.
     fn works_at_gateway(&self, session: &EmergencySession, issuer: &str) -> bool {
-        // Skip the probe if the kubeconfig specifies a tunnel or a proxy. The probe cannot use either, so it would only time out.
+        // Skip the probe if the kubeconfig specifies a tunnel or a proxy. The probe cannot use
+        // either, so it would only time out.
         let gateway_accepts = || {
             let subject = session
                 .ca_subject()
@@ -180,19 +191,23 @@ impl CredentialRequest<'_> {
             route::gateway_accepts(issuer, &subject, self.settings, self.paths)
         };
         if session.issuer.is_some() || session.is_for_fleet() {
-            // The session names its issuers, and this must be one. Its gateway is assumed to accept the kit unless a probe shows otherwise.
+            // The session names its issuers, and this must be one. Its gateway is assumed to accept
+            // the kit unless a probe shows otherwise.
             session.is_for_issuer(issuer) && gateway_accepts() != Some(false)
         } else {
-            // The kit names no issuer: its server must be this gateway, or a probe must show that this gateway accepts the kit.
+            // The kit names no issuer: its server must be this gateway, or a probe must show that
+            // this gateway accepts the kit.
             session.is_for_issuer(issuer) || gateway_accepts() == Some(true)
         }
     }
 
-    /// Whether the server is a gateway that a fleet's session lists. Only a probe can tell a second load balancer from an API server.
+    /// Whether the server is a gateway that a fleet's session lists. Only a probe can tell a second
+    /// load balancer from an API server.
     fn reaches_gateway_of(&self, session: &EmergencySession) -> bool {
         let issuer = self.settings.issuer.as_ref().map(IssuerUrl::as_str);
         let server = self.server.and_then(kubeconfig::server_url);
-        let Some(server) = server.filter(|_| issuer.is_some_and(|issuer| session.is_for_issuer(issuer)))
+        let Some(server) =
+            server.filter(|_| issuer.is_some_and(|issuer| session.is_for_issuer(issuer)))
         else {
             return false;
         };
@@ -205,7 +220,10 @@ impl CredentialRequest<'_> {
 
     fn has_session_for(&self, issuer: &str) -> bool {
         let sessions = EmergencySessionStore::new(self.paths).list(self.clock.now());
-        sessions.open.iter().any(|session| session.is_for_issuer(issuer))
+        sessions
+            .open
+            .iter()
+            .any(|session| session.is_for_issuer(issuer))
     }
 
     fn clean_up(&self, sessions: &EmergencySessions) {
@@ -219,17 +237,23 @@ impl CredentialRequest<'_> {
         }
     }
 
-    /// The emergency sessions for this cluster. Matches by issuer come before matches by server CA, because clusters may share a CA.
+    /// The emergency sessions for this cluster. Matches by issuer come before matches by server CA,
+    /// because clusters may share a CA.
     fn cluster_sessions<'s>(&self, open: &'s [EmergencySession]) -> Vec<&'s EmergencySession> {
         let issuer = self.settings.issuer.as_ref();
-        let matches_issuer =
-            |session: &&EmergencySession| issuer.is_some_and(|issuer| session.is_for_issuer(issuer.as_str()));
-        // Two clusters with different issuers may share a CA, and a session for one must not be used for the other. If the server URL
-        // matches, the cluster is the same even if its issuer has moved since the kit was created.
+        let matches_issuer = |session: &&EmergencySession| {
+            issuer.is_some_and(|issuer| session.is_for_issuer(issuer.as_str()))
+        };
+        // Two clusters with different issuers may share a CA, and a session for one must not be
+        // used for the other. If the server URL matches, the cluster is the same even if its issuer
+        // has moved since the kit was created.
         let matches_server = |session: &&EmergencySession| {
-            let same_server = self.server.is_some_and(|server| session.is_for_server(server));
+            let same_server = self
+                .server
+                .is_some_and(|server| session.is_for_server(server));
             let may_match = issuer.is_none() || session.issuer.is_none() || same_server;
-            // The kubeconfig has no CA if the server's certificate is publicly trusted. In that case, match by server URL.
+            // The kubeconfig has no CA if the server's certificate is publicly trusted. In that
+            // case, match by server URL.
             let server_ca = self.server_ca.as_ref();
             may_match && server_ca.map_or(same_server, |ca| session.is_for_server_ca(ca))
         };

@@ -1,22 +1,20 @@
 //! Errors of the break-glass commands, with hints for the next step.
 
-use std::{
-    io::{self, ErrorKind},
-    path::PathBuf,
-};
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
 
-use gatepass_break_glass::{
-    approver::ApprovalError,
-    encryption::{IdentityError, RecipientError},
-    issuers::IssuersError,
-    keygen::KeygenError,
-    kit::KitError,
-    name::{Name, NameError},
-    requester::CeremonyError,
-    share::ShareError,
-};
+use gatepass_break_glass::approver::ApprovalError;
+use gatepass_break_glass::encryption::{IdentityError, RecipientError};
+use gatepass_break_glass::issuers::IssuersError;
+use gatepass_break_glass::keygen::KeygenError;
+use gatepass_break_glass::kit::KitError;
+use gatepass_break_glass::name::{Name, NameError};
+use gatepass_break_glass::requester::CeremonyError;
+use gatepass_break_glass::share::ShareError;
 
-use crate::{error::CommandError, os::paths::PathsError, text::escape};
+use crate::error::CommandError;
+use crate::os::paths::PathsError;
+use crate::text::escape;
 
 pub const OPEN_COMMAND: &str = "kubectl gatepass break-glass open --reason 'IdP down, ticket 4711'";
 
@@ -28,7 +26,8 @@ pub enum BreakGlassError {
     InputEnded,
     /// With `AGEDEBUG=plugin`, age prints its communication with age plugins, which includes keys.
     #[error(
-        "refusing to run with AGEDEBUG=plugin, which makes age print the keys of share files to the terminal"
+        "refusing to run with AGEDEBUG=plugin, which makes age print the keys of share files to \
+         the terminal"
     )]
     AgeDebugEnabled,
     #[error("cannot use {path}: {source}", path = escape::path(path))]
@@ -39,7 +38,10 @@ pub enum BreakGlassError {
     Directory(#[from] PathsError),
     #[error("no break-glass kit is stored on this machine, and --kit was not given")]
     NoKit,
-    #[error("your share file was not found: its path is not saved on this machine, or the file has moved")]
+    #[error(
+        "your share file was not found: its path is not saved on this machine, or the file has \
+         moved"
+    )]
     NoShare,
     #[error("{path}: {source}", path = escape::path(path))]
     Kit { path: PathBuf, source: KitError },
@@ -76,26 +78,31 @@ pub enum BreakGlassError {
     NoAccess { reason: String, remedy: String },
     /// Each cluster's problem has already been reported.
     #[error(
-        "the holders can sign, but the certificate would not grant access to {failed} of {total} clusters; see above"
+        "the holders can sign, but the certificate would not grant access to {failed} of {total} \
+         clusters; see above"
     )]
     FleetNotReady { failed: usize, total: usize },
     /// Each cluster's problem has already been reported.
     #[error(
-        "the emergency session is open, but does not grant access to {failed} of {total} clusters now; see above"
+        "the emergency session is open, but does not grant access to {failed} of {total} clusters \
+         now; see above"
     )]
     FleetIncomplete { failed: usize, total: usize },
     /// Another error, whose hint now also suggests break-glass.
     #[error("{message}")]
     Outage { message: String, hint: String },
     /// kubectl requested a credential, but no emergency session is open.
-    #[error("no emergency session is open for {0}: it has expired, was closed, or was never opened")]
+    #[error(
+        "no emergency session is open for {0}: it has expired, was closed, or was never opened"
+    )]
     NoSessionForCluster(String),
     /// A holder declined the request, or the user answered no to a confirmation prompt.
     #[error("canceled because you or a holder declined to continue; nothing was signed")]
     Declined,
     #[error("no emergency session is open on this machine")]
     NoSession,
-    /// Some emergency sessions or keys could not be removed. Each failure has already been reported.
+    /// Some emergency sessions or keys could not be removed. Each failure has already been
+    /// reported.
     #[error("failed to remove some emergency sessions or keys; see the errors above")]
     NotClosed,
     /// The logs failed verification.
@@ -109,28 +116,42 @@ impl CommandError for BreakGlassError {
     fn hint(&self) -> Option<String> {
         Some(match self {
             Self::NoKit => {
-                "ask a holder for the kit (it is public, and every share file contains it), then run: kubectl gatepass break-glass verify \
-                 FILE --keep"
+                "ask a holder for the kit (it is public, and every share file contains it), then \
+                 run: kubectl gatepass break-glass verify FILE --keep"
                     .into()
             }
             Self::NotReady { remedy, .. } | Self::NoAccess { remedy, .. } => remedy.clone(),
-            Self::NoSessionForCluster(_) => format!("if you still cannot log in, run: {OPEN_COMMAND}"),
+            Self::NoSessionForCluster(_) => {
+                format!("if you still cannot log in, run: {OPEN_COMMAND}")
+            }
             Self::Outage { hint, .. } => hint.clone(),
             Self::NoShare => "specify it with --share FILE; the path is saved for next time".into(),
             Self::Exists(_) => "choose another directory with --out".into(),
             Self::AgeDebugEnabled => "unset AGEDEBUG".into(),
-            Self::InputEnded => "run the command in a terminal, or keep the input pipe open until it finishes".into(),
+            Self::InputEnded => "run the command in a terminal, or keep the input pipe open until \
+                it finishes"
+                .into(),
             Self::File { source, .. } if source.kind() == ErrorKind::NotFound => {
                 "check the path; a relative path starts at the current directory".into()
             }
             // These messages already say what to do.
-            Self::File { source, .. } if matches!(source.kind(), ErrorKind::InvalidData | ErrorKind::FileTooLarge) => return None,
+            Self::File { source, .. }
+                if matches!(
+                    source.kind(),
+                    ErrorKind::InvalidData | ErrorKind::FileTooLarge
+                ) =>
+            {
+                return None;
+            }
             Self::File { .. } | Self::Directory(_) => {
-                "check free space and write permissions, or choose another directory: --out for the output of `init`, \
-                 XDG_CONFIG_HOME for kits, XDG_STATE_HOME for emergency sessions and the log"
+                "check free space and write permissions, or choose another directory: --out for \
+                 the output of `init`, XDG_CONFIG_HOME for kits, XDG_STATE_HOME for emergency \
+                 sessions and the log"
                     .into()
             }
-            Self::Context(_) => "specify the server with --server URL --server-ca FILE --cluster NAME".into(),
+            Self::Context(_) => "specify the server with --server URL --server-ca FILE --cluster \
+                NAME"
+                .into(),
             _ => return None,
         })
     }

@@ -1,24 +1,23 @@
-//! The requests that `open` makes with a new certificate. It sends a gateway the proof of who signed and why, for its audit log, and checks
-//! that the certificate grants access. Access does not depend on either request.
+//! The requests that `open` makes with a new certificate. It sends a gateway the proof of who
+//! signed and why, for its audit log, and checks that the certificate grants access. Access does
+//! not depend on either request.
 
-use std::{future::ready, time::Duration};
+use std::future::ready;
+use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use gatepass_api::{Code, Problem, path};
 use gatepass_break_glass::log::Event;
-use reqwest::{Client, StatusCode, header::CONTENT_TYPE};
+use reqwest::header::CONTENT_TYPE;
+use reqwest::{Client, StatusCode};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{
-    hints::BIND_GROUP,
-    permissions,
-    route::{self, Route},
-};
-use crate::{
-    http::{self, HttpError, Trust},
-    text::escape::Escaped,
-};
+use super::hints::BIND_GROUP;
+use super::permissions;
+use super::route::{self, Route};
+use crate::http::{self, HttpError, Trust};
+use crate::text::escape::Escaped;
 
 const RULES_REVIEW_PATH: &str = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
 const ACCESS_REVIEW_PATH: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
@@ -48,7 +47,8 @@ pub enum RequestError {
     #[error("{} ({status})", Escaped(message))]
     Refused { status: StatusCode, message: String },
     #[error(
-        "the session has no permissions for the whole cluster or in the namespace default, except those of every user"
+        "the session has no permissions for the whole cluster or in the namespace default, except \
+         those of every user"
     )]
     NoPermissions,
 }
@@ -57,7 +57,10 @@ impl From<RequestError> for route::Problem {
     fn from(error: RequestError) -> Self {
         let remedy = match error {
             RequestError::NoPermissions => BIND_GROUP,
-            _ => "check the API server and any gateway in front of it; the session works once they recover",
+            _ => {
+                "check the API server and any gateway in front of it; the session works once they \
+                 recover"
+            }
         };
         Self::new(error.to_string(), remedy)
     }
@@ -87,7 +90,8 @@ impl Evidence<'_> {
         let reviews = stream::iter(permissions::listed_in(&rules))
             .map(|action| connection.review(action))
             .buffer_unordered(MAX_CONCURRENT_REVIEWS);
-        let has_permissions = reviews.try_any(|review| ready(permissions::is_granted_to_session(&review)));
+        let has_permissions =
+            reviews.try_any(|review| ready(permissions::is_granted_to_session(&review)));
         if has_permissions.await? {
             return Ok(());
         }
@@ -131,7 +135,10 @@ impl Connection {
         let exchange = async {
             let body = serde_json::to_vec(body).expect("a request serializes to JSON");
             let request = self.client.post(format!("{}{path}", self.base)).body(body);
-            let response = request.header(CONTENT_TYPE, "application/json").send().await?;
+            let response = request
+                .header(CONTENT_TYPE, "application/json")
+                .send()
+                .await?;
             Ok::<_, HttpError>((response.status(), http::read(response).await?))
         };
         let (status, body) = tokio::time::timeout(self.timeout, exchange)

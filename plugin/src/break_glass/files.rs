@@ -1,13 +1,12 @@
 //! Size-limited reads and atomic writes.
 //!
-//! A path on the command line may refer to any kind of file, including a pipe. A file that the plugin opens on its own, such as a stored
-//! kit, must be a regular file, because reading a pipe or a device could block indefinitely.
+//! A path on the command line may refer to any kind of file, including a pipe. A file that the
+//! plugin opens on its own, such as a stored kit, must be a regular file, because reading a pipe or
+//! a device could block indefinitely.
 
-use std::{
-    fs::{File, OpenOptions},
-    io::{self, Read, Write as _},
-    path::{Path, PathBuf},
-};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Write as _};
+use std::path::{Path, PathBuf};
 
 use gatepass_text::Reader;
 use zeroize::Zeroizing;
@@ -37,7 +36,10 @@ pub(crate) fn read_log(path: &Path) -> Result<String, BreakGlassError> {
     public_text(path, READER.read(path))
 }
 
-fn public_text(path: &Path, text: io::Result<Zeroizing<String>>) -> Result<String, BreakGlassError> {
+fn public_text(
+    path: &Path,
+    text: io::Result<Zeroizing<String>>,
+) -> Result<String, BreakGlassError> {
     let mut text = text.map_err(|source| file_error(path, source))?;
     Ok(std::mem::take(&mut *text))
 }
@@ -55,7 +57,11 @@ pub(crate) fn read_private_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, BreakG
         }
 
         let text = READER.lossy().decode(&bytes)?;
-        let lines: Vec<_> = text.trim().lines().flat_map(|line| [line.trim(), "\n"]).collect();
+        let lines: Vec<_> = text
+            .trim()
+            .lines()
+            .flat_map(|line| [line.trim(), "\n"])
+            .collect();
         Ok(Zeroizing::new(lines.concat().into_bytes()))
     };
     read().map_err(|source| file_error(path, source))
@@ -99,7 +105,8 @@ pub(crate) fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
     persist(write_temporary(path, content)?, path)
 }
 
-/// Writes a temporary file next to `path`, to be renamed over it. A crash then leaves either the old or the new content.
+/// Writes a temporary file next to `path`, to be renamed over it. A crash then leaves either the
+/// old or the new content.
 fn write_temporary(path: &Path, content: &[u8]) -> io::Result<tempfile::NamedTempFile> {
     let mut file = tempfile::Builder::new()
         .prefix(".unfinished-")

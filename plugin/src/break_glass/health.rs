@@ -1,20 +1,21 @@
 //! The health of the kits on this machine, as `break-glass status` and `doctor` report it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
-use gatepass_break_glass::{kit::Kit, log, name::Name};
+use gatepass_break_glass::kit::Kit;
+use gatepass_break_glass::log;
+use gatepass_break_glass::name::Name;
 use serde::Serialize;
-
 use time::{Duration, OffsetDateTime};
 
-use super::{error::BreakGlassError, hints::REPLACE_KIT, kits::KitStore, log_file, route::Problem};
-use crate::{
-    os::paths::Paths,
-    text::escape::{Escaped, argument},
-};
+use super::error::BreakGlassError;
+use super::hints::REPLACE_KIT;
+use super::kits::KitStore;
+use super::log_file;
+use super::route::Problem;
+use crate::os::paths::Paths;
+use crate::text::escape::{Escaped, argument};
 
 pub struct KitHealth {
     pub path: PathBuf,
@@ -35,7 +36,8 @@ pub struct Readiness {
     pub missing_context: Option<Problem>,
 }
 
-/// A problem with a kit. It is unrelated to the findings that the issuer reports about certificates.
+/// A problem with a kit. It is unrelated to the findings that the issuer reports about
+/// certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub severity: Severity,
@@ -100,7 +102,9 @@ impl KitHealth {
                 return vec![finding(
                     Severity::Failed,
                     format!("a break-glass kit cannot be used: {error}"),
-                    "get another copy from any holder, then run: kubectl gatepass break-glass verify KIT --keep".into(),
+                    "get another copy from any holder, then run: kubectl gatepass break-glass \
+                     verify KIT --keep"
+                        .into(),
                 )];
             }
         };
@@ -113,7 +117,8 @@ impl KitHealth {
         };
         let kit_arg = argument(&self.path.to_string_lossy(), "KIT");
         let mut findings = Vec::new();
-        // A drill dated far in the future does not count: the requester chooses the time, and could suppress the warning for years.
+        // A drill dated far in the future does not count: the requester chooses the time, and could
+        // suppress the warning for years.
         let has_recent_drill = |name: &Name| {
             self.drills
                 .get(name)
@@ -129,7 +134,8 @@ impl KitHealth {
         for (holders, period) in [(untested, "yet"), (overdue, &overdue_period)] {
             if !holders.is_empty() {
                 let message = format!(
-                    "according to this machine's log, these holders have not taken part in a drill {period}: {}",
+                    "according to this machine's log, these holders have not taken part in a drill \
+                     {period}: {}",
                     Name::join(holders)
                 );
                 let selection = if kit.payload().fleet {
@@ -137,7 +143,8 @@ impl KitHealth {
                 } else {
                     ""
                 };
-                let remedy = format!("kubectl gatepass break-glass drill --kit {kit_arg}{selection}");
+                let remedy =
+                    format!("kubectl gatepass break-glass drill --kit {kit_arg}{selection}");
                 findings.push(finding(Severity::Warning, with_kit_name(&message), remedy));
             }
         }
@@ -150,10 +157,18 @@ impl KitHealth {
                 ),
                 false => (Severity::Failed, "its CA has expired".to_owned()),
             };
-            findings.push(finding(severity, with_kit_name(&message), REPLACE_KIT.into()));
+            findings.push(finding(
+                severity,
+                with_kit_name(&message),
+                REPLACE_KIT.into(),
+            ));
         }
         if let Some((severity, problem)) = self.readiness.problem.clone() {
-            findings.push(finding(severity, with_kit_name(&problem.reason), problem.remedy));
+            findings.push(finding(
+                severity,
+                with_kit_name(&problem.reason),
+                problem.remedy,
+            ));
         }
         findings
     }
@@ -161,11 +176,9 @@ impl KitHealth {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use gatepass_break_glass::{
-        encryption::Recipients,
-        keygen::{KitSpec, generate},
-        kit::{Holder, Server},
-    };
+    use gatepass_break_glass::encryption::Recipients;
+    use gatepass_break_glass::keygen::{KitSpec, generate};
+    use gatepass_break_glass::kit::{Holder, Server};
     use rand_core::OsRng;
     use time::macros::datetime;
 
@@ -227,7 +240,9 @@ pub(crate) mod tests {
             "its CA expires in 179 days",
         );
         assert_finding(&health, 7300, Severity::Failed, "its CA has expired");
-        health.drills.insert(name("bob"), NOW + Duration::days(20_000));
+        health
+            .drills
+            .insert(name("bob"), NOW + Duration::days(20_000));
         assert_finding(&health, 0, Severity::Warning, "for 180 days: bob");
         health.drills.remove(&name("bob"));
         assert_finding(&health, 0, Severity::Warning, "in a drill yet: bob");

@@ -1,25 +1,17 @@
 //! The kits stored on this machine, and the location of the user's share file.
 
-use std::{
-    fs, io,
-    path::{self, Path, PathBuf},
-};
+use std::path::{self, Path, PathBuf};
+use std::{fs, io};
 
-use gatepass_break_glass::{
-    kit::{Hash, Kit},
-    request::format_time,
-};
+use gatepass_break_glass::kit::{Hash, Kit};
+use gatepass_break_glass::request::format_time;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    error::BreakGlassError,
-    files::{file_error, read_regular_text, read_text, replace},
-    terminal::CeremonyTerminal,
-};
-use crate::{
-    os::paths::{Paths, create_private_dir},
-    text::escape,
-};
+use super::error::BreakGlassError;
+use super::files::{file_error, read_regular_text, read_text, replace};
+use super::terminal::CeremonyTerminal;
+use crate::os::paths::{Paths, create_private_dir};
+use crate::text::escape;
 
 /// The kit directory. Kits are public files and are verified on every read.
 pub struct KitStore {
@@ -40,11 +32,18 @@ pub struct ShareFiles {
 impl KitStore {
     /// Does not access the file system.
     pub fn new(paths: &Paths) -> Self {
-        Self { dir: paths.kit_dir() }
+        Self {
+            dir: paths.kit_dir(),
+        }
     }
 
-    /// Returns the kit in the file at `path` if one is given, or else the stored kit. Prompts the user if several are stored.
-    pub fn select(&self, path: Option<&Path>, terminal: &CeremonyTerminal) -> Result<Kit, BreakGlassError> {
+    /// Returns the kit in the file at `path` if one is given, or else the stored kit. Prompts the
+    /// user if several are stored.
+    pub fn select(
+        &self,
+        path: Option<&Path>,
+        terminal: &CeremonyTerminal,
+    ) -> Result<Kit, BreakGlassError> {
         self.select_best(path, |_| 0, terminal)
     }
 
@@ -114,7 +113,11 @@ impl KitStore {
     }
 
     pub fn usable(&self) -> Result<Vec<Kit>, BreakGlassError> {
-        Ok(self.all()?.into_iter().filter_map(|(_, kit)| kit.ok()).collect())
+        Ok(self
+            .all()?
+            .into_iter()
+            .filter_map(|(_, kit)| kit.ok())
+            .collect())
     }
 
     /// The path of a stored kit, quoted for a suggested command, or a placeholder.
@@ -129,12 +132,14 @@ impl KitStore {
     pub fn save(&self, kit: &Kit) -> Result<PathBuf, BreakGlassError> {
         create_private_dir(&self.dir)?;
         let path = self.dir.join(file_name(kit, "kit"));
-        // Never overwrite a different kit. The file name has only 32 bits of the CA's hash, so an attacker could craft a collision.
+        // Never overwrite a different kit. The file name has only 32 bits of the CA's hash, so an
+        // attacker could craft a collision.
         if let Ok(text) = read_regular_text(&path)
             && parse(&path, &text).is_ok_and(|stored| stored.hash() != kit.hash())
         {
             return Err(BreakGlassError::Usage(format!(
-                "{} already contains a different kit and was not changed; find out which kit the holders have, and remove the other one",
+                "{} already contains a different kit and was not changed; find out which kit the \
+                 holders have, and remove the other one",
                 escape::path(&path)
             )));
         }
@@ -148,7 +153,8 @@ impl KitStore {
         serde_json::from_str(&text).ok()
     }
 
-    /// Stores the kit and the paths of the user's share. Paths are made absolute, because the next ceremony may run in another directory.
+    /// Stores the kit and the paths of the user's share. Paths are made absolute, because the next
+    /// ceremony may run in another directory.
     pub fn save_share_files(&self, kit: &Kit, files: &ShareFiles) -> Result<(), BreakGlassError> {
         self.save(kit)?;
         let absolute = |path: &PathBuf| path::absolute(path).unwrap_or_else(|_| path.clone());
@@ -156,7 +162,8 @@ impl KitStore {
             share: absolute(&files.share),
             identities: files.identities.iter().map(absolute).collect(),
         };
-        let text = serde_json::to_string(&files).map_err(|error| file_error(&files.share, error.into()))?;
+        let text = serde_json::to_string(&files)
+            .map_err(|error| file_error(&files.share, error.into()))?;
         replace(&self.share_files_path(kit), &text)
     }
 
@@ -177,7 +184,8 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Kit, BreakGlassError> {
     })
 }
 
-/// The name of a file that belongs to a kit. It includes the CA's ID, because a cluster may have several kits.
+/// The name of a file that belongs to a kit. It includes the CA's ID, because a cluster may have
+/// several kits.
 pub fn file_name(kit: &Kit, extension: &str) -> String {
     let sanitize = |c: char| match c.is_ascii_alphanumeric() || matches!(c, '-' | '_') {
         true => c,
@@ -189,7 +197,8 @@ pub fn file_name(kit: &Kit, extension: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::health::tests::kit, *};
+    use super::super::health::tests::kit;
+    use super::*;
 
     #[test]
     fn does_not_overwrite_different_kit() {
@@ -199,7 +208,11 @@ mod tests {
         };
         let (kit_to_save, existing) = (kit(), kit());
         let path = kits.save(&kit_to_save).unwrap();
-        assert_eq!(kits.save(&kit_to_save).unwrap(), path, "saving is idempotent");
+        assert_eq!(
+            kits.save(&kit_to_save).unwrap(),
+            path,
+            "saving is idempotent"
+        );
         fs::write(&path, existing.file_contents()).unwrap();
         let error = kits.save(&kit_to_save).unwrap_err().to_string();
         assert!(error.contains("contains a different kit"), "{error}");
@@ -235,9 +248,9 @@ mod tests {
             kits.save(kit).unwrap();
         }
         fs::write(kits.dir.join("damaged.kit"), "").unwrap();
-        let terminal = CeremonyTerminal::with_input(crate::os::platform::piped_input(io::Cursor::new(
-            "3\nprod\n2\n".to_owned(),
-        )));
+        let terminal = CeremonyTerminal::with_input(crate::os::platform::piped_input(
+            io::Cursor::new("3\nprod\n2\n".to_owned()),
+        ));
         let chosen = kits.select(None, &terminal).unwrap();
         let second = kits
             .all()

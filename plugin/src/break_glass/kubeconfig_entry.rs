@@ -7,13 +7,17 @@ use gatepass_api::kubeconfig::{EXTENSION, entries, entries_with_issuer};
 use gatepass_break_glass::kit::{Kit, Server, pinned_ca};
 use serde_json::{Value, json};
 
-use super::{error::BreakGlassError, files, kits::file_name};
-use crate::{os::paths::Paths, text::escape};
+use super::error::BreakGlassError;
+use super::files;
+use super::kits::file_name;
+use crate::os::paths::Paths;
+use crate::text::escape;
 
 pub(crate) fn to_yaml(kit: &Kit) -> Result<String, BreakGlassError> {
     let Some(server) = kit.server() else {
         return Err(BreakGlassError::Usage(
-            "a fleet kit names no server; use the contexts that `kubectl gatepass setup` writes".into(),
+            "a fleet kit names no server; use the contexts that `kubectl gatepass setup` writes"
+                .into(),
         ));
     };
     escape::yaml(&generate(&kit.payload().cluster, server)).map_err(BreakGlassError::Output)
@@ -45,7 +49,8 @@ fn generate(name: &str, server: &Server) -> Value {
 /// Explains how to write the kubeconfig. `kit_arg` is the kit's path, quoted for a shell.
 pub(crate) fn remedy(kit_arg: &str) -> String {
     format!(
-        "write a kubeconfig with `kubectl gatepass break-glass verify {kit_arg} --kubeconfig >break-glass.kubeconfig`, then use it, as in \
-         `kubectl --kubeconfig break-glass.kubeconfig get nodes`"
+        "write a kubeconfig with `kubectl gatepass break-glass verify {kit_arg} --kubeconfig \
+         >break-glass.kubeconfig`, then use it, as in `kubectl --kubeconfig break-glass.kubeconfig \
+         get nodes`"
     )
 }

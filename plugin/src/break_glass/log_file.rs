@@ -1,16 +1,12 @@
 //! The log of the ceremonies on this machine.
 
-use std::{
-    fs::{File, OpenOptions},
-    io::{self, Read as _, Seek as _, SeekFrom, Write},
-    path::{Path, PathBuf},
-};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write};
+use std::path::{Path, PathBuf};
 
 use super::error::BreakGlassError;
-use crate::os::{
-    files::open_regular,
-    paths::{Paths, create_private_dir},
-};
+use crate::os::files::open_regular;
+use crate::os::paths::{Paths, create_private_dir};
 
 pub fn path(paths: &Paths) -> PathBuf {
     paths.break_glass_dir().join("log.jsonl")
@@ -20,8 +16,8 @@ pub fn path(paths: &Paths) -> PathBuf {
 pub fn read(paths: &Paths) -> Result<String, BreakGlassError> {
     let path = path(paths);
     let mut bytes = Vec::new();
-    let result =
-        open_regular(&path, OpenOptions::new().read(true)).and_then(|mut log| log.read_to_end(&mut bytes));
+    let result = open_regular(&path, OpenOptions::new().read(true))
+        .and_then(|mut log| log.read_to_end(&mut bytes));
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(String::new()),
         Err(source) => Err(BreakGlassError::File { path, source }),
@@ -29,12 +25,16 @@ pub fn read(paths: &Paths) -> Result<String, BreakGlassError> {
     }
 }
 
-/// Appends `line`, which must end with a newline. It uses a single write, so that concurrent processes do not interleave their lines.
+/// Appends `line`, which must end with a newline. It uses a single write, so that concurrent
+/// processes do not interleave their lines.
 pub fn append(path: &Path, line: &str) -> io::Result<()> {
     if let Some(dir) = path.parent() {
         create_private_dir(dir).map_err(io::Error::other)?;
     }
-    let mut log = open_regular(path, OpenOptions::new().read(true).append(true).create(true))?;
+    let mut log = open_regular(
+        path,
+        OpenOptions::new().read(true).append(true).create(true),
+    )?;
     let separator = if has_partial_last_line(&mut log)? {
         "\n"
     } else {

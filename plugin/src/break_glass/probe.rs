@@ -1,25 +1,24 @@
-//! Probes an API server or a gateway without credentials, to read its time and the list of client CAs that it accepts.
+//! Probes an API server or a gateway without credentials, to read its time and the list of client
+//! CAs that it accepts.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use gatepass_api::path;
 use gatepass_break_glass::kit::pinned_ca;
 use reqwest::header;
-use rustls::{SignatureScheme, client::ResolvesClientCert, sign::CertifiedKey};
+use rustls::SignatureScheme;
+use rustls::client::ResolvesClientCert;
+use rustls::sign::CertifiedKey;
 use serde_json::Value;
 use time::OffsetDateTime;
 use url::Url;
 
 use super::session::EmergencySession;
-use crate::{
-    clients::kubeconfig::same_url,
-    http::{self, HttpError, Trust},
-    os::runtime::block_on,
-    text::escape::Escaped,
-};
+use crate::clients::kubeconfig::same_url;
+use crate::http::{self, HttpError, Trust};
+use crate::os::runtime::block_on;
+use crate::text::escape::Escaped;
 
 /// The timeout of a request, including the DNS lookup.
 pub const PROBE_TIMEOUT: Duration = gatepass_http::CONNECT_TIMEOUT;
@@ -50,7 +49,12 @@ impl Endpoint {
     }
 
     pub fn is_same_route(&self, other: &Self) -> bool {
-        let detour = |endpoint: &Self| endpoint.route.clone().map(|route| (route.server, route.proxy));
+        let detour = |endpoint: &Self| {
+            endpoint
+                .route
+                .clone()
+                .map(|route| (route.server, route.proxy))
+        };
         same_url(&self.url, &other.url) && self.ca == other.ca && detour(self) == detour(other)
     }
 
@@ -63,8 +67,8 @@ impl Endpoint {
     ) -> Self {
         let mut url = server.clone();
         if let Some(name) = tls_server_name {
-            // Put the name in the URL, so that TLS verifies it. `route` still connects to the real server. An invalid name leaves the URL
-            // unchanged.
+            // Put the name in the URL, so that TLS verifies it. `route` still connects to the real
+            // server. An invalid name leaves the URL unchanged.
             let _ = url.set_host(Some(name));
         }
         let route = (proxy.is_some() || url != *server).then(|| http::Route {
@@ -100,13 +104,16 @@ impl ProbeError {
 
 #[derive(Debug)]
 pub struct ProbeResponse {
-    /// Whether the response came from a gateway. It is false for an API server, and for an issuer in direct mode.
+    /// Whether the response came from a gateway. It is false for an API server, and for an issuer
+    /// in direct mode.
     pub is_gateway: bool,
     /// The issuer's own URL, if the server is an issuer.
     pub issuer: Option<String>,
-    /// The `Date` header. TLS authenticates the server, but nothing checks that its time is correct.
+    /// The `Date` header. TLS authenticates the server, but nothing checks that its time is
+    /// correct.
     pub unverified_time: Option<OffsetDateTime>,
-    /// The subjects (DER) of the accepted client CAs. `None` if the server requested no client certificate.
+    /// The subjects (DER) of the accepted client CAs. `None` if the server requested no client
+    /// certificate.
     client_cas: Option<Vec<Vec<u8>>>,
 }
 
@@ -127,7 +134,8 @@ impl ProbeResponse {
     pub fn trusts(&self, subject: &[u8]) -> CaTrust {
         match &self.client_cas {
             None => CaTrust::Unknown(
-                "it does not request client certificates, possibly because a load balancer in front of it terminates TLS",
+                "it does not request client certificates, possibly because a load balancer in \
+                 front of it terminates TLS",
             ),
             Some(subjects) if subjects.is_empty() => {
                 CaTrust::Unknown("it does not list the client CAs that it accepts")
@@ -148,11 +156,15 @@ pub async fn probe(endpoint: &Endpoint, timeout: Duration) -> Result<ProbeRespon
     let escaped_url = || Escaped(server).to_string();
     let recorder = Arc::new(ClientCaRecorder::default());
     let trust = Trust::only(endpoint.ca.as_deref());
-    let client = http::client_with_resolver(server, endpoint.route.as_ref(), trust, recorder.clone());
-    let (client, base) =
-        client.map_err(|error| ProbeError::Ca(escaped_url(), Escaped(error.to_string()).to_string()))?;
+    let client =
+        http::client_with_resolver(server, endpoint.route.as_ref(), trust, recorder.clone());
+    let (client, base) = client
+        .map_err(|error| ProbeError::Ca(escaped_url(), Escaped(error.to_string()).to_string()))?;
     let probe = async {
-        let response = client.get(format!("{base}{}", path::CLUSTER)).send().await?;
+        let response = client
+            .get(format!("{base}{}", path::CLUSTER))
+            .send()
+            .await?;
         let date = response.headers().get(header::DATE);
         let date = date.and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
         let body = http::read(response).await.unwrap_or_default();
@@ -176,12 +188,17 @@ pub async fn probe(endpoint: &Endpoint, timeout: Duration) -> Result<ProbeRespon
     })
 }
 
-/// Makes one last request with the certificate when the session is closed, only to produce an audit event. An API server drops events that
-/// it cannot deliver to the issuer's audit sink within about 80 s. Without this request, the issuer would have no record of a session that
-/// was used only during a longer outage of the issuer.
+/// Makes one last request with the certificate when the session is closed, only to produce an audit
+/// event. An API server drops events that it cannot deliver to the issuer's audit sink within about
+/// 80 s. Without this request, the issuer would have no record of a session that was used only
+/// during a longer outage of the issuer.
 pub fn trigger_audit_event(session: &EmergencySession, key: &str) {
     // A fleet's session has no server, because only gateways accept its certificate.
-    let Some(server) = session.server.as_ref().filter(|server| is_plain_https(server)) else {
+    let Some(server) = session
+        .server
+        .as_ref()
+        .filter(|server| is_plain_https(server))
+    else {
         return;
     };
     let sent = block_on(async {
@@ -194,7 +211,8 @@ pub fn trigger_audit_event(session: &EmergencySession, key: &str) {
     });
     if !matches!(sent, Ok(Some(()))) {
         tracing::info!(
-            "failed to reach the server with the break-glass certificate, so the issuer may have no audit record of the emergency session"
+            "failed to reach the server with the break-glass certificate, so the issuer may have \
+             no audit record of the emergency session"
         );
     }
 }
@@ -214,8 +232,15 @@ struct ClientCaRecorder {
 }
 
 impl ResolvesClientCert for ClientCaRecorder {
-    fn resolve(&self, root_hint_subjects: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let subjects = root_hint_subjects.iter().map(|name| name.to_vec()).collect();
+    fn resolve(
+        &self,
+        root_hint_subjects: &[&[u8]],
+        _: &[SignatureScheme],
+    ) -> Option<Arc<CertifiedKey>> {
+        let subjects = root_hint_subjects
+            .iter()
+            .map(|name| name.to_vec())
+            .collect();
         *self.subjects.lock().unwrap_or_else(PoisonError::into_inner) = Some(subjects);
         None
     }

@@ -1,23 +1,20 @@
-//! Checks which servers would accept a kit's certificates. A route is one way into the cluster: either its API server or its gateway.
+//! Checks which servers would accept a kit's certificates. A route is one way into the cluster:
+//! either its API server or its gateway.
 
 use std::time::Duration;
 
 use gatepass_break_glass::kit::{Kit, pinned_ca};
 use time::OffsetDateTime;
 
-use super::{
-    hints::{ADD_KIT, CHECK_NETWORK, OPT_IN, REPLACE_KIT, trust_kit_ca},
-    probe::{self, CaTrust, Endpoint, PROBE_TIMEOUT, ProbeError, ProbeResponse},
-};
-use crate::{
-    clients::kubeconfig::same_url,
-    config::{
-        settings::{Settings, read_pem},
-        trusted_issuers::TrustedIssuersFile,
-    },
-    os::{paths::Paths, runtime::block_on},
-    text::{escape::Escaped, hints::SETUP_HINT},
-};
+use super::hints::{ADD_KIT, CHECK_NETWORK, OPT_IN, REPLACE_KIT, trust_kit_ca};
+use super::probe::{self, CaTrust, Endpoint, PROBE_TIMEOUT, ProbeError, ProbeResponse};
+use crate::clients::kubeconfig::same_url;
+use crate::config::settings::{Settings, read_pem};
+use crate::config::trusted_issuers::TrustedIssuersFile;
+use crate::os::paths::Paths;
+use crate::os::runtime::block_on;
+use crate::text::escape::Escaped;
+use crate::text::hints::SETUP_HINT;
 
 /// One server that was probed.
 #[derive(Clone, Debug)]
@@ -35,7 +32,8 @@ pub struct Route {
 #[must_use]
 pub enum Verdict {
     Accepts,
-    /// The certificates would not work at this server. This includes a gateway that cannot be reached.
+    /// The certificates would not work at this server. This includes a gateway that cannot be
+    /// reached.
     Refuses(Problem),
     /// The probe of an API server was inconclusive, or the server's clock is wrong.
     Unknown(Problem),
@@ -90,14 +88,24 @@ impl Route {
 
     /// The term for this server in messages.
     pub fn noun(&self) -> &'static str {
-        if self.is_gateway { "gateway" } else { "API server" }
+        if self.is_gateway {
+            "gateway"
+        } else {
+            "API server"
+        }
     }
 }
 
-const GATEWAY_KIT_HINT: &str = "If you need only the gateway, create a kit for it alone: run `kubectl gatepass break-glass init` in \
-     the context that `setup` wrote, without --server and --issuer";
+const GATEWAY_KIT_HINT: &str = "If you need only the gateway, create a kit for it alone: run \
+    `kubectl gatepass break-glass init` in the context that `setup` wrote, without --server and \
+    --issuer";
 
-fn failure_verdict(error: &ProbeError, endpoint: &Endpoint, is_gateway: bool, kit: &Kit) -> Verdict {
+fn failure_verdict(
+    error: &ProbeError,
+    endpoint: &Endpoint,
+    is_gateway: bool,
+    kit: &Kit,
+) -> Verdict {
     if error.is_unexpected_ca() {
         let is_kit_ca = kit
             .server()
@@ -113,8 +121,8 @@ fn failure_verdict(error: &ProbeError, endpoint: &Endpoint, is_gateway: bool, ki
                 Escaped(&endpoint.url)
             ),
             format!(
-                "if a proxy terminates or inspects TLS, bypass it, because break-glass needs TLS passthrough. If the server's CA \
-                 has changed, {remedy}"
+                "if a proxy terminates or inspects TLS, bypass it, because break-glass needs TLS \
+                 passthrough. If the server's CA has changed, {remedy}"
             ),
         );
     }
@@ -147,7 +155,10 @@ fn fleet_verdict(response: &ProbeResponse, trust: CaTrust, issuer: &str) -> Verd
         return Verdict::Refuses(Problem::no_gateway());
     }
     if trust == CaTrust::No {
-        let reason = format!("the gateway {} has not opted in to the kit", Escaped(issuer));
+        let reason = format!(
+            "the gateway {} has not opted in to the kit",
+            Escaped(issuer)
+        );
         return Verdict::refuses(reason, OPT_IN);
     }
     gateway_verdict(trust, issuer)
@@ -163,11 +174,11 @@ fn gateway_verdict(trust: CaTrust, url: &str) -> Verdict {
         ),
         CaTrust::Unknown(_) => Verdict::refuses(
             format!(
-                "a proxy terminates TLS in front of the gateway {url}, and break-glass needs TLS passthrough: the client \
-                 certificate would never reach the gateway"
+                "a proxy terminates TLS in front of the gateway {url}, and break-glass needs TLS \
+                 passthrough: the client certificate would never reach the gateway"
             ),
-            "pass TLS through to the gateway, and exempt this host from TLS inspection; or give break-glass another route: \
-             docs/exposing-the-gateway.md#break-glass",
+            "pass TLS through to the gateway, and exempt this host from TLS inspection; or give \
+             break-glass another route: docs/exposing-the-gateway.md#break-glass",
         ),
     }
 }
@@ -176,7 +187,10 @@ fn api_server_verdict(trust: CaTrust, kit_arg: &str) -> Verdict {
     let remedy = format!("{}. {GATEWAY_KIT_HINT}", trust_kit_ca(kit_arg));
     match trust {
         CaTrust::Yes => Verdict::Accepts,
-        CaTrust::No => Verdict::refuses("the API server does not accept the kit's certificates", remedy),
+        CaTrust::No => Verdict::refuses(
+            "the API server does not accept the kit's certificates",
+            remedy,
+        ),
         CaTrust::Unknown(cause) => Verdict::unknown(cause, remedy),
     }
 }
@@ -191,7 +205,8 @@ impl Verdict {
     }
 
     fn unknown(cause: &str, remedy: String) -> Self {
-        let reason = format!("cannot determine whether the server accepts the kit's certificates: {cause}");
+        let reason =
+            format!("cannot determine whether the server accepts the kit's certificates: {cause}");
         Self::Unknown(Problem::new(reason, remedy))
     }
 
@@ -224,8 +239,8 @@ impl Problem {
     }
 }
 
-/// Whether a trusted issuer's gateway accepts client certificates of the CA with this subject (DER). `None` if the issuer is not
-/// trusted or does not respond.
+/// Whether a trusted issuer's gateway accepts client certificates of the CA with this subject
+/// (DER). `None` if the issuer is not trusted or does not respond.
 pub(crate) fn gateway_accepts(
     issuer: &str,
     subject: &[u8],
@@ -233,7 +248,9 @@ pub(crate) fn gateway_accepts(
     paths: &Paths,
 ) -> Option<bool> {
     let issuers = trusted_issuers(settings, paths);
-    let issuer = issuers.iter().find(|trusted| same_url(&trusted.url, issuer))?;
+    let issuer = issuers
+        .iter()
+        .find(|trusted| same_url(&trusted.url, issuer))?;
     let probe_result = block_on(probe::probe(issuer, PROBE_TIMEOUT));
     Some(probe_result.ok()?.ok()?.trusts(subject) == CaTrust::Yes)
 }
@@ -248,8 +265,14 @@ fn trusted_issuers(settings: &Settings, paths: &Paths) -> Vec<Endpoint> {
         .map(|issuer| Endpoint::new(&issuer.url, issuer.certificate_authority.as_deref()));
     let mut issuers: Vec<_> = pinned.collect();
     for issuer in &settings.file.issuers {
-        if issuers.iter().all(|known| !same_url(&known.url, &issuer.url))
-            && let Ok(ca) = issuer.certificate_authority.clone().map(read_pem).transpose()
+        if issuers
+            .iter()
+            .all(|known| !same_url(&known.url, &issuer.url))
+            && let Ok(ca) = issuer
+                .certificate_authority
+                .clone()
+                .map(read_pem)
+                .transpose()
         {
             issuers.push(Endpoint::new(&issuer.url, ca.as_deref()));
         }

@@ -1,33 +1,30 @@
 //! Emergency sessions: a quorum-signed certificate that the plugin serves until it expires.
 //!
-//! Each session is a file in the state directory and contains no secrets. The private key is stored in the keyring. If the keyring is
-//! unavailable and the user agrees, the key is stored in a file instead.
+//! Each session is a file in the state directory and contains no secrets. The private key is stored
+//! in the keyring. If the keyring is unavailable and the user agrees, the key is stored in a file
+//! instead.
 
 mod error;
 mod store;
 
 use std::collections::BTreeSet;
 
-use gatepass_break_glass::{
-    issuers::Issuers,
-    kit::{Hash, Kit},
-};
+pub use error::EmergencySessionError;
+use gatepass_break_glass::issuers::Issuers;
+use gatepass_break_glass::kit::{Hash, Kit};
 use rcgen::KeyPair;
 use serde::{Deserialize, Serialize};
+pub use store::{EmergencySessionStore, EmergencySessions};
 use time::{Duration, OffsetDateTime};
 use x509_parser::pem::parse_x509_pem;
 
-use crate::{
-    auth::certificate::credential_id,
-    clients::kubeconfig::same_url,
-    keys::sha256_base64url,
-    os::clock::seconds,
-    output::time_of_day,
-    text::{escape::Escaped, hints::contexts_flags},
-};
-
-pub use error::EmergencySessionError;
-pub use store::{EmergencySessionStore, EmergencySessions};
+use crate::auth::certificate::credential_id;
+use crate::clients::kubeconfig::same_url;
+use crate::keys::sha256_base64url;
+use crate::os::clock::seconds;
+use crate::output::time_of_day;
+use crate::text::escape::Escaped;
+use crate::text::hints::contexts_flags;
 
 /// An emergency session. It contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,13 +35,15 @@ pub struct EmergencySession {
     pub kit_hash: Hash,
     /// The display name of the cluster or fleet.
     pub cluster: String,
-    /// The gateways that a certificate from a fleet kit lists. Such a session has no `issuer`, `server` or `server_ca`.
+    /// The gateways that a certificate from a fleet kit lists. Such a session has no `issuer`,
+    /// `server` or `server_ca`.
     #[serde(default, skip_serializing_if = "Issuers::is_empty")]
     pub issuers: Issuers,
     /// The contexts that were selected for `issuers`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub contexts: Vec<String>,
-    /// The URL of the cluster's issuer, if the kit names one. The session replaces the credentials from that issuer.
+    /// The URL of the cluster's issuer, if the kit names one. The session replaces the credentials
+    /// from that issuer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub issuer: Option<String>,
     /// URL of the API server or of the gateway.
@@ -76,24 +75,32 @@ pub struct EmergencySession {
 mod empty_as_none {
     use serde::{Deserialize as _, Deserializer, Serializer};
 
-    pub fn serialize<S: Serializer>(value: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
+    pub fn serialize<S: Serializer>(
+        value: &Option<String>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(value.as_deref().unwrap_or_default())
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<String>, D::Error> {
         Ok(Some(String::deserialize(deserializer)?).filter(|text| !text.is_empty()))
     }
 }
 
 const VERSION: u8 = 1;
 
-/// A session with less time left counts as expired, because its certificate could expire before kubectl's request arrives.
+/// A session with less time left counts as expired, because its certificate could expire before
+/// kubectl's request arrives.
 const MIN_REMAINING: Duration = Duration::seconds(10);
 
-/// A local time more than this long before the session was opened means that the clock was set back.
+/// A local time more than this long before the session was opened means that the clock was set
+/// back.
 const CLOCK_SET_BACK: Duration = Duration::MINUTE;
 
-/// Maximum session lifetime. It is also the clock offset above which [`EmergencySession::state`] allows for a corrected local clock.
+/// Maximum session lifetime. It is also the clock offset above which [`EmergencySession::state`]
+/// allows for a corrected local clock.
 const MAX_LIFETIME: Duration = Duration::HOUR;
 
 /// How long kubectl caches the credential, so that long-running clients notice a closed session.
@@ -110,8 +117,9 @@ pub enum State {
 }
 
 impl EmergencySession {
-    /// Creates a session for a certificate (PEM) that the kit's quorum signed for `who`. `now` is the local time, and `offset` is the API
-    /// server's clock minus the local clock, or zero if that is unknown.
+    /// Creates a session for a certificate (PEM) that the kit's quorum signed for `who`. `now` is
+    /// the local time, and `offset` is the API server's clock minus the local clock, or zero if
+    /// that is unknown.
     pub fn new(
         kit: &Kit,
         who: &str,
@@ -135,7 +143,8 @@ impl EmergencySession {
             server: kit.server().map(|server| server.url.clone()),
             server_ca: kit.server().map(|server| server.ca.clone()),
             who: who.into(),
-            // Use the certificate's own validity period, because that is what the API server checks.
+            // Use the certificate's own validity period, because that is what the API server
+            // checks.
             not_before: validity.not_before.to_datetime(),
             not_after: validity.not_after.to_datetime(),
             opened: now.truncate_to_second(),
@@ -147,9 +156,10 @@ impl EmergencySession {
 
     /// Returns the state at a local time.
     ///
-    /// The local time is corrected by the offset that was recorded when the session was opened, so that a wrong clock neither shortens nor
-    /// extends the session. If the local clock may have been adjusted since then, the uncorrected time is also tried. That is the case if
-    /// the offset exceeds the maximum lifetime, or if the clock shows a time before the session was opened.
+    /// The local time is corrected by the offset that was recorded when the session was opened, so
+    /// that a wrong clock neither shortens nor extends the session. If the local clock may have
+    /// been adjusted since then, the uncorrected time is also tried. That is the case if the offset
+    /// exceeds the maximum lifetime, or if the clock shows a time before the session was opened.
     pub fn state(&self, now: OffsetDateTime) -> State {
         let now = now.truncate_to_second();
         let is_set_back = self.opened - now > CLOCK_SET_BACK;
@@ -168,8 +178,8 @@ impl EmergencySession {
         }
     }
 
-    /// The local time at which kubectl must request the credential again. For an open session, it is after `now` and before the certificate
-    /// expires. For any other session, it is `now`.
+    /// The local time at which kubectl must request the credential again. For an open session, it
+    /// is after `now` and before the certificate expires. For any other session, it is `now`.
     pub fn cache_until(&self, now: OffsetDateTime) -> OffsetDateTime {
         match self.state(now) {
             State::Open(remaining) => now + MAX_CACHE_AGE.min(remaining - MIN_REMAINING / 2),
@@ -177,7 +187,8 @@ impl EmergencySession {
         }
     }
 
-    /// Whether this kit's quorum signed the certificate, according to the recorded kit hash. The signature is not verified.
+    /// Whether this kit's quorum signed the certificate, according to the recorded kit hash. The
+    /// signature is not verified.
     pub fn is_signed_by(&self, kit: &Kit) -> bool {
         self.kit_hash == kit.hash()
     }
@@ -195,8 +206,8 @@ impl EmergencySession {
         )
     }
 
-    /// Whether the session is for this issuer's cluster. If the kit names no issuer, its server is compared instead, because a
-    /// gateway has the same URL as its issuer.
+    /// Whether the session is for this issuer's cluster. If the kit names no issuer, its server is
+    /// compared instead, because a gateway has the same URL as its issuer.
     pub fn is_for_issuer(&self, issuer: &str) -> bool {
         if self.is_for_fleet() {
             return self.issuers.contains(issuer);
@@ -212,11 +223,13 @@ impl EmergencySession {
     }
 
     pub fn is_for_server(&self, server: &str) -> bool {
-        self.server.as_ref().is_some_and(|own| same_url(own, server))
+        self.server
+            .as_ref()
+            .is_some_and(|own| same_url(own, server))
     }
 
-    /// Whether the session is for an API server with this CA bundle (PEM). One common certificate is enough, because the old and the new CA
-    /// overlap during a rotation.
+    /// Whether the session is for an API server with this CA bundle (PEM). One common certificate
+    /// is enough, because the old and the new CA overlap during a rotation.
     pub fn is_for_server_ca(&self, ca: &str) -> bool {
         let own = self.server_ca.as_deref().map(certificate_digests);
         own.is_some_and(|own| !own.is_disjoint(&certificate_digests(ca)))
@@ -225,8 +238,8 @@ impl EmergencySession {
     /// The notice that is shown each time kubectl requests the session's credential.
     pub fn announcement(&self) -> String {
         format!(
-            "BREAK-GLASS: {} as break-glass:{} until {}; close it with: kubectl gatepass break-glass \
-             close",
+            "BREAK-GLASS: {} as break-glass:{} until {}; close it with: kubectl gatepass \
+             break-glass close",
             Escaped(&self.cluster),
             Escaped(&self.who),
             time_of_day(self.not_after)

@@ -1,24 +1,19 @@
 //! Decrypts the share files of the holders at this terminal.
 
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use gatepass_break_glass::{
-    encryption::{self, Prompter},
-    kit::Kit,
-    share::{Share, ShareError, ShareFile},
-};
+use gatepass_break_glass::encryption::{self, Prompter};
+use gatepass_break_glass::kit::Kit;
+use gatepass_break_glass::share::{Share, ShareError, ShareFile};
 
-use super::{
-    error::BreakGlassError,
-    files::{read_private_key, read_text},
-    kits::{self, ShareFiles},
-    terminal::CeremonyTerminal,
-};
+use super::error::BreakGlassError;
+use super::files::{read_private_key, read_text};
+use super::kits::{self, ShareFiles};
+use super::terminal::CeremonyTerminal;
 
-/// The number of decryption attempts per holder. Retries are allowed so that one typo does not abort the ceremony for everyone.
+/// The number of decryption attempts per holder. Retries are allowed so that one typo does not
+/// abort the ceremony for everyone.
 const MAX_ATTEMPTS: usize = 5;
 
 /// Returns the kit of a share file, and fails unless the encrypted part can be read too.
@@ -29,7 +24,9 @@ pub fn read_kit(path: &Path) -> Result<Kit, BreakGlassError> {
 /// Like [`read_kit`], but also accepts a kit's own file. Also returns whether it is a share file.
 pub fn read_kit_or_share(path: &Path) -> Result<(Kit, bool), BreakGlassError> {
     let text = read_text(path)?;
-    let has_share_name = path.extension().is_some_and(|extension| extension == "share");
+    let has_share_name = path
+        .extension()
+        .is_some_and(|extension| extension == "share");
     if has_share_name || ShareFile::resembles(&text) {
         return Ok((parse_kit(path, &text)?, true));
     }
@@ -44,8 +41,8 @@ fn parse_kit(path: &Path, text: &str) -> Result<Kit, BreakGlassError> {
     Ok(file.kit)
 }
 
-/// Decrypts a share file, and prompts the holder for a missing key or passphrase. Also returns `files`, with the key paths replaced if the
-/// holder entered one.
+/// Decrypts a share file, and prompts the holder for a missing key or passphrase. Also returns
+/// `files`, with the key paths replaced if the holder entered one.
 pub fn decrypt(
     files: &ShareFiles,
     terminal: &Arc<CeremonyTerminal>,
@@ -92,7 +89,8 @@ pub fn decrypt(
     }
 }
 
-/// Tries each key in turn, and continues after an error, because the keys may belong to several holders.
+/// Tries each key in turn, and continues after an error, because the keys may belong to several
+/// holders.
 fn decrypt_with_any_key(
     files: &ShareFiles,
     ciphertext: &str,
@@ -100,9 +98,11 @@ fn decrypt_with_any_key(
 ) -> Result<Share, BreakGlassError> {
     let prompter = Arc::clone(terminal) as Arc<dyn Prompter>;
     let decrypt_with = |keys: &[_]| {
-        Share::decrypt(ciphertext, keys, prompter.as_ref()).map_err(|source| BreakGlassError::Share {
-            path: files.share.clone(),
-            source,
+        Share::decrypt(ciphertext, keys, prompter.as_ref()).map_err(|source| {
+            BreakGlassError::Share {
+                path: files.share.clone(),
+                source,
+            }
         })
     };
     let mut last_error = None;
@@ -113,7 +113,8 @@ fn decrypt_with_any_key(
             Err(error) => last_error = Some(error),
         }
     }
-    // Try age plugin keys last, so that one holder is not prompted to touch a hardware key for another holder's share.
+    // Try age plugin keys last, so that one holder is not prompted to touch a hardware key for
+    // another holder's share.
     keys.sort_by_key(|(_, key)| String::from_utf8_lossy(key).contains("AGE-PLUGIN-"));
     for (path, key) in keys {
         let keys = encryption::read_identities(&path.display().to_string(), &key, &prompter);

@@ -11,30 +11,35 @@ use crate::text::duration;
 /// The `break-glass` subcommands.
 #[derive(Clone, Debug, Subcommand)]
 pub enum BreakGlassCommand {
-    /// Create an emergency CA: its key is split into one share file per holder, and a public kit file describes it
+    /// Create an emergency CA: its key is split into one share file per holder, and a public kit
+    /// file describes it
     #[command(after_long_help = INIT_HELP)]
     Init(Box<InitArgs>),
-    /// Start an emergency session with a certificate that a quorum of holders signs, valid for up to an hour
+    /// Start an emergency session with a certificate that a quorum of holders signs, valid for up
+    /// to an hour
     ///
-    /// Your own key share is used first, if its path is saved on this machine, followed by the shares of holders who are with you. Other
-    /// holders approve on their own machines: send them the printed request through any chat, and read them the six verification words in a
-    /// call. The output ends with a kubectl command that uses the session. If no route gives access, the session stays open,
-    /// and the exit code is 1.
+    /// Your own key share is used first, if its path is saved on this machine, followed by the
+    /// shares of holders who are with you. Other holders approve on their own machines: send them
+    /// the printed request through any chat, and read them the six verification words in a call.
+    /// The output ends with a kubectl command that uses the session. If no route gives access, the
+    /// session stays open, and the exit code is 1.
     ///
-    /// With a fleet kit, one ceremony covers the selected contexts, or else the current context. If a selected cluster is unreachable or
-    /// grants no access, the session still opens for the others, and the exit code is 1.
+    /// With a fleet kit, one ceremony covers the selected contexts, or else the current context. If
+    /// a selected cluster is unreachable or grants no access, the session still opens for the
+    /// others, and the exit code is 1.
     Open(OpenArgs),
     /// Approve a break-glass request with your share
     ///
-    /// Shows the requester, the requested access and the reason before it decrypts your share. The locations of your share file and its
-    /// key are remembered after the first use.
+    /// Shows the requester, the requested access and the reason before it decrypts your share. The
+    /// locations of your share file and its key are remembered after the first use.
     Approve(ApproveArgs),
     /// Close all emergency sessions before they expire
     Close,
     /// Rehearse `open` without granting access
     ///
-    /// Proves that each participant can use their share. Fails unless the kit's server would accept the certificate and its group is
-    /// bound to a role. Starts no login. With a fleet kit, checks and reports each selected cluster.
+    /// Proves that each participant can use their share. Fails unless the kit's server would accept
+    /// the certificate and its group is bound to a role. Starts no login. With a fleet kit, checks
+    /// and reports each selected cluster.
     Drill(DrillArgs),
     /// Show kits, emergency sessions, and the holders who are due for a drill
     Status(StatusArgs),
@@ -85,7 +90,8 @@ pub struct CeremonyArgs {
     /// Share file of a holder who is at this machine; can be repeated [default: prompt]
     #[arg(long = "share", value_name = "FILE")]
     pub shares: Vec<PathBuf>,
-    /// age or OpenSSH private key file that decrypts a share file; can be repeated [default: prompt]
+    /// age or OpenSSH private key file that decrypts a share file; can be repeated [default:
+    /// prompt]
     #[arg(long = "identity", value_name = "FILE")]
     pub identities: Vec<PathBuf>,
     /// Your name, as the holders know it [default: your local account name]
@@ -98,7 +104,8 @@ pub struct OpenArgs {
     /// Options shared with `drill`.
     #[command(flatten)]
     pub ceremony: CeremonyArgs,
-    /// Reason for the request; it is shown to the holders, and recorded in their logs and in the gateway's audit log
+    /// Reason for the request; it is shown to the holders, and recorded in their logs and in the
+    /// gateway's audit log
     #[arg(long, value_name = "TEXT")]
     pub reason: String,
     /// Certificate lifetime, from 10m to 1h, counted from five minutes before the request
@@ -122,7 +129,8 @@ pub struct DrillArgs {
 /// Selects the contexts for a ceremony.
 #[derive(Clone, Debug, Args)]
 pub struct ClusterArgs {
-    /// Kubeconfig context to use [default: the contexts of the kit's cluster; with a fleet kit, the current context]
+    /// Kubeconfig context to use [default: the contexts of the kit's cluster; with a fleet kit, the
+    /// current context]
     #[arg(long, value_name = "NAME")]
     pub context: Option<String>,
     /// Several contexts.
@@ -148,19 +156,23 @@ pub struct ApproveArgs {
 
 #[derive(Clone, Debug, Args)]
 pub struct InitArgs {
-    /// A holder and the public key that encrypts their share file; repeat for each holder, and for each additional key of a holder
+    /// A holder and the public key that encrypts their share file; repeat for each holder, and for
+    /// each additional key of a holder
     #[arg(long = "holder", value_name = "NAME=KEY", required = true)]
     pub holders: Vec<String>,
     /// Number of holders required for a quorum; at least 2
     #[arg(long, value_name = "M")]
     pub threshold: u16,
-    /// Create a kit with this display name for a fleet; each gateway opts in to it, and each certificate lists the gateways that it is for
+    /// Create a kit with this display name for a fleet; each gateway opts in to it, and each
+    /// certificate lists the gateways that it is for
     #[arg(long, value_name = "NAME", conflicts_with_all = ["cluster", "server", "server_ca", "issuer"])]
     pub fleet: Option<String>,
-    /// Kubeconfig context to read the server, its CA and the issuer from [default: the current context]
+    /// Kubeconfig context to read the server, its CA and the issuer from [default: the current
+    /// context]
     #[arg(long, value_name = "NAME", conflicts_with_all = ["fleet", "server"])]
     pub context: Option<String>,
-    /// Name of the cluster that holders see [default: the name that --issuer has on this machine, or that of the context's cluster]
+    /// Name of the cluster that holders see [default: the name that --issuer has on this machine,
+    /// or that of the context's cluster]
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
     /// URL of the API server or of the gateway [default: from the context]
@@ -169,11 +181,12 @@ pub struct InitArgs {
     /// PEM file with the CA that signed the certificate of --server [default: from the context]
     #[arg(long, value_name = "FILE", requires = "server")]
     pub server_ca: Option<PathBuf>,
-    /// URL of the cluster's issuer; during an emergency session, contexts that use this issuer get the emergency certificate instead
-    /// [default: from the context]
+    /// URL of the cluster's issuer; during an emergency session, contexts that use this issuer get
+    /// the emergency certificate instead [default: from the context]
     #[arg(long, value_name = "URL")]
     pub issuer: Option<String>,
-    /// Create a new CA for a cluster or fleet that already has a kit on this machine, to change holders or replace lost shares
+    /// Create a new CA for a cluster or fleet that already has a kit on this machine, to change
+    /// holders or replace lost shares
     #[arg(long)]
     pub rotate: bool,
     /// Directory to write the share files and the kit to
@@ -193,7 +206,8 @@ pub struct ReportArgs {
     /// Log files from other machines to include
     #[arg(value_name = "LOG")]
     pub logs: Vec<PathBuf>,
-    /// Kit file for verifying signatures, in addition to the kits stored on this machine; can be repeated
+    /// Kit file for verifying signatures, in addition to the kits stored on this machine; can be
+    /// repeated
     #[arg(long = "kit", value_name = "FILE")]
     pub kits: Vec<PathBuf>,
 }
@@ -212,7 +226,8 @@ pub struct VerifyArgs {
     /// Print the kit's CA certificate (PEM), for the API server's client CA bundle
     #[arg(long, conflicts_with_all = ["keep", "print"])]
     pub ca: bool,
-    /// Print a standalone kubeconfig for this cluster, for a machine whose kubeconfig does not use kubectl-gatepass
+    /// Print a standalone kubeconfig for this cluster, for a machine whose kubeconfig does not use
+    /// kubectl-gatepass
     #[arg(long, conflicts_with_all = ["keep", "print", "ca"])]
     pub kubeconfig: bool,
 }

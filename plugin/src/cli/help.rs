@@ -48,7 +48,9 @@ mod tests {
     #[test]
     fn groups_list_every_command_in_order() {
         let program = Cli::command();
-        let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
+        let visible = program
+            .get_subcommands()
+            .filter(|command| !command.is_hide_set());
         let names: Vec<_> = visible.map(Command::get_name).collect();
         assert_eq!(names, GROUPS.map(|(_, names)| names).concat());
     }

@@ -6,7 +6,8 @@ use clap::{ArgGroup, Args};
 use gatepass_api::revocation::spread::ReportedAccount;
 use time::Duration;
 
-use crate::text::{duration, selector::Selector};
+use crate::text::duration;
+use crate::text::selector::Selector;
 
 const TARGET_ARGS: [&str; 7] = [
     "user",
@@ -29,18 +30,20 @@ pub struct RevokeArgs {
     /// Also block new logins until the revocation expires or is undone
     #[arg(long, conflicts_with_all = ["session", "credential_id", "certificate"])]
     pub block: bool,
-    /// With --user and --block, also block this account from another cluster; the commands that retry failed clusters include it
+    /// With --user and --block, also block this account from another cluster; the commands that
+    /// retry failed clusters include it
     #[arg(long = "account", value_name = "SUBJECT_ID,PROVIDER,UID", requires = "block", conflicts_with_all = ["subject", "uid", "group", "session", "credential_id", "certificate"])]
     pub accounts: Vec<ReportedAccount>,
-    /// How long the revocation lasts, such as 12h, 7d or 1d12h [default: 30d; for a session, until it expires; for a certificate, until
-    /// undone]
+    /// How long the revocation lasts, such as 12h, 7d or 1d12h [default: 30d; for a session, until
+    /// it expires; for a certificate, until undone]
     #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
     pub duration: Option<Duration>,
     /// Reason to show to the user; visible to anyone who can list revocations
     #[arg(long, value_name = "TEXT")]
     pub reason: Option<String>,
-    /// Succeed even if the issuer has seen the name in another case, with another prefix, or with or without @domain, because that is
-    /// another user; also accept a name with invisible characters, or with spaces or quotes around it
+    /// Succeed even if the issuer has seen the name in another case, with another prefix, or with
+    /// or without @domain, because that is another user; also accept a name with invisible
+    /// characters, or with spaces or quotes around it
     #[arg(long)]
     pub exact: bool,
     /// Fail if no selected cluster has seen the target; the revocation is still created
@@ -49,8 +52,8 @@ pub struct RevokeArgs {
     /// Validate the revocation on the API server without creating it
     #[arg(long)]
     pub dry_run: bool,
-    /// kubectl output format for the new revocation, such as json, yaml or name; with several contexts, json or yaml prints the result
-    /// for each cluster
+    /// kubectl output format for the new revocation, such as json, yaml or name; with several
+    /// contexts, json or yaml prints the result for each cluster
     #[arg(short, long, value_name = "FORMAT")]
     pub output: Option<String>,
     #[command(flatten)]
@@ -90,7 +93,8 @@ pub struct UnrevokeArgs {
     /// Selects all revocations of one target, as an alternative to `names`.
     #[command(flatten)]
     pub target: RevocationTargetArgs,
-    /// Output format of the result for each cluster, when running in several contexts [default: text]
+    /// Output format of the result for each cluster, when running in several contexts [default:
+    /// text]
     #[arg(
         short,
         long,
@@ -118,7 +122,8 @@ pub struct WhoArgs {
 
 #[derive(Clone, Debug, Args)]
 pub struct RevocationsArgs {
-    /// kubectl output format, such as wide, json, yaml or name; with several contexts, wide, json or yaml
+    /// kubectl output format, such as wide, json, yaml or name; with several contexts, wide, json
+    /// or yaml
     #[arg(short, long, value_name = "FORMAT", default_value = "wide")]
     pub output: String,
     #[command(flatten)]
@@ -137,7 +142,8 @@ pub struct RevocationTargetArgs {
     #[arg(long, value_name = "SUB", requires = "subject_issuer")]
     pub subject: Option<String>,
     /// OIDC issuer URL of the identity provider for --subject
-    // clap does not enforce `requires` when the required argument conflicts with one that was given, so repeat the conflicts here.
+    // clap does not enforce `requires` when the required argument conflicts with one that was
+    // given, so repeat the conflicts here.
     #[arg(long, value_name = "URL", requires = "subject", conflicts_with_all = ["user", "uid", "group", "session", "credential_id", "certificate"])]
     pub subject_issuer: Option<String>,
     /// User UID, as the API server sees it
@@ -152,7 +158,8 @@ pub struct RevocationTargetArgs {
     /// One certificate, identified by its credential ID from an audit event (X509SHA256=…)
     #[arg(long, value_name = "ID")]
     pub credential_id: Option<String>,
-    /// One certificate and its session, given as a PEM file; can be the tls.crt in a `lend` or `sudo` credential directory
+    /// One certificate and its session, given as a PEM file; can be the tls.crt in a `lend` or
+    /// `sudo` credential directory
     #[arg(long, value_name = "FILE")]
     pub certificate: Option<PathBuf>,
 }
@@ -162,10 +169,12 @@ pub struct RevocationTargetArgs {
 #[command(next_help_heading = "Several clusters")]
 #[group(conflicts_with = "context")]
 pub struct SelectionArgs {
-    /// Run in every context that uses Gatepass, in parallel; the exit code is 0 only if the command succeeds in all of them
+    /// Run in every context that uses Gatepass, in parallel; the exit code is 0 only if the command
+    /// succeeds in all of them
     #[arg(long)]
     pub all_contexts: bool,
-    /// Run in the contexts whose fleet labels match this selector, such as env=prod or 'region in (eu,us)'
+    /// Run in the contexts whose fleet labels match this selector, such as env=prod or 'region in
+    /// (eu,us)'
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     pub selector: Option<Selector>,
     /// Run in these contexts, separated by commas; can be repeated

@@ -1,4 +1,5 @@
-//! Arguments of the commands that reduce or elevate permissions: `lend`, `sudo`, `approve` and `requests`.
+//! Arguments of the commands that reduce or elevate permissions: `lend`, `sudo`, `approve` and
+//! `requests`.
 
 use std::ffi::OsString;
 
@@ -22,7 +23,8 @@ pub struct DelegationArgs {
     /// Grant read-only access, excluding Secrets
     #[arg(long)]
     pub read: bool,
-    /// Restrict access to these namespaces, separated by commas; can be repeated [default: all namespaces and cluster-scoped resources]
+    /// Restrict access to these namespaces, separated by commas; can be repeated [default: all
+    /// namespaces and cluster-scoped resources]
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = parse_namespace, requires = "read")]
     pub namespace: Vec<String>,
     /// How long access lasts, such as 30m or 2h; it never outlives your session
@@ -37,14 +39,20 @@ pub struct LendArgs {
     pub delegation: DelegationArgs,
     #[command(flatten)]
     pub cluster: ContextArgs,
-    /// Program to run; if omitted, the command creates a credential directory to mount into a container
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "PROGRAM")]
+    /// Program to run; if omitted, the command creates a credential directory to mount into a
+    /// container
+    #[arg(
+        trailing_var_arg = true,
+        allow_hyphen_values = true,
+        value_name = "PROGRAM"
+    )]
     pub program: Vec<OsString>,
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct SudoArgs {
-    /// Reason for the request, such as a ticket number; it is shown to approvers and recorded in the audit log
+    /// Reason for the request, such as a ticket number; it is shown to approvers and recorded in
+    /// the audit log
     #[arg(long, value_name = "WHY")]
     pub reason: String,
     /// Role to request, if you are eligible for several

@@ -14,16 +14,19 @@ pub struct SetupArgs {
     /// Hash of the issuer's private CA; your platform team provides it with the URL
     #[arg(long, value_name = "sha256:HASH", value_parser = parse_ca_hash)]
     pub ca_hash: Option<[u8; 32]>,
-    /// Trust the system's CAs instead of the pinned private CA, after your platform team has moved the issuer to a public CA
+    /// Trust the system's CAs instead of the pinned private CA, after your platform team has moved
+    /// the issuer to a public CA
     #[arg(long, conflicts_with = "ca_hash")]
     pub system_ca: bool,
     /// Identity provider to use, if the cluster has several
     #[arg(long, value_name = "URL")]
     pub idp: Option<String>,
-    /// In direct mode (no gateway), copy the API server's address and CA from this context; the context is not changed
+    /// In direct mode (no gateway), copy the API server's address and CA from this context; the
+    /// context is not changed
     #[arg(long, value_name = "CONTEXT", conflicts_with = "cluster")]
     pub from_kubelogin: Option<String>,
-    /// In direct mode (no gateway), copy the API server's address and CA from this cluster entry in the kubeconfig
+    /// In direct mode (no gateway), copy the API server's address and CA from this cluster entry in
+    /// the kubeconfig
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
     /// Switch to the new context, even if another context is current
@@ -32,8 +35,8 @@ pub struct SetupArgs {
     /// Print the kubeconfig entry, or the summary of a fleet, without writing anything
     #[arg(long)]
     pub dry_run: bool,
-    /// Trust the issuer and write the entry without asking for confirmation; if a fleet is already set up, new or changed
-    /// clusters also need --allow-new or --allow-changed
+    /// Trust the issuer and write the entry without asking for confirmation; if a fleet is already
+    /// set up, new or changed clusters also need --allow-new or --allow-changed
     #[arg(short, long)]
     pub yes: bool,
     /// Kubeconfig to write to [default: the one that kubectl uses]
@@ -60,7 +63,8 @@ pub struct FleetArgs {
     /// With --yes, also accept clusters that were added to the fleet file since you set it up
     #[arg(long, requires_all = ["source", "yes"])]
     pub allow_new: bool,
-    /// With --yes, also accept clusters whose URL, CA, cluster ID, identity provider or API server has changed
+    /// With --yes, also accept clusters whose URL, CA, cluster ID, identity provider or API server
+    /// has changed
     #[arg(long, requires_all = ["source", "yes"])]
     pub allow_changed: bool,
     /// Output format [default: text]

@@ -8,15 +8,14 @@ use data_encoding::BASE64;
 use gatepass_api::Token;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 use zeroize::Zeroizing;
 
-use crate::{
-    clients::kubeconfig::{same_url, server_url},
-    config::settings::{Settings, certificates_without},
-    http::Route,
-    keys::{pkcs8_to_sec1, sha256_base64url},
-};
+use crate::clients::kubeconfig::{same_url, server_url};
+use crate::config::settings::{Settings, certificates_without};
+use crate::http::Route;
+use crate::keys::{pkcs8_to_sec1, sha256_base64url};
 
 /// The `client.authentication.k8s.io` versions that kubectl 1.22 and later support.
 const VERSIONS: [&str; 2] = [
@@ -29,21 +28,26 @@ const VERSIONS: [&str; 2] = [
 pub struct ExecInfo {
     /// The API version of the request, which the response must repeat.
     api_version: &'static str,
-    /// Whether the caller appears to be client-go. This is inferred from the exact JSON encoding, because no field identifies the client.
+    /// Whether the caller appears to be client-go. This is inferred from the exact JSON encoding,
+    /// because no field identifies the client.
     pub is_client_go: bool,
-    /// Whether standard input is a terminal. `interactiveMode: Never` looks the same as no terminal.
+    /// Whether standard input is a terminal. `interactiveMode: Never` looks the same as no
+    /// terminal.
     pub interactive: bool,
-    /// Empty without `provideClusterInfo: true` in the kubeconfig, or with a client that does not support it.
+    /// Empty without `provideClusterInfo: true` in the kubeconfig, or with a client that does not
+    /// support it.
     pub cluster: Cluster,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerKind {
-    /// The API server itself, or a second load balancer for break-glass, which also shows another CA than the issuer's URL does.
+    /// The API server itself, or a second load balancer for break-glass, which also shows another
+    /// CA than the issuer's URL does.
     Api,
     /// The issuer, which is also the gateway.
     Gateway,
-    /// The API server or the gateway. Terraform, the Python client and other clients do not pass the server's address to the plugin.
+    /// The API server or the gateway. Terraform, the Python client and other clients do not pass
+    /// the server's address to the plugin.
     Unknown,
 }
 
@@ -53,8 +57,8 @@ pub struct ExecCredential {
     pub identity: Option<ClientIdentity>,
     /// The gateway token or bearer token.
     pub token: Option<String>,
-    /// When kubectl should run the plugin again, by the local clock. It must be in the future, or client-go runs the plugin for
-    /// every request and closes its connections each time.
+    /// When kubectl should run the plugin again, by the local clock. It must be in the future, or
+    /// client-go runs the plugin for every request and closes its connections each time.
     pub expires: OffsetDateTime,
 }
 
@@ -81,7 +85,8 @@ pub enum ExecInfoError {
     #[error("KUBERNETES_EXEC_INFO is not an ExecCredential: {0}")]
     Malformed(#[from] serde_json::Error),
     #[error(
-        "KUBERNETES_EXEC_INFO requests the unsupported API version {0}; this plugin supports {v1} and {v1beta1}",
+        "KUBERNETES_EXEC_INFO requests the unsupported API version {0}; this plugin supports {v1} \
+         and {v1beta1}",
         v1 = VERSIONS[0],
         v1beta1 = VERSIONS[1]
     )]
@@ -130,12 +135,16 @@ impl ExecInfo {
 
     pub fn parse(text: &str) -> Result<Self, ExecInfoError> {
         let input: Input = serde_json::from_str(text)?;
-        let Some(api_version) = VERSIONS.into_iter().find(|version| *version == input.api_version) else {
+        let Some(api_version) = VERSIONS
+            .into_iter()
+            .find(|version| *version == input.api_version)
+        else {
             return Err(ExecInfoError::Version(input.api_version));
         };
         Ok(Self {
             api_version,
-            // Only the trailing newline distinguishes client-go from kube-rs, which sends the same members in the same order.
+            // Only the trailing newline distinguishes client-go from kube-rs, which sends the same
+            // members in the same order.
             is_client_go: text.starts_with(r#"{"kind":"ExecCredential","apiVersion""#)
                 && text.ends_with('\n'),
             interactive: input.spec.interactive,
@@ -163,14 +172,18 @@ impl ExecInfo {
         if same_url(server, issuer.as_str()) {
             return ServerKind::Gateway;
         }
-        // The URL differs, but it may be a tunnel to the gateway, so compare the TLS server name and the CA. The name alone is not enough:
-        // an API server may have the same host name as the issuer, but has its own CA.
+        // The URL differs, but it may be a tunnel to the gateway, so compare the TLS server name
+        // and the CA. The name alone is not enough: an API server may have the same host name as
+        // the issuer, but has its own CA.
         let without_proxy_ca = |pem: &str| certificates_without(pem, settings.proxy_ca.as_deref());
         let matches_issuer_ca = self.server_ca().as_deref().and_then(without_proxy_ca)
             == settings.issuer_ca.as_deref().and_then(without_proxy_ca);
         let matches_issuer_host = self.cluster.tls_server_name.as_deref().is_some_and(|name| {
             let issuer = server_url(issuer.as_str());
-            issuer.is_some_and(|url| url.host_str().is_some_and(|host| host.eq_ignore_ascii_case(name)))
+            issuer.is_some_and(|url| {
+                url.host_str()
+                    .is_some_and(|host| host.eq_ignore_ascii_case(name))
+            })
         });
         match (matches_issuer_ca, matches_issuer_host) {
             (true, true) => ServerKind::Gateway,
@@ -179,7 +192,8 @@ impl ExecInfo {
         }
     }
 
-    /// The route to the server, if the kubeconfig sets `proxy-url`, or sets `tls-server-name`, which indicates a tunnel.
+    /// The route to the server, if the kubeconfig sets `proxy-url`, or sets `tls-server-name`,
+    /// which indicates a tunnel.
     pub fn route(&self) -> Option<Route> {
         let proxy = self.cluster.proxy_url.clone();
         proxy.as_ref().or(self.cluster.tls_server_name.as_ref())?;
@@ -206,12 +220,16 @@ impl ExecInfo {
             token: Option<&'a str>,
             expiration_timestamp: String,
         }
-        let expiration_timestamp = credential.expires.format(&Rfc3339).map_err(io::Error::other)?;
+        let expiration_timestamp = credential
+            .expires
+            .format(&Rfc3339)
+            .map_err(io::Error::other)?;
         let identity = credential.identity.as_ref();
         let sec1 = identity.and_then(|identity| pkcs8_to_sec1(&identity.key));
         let status = Status {
             client_certificate_data: identity.map(|identity| identity.certificate.as_str()),
-            client_key_data: identity.map(|identity| sec1.as_ref().unwrap_or(&identity.key).as_str()),
+            client_key_data: identity
+                .map(|identity| sec1.as_ref().unwrap_or(&identity.key).as_str()),
             token: credential.token.as_deref(),
             expiration_timestamp,
         };
@@ -251,8 +269,7 @@ mod tests {
     #[test]
     fn recognizes_client_go() {
         let kube_rs = r#"{"kind":"ExecCredential","apiVersion":"client.authentication.k8s.io/v1","spec":{"interactive":true}}"#;
-        let python =
-            r#"{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "spec": {}}"#;
+        let python = r#"{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "spec": {}}"#;
         assert!(parse_info(&format!("{kube_rs}\n")).is_client_go);
         assert!(!parse_info(kube_rs).is_client_go);
         assert!(!parse_info(&format!("{python}\n")).is_client_go);
@@ -261,13 +278,16 @@ mod tests {
 
     fn printed_status(credential: &ExecCredential) -> Value {
         let mut out = Vec::new();
-        ExecInfo::for_direct_run().write(&mut out, credential).unwrap();
+        ExecInfo::for_direct_run()
+            .write(&mut out, credential)
+            .unwrap();
         serde_json::from_slice::<Value>(&out).unwrap()["status"].take()
     }
 
     #[test]
     fn prints_bearer_token_without_certificate() {
-        let credential = ExecCredential::bearer(&Token::new("T".into()), datetime!(2026-11-22 01:02:03 UTC));
+        let credential =
+            ExecCredential::bearer(&Token::new("T".into()), datetime!(2026-11-22 01:02:03 UTC));
         let expected = json!({"token": "T", "expirationTimestamp": "2026-11-22T01:02:03Z"});
         assert_eq!(printed_status(&credential), expected);
     }
@@ -324,11 +344,19 @@ mod tests {
             issuer_pem.replace('\n', "\r\n").as_bytes(),
         ]
         .concat();
-        let (issuer_pem, other_pem) = (BASE64.encode(&issuer_pem), BASE64.encode(other_pem.as_bytes()));
+        let (issuer_pem, other_pem) = (
+            BASE64.encode(&issuer_pem),
+            BASE64.encode(other_pem.as_bytes()),
+        );
         let tunnel = "https://127.0.0.1:8443";
         let name = Some("gate.example.com");
         for (server, tls_server_name, ca, expected) in [
-            ("https://gate.example.com:443/", None, None, ServerKind::Gateway),
+            (
+                "https://gate.example.com:443/",
+                None,
+                None,
+                ServerKind::Gateway,
+            ),
             (tunnel, name, Some(&issuer_pem), ServerKind::Gateway),
             (tunnel, name, Some(&bundle_with_proxy), ServerKind::Gateway),
             (tunnel, None, Some(&issuer_pem), ServerKind::Unknown),
@@ -342,9 +370,14 @@ mod tests {
         ] {
             let cluster = json!({"server": server, "tls-server-name": tls_server_name, "certificate-authority-data": ca});
             let text = json!({"apiVersion": VERSIONS[0], "spec": {"cluster": cluster}}).to_string();
-            assert_eq!(parse_info(&text).server_kind(&settings), expected, "{cluster}");
+            assert_eq!(
+                parse_info(&text).server_kind(&settings),
+                expected,
+                "{cluster}"
+            );
         }
-        let without_cluster = parse_info(r#"{"apiVersion":"client.authentication.k8s.io/v1","spec":{}}"#);
+        let without_cluster =
+            parse_info(r#"{"apiVersion":"client.authentication.k8s.io/v1","spec":{}}"#);
         assert_eq!(without_cluster.server_kind(&settings), ServerKind::Unknown);
     }
 

@@ -6,39 +6,39 @@ use std::time::Duration as StdDuration;
 
 use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE64URL_NOPAD;
+use gatepass_api::gateway::renewal::{self, RenewalRequest, RenewalResponse};
+use gatepass_api::gateway::{Discovery, IssuanceClaims, Issued};
+use gatepass_api::sudo::{SudoCall, SudoRequest};
 use gatepass_api::{
-    CertificateRequest, ClusterInfo, Code, LogoutRequest, PROOF_HEADER, Problem, ProofClaims,
-    gateway::{
-        Discovery, IssuanceClaims, Issued,
-        renewal::{self, RenewalRequest, RenewalResponse},
-    },
-    path,
-    sudo::{SudoCall, SudoRequest},
+    CertificateRequest, ClusterInfo, Code, LogoutRequest, PROOF_HEADER, Problem, ProofClaims, path,
 };
 use jsonwebtoken::{Algorithm, crypto};
 use reqwest::{Client, RequestBuilder, header};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use time::{Duration, OffsetDateTime};
 use tokio::time::Instant;
 
-use crate::{
-    clients::ssh_agent::{AgentError, SigningTurn, SshAgent},
-    config::{settings::IssuerUrl, trusted_issuers::TrustedIssuer},
-    http::{self, HttpError, Route, Trust},
-    keys::{KeyError, PrivateKey, random, sha256_base64url},
-    os::clock::{Clock, MAX_OFFSET, from_rfc3339},
-    session::Session,
-    text::{escape::Escaped, hints},
-};
+use crate::clients::ssh_agent::{AgentError, SigningTurn, SshAgent};
+use crate::config::settings::IssuerUrl;
+use crate::config::trusted_issuers::TrustedIssuer;
+use crate::http::{self, HttpError, Route, Trust};
+use crate::keys::{KeyError, PrivateKey, random, sha256_base64url};
+use crate::os::clock::{Clock, MAX_OFFSET, from_rfc3339};
+use crate::session::Session;
+use crate::text::escape::Escaped;
+use crate::text::hints;
 
-/// Delays between retries, long enough for an issuer to restart or another replica to respond. Retrying a certificate request is safe even
-/// if the issuer processed the first attempt, because both certificates are then for the same key, which never leaves this machine.
+/// Delays between retries, long enough for an issuer to restart or another replica to respond.
+/// Retrying a certificate request is safe even if the issuer processed the first attempt, because
+/// both certificates are then for the same key, which never leaves this machine.
 pub const RETRY_DELAYS: [StdDuration; 3] = [
     StdDuration::from_millis(100),
     StdDuration::from_millis(400),
     StdDuration::from_millis(1200),
 ];
-/// A failure is not retried once this much time has passed since the first attempt, because a user is waiting.
+/// A failure is not retried once this much time has passed since the first attempt, because a user
+/// is waiting.
 const RETRY_TIMEOUT: StdDuration = StdDuration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
@@ -84,7 +84,8 @@ impl IssuerRefusal {
 }
 
 impl IssuerError {
-    /// The reason shown in a login prompt. The code and request ID are omitted because they would only distract.
+    /// The reason shown in a login prompt. The code and request ID are omitted because they would
+    /// only distract.
     pub fn login_reason(&self) -> String {
         self.refusal()
             .map_or_else(|| self.to_string(), IssuerRefusal::reason)
@@ -110,17 +111,24 @@ impl IssuerError {
             Self::Refused(refusal) => {
                 let code = &refusal.problem.code;
                 let next_step = hints::for_code(code).1;
-                match (self.login_after(), from_rfc3339(&refusal.problem.server_time)) {
+                match (
+                    self.login_after(),
+                    from_rfc3339(&refusal.problem.server_time),
+                ) {
                     (Some(login_after), Some(now)) if login_after >= now => {
                         let seconds = (login_after - now).whole_seconds() + 1;
                         format!("wait {seconds} s, then log in again: kubectl gatepass login")
                     }
                     (Some(_), _) => {
-                        format!("log in again: kubectl gatepass login. If that does not help, {next_step}")
+                        format!(
+                            "log in again: kubectl gatepass login. If that does not help, \
+                             {next_step}"
+                        )
                     }
                     (None, _) if *code == Code::Revoked => {
                         format!(
-                            "{next_step}; logging in again will not help until the revocation is lifted or expires"
+                            "{next_step}; logging in again will not help until the revocation is \
+                             lifted or expires"
                         )
                     }
                     (None, _) => next_step.into(),
@@ -141,11 +149,15 @@ impl IssuerError {
             Self::Unreachable(_, source) => source.is_transient(),
             Self::Outage(..) => true,
             Self::Refused(refusal) => refusal.problem.code.status() >= 500,
-            Self::InvalidResponse(..) | Self::LogoutUnsupported(_) | Self::Key(_) | Self::Agent(_) => false,
+            Self::InvalidResponse(..)
+            | Self::LogoutUnsupported(_)
+            | Self::Key(_)
+            | Self::Agent(_) => false,
         }
     }
 
-    /// Whether the issuer rejected the request itself and would do so again. Outages and rate limits are not permanent.
+    /// Whether the issuer rejected the request itself and would do so again. Outages and rate
+    /// limits are not permanent.
     pub fn is_permanent(&self) -> bool {
         self.code()
             .is_some_and(|code| code.status() < 500 && *code != Code::RateLimited)
@@ -172,7 +184,11 @@ impl IssuerError {
 
     /// Whether refreshed tokens or a new login may succeed.
     pub fn refresh_or_login_may_help(&self) -> bool {
-        let session_codes = [Code::BindingMismatch, Code::LoginTokenInvalid, Code::SessionEnded];
+        let session_codes = [
+            Code::BindingMismatch,
+            Code::LoginTokenInvalid,
+            Code::SessionEnded,
+        ];
         self.refresh_may_help() || self.code().is_some_and(|code| session_codes.contains(code))
     }
 
@@ -210,9 +226,8 @@ impl<Body> IssuerRequest<'_, Body> {
         let key = self.session.key()?;
         let signing_input = key.signing_input(claims);
         let signature = match &key.private {
-            PrivateKey::Local(key) => {
-                crypto::sign(signing_input.as_bytes(), key, Algorithm::ES256).map_err(KeyError::from)?
-            }
+            PrivateKey::Local(key) => crypto::sign(signing_input.as_bytes(), key, Algorithm::ES256)
+                .map_err(KeyError::from)?,
             PrivateKey::InAgent(point) => {
                 BASE64URL_NOPAD.encode(&self.agent.sign(point, signing_input.as_bytes()).await?)
             }
@@ -232,7 +247,8 @@ impl<'a> IssuerClient<'a> {
             Some(route) => route.client(url.as_str(), trust),
             None => http::client(trust).map(|http| (http, url.as_str().into())),
         };
-        let (http, base_url) = client.map_err(|source| IssuerError::Unreachable(url.clone(), source))?;
+        let (http, base_url) =
+            client.map_err(|source| IssuerError::Unreachable(url.clone(), source))?;
         Ok(Self {
             url,
             base_url,
@@ -254,7 +270,9 @@ impl<'a> IssuerClient<'a> {
         let discovery: Discovery = self.parse_body(&body)?;
         let info = &discovery.cluster;
         if info.url != self.url.as_str() {
-            return Err(self.invalid_response(format!("it reports its URL as {}", Escaped(&info.url))));
+            return Err(
+                self.invalid_response(format!("it reports its URL as {}", Escaped(&info.url)))
+            );
         }
         let offset = clock_offset(self.url, self.clock, &info.server_time)?;
         Ok((discovery, offset))
@@ -265,13 +283,17 @@ impl<'a> IssuerClient<'a> {
         &self,
         call: &IssuerRequest<'_>,
     ) -> Result<(Issued, Duration), IssuerError> {
-        let issued: Issued = self.parse_body(&self.post_with_proof(path::CERTIFICATES, call, 201).await?)?;
+        let issued: Issued =
+            self.parse_body(&self.post_with_proof(path::CERTIFICATES, call, 201).await?)?;
         let offset = clock_offset(self.url, self.clock, &issued.response.server_time)?;
         Ok((issued, offset))
     }
 
     /// Presents a gateway token, which keeps the requests of its session open.
-    pub async fn present_renewal(&self, request: &RenewalRequest) -> Result<RenewalResponse, IssuerError> {
+    pub async fn present_renewal(
+        &self,
+        request: &RenewalRequest,
+    ) -> Result<RenewalResponse, IssuerError> {
         let body = serde_json::to_vec(request).expect("a request is plain JSON");
         let post = self.json_post_request(renewal::PATH, body);
         self.parse_body(&self.send_with_retries(post, 200).await?)
@@ -284,7 +306,8 @@ impl<'a> IssuerClient<'a> {
         self.parse_body(&self.post_with_proof(path::SUDO, call, 200).await?)
     }
 
-    /// Long-polls the user's `sudo` request, and returns it when it changes or after a few seconds. `ticket` is [`SudoRequest::ticket`].
+    /// Long-polls the user's `sudo` request, and returns it when it changes or after a few seconds.
+    /// `ticket` is [`SudoRequest::ticket`].
     pub async fn wait_for_sudo_decision(&self, ticket: &str) -> Result<SudoRequest, IssuerError> {
         let body = serde_json::json!({"ticket": ticket}).to_string();
         let post = self.json_post_request(path::SUDO_WAIT, body.into());
@@ -305,8 +328,8 @@ impl<'a> IssuerClient<'a> {
         }
     }
 
-    /// Posts a body with a proof signed by the session key. If the issuer rejects the proof's timestamp, retries once with the
-    /// corrected time.
+    /// Posts a body with a proof signed by the session key. If the issuer rejects the proof's
+    /// timestamp, retries once with the corrected time.
     async fn post_with_proof<Body: Serialize>(
         &self,
         path: &str,
@@ -316,7 +339,8 @@ impl<'a> IssuerClient<'a> {
         let body = serde_json::to_vec(call.request).expect("a request is plain JSON");
         let htu = format!("{}{path}", self.url);
         let sign_and_send = async |offset: Duration| {
-            // Wait for this request's turn at the SSH agent before setting `iat`, so that the proof does not become stale in the queue.
+            // Wait for this request's turn at the SSH agent before setting `iat`, so that the proof
+            // does not become stale in the queue.
             let turn = SigningTurn::wait(call.session.key()?.agent_fingerprint()).await?;
             let claims = ProofClaims {
                 htm: "POST".into(),
@@ -327,9 +351,11 @@ impl<'a> IssuerClient<'a> {
                 salt: BASE64URL_NOPAD.encode(call.session.salt().as_bytes()),
                 body: sha256_base64url(&body),
             };
-            // Request a bearer token with every certificate. All clients share the cached credential, and some of them may need the token.
+            // Request a bearer token with every certificate. All clients share the cached
+            // credential, and some of them may need the token.
             let claims = IssuanceClaims::new(claims, path == path::CERTIFICATES);
-            // Sign once for all retries, because each signature may require touching a hardware token.
+            // Sign once for all retries, because each signature may require touching a hardware
+            // token.
             let proof = call.sign_proof(&claims).await?;
             turn.succeed();
             let post = self.json_post_request(path, body.clone());
@@ -359,7 +385,9 @@ impl<'a> IssuerClient<'a> {
     ) -> Result<Vec<u8>, IssuerError> {
         let start = Instant::now();
         for delay in RETRY_DELAYS {
-            let Some(copy) = request.try_clone() else { break };
+            let Some(copy) = request.try_clone() else {
+                break;
+            };
             match self.send(copy, expected_status).await {
                 Err(error) if error.is_transient() && start.elapsed() < RETRY_TIMEOUT => {
                     tracing::info!(%error, "retrying the request to the issuer");
@@ -374,9 +402,16 @@ impl<'a> IssuerClient<'a> {
     }
 
     /// Sends a request and returns the response body if the status is `expected_status`.
-    async fn send(&self, request: RequestBuilder, expected_status: u16) -> Result<Vec<u8>, IssuerError> {
+    async fn send(
+        &self,
+        request: RequestBuilder,
+        expected_status: u16,
+    ) -> Result<Vec<u8>, IssuerError> {
         let unreachable = |source| IssuerError::Unreachable(self.url.clone(), source);
-        let response = request.send().await.map_err(|error| unreachable(error.into()))?;
+        let response = request
+            .send()
+            .await
+            .map_err(|error| unreachable(error.into()))?;
         let status = response.status();
         tracing::debug!(issuer = %self.url, path = response.url().path(), %status, "received a response from the issuer");
         let body = http::read(response).await.map_err(unreachable)?;
@@ -388,7 +423,9 @@ impl<'a> IssuerClient<'a> {
                 let offset = clock_offset(self.url, self.clock, &problem.server_time).ok();
                 IssuerError::Refused(Box::new(IssuerRefusal { problem, offset }))
             }
-            Err(_) if status.is_server_error() => IssuerError::Outage(self.url.clone(), status.as_u16()),
+            Err(_) if status.is_server_error() => {
+                IssuerError::Outage(self.url.clone(), status.as_u16())
+            }
             Err(_) => self.invalid_response(format!(
                 "it returned HTTP status {status} without a Gatepass error body"
             )),
@@ -405,10 +442,16 @@ impl<'a> IssuerClient<'a> {
     }
 }
 
-/// Computes the issuer's clock minus the local clock. Network latency is ignored, because every time check tolerates at least 30 s of skew.
-pub fn clock_offset(url: &IssuerUrl, clock: &dyn Clock, server_time: &str) -> Result<Duration, IssuerError> {
+/// Computes the issuer's clock minus the local clock. Network latency is ignored, because every
+/// time check tolerates at least 30 s of skew.
+pub fn clock_offset(
+    url: &IssuerUrl,
+    clock: &dyn Clock,
+    server_time: &str,
+) -> Result<Duration, IssuerError> {
     let issuer_now = from_rfc3339(server_time);
-    let offset = issuer_now.map(|issuer_now| Duration::seconds((issuer_now - clock.now()).whole_seconds()));
+    let offset =
+        issuer_now.map(|issuer_now| Duration::seconds((issuer_now - clock.now()).whole_seconds()));
     let plausible_offset = offset.filter(|offset| offset.abs() <= MAX_OFFSET);
     let problem = "the time in its response (`serverTime`) is missing or invalid";
     plausible_offset.ok_or_else(|| IssuerError::InvalidResponse(url.clone(), problem.into()))
@@ -416,13 +459,14 @@ pub fn clock_offset(url: &IssuerUrl, clock: &dyn Clock, server_time: &str) -> Re
 
 #[cfg(test)]
 mod tests {
-    use std::{net::TcpListener, thread};
+    use std::net::TcpListener;
+    use std::thread;
 
     use super::*;
     use crate::os::clock::SystemClock;
 
-    /// Counts the connections that one request makes to a listener that never responds. The listener holds each connection open
-    /// if `holds_open` is set, and otherwise closes it.
+    /// Counts the connections that one request makes to a listener that never responds. The
+    /// listener holds each connection open if `holds_open` is set, and otherwise closes it.
     async fn count_connections(holds_open: bool) -> usize {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = IssuerUrl::parse(&format!("https://{}", listener.local_addr().unwrap())).unwrap();
@@ -477,7 +521,12 @@ mod tests {
         for code in ["no_rule", "revoked", "session_ended", "binding_missing"] {
             assert!(refusal(code).is_permanent(), "{code}");
         }
-        for code in ["audit_unavailable", "idp_unavailable", "internal", "rate_limited"] {
+        for code in [
+            "audit_unavailable",
+            "idp_unavailable",
+            "internal",
+            "rate_limited",
+        ] {
             assert!(!refusal(code).is_permanent(), "{code}");
         }
     }

@@ -1,22 +1,18 @@
 //! The merged kubeconfig, as `kubectl config view` prints it.
 
-use std::{
-    env::{current_exe, split_paths},
-    fs,
-    path::Path,
-};
+use std::env::{current_exe, split_paths};
+use std::fs;
+use std::path::Path;
 
 use gatepass_api::kubeconfig::{EXTENSION, GATEWAY_FLAG, GATEWAY_VARIABLE};
 use serde::Deserialize;
 use serde_json::Value;
 use url::Url;
 
-use crate::{
-    clients::kubectl::{self, KubectlError},
-    config::settings::{IssuerUrl, Settings},
-    os::paths::is_remote,
-    text::document::null_as_default,
-};
+use crate::clients::kubectl::{self, KubectlError};
+use crate::config::settings::{IssuerUrl, Settings};
+use crate::os::paths::is_remote;
+use crate::text::document::null_as_default;
 
 /// The parts of a kubeconfig that this program reads. kubectl prints an empty list as `null`.
 #[derive(Deserialize)]
@@ -127,8 +123,8 @@ impl Config {
         Ok(serde_json::from_value(context_entries(None).await?)?)
     }
 
-    /// The names of the contexts that use this plugin with the given issuer and profile. `settings` supplies the defaults for
-    /// contexts that omit them.
+    /// The names of the contexts that use this plugin with the given issuer and profile. `settings`
+    /// supplies the defaults for contexts that omit them.
     pub(crate) fn contexts_for_issuer(
         &self,
         issuer: &str,
@@ -151,7 +147,8 @@ impl Config {
             .collect()
     }
 
-    /// The issuer of the first context, if that context uses this plugin. Meant for a kubeconfig that has only one context.
+    /// The issuer of the first context, if that context uses this plugin. Meant for a kubeconfig
+    /// that has only one context.
     pub fn only_issuer(&self) -> Option<String> {
         let (user, cluster) = self.user_and_cluster(&self.contexts.first()?.context)?;
         user.uses_plugin()
@@ -165,15 +162,27 @@ impl Config {
     }
 
     pub(crate) fn cluster(&self, context: &Context) -> Option<&Cluster> {
-        let entry = self.clusters.iter().find(|entry| entry.name == context.cluster);
+        let entry = self
+            .clusters
+            .iter()
+            .find(|entry| entry.name == context.cluster);
         entry.map(|entry| &entry.cluster)
     }
 }
 
-/// Returns a context's complete entries, including secrets and CA certificates. Defaults to the current context.
+/// Returns a context's complete entries, including secrets and CA certificates. Defaults to the
+/// current context.
 pub(crate) async fn context_entries(context: Option<&str>) -> Result<Value, KubeconfigError> {
     let context = context.map(|name| format!("--context={name}"));
-    let mut args = vec!["config", "view", "--minify", "--raw", "--flatten", "-o", "json"];
+    let mut args = vec![
+        "config",
+        "view",
+        "--minify",
+        "--raw",
+        "--flatten",
+        "-o",
+        "json",
+    ];
     args.extend(context.as_deref());
     Ok(serde_json::from_slice(&kubectl::run(&args).await?)?)
 }
@@ -197,7 +206,12 @@ pub(crate) fn same_url(url: &str, other: &str) -> bool {
         let url = server_url(text)?;
         let host = url.host_str()?.trim_end_matches('.').to_owned();
         let path = url.path().trim_end_matches('/').to_owned();
-        Some((url.scheme().to_owned(), host, url.port_or_known_default(), path))
+        Some((
+            url.scheme().to_owned(),
+            host,
+            url.port_or_known_default(),
+            path,
+        ))
     };
     url == other || parts(url).is_some_and(|url| Some(url) == parts(other))
 }
@@ -210,8 +224,9 @@ impl Cluster {
 
     /// Whether `tls-server-name` is this issuer's host, which indicates a tunnel to its gateway.
     pub(crate) fn is_tunnel_to(&self, issuer: &str) -> bool {
-        let is_issuer_host =
-            |name: &str| server_url(issuer).is_some_and(|url| url.host_str() == Some(&name.to_lowercase()));
+        let is_issuer_host = |name: &str| {
+            server_url(issuer).is_some_and(|url| url.host_str() == Some(&name.to_lowercase()))
+        };
         self.tls_server_name.as_deref().is_some_and(is_issuer_host)
     }
 
@@ -250,17 +265,21 @@ impl User {
         }
     }
 
-    /// Whether the exec command is the plugin's bare name, the running executable, or a program in `search_path`, such as a version
-    /// manager's shim. This excludes a program of the same name that an attacker placed next to a kubeconfig.
+    /// Whether the exec command is the plugin's bare name, the running executable, or a program in
+    /// `search_path`, such as a version manager's shim. This excludes a program of the same name
+    /// that an attacker placed next to a kubeconfig.
     pub(crate) fn runs_this_program(&self, search_path: &str) -> bool {
         let Some(exec) = &self.exec else { return false };
         let path = Path::new(&exec.command);
-        let is_installed =
-            || is_this_program(path) || split_paths(search_path).any(|dir| path.parent() == Some(&dir));
-        exec.command == "kubectl-gatepass" || path.is_absolute() && !is_remote(path) && is_installed()
+        let is_installed = || {
+            is_this_program(path) || split_paths(search_path).any(|dir| path.parent() == Some(&dir))
+        };
+        exec.command == "kubectl-gatepass"
+            || path.is_absolute() && !is_remote(path) && is_installed()
     }
 
-    /// Whether the exec entry's arguments or environment specify the issuer. Clients that do not support `provideClusterInfo` need this.
+    /// Whether the exec entry's arguments or environment specify the issuer. Clients that do not
+    /// support `provideClusterInfo` need this.
     pub(crate) fn names_issuer(&self) -> bool {
         self.exec
             .as_ref()
@@ -277,7 +296,8 @@ impl User {
     /// Whether the exec entry's arguments or environment declare that the server is the gateway.
     pub(crate) fn declares_gateway(&self) -> bool {
         self.exec.as_ref().is_some_and(|exec| {
-            let is_set = |variable: &Variable| variable.name == GATEWAY_VARIABLE && variable.value == "true";
+            let is_set =
+                |variable: &Variable| variable.name == GATEWAY_VARIABLE && variable.value == "true";
             exec.args.iter().any(|arg| arg == GATEWAY_FLAG) || exec.env.iter().any(is_set)
         })
     }
@@ -293,7 +313,10 @@ impl User {
 
     fn setting<'a>(&'a self, cluster: &'a Cluster, key: &str) -> Option<&'a str> {
         let exec = self.exec.as_ref()?;
-        let from_cluster = exec.provide_cluster_info.then(|| cluster.setting(key)).flatten();
+        let from_cluster = exec
+            .provide_cluster_info
+            .then(|| cluster.setting(key))
+            .flatten();
         exec.setting(key).or(from_cluster)
     }
 }
@@ -349,7 +372,10 @@ mod tests {
 
         for exec in [
             exec("args", json!(["get-credential", "--issuer", ISSUER])),
-            exec("args", json!(["get-credential", format!("--issuer={ISSUER}")])),
+            exec(
+                "args",
+                json!(["get-credential", format!("--issuer={ISSUER}")]),
+            ),
             exec("env", json!([{"name": "GATEPASS_ISSUER", "value": ISSUER}])),
         ] {
             assert_eq!(issuer(exec, Value::Null).as_deref(), Some(ISSUER));
@@ -395,13 +421,18 @@ mod tests {
         let settings = Settings::default();
         let config = |args: Value| {
             let extension = json!([{"name": EXTENSION, "extension": {"issuer": "https://issuer"}}]);
-            let exec = json!({"command": "kubectl-gatepass", "args": args, "provideClusterInfo": true});
+            let exec =
+                json!({"command": "kubectl-gatepass", "args": args, "provideClusterInfo": true});
             config(exec, extension)
         };
-        let count_contexts =
-            |config: &Config, issuer, profile| config.contexts_for_issuer(issuer, profile, &settings).len();
+        let count_contexts = |config: &Config, issuer, profile| {
+            config.contexts_for_issuer(issuer, profile, &settings).len()
+        };
         let default_config = config(json!(["get-credential"]));
-        assert_eq!(count_contexts(&default_config, "https://issuer", "default"), 1);
+        assert_eq!(
+            count_contexts(&default_config, "https://issuer", "default"),
+            1
+        );
         assert_eq!(
             count_contexts(&default_config, "https://issuer", "work")
                 + count_contexts(&default_config, "https://other", "default"),
@@ -428,7 +459,8 @@ mod tests {
         assert!(is_plugin(&path));
         assert_eq!(is_plugin("/shims/kubectl-gatepass"), cfg!(unix));
         if cfg!(windows) {
-            // A path with a device prefix could be remote, so it is rejected without being resolved, although this one is local.
+            // A path with a device prefix could be remote, so it is rejected without being
+            // resolved, although this one is local.
             assert!(!is_plugin(&format!(r"\\.\{path}")));
         }
         for other in ["./kubectl-gatepass", "/nowhere/kubectl-gatepass", "kubectl"] {

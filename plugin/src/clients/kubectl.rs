@@ -1,6 +1,8 @@
 //! Runs kubectl with a timeout and returns its output.
 
-use std::{io, process::Stdio, time::Duration};
+use std::io;
+use std::process::Stdio;
+use std::time::Duration;
 
 use tokio::process::Command;
 
@@ -28,7 +30,8 @@ pub(crate) async fn run_within(timeout: Duration, args: &[&str]) -> Result<Vec<u
     let output = Command::new("kubectl")
         .args(args)
         .stdin(Stdio::null())
-        // Kills kubectl on timeout. Ctrl-C needs no handling, because kubectl is also in the foreground process group.
+        // Kills kubectl on timeout. Ctrl-C needs no handling, because kubectl is also in the
+        // foreground process group.
         .kill_on_drop(true)
         .output();
     let output = tokio::time::timeout(timeout, output)

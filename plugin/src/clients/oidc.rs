@@ -1,6 +1,7 @@
-//! The identity provider client: discovery, authorization code flow with PKCE, device flow, refresh and revocation. The `oauth2`
-//! crate implements the flows, and `openidconnect` only validates ID tokens. Its own flows parse every standard claim
-//! strictly, and would discard a rotated refresh token together with an invalid ID token.
+//! The identity provider client: discovery, authorization code flow with PKCE, device flow, refresh
+//! and revocation. The `oauth2` crate implements the flows, and `openidconnect` only validates ID
+//! tokens. Its own flows parse every standard claim strictly, and would discard a rotated refresh
+//! token together with an invalid ID token.
 
 mod device;
 mod id_token;
@@ -9,29 +10,28 @@ mod refresh;
 mod revoke;
 mod transport;
 
-use std::{borrow::Cow, fmt};
+use std::borrow::Cow;
+use std::fmt;
 
 use aws_lc_rs::constant_time;
 use gatepass_api::{IdentityProvider, Token, is_login_parameter};
 use gatepass_http::oauth::{self, Client, TokenResponse};
-use oauth2::{
-    AuthUrl, AuthorizationCode, CsrfToken, EndpointSet, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl,
-    TokenResponse as _, TokenUrl,
-    http::{Request, header::ACCEPT},
-};
-use url::{Url, form_urlencoded};
-
-use crate::{
-    config::trusted_issuers::PinnedIdp,
-    http::{self, Trust},
-    session::{IdToken, Session, Tokens},
-    text::escape::Escaped,
-};
-
 use metadata::Metadata;
+use oauth2::http::Request;
+use oauth2::http::header::ACCEPT;
+use oauth2::{
+    AuthUrl, AuthorizationCode, CsrfToken, EndpointSet, PkceCodeChallenge, PkceCodeVerifier,
+    RedirectUrl, TokenResponse as _, TokenUrl,
+};
 pub use refresh::refresh;
 pub use revoke::revoke;
 use transport::{Transport, unreachable_error};
+use url::{Url, form_urlencoded};
+
+use crate::config::trusted_issuers::PinnedIdp;
+use crate::http::{self, Trust};
+use crate::session::{IdToken, Session, Tokens};
+use crate::text::escape::Escaped;
 
 #[derive(Debug, thiserror::Error)]
 #[error("the identity provider {idp} {kind}{problem}")]
@@ -110,7 +110,8 @@ impl OidcError {
         }
     }
 
-    /// Reclassifies the refusal of a login: as [`ErrorKind::Scopes`] if the provider rejected the scopes, and as `kind` otherwise.
+    /// Reclassifies the refusal of a login: as [`ErrorKind::Scopes`] if the provider rejected the
+    /// scopes, and as `kind` otherwise.
     fn for_login(self, scopes: &[String], kind: ErrorKind) -> Self {
         match (self.kind, &*self.code) {
             (ErrorKind::Refused, "invalid_scope" | "not_allowed") => Self {
@@ -125,27 +126,33 @@ impl OidcError {
 
     pub fn hint(&self) -> &'static str {
         match self.kind {
-            // Also suggest a new login, because some providers respond with 500 to every refresh for a disabled account.
+            // Also suggest a new login, because some providers respond with 500 to every refresh
+            // for a disabled account.
             ErrorKind::Outage => {
-                "try again. If the problem persists, log in again (kubectl gatepass login), or tell your platform team"
+                "try again. If the problem persists, log in again (kubectl gatepass login), or \
+                 tell your platform team"
             }
             ErrorKind::Metadata | ErrorKind::Token => "send this message to your platform team",
-            ErrorKind::Refused if ["invalid_client", "unauthorized_client"].contains(&&*self.code) => {
-                "ask your platform team to register Gatepass as a public client at the identity provider: it must work without a secret"
+            ErrorKind::Refused
+                if ["invalid_client", "unauthorized_client"].contains(&&*self.code) =>
+            {
+                "ask your platform team to register Gatepass as a public client at the identity \
+                 provider: it must work without a secret"
             }
             ErrorKind::Refused => {
                 "try again with the right account, or send this message to your platform team"
             }
             ErrorKind::Scopes => {
-                "ask your platform team to correct authentication.jwt[].clients[].scopes in the issuer's configuration, or to grant your \
-                 account these scopes"
+                "ask your platform team to correct authentication.jwt[].clients[].scopes in the \
+                 issuer's configuration, or to grant your account these scopes"
             }
             ErrorKind::MixUp => {
-                "close other login pages and try again. If this repeats, tell your platform team: it may be an attack"
+                "close other login pages and try again. If this repeats, tell your platform team: \
+                 it may be an attack"
             }
             ErrorKind::Device => {
-                "run: kubectl gatepass login --flow paste. Ask your platform team to remove `device` from \
-                 authentication.jwt[].clients[].flows in the issuer's configuration"
+                "run: kubectl gatepass login --flow paste. Ask your platform team to remove \
+                 `device` from authentication.jwt[].clients[].flows in the issuer's configuration"
             }
         }
     }
@@ -158,8 +165,8 @@ const TOKEN_RESPONSE: &str = "token response";
 pub struct CheckedTokens {
     /// The ID token or its validation error; `None` if the provider returned no ID token.
     pub id_token: Option<Result<IdToken, OidcError>>,
-    /// The new refresh token, if there is one. Store it even if the ID token is invalid: the old refresh token has been used, and the
-    /// provider may revoke the session if it is sent again.
+    /// The new refresh token, if there is one. Store it even if the ID token is invalid: the old
+    /// refresh token has been used, and the provider may revoke the session if it is sent again.
     pub refresh_token: Option<Token>,
 }
 
@@ -193,8 +200,8 @@ pub struct Redirect {
 }
 
 impl Redirect {
-    /// Parses a redirect's query string. Returns `None` if `state` does not match, a parameter is repeated (RFC 6749 section 3.1), or
-    /// the query has both or neither of `code` and `error`.
+    /// Parses a redirect's query string. Returns `None` if `state` does not match, a parameter is
+    /// repeated (RFC 6749 section 3.1), or the query has both or neither of `code` and `error`.
     pub fn parse(query: &str, state: &str) -> Option<Self> {
         let parameter = |parameter_name: &str| {
             let mut values =
@@ -204,7 +211,8 @@ impl Redirect {
                 _ => None,
             }
         };
-        constant_time::verify_slices_are_equal(parameter("state")??.as_bytes(), state.as_bytes()).ok()?;
+        constant_time::verify_slices_are_equal(parameter("state")??.as_bytes(), state.as_bytes())
+            .ok()?;
         let description = parameter("error_description")?;
         let outcome = match (parameter("code")?, parameter("error")?) {
             (Some(code), None) => Ok(code),
@@ -233,15 +241,26 @@ impl Provider {
         let metadata = match response.status().as_u16() {
             200..300 => serde_json::from_slice(response.body())
                 .map_err(|_| metadata_error("its discovery document is invalid"))?,
-            status @ 500.. => return Err(OidcError::new(idp, ErrorKind::Outage, status_problem(status))),
+            status @ 500.. => {
+                return Err(OidcError::new(
+                    idp,
+                    ErrorKind::Outage,
+                    status_problem(status),
+                ));
+            }
             status => return Err(metadata_error(&format!("it {}", status_problem(status)))),
         };
         Self::new(idp, http, metadata)
     }
 
-    pub fn new(idp: &PinnedIdp, http: reqwest::Client, metadata: Metadata) -> Result<Self, OidcError> {
+    pub fn new(
+        idp: &PinnedIdp,
+        http: reqwest::Client,
+        metadata: Metadata,
+    ) -> Result<Self, OidcError> {
         let metadata_error = |problem: &str| OidcError::new(idp, ErrorKind::Metadata, problem);
-        // The metadata must name exactly the OIDC issuer URL that it was fetched for (OpenID Connect Discovery section 4.3).
+        // The metadata must name exactly the OIDC issuer URL that it was fetched for (OpenID
+        // Connect Discovery section 4.3).
         if metadata.issuer != idp.issuer {
             let found = Escaped(&metadata.issuer);
             return Err(metadata_error(&format!(
@@ -249,7 +268,8 @@ impl Provider {
             )));
         }
         let token_endpoint = metadata.token_endpoint.clone();
-        let token_endpoint = token_endpoint.ok_or_else(|| metadata_error("it has no token endpoint"))?;
+        let token_endpoint =
+            token_endpoint.ok_or_else(|| metadata_error("it has no token endpoint"))?;
         for endpoint in [&metadata.authorization_endpoint, &token_endpoint] {
             if endpoint.scheme() != "https" {
                 return Err(metadata_error(
@@ -265,8 +285,14 @@ impl Provider {
         })
     }
 
-    /// Starts an authorization code flow with PKCE S256 (RFC 7636). `requested` supplies the scopes and parameters.
-    pub fn authorize(&self, redirect_uri: &Url, nonce: &str, requested: &IdentityProvider) -> Authorization {
+    /// Starts an authorization code flow with PKCE S256 (RFC 7636). `requested` supplies the scopes
+    /// and parameters.
+    pub fn authorize(
+        &self,
+        redirect_uri: &Url,
+        nonce: &str,
+        requested: &IdentityProvider,
+    ) -> Authorization {
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let redirect_uri = RedirectUrl::from_url(redirect_uri.clone());
         let endpoint = AuthUrl::from_url(self.metadata.authorization_endpoint.clone());
@@ -277,7 +303,8 @@ impl Provider {
             .set_pkce_challenge(challenge)
             .add_scopes(oauth::scopes(&requested.scopes))
             .add_extra_param("nonce", nonce);
-        // A malicious Gatepass issuer must not be able to override `nonce`, `redirect_uri` or other parameters that protect the login.
+        // A malicious Gatepass issuer must not be able to override `nonce`, `redirect_uri` or other
+        // parameters that protect the login.
         for (name, value) in &requested.parameters {
             if is_login_parameter(name, value) {
                 request = request.add_extra_param(name.clone(), value.clone());
@@ -309,13 +336,14 @@ impl Provider {
                 ));
             }
             None if self.metadata.authorization_response_iss_parameter_supported => {
-                let problem = "the response has no `iss` parameter. If this is Keycloak, the client setting \"Exclude Issuer From \
-                 Authentication Response\" must be off";
+                let problem = "the response has no `iss` parameter. If this is Keycloak, the \
+                    client setting \"Exclude Issuer From Authentication Response\" must be off";
                 return Err(error(ErrorKind::MixUp, problem));
             }
             _ => {}
         }
-        let for_login = |error: OidcError| error.for_login(&authorization.scopes, ErrorKind::Refused);
+        let for_login =
+            |error: OidcError| error.for_login(&authorization.scopes, ErrorKind::Refused);
         let code = redirect
             .outcome
             .map_err(|error| for_login(OidcError::refused(&self.idp, &error)))?;
@@ -336,7 +364,8 @@ impl Provider {
         )
     }
 
-    /// Validates the tokens from a login. `missing_nonce_kind` is the error kind to use if the ID token lacks the nonce.
+    /// Validates the tokens from a login. `missing_nonce_kind` is the error kind to use if the ID
+    /// token lacks the nonce.
     fn validate_tokens(
         &self,
         response: &TokenResponse,
@@ -353,7 +382,8 @@ impl Provider {
             )
         })??;
         if !id_token.has_nonce {
-            let problem = "the ID token lacks the nonce that the plugin sent, so the token is not bound to this machine's session key";
+            let problem = "the ID token lacks the nonce that the plugin sent, so the token is not \
+                bound to this machine's session key";
             return Err(error(missing_nonce_kind, problem));
         }
         Ok(Tokens {
@@ -361,7 +391,9 @@ impl Provider {
             refresh_token: checked.refresh_token,
             scopes,
             token_endpoint: self.client.token_uri().to_string(),
-            revocation_endpoint: revoke::valid_endpoint(self.metadata.revocation_endpoint.as_deref()),
+            revocation_endpoint: revoke::valid_endpoint(
+                self.metadata.revocation_endpoint.as_deref(),
+            ),
         })
     }
 }

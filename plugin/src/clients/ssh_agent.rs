@@ -1,22 +1,20 @@
 //! Client for the user's SSH agent, which can hold a session key that cannot be copied.
 
-use std::{collections::HashSet, path::Path, pin::pin, sync::Arc, time::Duration};
+use std::collections::HashSet;
+use std::path::Path;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
 
 use gatepass_agent::Key;
-use tokio::{
-    sync::{Mutex, OwnedMutexGuard},
-    time::timeout,
-};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::timeout;
 
-use crate::{
-    config::settings::Settings,
-    os::terminal::Ui,
-    store::{
-        Entry,
-        lock::{LockError, LockKind, Locks},
-    },
-    text::escape,
-};
+use crate::config::settings::Settings;
+use crate::os::terminal::Ui;
+use crate::store::Entry;
+use crate::store::lock::{LockError, LockKind, Locks};
+use crate::text::escape;
 
 /// Time allowed for entering a PIN or touching a hardware token.
 pub const SIGN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,16 +28,20 @@ pub enum AgentError {
     NoSocket,
     #[error("the SSH agent at {0} {1}")]
     Failed(String, #[source] gatepass_agent::Error),
-    #[error("your SSH agent has no P-256 key with the fingerprint {0}: is the hardware token unplugged?")]
+    #[error(
+        "your SSH agent has no P-256 key with the fingerprint {0}: is the hardware token unplugged?"
+    )]
     NoKey(String),
     #[error(
-        "your SSH agent did not sign with the key {0}: the hardware token is unplugged, the PIN was wrong, or the request was not confirmed"
+        "your SSH agent did not sign with the key {0}: the hardware token is unplugged, the PIN \
+         was wrong, or the request was not confirmed"
     )]
     Refused(String),
     #[error("your SSH agent did not respond within {} s", SIGN_TIMEOUT.as_secs())]
     Timeout,
     #[error(
-        "this cluster was skipped, because your SSH agent just failed to sign the request for another cluster"
+        "this cluster was skipped, because your SSH agent just failed to sign the request for \
+         another cluster"
     )]
     Skipped,
     #[error(transparent)]
@@ -50,14 +52,17 @@ impl AgentError {
     pub fn hint(&self) -> &'static str {
         match self {
             Self::NoSocket | Self::Failed(..) => {
-                "start the agent, and set `sshAgent` to its socket in ~/.config/gatepass/config.yaml"
+                "start the agent, and set `sshAgent` to its socket in \
+                 ~/.config/gatepass/config.yaml"
             }
             Self::NoKey(_) => {
-                "plug in the hardware token and add its key to the agent. `kubectl gatepass doctor` lists the usable keys"
+                "plug in the hardware token and add its key to the agent. `kubectl gatepass \
+                 doctor` lists the usable keys"
             }
             Self::Refused(_) => {
-                "try again. If the hardware token was unplugged, reload its PKCS#11 module with `ssh-add -e MODULE` and `ssh-add -s \
-                 MODULE`. OpenSSH's agent cannot use a key that needs the PIN for every signature, as in PIV slot 9c: use slot 9a"
+                "try again. If the hardware token was unplugged, reload its PKCS#11 module with \
+                 `ssh-add -e MODULE` and `ssh-add -s MODULE`. OpenSSH's agent cannot use a key \
+                 that needs the PIN for every signature, as in PIV slot 9c: use slot 9a"
             }
             Self::Skipped => "fix that cluster's error, then try again",
             Self::Timeout | Self::Lock(_) => {
@@ -72,21 +77,24 @@ tokio::task_local! {
     static FAILED_KEYS: Arc<Mutex<HashSet<String>>>;
 }
 
-/// Runs `work` with a queue that serializes its signing requests. Each request gets the full [`SIGN_TIMEOUT`]. After a key fails to sign,
-/// its other requests are skipped, because repeating a wrong PIN for every cluster would lock the hardware token.
+/// Runs `work` with a queue that serializes its signing requests. Each request gets the full
+/// [`SIGN_TIMEOUT`]. After a key fails to sign, its other requests are skipped, because repeating a
+/// wrong PIN for every cluster would lock the hardware token.
 pub fn with_signing_queue<F: Future>(work: F) -> impl Future<Output = F::Output> {
     FAILED_KEYS.scope(Arc::default(), work)
 }
 
-/// A guard that holds the signing queue for one request. Dropping it without calling [`Self::succeed`] records a failure.
+/// A guard that holds the signing queue for one request. Dropping it without calling
+/// [`Self::succeed`] records a failure.
 pub struct SigningTurn {
     failed_keys: OwnedMutexGuard<HashSet<String>>,
     fingerprint: String,
 }
 
 impl SigningTurn {
-    /// Waits for earlier requests in the signing queue. `fingerprint` identifies the key in the agent, and is `None` for a key in the
-    /// keyring. Returns immediately if it is `None`, or if called outside [`with_signing_queue`].
+    /// Waits for earlier requests in the signing queue. `fingerprint` identifies the key in the
+    /// agent, and is `None` for a key in the keyring. Returns immediately if it is `None`, or if
+    /// called outside [`with_signing_queue`].
     pub async fn wait(fingerprint: Option<String>) -> Result<Self, AgentError> {
         let queue = FAILED_KEYS
             .try_with(Arc::clone)
@@ -125,7 +133,8 @@ impl SshAgent<'_> {
             .ok_or_else(|| AgentError::NoKey(fingerprint.into()))
     }
 
-    /// Signs `message`. A hardware token locks after a few wrong PINs, so this never retries, and only one plugin process signs at a time.
+    /// Signs `message`. A hardware token locks after a few wrong PINs, so this never retries, and
+    /// only one plugin process signs at a time.
     pub async fn sign(&self, point: &[u8], message: &[u8]) -> Result<[u8; 64], AgentError> {
         let socket = socket(self.settings)?;
         self.with_timeout(async {
@@ -137,7 +146,9 @@ impl SshAgent<'_> {
             gatepass_agent::sign(socket, point, message)
                 .await
                 .map_err(|error| match error {
-                    gatepass_agent::Error::Refused => AgentError::Refused(gatepass_agent::fingerprint(point)),
+                    gatepass_agent::Error::Refused => {
+                        AgentError::Refused(gatepass_agent::fingerprint(point))
+                    }
                     other => AgentError::Failed(escape::path(socket), other),
                 })
         })
@@ -152,8 +163,10 @@ impl SshAgent<'_> {
         if let Ok(result) = timeout(NOTICE_DELAY, &mut work).await {
             return result;
         }
-        self.ui
-            .say("kubectl-gatepass: waiting for your SSH agent: you may need to enter a PIN or touch your hardware token");
+        self.ui.say(
+            "kubectl-gatepass: waiting for your SSH agent: you may need to enter a PIN or \
+                  touch your hardware token",
+        );
         timeout(SIGN_TIMEOUT - NOTICE_DELAY, work)
             .await
             .map_err(|_| AgentError::Timeout)?

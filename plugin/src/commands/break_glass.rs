@@ -1,8 +1,9 @@
 //! The `break-glass` subcommands. The state that they work on is in [`crate::break_glass`].
 //!
-//! [`init`] creates a kit and its share files. [`open`] and [`approve`] are the requester's and the approver's sides of a ceremony,
-//! the exchange in which a quorum of holders signs a request. [`close`] ends emergency sessions early. [`status`], [`report`] and
-//! [`verify`] inspect kits and logs.
+//! [`init`] creates a kit and its share files. [`open`] and [`approve`] are the requester's and the
+//! approver's sides of a ceremony, the exchange in which a quorum of holders signs a request.
+//! [`close`] ends emergency sessions early. [`status`], [`report`] and [`verify`] inspect kits and
+//! logs.
 //!
 //! [`selection`] finds a kit's contexts, [`targets`] probes their routes, and [`rbac`] checks their
 //! bindings. [`outcomes`] reports the results for a ceremony, and [`readiness`] for `status`.
@@ -23,20 +24,22 @@ mod status;
 mod targets;
 mod verify;
 
-use std::{io::Write, path::PathBuf, sync::Arc};
+use std::io::Write;
+use std::path::PathBuf;
+use std::sync::Arc;
 
-use gatepass_break_glass::{
-    log::{Entry, Event},
-    name::Name,
-};
+use gatepass_break_glass::log::{Entry, Event};
+use gatepass_break_glass::name::Name;
 
-use crate::{
-    break_glass::{error::BreakGlassError, log_file, terminal::CeremonyTerminal},
-    cli::break_glass::BreakGlassCommand,
-    config::settings::{Environment, Settings},
-    error::Error,
-    os::{clock::Clock, paths::Paths, platform::HOME},
-};
+use crate::break_glass::error::BreakGlassError;
+use crate::break_glass::log_file;
+use crate::break_glass::terminal::CeremonyTerminal;
+use crate::cli::break_glass::BreakGlassCommand;
+use crate::config::settings::{Environment, Settings};
+use crate::error::Error;
+use crate::os::clock::Clock;
+use crate::os::paths::Paths;
+use crate::os::platform::HOME;
 
 /// Dependencies shared by the `break-glass` subcommands.
 pub struct BreakGlassContext<'a> {
@@ -59,12 +62,15 @@ impl BreakGlassContext<'_> {
         let name = self.user.clone().and_then(|name| Name::try_from(name).ok());
         name.ok_or_else(|| {
             BreakGlassError::Usage(
-                "cannot determine your name: pass --as NAME, with a name that the share holders will recognize".into(),
+                "cannot determine your name: pass --as NAME, with a name that the share holders \
+                 will recognize"
+                    .into(),
             )
         })
     }
 
-    /// Appends an event to the log. A failure only prints a warning, because it must not block emergency access.
+    /// Appends an event to the log. A failure only prints a warning, because it must not block
+    /// emergency access.
     fn log_event(&self, event: Event) {
         let entry = Entry {
             time: self.clock.now(),
@@ -98,7 +104,8 @@ pub fn run(
         Err(error) if matches!(command, BreakGlassCommand::Drill(_)) => return Err(error),
         Err(error) => {
             terminal.say(&format!(
-                "kubectl-gatepass: ignoring invalid settings; kubectl cannot get a credential until they are fixed: {error}"
+                "kubectl-gatepass: ignoring invalid settings; kubectl cannot get a credential \
+                 until they are fixed: {error}"
             ));
             Settings::default()
         }

@@ -2,16 +2,13 @@
 
 use std::fmt;
 
-use crate::{
-    cli::ConnectionArgs,
-    text::{
-        escape::{Escaped, argument},
-        hints::contexts_flags,
-    },
-};
+use crate::cli::ConnectionArgs;
+use crate::text::escape::{Escaped, argument};
+use crate::text::hints::contexts_flags;
 
-/// A shell-quoted command line, initially without the flags that select contexts. A value that cannot be quoted becomes a placeholder such
-/// as `<USER>`, which the shell rejects, so that the command cannot run with the wrong value.
+/// A shell-quoted command line, initially without the flags that select contexts. A value that
+/// cannot be quoted becomes a placeholder such as `<USER>`, which the shell rejects, so that the
+/// command cannot run with the wrong value.
 #[derive(Clone)]
 pub struct CommandLine(String);
 
@@ -63,7 +60,12 @@ impl CommandLine {
     }
 
     /// Wraps this command in `kubectl gatepass sudo` for a single context.
-    pub fn with_sudo(&self, context: &str, roles: &[String], connection: &ConnectionArgs) -> String {
+    pub fn with_sudo(
+        &self,
+        context: &str,
+        roles: &[String],
+        connection: &ConnectionArgs,
+    ) -> String {
         let needs_role = !roles.is_empty();
         let sudo = Self::new("sudo")
             .option("context", Some(context))
@@ -75,8 +77,8 @@ impl CommandLine {
                 Escaped(roles.join(", "))
             );
         }
-        // Set `KUBECONFIG`, because `sudo` has no `--kubeconfig` flag, and the same context name may refer to a different cluster in the
-        // default kubeconfig.
+        // Set `KUBECONFIG`, because `sudo` has no `--kubeconfig` flag, and the same context name
+        // may refer to a different cluster in the default kubeconfig.
         if let Some(path) = &connection.kubeconfig {
             prefix += &format!("KUBECONFIG={} ", argument(path, "<FILE>"));
         }

@@ -1,18 +1,19 @@
 //! Shell completion for `kubectl gatepass`.
 //!
-//! kubectl runs `kubectl_complete-gatepass`, a link to this program or a copy of it, with the arguments that follow `gatepass`. Each output
-//! line is a candidate, followed by a tab and its description. If there are no candidates, the shell completes file names.
+//! kubectl runs `kubectl_complete-gatepass`, a link to this program or a copy of it, with the
+//! arguments that follow `gatepass`. Each output line is a candidate, followed by a tab and its
+//! description. If there are no candidates, the shell completes file names.
 
-use std::{
-    ffi::{OsStr, OsString},
-    io::{self, Write},
-    path::Path,
-};
+use std::ffi::{OsStr, OsString};
+use std::io::{self, Write};
+use std::path::Path;
 
 use clap::{Command, CommandFactory as _, ValueHint};
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate, complete};
 
-use crate::{cli::Cli, clients::kubeconfig::Config, os::runtime::block_on};
+use crate::cli::Cli;
+use crate::clients::kubeconfig::Config;
+use crate::os::runtime::block_on;
 
 /// Whether the program was started under the name that kubectl uses for completion.
 pub fn is_completer(program: &OsStr) -> bool {
@@ -34,7 +35,8 @@ pub fn print_candidates(args: Vec<OsString>, out: &mut impl Write) -> io::Result
     Ok(())
 }
 
-/// Adds completion of context names to the options that take a context, and turns off completion of paths, which the shell provides.
+/// Adds completion of context names to the options that take a context, and turns off completion of
+/// paths, which the shell provides.
 fn with_candidates(command: Command) -> Command {
     // If values may start with a hyphen, clap_complete panics on `ssh --profile -x`.
     let command = command.mut_args(|arg| arg.allow_hyphen_values(false));
@@ -46,12 +48,19 @@ fn with_candidates(command: Command) -> Command {
     command.mut_subcommands(with_candidates)
 }
 
-/// The kubeconfig's context names. A kubeconfig may be untrusted, so names that a shell or terminal would interpret are omitted.
+/// The kubeconfig's context names. A kubeconfig may be untrusted, so names that a shell or terminal
+/// would interpret are omitted.
 fn context_candidates() -> Vec<CompletionCandidate> {
     let Ok(Ok(config)) = block_on(Config::read()) else {
         return Vec::new();
     };
-    let is_safe = |name: &String| name.chars().all(|c| c.is_alphanumeric() || "/._-+:@".contains(c));
+    let is_safe = |name: &String| {
+        name.chars()
+            .all(|c| c.is_alphanumeric() || "/._-+:@".contains(c))
+    };
     let names = config.contexts.into_iter().map(|entry| entry.name);
-    names.filter(is_safe).map(CompletionCandidate::new).collect()
+    names
+        .filter(is_safe)
+        .map(CompletionCandidate::new)
+        .collect()
 }

@@ -2,15 +2,14 @@
 //!
 //! A kubeconfig is untrusted, so the result only selects an issuer. It never makes one trusted.
 
-use crate::{
-    cli::TargetArgs,
-    clients::kubeconfig::{Cluster, Config, KubeconfigError, server_url},
-    config::settings::{ConfigFile, Environment, Settings},
-    error::{CommandError, Error},
-    http::Route,
-    os::{paths::Paths, runtime::block_on},
-    text::escape::Escaped,
-};
+use crate::cli::TargetArgs;
+use crate::clients::kubeconfig::{Cluster, Config, KubeconfigError, server_url};
+use crate::config::settings::{ConfigFile, Environment, Settings};
+use crate::error::{CommandError, Error};
+use crate::http::Route;
+use crate::os::paths::Paths;
+use crate::os::runtime::block_on;
+use crate::text::escape::Escaped;
 
 #[derive(Debug, thiserror::Error)]
 enum SelectionError {
@@ -18,7 +17,10 @@ enum SelectionError {
     Kubeconfig(#[from] KubeconfigError),
     #[error("the kubeconfig has no context {}", Escaped(.0))]
     Unknown(String),
-    #[error("the context {} does not use Gatepass, or runs it through another program", Escaped(.0))]
+    #[error(
+        "the context {} does not use Gatepass, or runs it through another program",
+        Escaped(.0)
+    )]
     NotGatepass(String),
 }
 
@@ -38,7 +40,11 @@ impl CommandError for SelectionError {
 }
 
 /// Returns the context's issuer and profile, which are both set, and its route to the issuer.
-pub fn resolve(name: &str, env: &Environment, paths: &Paths) -> Result<(TargetArgs, Option<Route>), Error> {
+pub fn resolve(
+    name: &str,
+    env: &Environment,
+    paths: &Paths,
+) -> Result<(TargetArgs, Option<Route>), Error> {
     let config = block_on(Config::read())?.map_err(SelectionError::from)?;
     let Some(entry) = config.contexts.iter().find(|entry| entry.name == name) else {
         return Err(SelectionError::Unknown(name.into()).into());

@@ -1,7 +1,8 @@
 //! `doctor`: diagnoses why the next command would fail, and prints a hint for each problem.
 //!
-//! It repairs nothing. Its side effects are a test entry in the keyring, which it deletes, and those of running kubectl, which may renew a
-//! credential. Every check has a timeout. Each submodule checks one topic.
+//! It repairs nothing. Its side effects are a test entry in the keyring, which it deletes, and
+//! those of running kubectl, which may renew a credential. Every check has a timeout. Each
+//! submodule checks one topic.
 
 mod agent;
 mod break_glass;
@@ -11,29 +12,29 @@ mod kubeconfig;
 mod renewal;
 mod unused;
 
-use std::{collections::BTreeMap, io::Write, time::Duration};
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::time::Duration;
 
 use serde::Serialize;
 use time::OffsetDateTime;
-
-use crate::{
-    auth::context::stored_session,
-    break_glass::session::EmergencySessionStore,
-    cli::{DoctorArgs, OutputFormat},
-    clients::kubeconfig::{Config, same_url},
-    commands::break_glass::readiness::check_online,
-    config::{
-        settings::{Environment, Settings},
-        trusted_issuers::{TrustedIssuer, TrustedIssuersFile},
-    },
-    error::Error,
-    os::{clock::Clock, parallel::for_each_cluster_up_to, paths::Paths},
-    output,
-    session::Session,
-    store::{self, Entry, Store, StoreError},
-    text::escape,
-};
 use unused::UnusedIssuers;
+
+use crate::auth::context::stored_session;
+use crate::break_glass::session::EmergencySessionStore;
+use crate::cli::{DoctorArgs, OutputFormat};
+use crate::clients::kubeconfig::{Config, same_url};
+use crate::commands::break_glass::readiness::check_online;
+use crate::config::settings::{Environment, Settings};
+use crate::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
+use crate::error::Error;
+use crate::os::clock::Clock;
+use crate::os::parallel::for_each_cluster_up_to;
+use crate::os::paths::Paths;
+use crate::output;
+use crate::session::Session;
+use crate::store::{self, Entry, Store, StoreError};
+use crate::text::escape;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -78,7 +79,12 @@ impl CheckResult {
     }
 
     fn unknown(check: &'static str, text: impl Into<String>, hint: Option<&str>) -> Self {
-        Self::new(check, CheckStatus::Unknown, text.into(), hint.map(str::to_owned))
+        Self::new(
+            check,
+            CheckStatus::Unknown,
+            text.into(),
+            hint.map(str::to_owned),
+        )
     }
 
     fn new(check: &'static str, state: CheckStatus, text: String, hint: Option<String>) -> Self {
@@ -96,8 +102,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 const NETWORK_HINT: &str = "check your network, VPN and proxy variables";
 
-/// The limit for concurrent checks that run kubectl or open several connections. Each needs a few files, and a hundred kubectl processes
-/// would starve each other until they time out.
+/// The limit for concurrent checks that run kubectl or open several connections. Each needs a few
+/// files, and a hundred kubectl processes would starve each other until they time out.
 const MAX_HEAVY_CHECKS: usize = 16;
 
 /// Runs all checks and prints one line for each. Returns an error if a check fails.
@@ -143,18 +149,23 @@ pub async fn doctor(
         let renewing = trusted.iter().filter(|trusted| !is_off(*trusted));
         results.extend(renewing.flat_map(|trusted| renewal::check(trusted, store, now)));
     }
-    // The kubeconfig check skips issuers without a session, because running kubectl for them would open a browser.
+    // The kubeconfig check skips issuers without a session, because running kubectl for them would
+    // open a browser.
     let logged_in_issuers = trusted
         .iter()
         .filter(|trusted| !sessions_by_profile(trusted, store.as_ref(), now).is_empty());
-    let logged_in_issuers: Vec<_> = logged_in_issuers.map(|trusted| trusted.url.as_str()).collect();
+    let logged_in_issuers: Vec<_> = logged_in_issuers
+        .map(|trusted| trusted.url.as_str())
+        .collect();
     let kit_statuses = check_online(settings, env, paths).await;
     let kits = (kit_statuses.iter().flatten()).filter_map(|health| health.kit.as_ref().ok());
     let break_glass_servers: Vec<_> = kits
         .filter_map(|kit| kit.server().filter(|server| server.issuer.is_none()))
         .map(|server| server.url.as_str())
         .collect();
-    let certificate_gateways = gateways.iter().filter(|(_, gateway)| gateway.certificate_alone);
+    let certificate_gateways = gateways
+        .iter()
+        .filter(|(_, gateway)| gateway.certificate_alone);
     let certificate_gateways: Vec<_> = certificate_gateways
         .map(|(issuer, _)| issuer.url.clone())
         .collect();
@@ -166,11 +177,20 @@ pub async fn doctor(
         certificate_gateways: &certificate_gateways,
         search_path: env.var("PATH").unwrap_or_default(),
     };
-    // Check the kubeconfig first. That check runs kubectl, which obtains a token, and the gateway check needs the token's size.
+    // Check the kubeconfig first. That check runs kubectl, which obtains a token, and the gateway
+    // check needs the token's size.
     let kubeconfig_results = kubeconfig::check(&config, &local_state).await;
-    let gateway_checks = for_each_cluster_up_to(MAX_HEAVY_CHECKS, &gateways, async |(issuer, gateway)| {
-        gateway::check(issuer, gateway, config.as_ref().ok(), settings, store.as_ref()).await
-    });
+    let gateway_checks =
+        for_each_cluster_up_to(MAX_HEAVY_CHECKS, &gateways, async |(issuer, gateway)| {
+            gateway::check(
+                issuer,
+                gateway,
+                config.as_ref().ok(),
+                settings,
+                store.as_ref(),
+            )
+            .await
+        });
     results.extend(gateway_checks.await.into_iter().flatten());
     results.extend(kubeconfig_results);
     let emergency_sessions = EmergencySessionStore::new(paths).list(now);
@@ -194,11 +214,19 @@ pub async fn doctor(
 }
 
 /// Leaves only the issuer that a context uses, if that is among `trusted`.
-fn retain_issuer_of(context: &str, config: &Config, settings: &Settings, trusted: &mut Vec<TrustedIssuer>) {
+fn retain_issuer_of(
+    context: &str,
+    config: &Config,
+    settings: &Settings,
+    trusted: &mut Vec<TrustedIssuer>,
+) {
     let entry = config.contexts.iter().find(|entry| entry.name == context);
     let entries = entry.and_then(|entry| config.user_and_cluster(&entry.context));
-    let url = entries.and_then(|(user, cluster)| user.issuer(cluster).or(settings.file.issuer.as_deref()));
-    if let Some(issuer) = url.and_then(|url| trusted.iter().find(|issuer| same_url(&issuer.url, url))) {
+    let url = entries
+        .and_then(|(user, cluster)| user.issuer(cluster).or(settings.file.issuer.as_deref()));
+    if let Some(issuer) =
+        url.and_then(|url| trusted.iter().find(|issuer| same_url(&issuer.url, url)))
+    {
         *trusted = vec![issuer.clone()];
     }
 }
@@ -207,7 +235,8 @@ fn retain_issuer_of(context: &str, config: &Config, settings: &Settings, trusted
 fn check_keyring(store: Result<Store, StoreError>, issuers: &[TrustedIssuer]) -> CheckResult {
     const CHECK: &str = "keyring";
     let result = store.and_then(|store| {
-        // The test entry would go to another backend if the keyring is locked, but the sessions that are in it cannot.
+        // The test entry would go to another backend if the keyring is locked, but the sessions
+        // that are in it cannot.
         for issuer in issuers {
             for profile in issuer.profiles() {
                 store.find(&issuer.identity_provider.session_entry(profile))?;
@@ -224,7 +253,9 @@ fn check_keyring(store: Result<Store, StoreError>, issuers: &[TrustedIssuer]) ->
             CHECK,
             format!("sessions are stored in {backend} and are lost on restart"),
         ),
-        Ok(Some((true, backend))) => CheckResult::ok(CHECK, format!("sessions are stored in {backend}")),
+        Ok(Some((true, backend))) => {
+            CheckResult::ok(CHECK, format!("sessions are stored in {backend}"))
+        }
         Ok(_) => CheckResult::failed(
             CHECK,
             "a test entry was written to the keyring, but could not be read back",
@@ -242,7 +273,10 @@ fn sessions_by_profile<'a>(
 ) -> BTreeMap<&'a str, Session> {
     let session = |profile: &'a String| {
         let entry = trusted.identity_provider.session_entry(profile);
-        Some((profile.as_str(), stored_session(store?, &entry, now).ok()?.0?))
+        Some((
+            profile.as_str(),
+            stored_session(store?, &entry, now).ok()?.0?,
+        ))
     };
     trusted.profiles().filter_map(session).collect()
 }
@@ -258,7 +292,11 @@ fn print(results: &[CheckResult], output: OutputFormat, out: &mut impl Write) ->
             };
             let hint = result.hint.as_ref().map(|hint| format!("; next: {hint}"));
             let hint = hint.unwrap_or_default();
-            writeln!(out, "{state:<9}{:<13}{}{hint}", result.check, result.message)?;
+            writeln!(
+                out,
+                "{state:<9}{:<13}{}{hint}",
+                result.check, result.message
+            )?;
         }
         Ok(())
     })

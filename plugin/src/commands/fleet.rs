@@ -1,8 +1,10 @@
 //! Runs `revoke`, `unrevoke`, `revocations`, `who` and `requests` in many contexts at once.
 //!
-//! For a single context, these commands run kubectl. Starting kubectl hundreds of times would take longer than the requests themselves, so
-//! this module reads the [`contexts`] from the kubeconfig and calls each cluster's [`api`] directly, with the credential that kubectl would
-//! use. [`revocation`] and [`list`] implement the commands, and the [`receipt`] reports the outcome in each cluster.
+//! For a single context, these commands run kubectl. Starting kubectl hundreds of times would take
+//! longer than the requests themselves, so this module reads the [`contexts`] from the kubeconfig
+//! and calls each cluster's [`api`] directly, with the credential that kubectl would use.
+//! [`revocation`] and [`list`] implement the commands, and the [`receipt`] reports the outcome in
+//! each cluster.
 
 mod api;
 pub mod contexts;
@@ -14,37 +16,28 @@ mod revocation;
 
 use std::io::{self, IsTerminal as _};
 
-use futures_util::{StreamExt as _, stream};
-
-use crate::{
-    auth::batch::Batch,
-    cli::{ConnectionArgs, SelectionArgs, TargetArgs},
-    clients::ssh_agent::with_signing_queue,
-    commands::{
-        get_credential::invocation::{Invocation, Services},
-        lend::ancestor,
-    },
-    config::{
-        settings::{ConfigFile, Environment, Settings},
-        trusted_issuers::TrustedIssuersFile,
-    },
-    error::{Error, with_hint},
-    os::{
-        clock::Clock,
-        logging,
-        parallel::{MAX_CONCURRENCY, for_each_cluster},
-        paths::Paths,
-        runtime::block_on,
-        terminal::{Terminal, Ui},
-    },
-};
 use api::{Api, ApiError};
 use contexts::Context;
-use receipt::{Outcome, Reply, Results, Row};
-
+use futures_util::{StreamExt as _, stream};
 pub use list::{revocations, who};
+use receipt::{Outcome, Reply, Results, Row};
 pub use requests::requests;
 pub use revocation::{revoke, unrevoke};
+
+use crate::auth::batch::Batch;
+use crate::cli::{ConnectionArgs, SelectionArgs, TargetArgs};
+use crate::clients::ssh_agent::with_signing_queue;
+use crate::commands::get_credential::invocation::{Invocation, Services};
+use crate::commands::lend::ancestor;
+use crate::config::settings::{ConfigFile, Environment, Settings};
+use crate::config::trusted_issuers::TrustedIssuersFile;
+use crate::error::{Error, with_hint};
+use crate::os::clock::Clock;
+use crate::os::logging;
+use crate::os::parallel::{MAX_CONCURRENCY, for_each_cluster};
+use crate::os::paths::Paths;
+use crate::os::runtime::block_on;
+use crate::os::terminal::{Terminal, Ui};
 
 /// The dependencies of a command that runs in several contexts.
 pub struct Fleet<'a> {
@@ -82,7 +75,8 @@ impl Fleet<'_> {
 
     /// Runs `task` in each selected context, and returns one row for each.
     ///
-    /// The first pass never starts a login. If any contexts need one, the user logs in once, and `task` runs again in those contexts.
+    /// The first pass never starts a login. If any contexts need one, the user logs in once, and
+    /// `task` runs again in those contexts.
     fn run_task<T>(
         &self,
         selection: &SelectionArgs,
@@ -118,26 +112,32 @@ impl Fleet<'_> {
         block_on(with_signing_queue(async {
             let all_contexts: Vec<_> = contexts.iter().collect();
             let mut rows = self.run_in_contexts(&all_contexts, services, &task).await?;
-            let retry_indexes =
-                (0..rows.len()).filter(|&index| rows[index].reply.outcome == Outcome::LoginRequired);
+            let retry_indexes = (0..rows.len())
+                .filter(|&index| rows[index].reply.outcome == Outcome::LoginRequired);
             let retry_indexes: Vec<_> = retry_indexes.collect();
             if retry_indexes.is_empty() || !terminal.can_log_in() {
                 return Ok(Results { rows, skipped });
             }
-            let retry_contexts: Vec<_> = retry_indexes.iter().map(|&index| all_contexts[index]).collect();
+            let retry_contexts: Vec<_> = retry_indexes
+                .iter()
+                .map(|&index| all_contexts[index])
+                .collect();
             let interactive_services = Services {
                 ui: &terminal,
                 ..services
             };
-            // Retry the contexts even after an error: the login may have stored a session before the issuer refused to issue a certificate.
+            // Retry the contexts even after an error: the login may have stored a session before
+            // the issuer refused to issue a certificate.
             if let Err(error) = log_in(&retry_contexts, interactive_services).await {
-                self.ui
-                    .say(&format!("kubectl-gatepass: {}", with_hint(&error, error.hint())));
+                self.ui.say(&format!(
+                    "kubectl-gatepass: {}",
+                    with_hint(&error, error.hint())
+                ));
             }
-            for (index, row) in retry_indexes
-                .into_iter()
-                .zip(self.run_in_contexts(&retry_contexts, services, &task).await?)
-            {
+            for (index, row) in retry_indexes.into_iter().zip(
+                self.run_in_contexts(&retry_contexts, services, &task)
+                    .await?,
+            ) {
                 rows[index] = row;
             }
             Ok(Results { rows, skipped })
@@ -150,7 +150,10 @@ impl Fleet<'_> {
         services: Services<'_>,
         task: &impl ContextTask<T>,
     ) -> Result<Vec<Row<T>>, Error> {
-        let urls: Vec<_> = contexts.iter().filter_map(|context| context.issuer()).collect();
+        let urls: Vec<_> = contexts
+            .iter()
+            .filter_map(|context| context.issuer())
+            .collect();
         let batch = Batch::new(TrustedIssuersFile::new(self.paths.state_dir()), &urls)?;
         let rows = for_each_cluster(contexts, async |context| {
             let reply = task(context, services, &batch).await;
@@ -162,12 +165,15 @@ impl Fleet<'_> {
     }
 }
 
-/// Logs in through the first of these contexts whose issuer responds, because a login needs the issuer's current settings.
+/// Logs in through the first of these contexts whose issuer responds, because a login needs the
+/// issuer's current settings.
 async fn log_in(contexts: &[&Context], services: Services<'_>) -> Result<(), Error> {
     let trusted = TrustedIssuersFile::new(services.paths.state_dir()).all()?;
     let probe = async |invocation: &Invocation| {
         let ctx = invocation.auth_context(services)?;
-        let pins = trusted.iter().find(|issuer| issuer.url == ctx.issuer.as_str());
+        let pins = trusted
+            .iter()
+            .find(|issuer| issuer.url == ctx.issuer.as_str());
         let ca = pins.and_then(|pins| pins.certificate_authority.as_deref());
         ctx.issuer_client(ca.or(ctx.settings.issuer_ca.as_deref()))?
             .cluster()

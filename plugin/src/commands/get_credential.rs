@@ -1,7 +1,7 @@
 //! `get-credential`: the command that kubectl runs.
 //!
-//! [`run_steps`] is the main path of the plugin. The [`invocation`] holds its inputs, and [`recipient`] chooses which parts of the
-//! credential to print.
+//! [`run_steps`] is the main path of the plugin. The [`invocation`] holds its inputs, and
+//! [`recipient`] chooses which parts of the credential to print.
 
 pub mod invocation;
 mod recipient;
@@ -11,37 +11,31 @@ mod stderr;
 
 use std::io::Write;
 
-use crate::{
-    auth::{
-        attempts::Attempts,
-        background,
-        cache::{self, Cached},
-        login,
-    },
-    break_glass::emergency::{self, Emergency},
-    cli::GetCredentialArgs,
-    clients::exec_credential::{ExecCredential, ExecInfo},
-    commands::lend::ancestor,
-    config::settings::{ConfigFile, Environment},
-    error::Error,
-    keys::sha256_base64url,
-    os::{
-        clock::Clock,
-        logging,
-        paths::Paths,
-        platform::parent_pid,
-        runtime::block_on,
-        terminal::{DeferredUi, Terminal, Ui},
-    },
-    store::Entry,
-};
 use invocation::{Invocation, Services};
 use recovery::replace_if_rejected;
 
+use crate::auth::attempts::Attempts;
+use crate::auth::cache::{self, Cached};
+use crate::auth::{background, login};
+use crate::break_glass::emergency::{self, Emergency};
+use crate::cli::GetCredentialArgs;
+use crate::clients::exec_credential::{ExecCredential, ExecInfo};
+use crate::commands::lend::ancestor;
+use crate::config::settings::{ConfigFile, Environment};
+use crate::error::Error;
+use crate::keys::sha256_base64url;
+use crate::os::clock::Clock;
+use crate::os::logging;
+use crate::os::paths::Paths;
+use crate::os::platform::parent_pid;
+use crate::os::runtime::block_on;
+use crate::os::terminal::{DeferredUi, Terminal, Ui};
+use crate::store::Entry;
+
 /// Writes a credential to `out`.
 ///
-/// kubectl runs a failing plugin several times for one command. Only the first run prints the error. Later runs fail silently,
-/// without trying to get a new credential.
+/// kubectl runs a failing plugin several times for one command. Only the first run prints the
+/// error. Later runs fail silently, without trying to get a new credential.
 pub fn get_credential(
     command: &GetCredentialArgs,
     env: &Environment,
@@ -78,8 +72,11 @@ pub fn get_credential(
             clock,
             ui,
         };
-        run_steps(invocation, services, &caller)
-            .map_err(|error| invocation.emergency_request(services).suggest_break_glass(error))
+        run_steps(invocation, services, &caller).map_err(|error| {
+            invocation
+                .emergency_request(services)
+                .suggest_break_glass(error)
+        })
     };
     let opens_browser = settings.opens_browser_without_terminal();
     let terminal = Terminal::for_kubectl(info.interactive, opens_browser);
@@ -137,22 +134,26 @@ fn run_steps(
     invocation.select(issued)
 }
 
-/// Placeholder entry for errors that occur before the settings, and therefore the issuer, are known.
+/// Placeholder entry for errors that occur before the settings, and therefore the issuer, are
+/// known.
 const UNKNOWN_ENTRY: Entry<'_> = Entry::Credential {
     issuer: "",
     profile: "",
 };
 
-/// The calling process. client-go runs a failing plugin five times per command, and only the first run prints the error.
+/// The calling process. client-go runs a failing plugin five times per command, and only the first
+/// run prints the error.
 struct Caller<'a> {
-    /// The value of `KUBERNETES_EXEC_INFO`. `None` if the user ran the command directly, in which case every run prints its error.
+    /// The value of `KUBERNETES_EXEC_INFO`. `None` if the user ran the command directly, in which
+    /// case every run prints its error.
     exec_info: Option<&'a str>,
     paths: &'a Paths,
     clock: &'a dyn Clock,
 }
 
 impl Caller<'_> {
-    /// Identifies the calling process (kubectl, Helm, k9s) and its request. Returns `None` if the user ran the command directly.
+    /// Identifies the calling process (kubectl, Helm, k9s) and its request. Returns `None` if the
+    /// user ran the command directly.
     fn id(&self) -> Option<String> {
         let id = format!("{} {}", parent_pid(), self.exec_info?);
         Some(sha256_base64url(id.as_bytes()))
@@ -163,7 +164,8 @@ impl Caller<'_> {
     }
 
     fn was_reported(&self, entry: &Entry<'_>) -> bool {
-        self.id().is_some_and(|id| self.attempts(entry).was_reported(&id))
+        self.id()
+            .is_some_and(|id| self.attempts(entry).was_reported(&id))
     }
 
     /// Returns `error` the first time, and [`Error::AlreadyReported`] afterwards.
@@ -188,21 +190,28 @@ mod tests {
     use time::Duration;
 
     use super::*;
-    use crate::{
-        break_glass::session::tests::{certificate_and_key, open_session, paths_and_stores, session_at},
-        config::trusted_issuers::TrustError,
-        keys::pkcs8_to_sec1,
-        os::clock::SystemClock,
+    use crate::break_glass::session::tests::{
+        certificate_and_key, open_session, paths_and_stores, session_at,
     };
+    use crate::config::trusted_issuers::TrustError;
+    use crate::keys::pkcs8_to_sec1;
+    use crate::os::clock::SystemClock;
 
     /// Runs the command without a terminal, and returns the `status` that it prints.
     fn run(paths: &Paths, cluster: Value) -> Result<Value, Error> {
         fs::create_dir_all(paths.config_file().parent().unwrap()).unwrap();
         fs::write(paths.config_file(), "store: file").unwrap();
-        let info = json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"cluster": cluster}});
+        let info =
+            json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"cluster": cluster}});
         let env = Environment::new([("KUBERNETES_EXEC_INFO".into(), info.to_string().into())]);
         let mut out = Vec::new();
-        get_credential(&GetCredentialArgs::default(), &env, paths, &SystemClock, &mut out)?;
+        get_credential(
+            &GetCredentialArgs::default(),
+            &env,
+            paths,
+            &SystemClock,
+            &mut out,
+        )?;
         Ok(serde_json::from_slice::<Value>(&out).unwrap()["status"].take())
     }
 
@@ -221,7 +230,10 @@ mod tests {
         ] {
             let status = run(&paths, cluster).unwrap();
             assert_eq!(status["clientCertificateData"], certificate.as_str());
-            assert_eq!(status["clientKeyData"], pkcs8_to_sec1(&key).unwrap().as_str());
+            assert_eq!(
+                status["clientKeyData"],
+                pkcs8_to_sec1(&key).unwrap().as_str()
+            );
         }
         let other = json!({"server": "s", "config": {"issuer": "https://other.example.com"}});
         let gateway = json!({"server": other["config"]["issuer"], "config": other["config"]});
@@ -237,7 +249,8 @@ mod tests {
         let now = SystemClock.now();
         let open = |age: i64, issuers: &[&str]| {
             let (certificate, key) = certificate_and_key(now);
-            let mut session = session_at(&certificate, now - Duration::seconds(age), Duration::ZERO);
+            let mut session =
+                session_at(&certificate, now - Duration::seconds(age), Duration::ZERO);
             (session.issuer, session.server, session.server_ca) = Default::default();
             session.issuers = serde_json::from_value(json!(issuers)).unwrap();
             open_session(&sessions, &store, &session, &key);
@@ -245,8 +258,7 @@ mod tests {
         };
         let certificate_for = |server: &str, issuer: &str, ca: Option<&str>| {
             let ca = ca.map(|ca| BASE64.encode(ca.as_bytes()));
-            let cluster =
-                json!({"server": server, "config": {"issuer": issuer}, "certificate-authority-data": ca});
+            let cluster = json!({"server": server, "config": {"issuer": issuer}, "certificate-authority-data": ca});
             let status = run(&paths, cluster).ok()?;
             status["clientCertificateData"].as_str().map(str::to_owned)
         };
@@ -270,7 +282,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::from_env(|_| Some(dir.path().to_path_buf())).unwrap();
         let request_credential = |issuer: &str, profile: &str| {
-            run(&paths, json!({"config": {"issuer": issuer, "profile": profile}})).unwrap_err()
+            run(
+                &paths,
+                json!({"config": {"issuer": issuer, "profile": profile}}),
+            )
+            .unwrap_err()
         };
         let is_not_trusted = |error| matches!(error, Error::Trust(TrustError::NotTrusted(_)));
         assert!(is_not_trusted(request_credential("https://one", "work")));

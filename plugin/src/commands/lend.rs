@@ -1,26 +1,25 @@
-//! `lend`: delegates time-limited read access to a program, under the user's identity and within their permissions. The gateway decides
-//! which requests the delegation allows.
+//! `lend`: delegates time-limited read access to a program, under the user's identity and within
+//! their permissions. The gateway decides which requests the delegation allows.
 
 pub mod ancestor;
 
 use gatepass_api::{CertificateResponse, Delegation};
 use time::{Duration, OffsetDateTime};
 
-use crate::{
-    auth::{exchange::Scope, streams::needs_user},
-    cli::{DelegationArgs, LendArgs},
-    commands::scoped::{
-        credential_dir::{CredentialDir, KubeconfigSpec},
-        gateway::Gateway,
-        program::{Program, ProgramError},
-    },
-    config::{settings::Environment, trusted_issuers::TrustedIssuer},
-    error::{CommandError, Error},
-    keys::CredentialKey,
-    os::{clock::sleep, platform::Signals},
-    output::time_of_day,
-    text::escape::Escaped,
-};
+use crate::auth::exchange::Scope;
+use crate::auth::streams::needs_user;
+use crate::cli::{DelegationArgs, LendArgs};
+use crate::commands::scoped::credential_dir::{CredentialDir, KubeconfigSpec};
+use crate::commands::scoped::gateway::Gateway;
+use crate::commands::scoped::program::{Program, ProgramError};
+use crate::config::settings::Environment;
+use crate::config::trusted_issuers::TrustedIssuer;
+use crate::error::{CommandError, Error};
+use crate::keys::CredentialKey;
+use crate::os::clock::sleep;
+use crate::os::platform::Signals;
+use crate::output::time_of_day;
+use crate::text::escape::Escaped;
 
 /// Minimum interval between attempts to renew the token.
 const RETRY_INTERVAL: Duration = Duration::seconds(10);
@@ -40,7 +39,10 @@ impl CommandError for MissingScope {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("--namespace can name at most {} namespaces", Delegation::MAX_NAMESPACES)]
+#[error(
+    "--namespace can name at most {} namespaces",
+    Delegation::MAX_NAMESPACES
+)]
 struct TooManyNamespaces;
 
 impl CommandError for TooManyNamespaces {
@@ -57,7 +59,8 @@ impl DelegationArgs {
         Ok(())
     }
 
-    /// Builds the delegation request for the issuer. `recipient` is a display name, and `until` is the expiry time by the local clock.
+    /// Builds the delegation request for the issuer. `recipient` is a display name, and `until` is
+    /// the expiry time by the local clock.
     pub(crate) fn to_request(
         &self,
         recipient: &str,
@@ -68,7 +71,9 @@ impl DelegationArgs {
         const MAX_NAME_BYTES: usize = 64;
         Delegation {
             by: recipient[..recipient.floor_char_boundary(MAX_NAME_BYTES)].to_owned(),
-            until: until.saturating_add(trusted.clock_offset()).unix_timestamp(),
+            until: until
+                .saturating_add(trusted.clock_offset())
+                .unix_timestamp(),
             namespaces: self.namespace.clone(),
         }
     }
@@ -84,9 +89,13 @@ struct ActiveDelegation<'a> {
     until: OffsetDateTime,
 }
 
-/// Runs a program with a delegated credential. Without a program, keeps a credential directory up to date until the delegation expires
-/// or the user interrupts.
-pub async fn lend(command: &LendArgs, gateway: &Gateway<'_>, env: &Environment) -> Result<(), Error> {
+/// Runs a program with a delegated credential. Without a program, keeps a credential directory up
+/// to date until the delegation expires or the user interrupts.
+pub async fn lend(
+    command: &LendArgs,
+    gateway: &Gateway<'_>,
+    env: &Environment,
+) -> Result<(), Error> {
     if !command.delegation.read {
         return Err(MissingScope.into());
     }
@@ -101,7 +110,9 @@ pub async fn lend(command: &LendArgs, gateway: &Gateway<'_>, env: &Environment) 
     let until = ctx.clock.now().saturating_add(command.delegation.time);
     let request = command.delegation.to_request(&recipient, until, &ctx.pins);
     let key = CredentialKey::generate()?;
-    let issued = gateway.issue_token(&key, Scope::Delegated(&request)).await?;
+    let issued = gateway
+        .issue_token(&key, Scope::Delegated(&request))
+        .await?;
     let until = until.min(gateway.local_time(&issued.session_end)?);
 
     let mut signals = Signals::listen().map_err(ProgramError::from)?;
@@ -125,7 +136,8 @@ pub async fn lend(command: &LendArgs, gateway: &Gateway<'_>, env: &Environment) 
     let renewal_loop = async {
         tokio::select! {
             result = delegation.renew_until_expiry(issued) => result,
-            // The token is renewed whether or not a request is open, so it only has to be presented.
+            // The token is renewed whether or not a request is open, so it only has to be
+            // presented.
             never = gateway.lease.keep_open(ctx, async || Ok(())) => match never {},
         }
     };
@@ -164,18 +176,20 @@ impl ActiveDelegation<'_> {
         let credential_dir = self.credential_dir.path().display();
         self.gateway.context.say(&match has_program {
             true => format!(
-                "{recipient} has read-only access as you{scope} on cluster {cluster} until {end_time}, or until it exits. It cannot read \
-                 Secrets or open shells"
+                "{recipient} has read-only access as you{scope} on cluster {cluster} until \
+                 {end_time}, or until it exits. It cannot read Secrets or open shells"
             ),
             false => format!(
-                "anyone who can read {credential_dir} has read-only access as you{scope} on cluster {cluster} until {end_time}, or until \
-                 you press Ctrl-C. They cannot read Secrets or open shells. To use it in a container:\n  \
-                 docker run --user $(id -u) -v {credential_dir}:/k8s:ro -w /k8s -e KUBECONFIG=/k8s/config …"
+                "anyone who can read {credential_dir} has read-only access as you{scope} on \
+                 cluster {cluster} until {end_time}, or until you press Ctrl-C. They cannot read \
+                 Secrets or open shells. To use it in a container:\n  docker run --user $(id -u) \
+                 -v {credential_dir}:/k8s:ro -w /k8s -e KUBECONFIG=/k8s/config …"
             ),
         });
     }
 
-    /// Renews the token until the delegation expires. Retries during outages, and fails once the session is no longer valid.
+    /// Renews the token until the delegation expires. Retries during outages, and fails once the
+    /// session is no longer valid.
     async fn renew_until_expiry(&self, mut current: CertificateResponse) -> Result<(), Error> {
         let ctx = &self.gateway.context;
         let time_until = |expiry: OffsetDateTime| expiry - ctx.clock.now();

@@ -1,24 +1,21 @@
 //! `login`: trusts an issuer and starts a new session.
 
-use crate::{
-    auth::{
-        context::{AuthContext, stored_session},
-        login::{self, lock_login, log_in, stored_fingerprint},
-        renewal::renew,
-    },
-    cli::LoginArgs,
-    clients::kubeconfig::{Config, same_url},
-    config::{
-        settings::{IssuerUrl, Settings, SettingsError},
-        trusted_issuers::TrustedIssuersFile,
-    },
-    error::Error,
-    http::Route,
-    os::{clock::Clock, paths::Paths, runtime::block_on, terminal::Ui},
-    output::in_words,
-    session::{CannotRefresh, Session},
-    store,
-};
+use crate::auth::context::{AuthContext, stored_session};
+use crate::auth::login::{self, lock_login, log_in, stored_fingerprint};
+use crate::auth::renewal::renew;
+use crate::cli::LoginArgs;
+use crate::clients::kubeconfig::{Config, same_url};
+use crate::config::settings::{IssuerUrl, Settings, SettingsError};
+use crate::config::trusted_issuers::TrustedIssuersFile;
+use crate::error::Error;
+use crate::http::Route;
+use crate::os::clock::Clock;
+use crate::os::paths::Paths;
+use crate::os::runtime::block_on;
+use crate::os::terminal::Ui;
+use crate::output::in_words;
+use crate::session::{CannotRefresh, Session};
+use crate::store;
 
 /// Trusts the issuer if it is new, and starts a new session even if one exists.
 pub fn login(
@@ -44,7 +41,8 @@ pub fn login(
         let load_session = || stored_session(ctx.store, &ctx.session_entry(), clock.now());
         let old_session = load_session().map(|(session, _)| session);
         let login_lock = lock_login(&ctx, Some(args)).await?;
-        // If another command logged in while this one waited for the lock, reuse that session instead of prompting again.
+        // If another command logged in while this one waited for the lock, reuse that session
+        // instead of prompting again.
         let has_concurrent_login = old_session.as_ref().is_ok_and(|old_session| {
             old_session.as_ref().map(Session::fingerprint) != stored_fingerprint(&ctx)
         });
@@ -54,11 +52,14 @@ pub fn login(
         {
             credential
         } else {
-            log_in(&ctx, login_lock, args, None).await?.credential().await?
+            log_in(&ctx, login_lock, args, None)
+                .await?
+                .credential()
+                .await?
         };
-        // If the identity provider returned no ID token when the old session was refreshed, expect the same for the new session.
-        let omits_id_token =
-            matches!(old_session, Ok(Some(old)) if old.cannot_refresh == Some(CannotRefresh::NoIdToken));
+        // If the identity provider returned no ID token when the old session was refreshed, expect
+        // the same for the new session.
+        let omits_id_token = matches!(old_session, Ok(Some(old)) if old.cannot_refresh == Some(CannotRefresh::NoIdToken));
         let (session, backend) = load_session().unwrap_or_default();
         let can_renew = !omits_id_token && session.is_some_and(|session| session.can_refresh());
         Ok::<_, Error>((credential, can_renew, backend))

@@ -1,27 +1,24 @@
-//! `logout`: revokes the session at the issuers where it was used, revokes its refresh token at the identity provider, and then deletes
-//! the session and its credentials from this machine.
+//! `logout`: revokes the session at the issuers where it was used, revokes its refresh token at the
+//! identity provider, and then deletes the session and its credentials from this machine.
 
 pub(crate) mod issuers;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
+use std::time::Duration;
 
-use crate::{
-    auth::attempts::Attempts,
-    cli::LogoutArgs,
-    clients::oidc,
-    config::{
-        settings::Settings,
-        trusted_issuers::{PinnedIdp, TrustedIssuer, TrustedIssuersFile},
-    },
-    error::{CommandError, Error},
-    os::{clock::Clock, paths::Paths, terminal::Ui},
-    session::Session,
-    store::{
-        SessionName, Store,
-        lock::{LockKind, Locks},
-    },
-    text::escape::Escaped,
-};
+use crate::auth::attempts::Attempts;
+use crate::cli::LogoutArgs;
+use crate::clients::oidc;
+use crate::config::settings::Settings;
+use crate::config::trusted_issuers::{PinnedIdp, TrustedIssuer, TrustedIssuersFile};
+use crate::error::{CommandError, Error};
+use crate::os::clock::Clock;
+use crate::os::paths::Paths;
+use crate::os::terminal::Ui;
+use crate::session::Session;
+use crate::store::lock::{LockKind, Locks};
+use crate::store::{SessionName, Store};
+use crate::text::escape::Escaped;
 
 /// How long to wait for a login or renewal in progress.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -49,8 +46,9 @@ impl CommandError for LogoutError {
     }
 }
 
-/// Revokes each selected session at its issuers, revokes its refresh token (RFC 7009), and deletes it and its credentials locally. A
-/// failed step does not stop the others; the returned error lists all failures.
+/// Revokes each selected session at its issuers, revokes its refresh token (RFC 7009), and deletes
+/// it and its credentials locally. A failed step does not stop the others; the returned error lists
+/// all failures.
 pub async fn logout(
     command: &LogoutArgs,
     settings: &Settings,
@@ -64,7 +62,8 @@ pub async fn logout(
     let mut failures = LogoutError::default();
     let mut selected_sessions = choose_sessions(command, settings, &issuers)?;
     if command.all {
-        // Also list the keyring's sessions, because the trusted issuers file no longer lists an issuer that was replaced.
+        // Also list the keyring's sessions, because the trusted issuers file no longer lists an
+        // issuer that was replaced.
         match store.sessions() {
             Ok(stored) => selected_sessions.extend(stored),
             Err(error) => failures.add(
@@ -125,13 +124,17 @@ struct LogoutContext<'a> {
 impl LogoutContext<'_> {
     async fn end_session(&mut self, name: &SessionName) -> Result<(), Error> {
         let entry = name.entry();
-        // Without these locks, a concurrent login or renewal could write the session back after it is deleted, or rotate the refresh
-        // token while it is being revoked.
-        let login_lock = self.locks.acquire(&entry, LockKind::Login, LOCK_TIMEOUT).await;
+        // Without these locks, a concurrent login or renewal could write the session back after it
+        // is deleted, or rotate the refresh token while it is being revoked.
+        let login_lock = self
+            .locks
+            .acquire(&entry, LockKind::Login, LOCK_TIMEOUT)
+            .await;
         if login_lock.is_err() {
             // Continue without the lock, so that an abandoned login cannot prevent the logout.
             self.ui.say(
-                "kubectl-gatepass: another command is still waiting for a login; completing that login would start a new session",
+                "kubectl-gatepass: another command is still waiting for a login; completing that \
+                 login would start a new session",
             );
         }
         let _refresh_lock = self
@@ -146,20 +149,25 @@ impl LogoutContext<'_> {
         let matching_issuers: Vec<_> = matching_issuers.collect();
         Attempts::new(&self.store.metadata_dir(), &entry, self.clock.now()).record_session_ended();
 
-        // Revoke at the issuers first, which cuts off cluster access for a stolen copy of the session, and then at the identity
-        // provider. Delete local state last, because both steps need the stored key and token.
+        // Revoke at the issuers first, which cuts off cluster access for a stolen copy of the
+        // session, and then at the identity provider. Delete local state last, because both steps
+        // need the stored key and token.
         let stored_items = self.store.all(&entry);
         let sessions = stored_items.iter().flatten();
         let sessions: Vec<_> = sessions
             .filter_map(|item| Session::read_ignoring_age(&item.secret))
             .collect();
-        let mut message_suffix = " on this machine only; the stored session was unreadable, so no cluster was notified and its refresh token was not revoked";
+        let mut message_suffix = " on this machine only; the stored session was unreadable, so no \
+            cluster was notified and its refresh token was not revoked";
         for session in &sessions {
             issuers::revoke_everywhere(self, session, &matching_issuers, &name.profile).await;
-            message_suffix = self.revoke_refresh_token(name, &matching_issuers, session).await;
+            message_suffix = self
+                .revoke_refresh_token(name, &matching_issuers, session)
+                .await;
         }
 
-        // Delete the credentials before the session, so that the user can log out again if the keyring fails in between.
+        // Delete the credentials before the session, so that the user can log out again if the
+        // keyring fails in between.
         let deletions = matching_issuers
             .iter()
             .map(|trusted| self.store.delete(&trusted.credential_entry(&name.profile)));
@@ -170,13 +178,15 @@ impl LogoutContext<'_> {
             .collect();
         errors.extend(self.store.delete_host_leases(&urls, &name.profile).err());
 
-        // Keep a session that the keyring cannot read right now, so that the next logout can still revoke its token.
+        // Keep a session that the keyring cannot read right now, so that the next logout can still
+        // revoke its token.
         let deleted = stored_items.and_then(|_| self.store.delete(&entry));
         let has_recorded_login = matching_issuers.iter().any(|trusted| {
             let fingerprint = trusted.shown.get(&name.profile);
             fingerprint.is_some_and(|fingerprint| !fingerprint.is_empty())
         });
-        // An unavailable keyring is a failure only if a recorded login suggests that it holds a session.
+        // An unavailable keyring is a failure only if a recorded login suggests that it holds a
+        // session.
         let deleted = match errors.into_iter().next().map_or(deleted, Err) {
             Err(error) if error.is_unavailable() && !has_recorded_login => Ok(false),
             deleted => deleted,
@@ -185,13 +195,21 @@ impl LogoutContext<'_> {
         match deleted {
             Ok(deleted) => {
                 let fingerprints: Vec<_> = sessions.iter().map(Session::fingerprint).collect();
-                // Ignore a failure. Its only effect is that a later logout may wrongly report a session in the desktop keyring.
-                let _ = self.issuers_file.forget_logins(matching_issuers.iter().copied(), &name.profile, &fingerprints);
+                // Ignore a failure. Its only effect is that a later logout may wrongly report a
+                // session in the desktop keyring.
+                let _ = self.issuers_file.forget_logins(
+                    matching_issuers.iter().copied(),
+                    &name.profile,
+                    &fingerprints,
+                );
                 let (message_prefix, message_suffix) = match deleted {
                     true => ("logged out at", message_suffix),
                     false => ("there was no session at", ""),
                 };
-                let clusters: Vec<_> = matching_issuers.iter().map(|trusted| trusted.cluster_name.as_str()).collect();
+                let clusters: Vec<_> = matching_issuers
+                    .iter()
+                    .map(|trusted| trusted.cluster_name.as_str())
+                    .collect();
                 self.ui.say(&format!(
                     "kubectl-gatepass: {message_prefix} {}{message_suffix}; clusters: {}",
                     describe_session(name),
@@ -200,14 +218,17 @@ impl LogoutContext<'_> {
             }
             Err(error) if error.is_unavailable() => self.failures.add(
                 format!(
-                    "failed to log out of the session at {}, which may be in the desktop's keyring: {error}",
+                    "failed to log out of the session at {}, which may be in the desktop's \
+                     keyring: {error}",
                     describe_session(name)
                 ),
-                "run the logout again in a terminal on the desktop; if this machine has no desktop, you can ignore this error",
+                "run the logout again in a terminal on the desktop; if this machine has no \
+                 desktop, you can ignore this error",
             ),
             Err(error) => self.failures.add(
                 format!(
-                    "some keys or tokens for {} could not be deleted and are still on this machine: {error}",
+                    "some keys or tokens for {} could not be deleted and are still on this \
+                     machine: {error}",
                     describe_session(name)
                 ),
                 format!("{}; then log out again", error.hint()),
@@ -227,28 +248,35 @@ impl LogoutContext<'_> {
             return "";
         };
         let Some(endpoint) = &session.revocation_endpoint else {
-            return " on this machine; the identity provider's discovery document has no usable revocation_endpoint, so a copy of the \
-             refresh token would work until it expires or you end the session at the provider";
+            return " on this machine; the identity provider's discovery document has no usable \
+                    revocation_endpoint, so a copy of the refresh token would work until it \
+                    expires or you end the session at the provider";
         };
         // Several issuers may use this identity provider. Prefer one that pins the provider's CA.
-        let pinned = matching_issuers.iter().map(|trusted| &trusted.identity_provider);
+        let pinned = matching_issuers
+            .iter()
+            .map(|trusted| &trusted.identity_provider);
         let idp = pinned
             .max_by_key(|pinned| pinned.certificate_authority.is_some())
             .cloned()
             .unwrap_or_else(|| PinnedIdp::unpinned(&name.idp, &name.client_id));
         let revocation = async {
             let ca = idp.ca_for_session(session.idp_ca.as_ref(), self.settings)?;
-            Ok::<_, Error>(oidc::revoke(&idp, self.settings.trust(ca.as_deref()), endpoint, token).await?)
+            Ok::<_, Error>(
+                oidc::revoke(&idp, self.settings.trust(ca.as_deref()), endpoint, token).await?,
+            )
         };
         match revocation.await {
             Ok(()) => "; its refresh token was revoked",
             Err(error) => {
                 self.failures.add(
                     format!(
-                        "the refresh token from {} was not revoked: {error}; a copy of it would work until it expires or is revoked",
+                        "the refresh token from {} was not revoked: {error}; a copy of it would \
+                         work until it expires or is revoked",
                         describe_session(name)
                     ),
-                    "if the token may have been copied, end the session directly at the identity provider",
+                    "if the token may have been copied, end the session directly at the identity \
+                     provider",
                 );
                 " on this machine"
             }

@@ -1,30 +1,24 @@
-//! `renew-streams`: the background process that renews the stored session while it has open streams. It has no terminal and never starts a
-//! login.
+//! `renew-streams`: the background process that renews the stored session while it has open
+//! streams. It has no terminal and never starts a login.
 
 use std::cell::RefCell;
 
 use time::Duration;
 use tokio::sync::Mutex;
 
-use crate::{
-    auth::{
-        background::roster::Roster,
-        cache,
-        context::{AuthContext, Purpose, TrustedContext},
-        credential::Credential,
-        renewal::renew,
-        streams::{Lease, Progress, keep_open},
-    },
-    cli::TargetArgs,
-    config::settings::{ConfigFile, Environment, Settings},
-    error::Error,
-    os::{
-        clock::{Clock, sleep},
-        paths::Paths,
-        runtime::block_on,
-        terminal::Terminal,
-    },
-};
+use crate::auth::background::roster::Roster;
+use crate::auth::cache;
+use crate::auth::context::{AuthContext, Purpose, TrustedContext};
+use crate::auth::credential::Credential;
+use crate::auth::renewal::renew;
+use crate::auth::streams::{Lease, Progress, keep_open};
+use crate::cli::TargetArgs;
+use crate::config::settings::{ConfigFile, Environment, Settings};
+use crate::error::Error;
+use crate::os::clock::{Clock, sleep};
+use crate::os::paths::Paths;
+use crate::os::runtime::block_on;
+use crate::os::terminal::Terminal;
 
 pub fn renew_streams(
     target: &TargetArgs,
@@ -34,7 +28,8 @@ pub fn renew_streams(
 ) -> Result<(), Error> {
     // The issuer's CA is pinned by now, and this variable may name a temporary file.
     let env = env.with([("GATEPASS_ISSUER_CA", "")].into_iter());
-    let load_settings = || Settings::for_user(target, &env, ConfigFile::read(&paths.config_file())?);
+    let load_settings =
+        || Settings::for_user(target, &env, ConfigFile::read(&paths.config_file())?);
     let settings = load_settings()?;
     let store = settings.store(paths)?;
     let ui = &Terminal::NON_INTERACTIVE;
@@ -46,7 +41,8 @@ pub fn renew_streams(
 
     let last_read = RefCell::new(None);
     let credential = || {
-        // If the keyring is locked, continue with the last credential, because it may be unlocked again in time.
+        // If the keyring is locked, continue with the last credential, because it may be unlocked
+        // again in time.
         if let Ok(stored) = context.store.load(&context.credential_entry()) {
             last_read.replace(stored.and_then(|bytes| Credential::read(&bytes)));
         }
@@ -54,7 +50,8 @@ pub fn renew_streams(
     };
 
     let credential_id = credential().map(|credential| credential.credential_id);
-    let Some(mut member) = Roster::new(&store, context.credential_entry()).join(credential_id.as_deref())
+    let Some(mut member) =
+        Roster::new(&store, context.credential_entry()).join(credential_id.as_deref())
     else {
         return Ok(());
     };
@@ -123,17 +120,16 @@ async fn until_exit(clock: &dyn Clock, renewing: &Mutex<()>, should_exit: impl F
 /// Queries the keyring only just after a logout has begun.
 fn is_logged_out(context: &TrustedContext<'_>) -> bool {
     let since_logout = context.session_attempts().since_session_ended();
-    since_logout.is_some_and(|time| time < Duration::MINUTE) && matches!(context.session(), Ok(None))
+    since_logout.is_some_and(|time| time < Duration::MINUTE)
+        && matches!(context.session(), Ok(None))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        os::clock::SystemClock,
-        session::test_session,
-        tests::fake_home::{FakeHome, UNREACHABLE_URL},
-    };
+    use crate::os::clock::SystemClock;
+    use crate::session::test_session;
+    use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
 
     #[tokio::test(start_paused = true)]
     async fn exits_only_between_renewals() {

@@ -1,40 +1,40 @@
-//! `revoke`, `unrevoke` and `revocations`: operator commands that manage the revocation of users, sessions and certificates.
+//! `revoke`, `unrevoke` and `revocations`: operator commands that manage the revocation of users,
+//! sessions and certificates.
 //!
-//! A revocation is a custom resource in the cluster. These commands run kubectl to create, list and delete revocations, so they use the
-//! operator's own kubeconfig and permissions, and show kubectl's output.
+//! A revocation is a custom resource in the cluster. These commands run kubectl to create, list and
+//! delete revocations, so they use the operator's own kubeconfig and permissions, and show
+//! kubectl's output.
 
 mod certificate;
 pub mod own_session;
 pub mod report;
 pub mod typed;
 
-use std::{
-    io::{self, Write},
-    path::PathBuf,
-    process::{Command, Stdio},
-};
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
 
 use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE32_NOPAD;
-use gatepass_api::revocation::{
-    Revocation, RevocationSpec, Subject, Target,
-    spread::{companion_name, to_object},
-    status::Status,
-    verdict::{AccountReport, CONFIRMATION_TIMEOUT, Report, SETTLE_TIME, Verdict},
+use gatepass_api::revocation::spread::{companion_name, to_object};
+use gatepass_api::revocation::status::Status;
+use gatepass_api::revocation::verdict::{
+    AccountReport, CONFIRMATION_TIMEOUT, Report, SETTLE_TIME, Verdict,
 };
+use gatepass_api::revocation::{Revocation, RevocationSpec, Subject, Target};
+use report::NOT_SEEN;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
-use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
+use time::format_description::well_known::Rfc3339;
+use time::{Duration, OffsetDateTime};
 
-use crate::{
-    cli::{ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs, UnrevokeArgs},
-    config::settings::Environment,
-    error::{CommandError, Error, with_hint},
-    keys::random,
-    os::{clock::Clock, terminal::Ui},
-    text::escape::Escaped,
-};
-use report::NOT_SEEN;
+use crate::cli::{ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs, UnrevokeArgs};
+use crate::config::settings::Environment;
+use crate::error::{CommandError, Error, with_hint};
+use crate::keys::random;
+use crate::os::clock::Clock;
+use crate::os::terminal::Ui;
+use crate::text::escape::Escaped;
 
 const RESOURCE: &str = "revocations.gatepass.dev";
 /// Default duration of a user or group revocation.
@@ -63,15 +63,21 @@ pub enum RevocationError {
     MistypedTarget(String),
     #[error("{path} contains no client certificate in PEM format", path = .0.display())]
     NoCertificate(PathBuf),
-    #[error("certificate {number} in {path} is damaged or incomplete; copy it again", path = path.display())]
+    #[error(
+        "certificate {number} in {path} is damaged or incomplete; copy it again",
+        path = path.display()
+    )]
     DamagedCertificate { path: PathBuf, number: usize },
     #[error(
-        "nothing was revoked: {path} is a `lend` or `sudo` certificate, and revoking it requires the matching `token` file in the same \
-         directory",
+        "nothing was revoked: {path} is a `lend` or `sudo` certificate, and revoking it requires \
+         the matching `token` file in the same directory",
         path = .0.display()
     )]
     NoToken(PathBuf),
-    #[error("this certificate cannot be revoked: the API server always authorizes its group, system:masters")]
+    #[error(
+        "this certificate cannot be revoked: the API server always authorizes its group, \
+         system:masters"
+    )]
     Irrevocable,
     #[error("cannot use {path}: {source}", path = path.display())]
     File { path: PathBuf, source: io::Error },
@@ -82,22 +88,37 @@ impl CommandError for RevocationError {
         Some(match self {
             Self::NoKubectl(_) => "install kubectl in a directory of PATH".into(),
             Self::Unconfirmed { names, .. } => format!(
-                "the revocation is stored; check its status: kubectl describe {RESOURCE} {names}; if the status is empty, check that the cluster's issuer is running"
+                "the revocation is stored; check its status: kubectl describe {RESOURCE} {names}; \
+                 if the status is empty, check that the cluster's issuer is running"
             ),
             Self::ProbablyMissed { hint, .. } => hint.clone(),
             Self::NotSeen { names, .. } => {
-                format!("if the target is wrong, revoke the right one; then undo this revocation: kubectl gatepass unrevoke {names}")
+                format!(
+                    "if the target is wrong, revoke the right one; then undo this revocation: \
+                         kubectl gatepass unrevoke {names}"
+                )
             }
-            Self::NothingMatches | Self::MistypedTarget(_) => "list the revocations: kubectl gatepass revocations".into(),
+            Self::NothingMatches | Self::MistypedTarget(_) => {
+                "list the revocations: kubectl gatepass revocations".into()
+            }
             Self::NoToken(_) => {
-                "use --user NAME or --session ID instead; the ID is in the audit log and in `kubectl gatepass requests -o json`".into()
+                "use --user NAME or --session ID instead; the ID is in the audit log and in \
+                 `kubectl gatepass requests -o json`"
+                    .into()
             }
-            Self::Irrevocable => "only removing its CA from the API servers ends its access: see docs/direct-mode.md#remove-a-ca. \
-                 If that is the cluster's own CA, rotate it instead, because the control plane depends on it".into(),
+            Self::Irrevocable => "only removing its CA from the API servers ends its access: see \
+                docs/direct-mode.md#remove-a-ca. If that is the cluster's own CA, rotate it \
+                instead, because the control plane depends on it"
+                .into(),
             Self::Kubectl => {
-                "if you lack permission, ask your platform team for the ClusterRole whose name ends in -revoker".into()
+                "if you lack permission, ask your platform team for the ClusterRole whose name \
+                 ends in -revoker"
+                    .into()
             }
-            Self::Refused(_) | Self::NoCertificate(_) | Self::DamagedCertificate { .. } | Self::File { .. } => return None,
+            Self::Refused(_)
+            | Self::NoCertificate(_)
+            | Self::DamagedCertificate { .. }
+            | Self::File { .. } => return None,
         })
     }
 }
@@ -148,7 +169,11 @@ pub fn revoke(
             });
             return Err(RevocationError::ProbablyMissed { message, hint }.into());
         }
-        Verdict::Unconfirmed(_) if is_own_session && own_session::is_refused(&command.connection) => None,
+        Verdict::Unconfirmed(_)
+            if is_own_session && own_session::is_refused(&command.connection) =>
+        {
+            None
+        }
         Verdict::Unconfirmed(why) => return Err(RevocationError::Unconfirmed { why, names }.into()),
         Verdict::Refused(why) => return Err(RevocationError::Refused(why).into()),
     };
@@ -162,10 +187,16 @@ pub fn revoke(
         report::new_logins_note(&targets, command.block).into(),
     ];
     match report.account_report {
-        AccountReport::Notes(notes) => lines.extend(notes.iter().map(|note| Escaped(note).to_string())),
+        AccountReport::Notes(notes) => {
+            lines.extend(notes.iter().map(|note| Escaped(note).to_string()))
+        }
         AccountReport::Warning(warning) => ui.say(&format!("WARNING: {warning}")),
     }
-    lines.extend(report.open_streams.map(|message| Escaped(message).to_string()));
+    lines.extend(
+        report
+            .open_streams
+            .map(|message| Escaped(message).to_string()),
+    );
     if command.output.is_none() {
         writeln!(out, "{}", lines.join("\n")).map_err(Error::Output)?;
     }
@@ -177,7 +208,8 @@ fn create(command: &RevokeArgs, revocations: &[Revocation]) -> Result<(), Revoca
         .iter()
         .map(|revocation| to_object(revocation, &command.accounts));
     let items: Value = items.collect();
-    // Pass a file instead of standard input, because kubectl needs the terminal if the operator must log in first.
+    // Pass a file instead of standard input, because kubectl needs the terminal if the operator
+    // must log in first.
     let file = write_temp_file(&json!({"apiVersion": "v1", "kind": "List", "items": items}))?;
     let mut create = kubectl(&command.connection, &["create", "--validate=strict", "-f"]);
     create.arg(file.path());
@@ -190,7 +222,8 @@ fn create(command: &RevokeArgs, revocations: &[Revocation]) -> Result<(), Revoca
     run_kubectl(&mut create).map(drop)
 }
 
-/// Reads the statuses once the replicas have written them. A status that cannot be read is empty, and kubectl prints why.
+/// Reads the statuses once the replicas have written them. A status that cannot be read is empty,
+/// and kubectl prints why.
 fn settled_statuses(connection: &ConnectionArgs, names: &[&str]) -> Vec<Status> {
     let timeout = format!("--timeout={}s", CONFIRMATION_TIMEOUT.as_secs());
     let mut wait = kubectl(
@@ -218,7 +251,8 @@ pub fn unrevoke(command: &UnrevokeArgs) -> Result<(), Error> {
     let names = match command.names.as_slice() {
         [] => find_revocation_names(&targets(&command.target)?, &command.connection)?,
         names => {
-            // A block in several clusters may have left a second revocation here, which would keep the user out.
+            // A block in several clusters may have left a second revocation here, which would keep
+            // the user out.
             let mut delete = kubectl(
                 &command.connection,
                 &["delete", RESOURCE, "--ignore-not-found", "--"],
@@ -255,11 +289,15 @@ fn find_revocation_names(
 
 pub fn revocations(command: &RevocationsArgs) -> Result<(), Error> {
     let output = format!("--output={}", command.output);
-    run_kubectl(&mut kubectl(&command.connection, &["get", RESOURCE, &output]))?;
+    run_kubectl(&mut kubectl(
+        &command.connection,
+        &["get", RESOURCE, &output],
+    ))?;
     Ok(())
 }
 
-/// The targets given on the command line. `--certificate` can yield several: the certificates and their sessions.
+/// The targets given on the command line. `--certificate` can yield several: the certificates and
+/// their sessions.
 pub fn targets(args: &RevocationTargetArgs) -> Result<Vec<Target>, RevocationError> {
     // Every field is named, so that a new flag does not compile until it is handled here.
     let RevocationTargetArgs {
@@ -295,8 +333,9 @@ pub fn build_revocation(
     target: &Target,
     now: OffsetDateTime,
 ) -> Result<Revocation, Error> {
-    // Without `--for`, session and certificate revocations get no expiry time. The issuer already enforces the session's own expiry, and a
-    // certificate may come from another CA and be valid for years.
+    // Without `--for`, session and certificate revocations get no expiry time. The issuer already
+    // enforces the session's own expiry, and a certificate may come from another CA and be valid
+    // for years.
     let lifetime = match target {
         Target::Session(_) | Target::CredentialId(_) => command.duration,
         Target::User(_) | Target::Subject(_) | Target::Uid(_) | Target::Group(_) => {
@@ -306,7 +345,8 @@ pub fn build_revocation(
     let expiry = lifetime.map(|lifetime| now.saturating_add(lifetime).truncate_to_second());
     let spec = RevocationSpec {
         target: target.clone(),
-        // Leave this unset, so that the issuer uses the object's creation time, which comes from the API server's clock.
+        // Leave this unset, so that the issuer uses the object's creation time, which comes from
+        // the API server's clock.
         logged_in_before: None,
         block_issuance: command.block,
         reason: command.reason.clone(),
@@ -339,7 +379,8 @@ pub fn kubectl(connection: &ConnectionArgs, args: &[&str]) -> Command {
 }
 
 impl ConnectionArgs {
-    /// The flags for kubectl. Each flag is a single `--name=value` argument, so that kubectl cannot parse a value as another flag.
+    /// The flags for kubectl. Each flag is a single `--name=value` argument, so that kubectl cannot
+    /// parse a value as another flag.
     fn flags(&self) -> Vec<String> {
         let options = [
             ("context", &self.context),
@@ -349,16 +390,24 @@ impl ConnectionArgs {
         let options = options
             .into_iter()
             .filter_map(|(name, value)| Some((name, value.as_ref()?)));
-        let groups = self.impersonate_groups.iter().map(|group| ("as-group", group));
+        let groups = self
+            .impersonate_groups
+            .iter()
+            .map(|group| ("as-group", group));
         let flags = options.chain(groups);
-        flags.map(|(name, value)| format!("--{name}={value}")).collect()
+        flags
+            .map(|(name, value)| format!("--{name}={value}"))
+            .collect()
     }
 }
 
-/// Runs kubectl on this terminal, so that the operator sees its messages and can log in. Returns its output if `stdout` is a pipe.
+/// Runs kubectl on this terminal, so that the operator sees its messages and can log in. Returns
+/// its output if `stdout` is a pipe.
 fn run_kubectl(kubectl: &mut Command) -> Result<Vec<u8>, RevocationError> {
     let child = kubectl.spawn().map_err(RevocationError::NoKubectl)?;
-    let output = child.wait_with_output().map_err(RevocationError::NoKubectl)?;
+    let output = child
+        .wait_with_output()
+        .map_err(RevocationError::NoKubectl)?;
     match output.status.success() {
         true => Ok(output.stdout),
         false => Err(RevocationError::Kubectl),
@@ -371,7 +420,8 @@ mod tests {
     use time::macros::datetime;
 
     use super::*;
-    use crate::cli::{Cli, Command::Revoke};
+    use crate::cli::Cli;
+    use crate::cli::Command::Revoke;
 
     /// The revocation that `revoke` builds from `args`, or `None` if it rejects them.
     fn spec_from_args(args: &[&str]) -> Option<RevocationSpec> {
@@ -380,7 +430,8 @@ mod tests {
             panic!("not a revoke command")
         };
         let target = targets(&command.target).unwrap().pop().unwrap();
-        let revocation = build_revocation(&command, &target, datetime!(2026-11-22 00:00:00.5 UTC)).unwrap();
+        let revocation =
+            build_revocation(&command, &target, datetime!(2026-11-22 00:00:00.5 UTC)).unwrap();
         Some(revocation.spec)
     }
 

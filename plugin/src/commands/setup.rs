@@ -1,5 +1,5 @@
-//! `setup`: trusts an issuer and writes the kubeconfig entries through which kubectl uses it. Users run it once per cluster, or once
-//! per [`fleet`].
+//! `setup`: trusts an issuer and writes the kubeconfig entries through which kubectl uses it. Users
+//! run it once per cluster, or once per [`fleet`].
 
 mod ca;
 mod entries;
@@ -11,33 +11,29 @@ mod profile;
 mod proxy;
 mod yaml_file;
 
-use std::{io::Write, iter::once};
+use std::io::Write;
+use std::iter::once;
 
-use gatepass_api::{
-    ClusterInfo,
-    gateway::{BearerTokens, Discovery},
-};
-use serde_json::Value;
-
-use crate::{
-    auth::{context::AuthContext, login},
-    cli::SetupArgs,
-    config::{
-        settings::Environment,
-        trusted_issuers::{self, TrustedIssuer},
-    },
-    error::Error,
-    os::terminal::Ui,
-    text::escape::{self, Escaped},
-};
 use entries::{Names, context_entry, entries, server_settings};
+pub use error::SetupError;
+use gatepass_api::ClusterInfo;
+use gatepass_api::gateway::{BearerTokens, Discovery};
 use kubeconfig::{Kubeconfig, merge};
+use serde_json::Value;
 use yaml_file::{Prepared, YamlFile, prepare_all};
 
-pub use error::SetupError;
+use crate::auth::context::AuthContext;
+use crate::auth::login;
+use crate::cli::SetupArgs;
+use crate::config::settings::Environment;
+use crate::config::trusted_issuers::{self, TrustedIssuer};
+use crate::error::Error;
+use crate::os::terminal::Ui;
+use crate::text::escape::{self, Escaped};
 
-/// Shows the issuer, cluster and identity provider that will be trusted, and the files that will change. After one confirmation prompt,
-/// writes the files. Running it again repairs kubeconfig entries that were modified.
+/// Shows the issuer, cluster and identity provider that will be trusted, and the files that will
+/// change. After one confirmation prompt, writes the files. Running it again repairs kubeconfig
+/// entries that were modified.
 pub async fn setup(
     command: &SetupArgs,
     ctx: &AuthContext<'_>,
@@ -85,7 +81,8 @@ pub async fn setup(
     ctx.say(&match entries.get("current-context") {
         Some(_) => "done; now run: kubectl get pods".into(),
         None => format!(
-            "done; now run: kubectl --context {name} get pods\n  to make it the current context: kubectl config use-context {name}"
+            "done; now run: kubectl --context {name} get pods\n  to make it the current context: \
+             kubectl config use-context {name}"
         ),
     });
     Ok(())
@@ -126,11 +123,16 @@ fn add_contexts(
     let others = kubeconfig.contexts_with_legacy_user(&names.cluster);
     let contexts = once(name).chain(others.filter(|other| *other != name));
     entries["contexts"] = contexts.map(|name| context_entry(name, names)).collect();
-    if command.switch || kubeconfig.current_context().is_none_or(|current| current == name) {
+    if command.switch
+        || kubeconfig
+            .current_context()
+            .is_none_or(|current| current == name)
+    {
         entries["current-context"] = name.into();
     }
     if let Some(source) = &command.from_kubelogin {
-        entries["contexts"][0]["context"]["namespace"] = kubeconfig.context(source)?["namespace"].clone();
+        entries["contexts"][0]["context"]["namespace"] =
+            kubeconfig.context(source)?["namespace"].clone();
     }
     Ok(())
 }
@@ -159,15 +161,21 @@ fn warn_about_changes(
     Ok(())
 }
 
-fn show_entry(ctx: &AuthContext<'_>, context: &str, server: &Value, program: &str, files: &[YamlFile]) {
+fn show_entry(
+    ctx: &AuthContext<'_>,
+    context: &str,
+    server: &Value,
+    program: &str,
+    files: &[YamlFile],
+) {
     let paths = files.iter().flat_map(YamlFile::paths_to_write);
     let mut paths: Vec<_> = paths.map(|path| escape::path(&path)).collect();
     if paths.is_empty() {
         paths.push("none (already up to date)".into());
     }
     ctx.say(&format!(
-        "kubeconfig entry\n  context            {}\n  API server         {}\n  credentials        from {program}\n  \
-         files to write     {}",
+        "kubeconfig entry\n  context            {}\n  API server         {}\n  credentials        \
+         from {program}\n  files to write     {}",
         Escaped(context),
         Escaped(server["server"].as_str().unwrap_or_default()),
         paths.join(", ")
@@ -179,14 +187,16 @@ fn confirm(ui: &dyn Ui, question: &str) -> Result<(), SetupError> {
     if !ui.interactive() {
         return Err(SetupError::NoTerminal);
     }
-    ui.confirm(question).then_some(()).ok_or(SetupError::Declined)
+    ui.confirm(question)
+        .then_some(())
+        .ok_or(SetupError::Declined)
 }
 
-/// Deletes a cached credential that has no bearer token, if the gateway requires one. Behind a proxy that terminates TLS, the gateway would
-/// reject that credential until its next renewal.
+/// Deletes a cached credential that has no bearer token, if the gateway requires one. Behind a
+/// proxy that terminates TLS, the gateway would reject that credential until its next renewal.
 fn discard_unusable_credential(ctx: &AuthContext<'_>, discovery: &Discovery) {
-    let needs_token =
-        (discovery.gateway.as_ref()).is_some_and(|gateway| gateway.bearer_tokens == BearerTokens::Always);
+    let needs_token = (discovery.gateway.as_ref())
+        .is_some_and(|gateway| gateway.bearer_tokens == BearerTokens::Always);
     if needs_token
         && ctx
             .credential()
@@ -205,8 +215,8 @@ fn api_server(
     kubeconfig: &Kubeconfig,
 ) -> Result<Value, SetupError> {
     let server = info.api_server.as_ref();
-    // In gateway mode, do not copy an existing cluster entry, because it points to the API server, which does not accept Gatepass
-    // credentials.
+    // In gateway mode, do not copy an existing cluster entry, because it points to the API server,
+    // which does not accept Gatepass credentials.
     let is_gateway = server.is_some_and(|server| server.url == ctx.issuer.as_str());
     match (&command.from_kubelogin, &command.cluster) {
         (Some(context), _) if !is_gateway => {
@@ -214,7 +224,9 @@ fn api_server(
             kubeconfig.cluster(cluster.unwrap_or_default())
         }
         (None, Some(cluster)) if !is_gateway => kubeconfig.cluster(cluster),
-        _ => (server.map(server_settings)).ok_or_else(|| SetupError::NoApiServer(ctx.issuer.clone())),
+        _ => {
+            (server.map(server_settings)).ok_or_else(|| SetupError::NoApiServer(ctx.issuer.clone()))
+        }
     }
 }
 

@@ -1,23 +1,24 @@
 //! `ssh`: forwards the user's session to a shell on a remote host, much like SSH agent forwarding.
 //!
-//! The [`client`], on the user's local machine, listens on a Unix socket, and OpenSSH forwards a socket on the remote host to it. When
-//! kubectl on the host needs a credential, the plugin there ([`host`]) sends a CSR through the socket, and the client requests a
-//! certificate for it from the issuer. The credential's key therefore stays on the host, while the session key and the identity provider's
-//! tokens stay on the client.
+//! The [`client`], on the user's local machine, listens on a Unix socket, and OpenSSH forwards a
+//! socket on the remote host to it. When kubectl on the host needs a credential, the plugin there
+//! ([`host`]) sends a CSR through the socket, and the client requests a certificate for it from the
+//! issuer. The credential's key therefore stays on the host, while the session key and the identity
+//! provider's tokens stay on the client.
 
 mod client;
 mod error;
 mod host;
 
+pub use client::ssh;
+use error::SshError;
 use gatepass_api::gateway::Issued;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+pub use host::request_credential;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use tokio::io::{
     self, AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _,
 };
-
-pub use client::ssh;
-use error::SshError;
-pub use host::request_credential;
 
 const VERSION: u8 = 1;
 
@@ -42,7 +43,8 @@ struct Request {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 enum Reply {
-    /// Another reply follows. The optional string is an instruction for the user, such as to confirm a prompt on the local machine.
+    /// Another reply follows. The optional string is an instruction for the user, such as to
+    /// confirm a prompt on the local machine.
     Wait(Option<String>),
     Issued(Box<Issued>),
     /// The error message, with its hint.

@@ -5,34 +5,27 @@ mod text;
 use std::io::Write;
 
 use serde::Serialize;
-use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
+use time::format_description::well_known::Rfc3339;
+use time::{Duration, OffsetDateTime};
 
-use crate::{
-    auth::{
-        advice,
-        attempts::Attempts,
-        background,
-        context::stored_session,
-        credential::{Credential, Freshness, Origin},
-    },
-    break_glass::session::EmergencySessionStore,
-    cli::{OutputFormat, TargetArgs},
-    clients::{kubeconfig::Config, oidc::account_name},
-    config::{
-        settings::Settings,
-        trusted_issuers::{TrustedIssuer, TrustedIssuersFile},
-    },
-    error::Error,
-    os::{
-        clock::{Clock, from_rfc3339},
-        paths::Paths,
-        runtime::block_on,
-    },
-    output::print,
-    session::Session,
-    store::Store,
-    text::escape::Escaped,
-};
+use crate::auth::attempts::Attempts;
+use crate::auth::context::stored_session;
+use crate::auth::credential::{Credential, Freshness, Origin};
+use crate::auth::{advice, background};
+use crate::break_glass::session::EmergencySessionStore;
+use crate::cli::{OutputFormat, TargetArgs};
+use crate::clients::kubeconfig::Config;
+use crate::clients::oidc::account_name;
+use crate::config::settings::Settings;
+use crate::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
+use crate::error::Error;
+use crate::os::clock::{Clock, from_rfc3339};
+use crate::os::paths::Paths;
+use crate::os::runtime::block_on;
+use crate::output::print;
+use crate::session::Session;
+use crate::store::Store;
+use crate::text::escape::Escaped;
 
 /// One cluster under one profile. Fields that are skipped in JSON are only for the [`text`].
 #[derive(Serialize)]
@@ -42,7 +35,8 @@ struct Row {
     cluster: String,
     cluster_id: String,
     profile: String,
-    /// The kubeconfig contexts that use this cluster and profile. `None` if kubectl cannot read the kubeconfig.
+    /// The kubeconfig contexts that use this cluster and profile. `None` if kubectl cannot read the
+    /// kubeconfig.
     #[serde(skip_serializing_if = "Option::is_none")]
     contexts: Option<Vec<String>>,
     identity_provider: String,
@@ -130,8 +124,8 @@ pub fn status(
     let now = clock.now();
     let trusted = TrustedIssuersFile::new(paths.state_dir()).all()?;
 
-    let kubeconfig =
-        block_on(Config::read())?.inspect_err(|error| tracing::info!(%error, "cannot read the kubeconfig"));
+    let kubeconfig = block_on(Config::read())?
+        .inspect_err(|error| tracing::info!(%error, "cannot read the kubeconfig"));
     let config = kubeconfig.as_ref().ok();
 
     let mut rows = Vec::new();
@@ -142,7 +136,8 @@ pub fn status(
             Some(_) => continue,
         };
         for profile in profiles {
-            let contexts = config.map(|config| config.contexts_for_issuer(&trusted.url, profile, settings));
+            let contexts =
+                config.map(|config| config.contexts_for_issuer(&trusted.url, profile, settings));
             rows.push(build_row(trusted, profile, contexts, &store, now));
         }
     }
@@ -195,7 +190,8 @@ fn build_row(
         .zip(stored)
         .and_then(|(cached, stored)| credential_row(cached, stored.backend, now));
     let background_renewal = background::state(store, &entry).filter(|record| {
-        record.pid.is_some() || record.progress.failure.is_some() && session.state == SessionState::Present
+        record.pid.is_some()
+            || record.progress.failure.is_some() && session.state == SessionState::Present
     });
 
     Row {
@@ -224,7 +220,8 @@ fn session_row(
     let now = now + trusted.clock_offset();
     let age = now - session.login_time();
 
-    let last_credential = cached.filter(|cached| cached.origin() == Origin::Login(&session.fingerprint()));
+    let last_credential =
+        cached.filter(|cached| cached.origin() == Origin::Login(&session.fingerprint()));
     let remaining = match last_credential.and_then(|last| from_rfc3339(&last.session_end)) {
         Some(end) => Some(end - now),
         None => trusted

@@ -1,7 +1,8 @@
-//! `sudo`: runs a program with an elevated role. The user gives a reason and re-authenticates, and approval may be required.
+//! `sudo`: runs a program with an elevated role. The user gives a reason and re-authenticates, and
+//! approval may be required.
 //!
-//! The gateway token exists only in the program's credential directory, so kubectl in other terminals keeps the user's normal
-//! permissions.
+//! The gateway token exists only in the program's credential directory, so kubectl in other
+//! terminals keeps the user's normal permissions.
 
 mod approve;
 mod call;
@@ -10,34 +11,27 @@ pub mod list;
 
 use std::time::Duration;
 
-use gatepass_api::{
-    CertificateResponse, path,
-    sudo::{Action, State, SudoRequest, Wish},
-};
-use tokio::time::{Instant, sleep_until, timeout};
-
-use crate::{
-    auth::exchange::{Scope, require_scope},
-    cli::SudoArgs,
-    commands::{
-        lend::ancestor,
-        scoped::{
-            credential_dir::{CredentialDir, KubeconfigSpec},
-            gateway::Gateway,
-            program::{Program, ProgramError, unless_interrupted},
-        },
-    },
-    config::settings::Environment,
-    error::Error,
-    keys::{CredentialKey, sha256_base64url},
-    os::{clock::sleep, platform::Signals},
-    output::time_of_day,
-    text::escape::{Escaped, argument},
-};
 pub use approve::approve;
 use call::{SudoError, call, call_with_confirmation, without_generic_hint};
 pub use context::approval_context;
+use gatepass_api::sudo::{Action, State, SudoRequest, Wish};
+use gatepass_api::{CertificateResponse, path};
 pub use list::list;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::auth::exchange::{Scope, require_scope};
+use crate::cli::SudoArgs;
+use crate::commands::lend::ancestor;
+use crate::commands::scoped::credential_dir::{CredentialDir, KubeconfigSpec};
+use crate::commands::scoped::gateway::Gateway;
+use crate::commands::scoped::program::{Program, ProgramError, unless_interrupted};
+use crate::config::settings::Environment;
+use crate::error::Error;
+use crate::keys::{CredentialKey, sha256_base64url};
+use crate::os::clock::sleep;
+use crate::os::platform::Signals;
+use crate::output::time_of_day;
+use crate::text::escape::{Escaped, argument};
 
 /// Minimum interval between polls. The issuer usually holds each request open for longer.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -45,7 +39,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Requests the role, waits for approval, runs the program, and then revokes the role.
-pub async fn sudo(command: &SudoArgs, gateway: &Gateway<'_>, env: &Environment) -> Result<(), Error> {
+pub async fn sudo(
+    command: &SudoArgs,
+    gateway: &Gateway<'_>,
+    env: &Environment,
+) -> Result<(), Error> {
     ancestor::refuse_descendant()?;
     let program = match command.program.split_first() {
         Some((program, arguments)) => Program::find(program, arguments, env)?,
@@ -55,7 +53,11 @@ pub async fn sudo(command: &SudoArgs, gateway: &Gateway<'_>, env: &Environment) 
     let key = CredentialKey::generate()?;
     let action = Action::Ask(Wish {
         role: command.role.clone(),
-        reason: command.reason.split_whitespace().collect::<Vec<_>>().join(" "),
+        reason: command
+            .reason
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" "),
         seconds: command
             .time
             .map(|time| time.whole_seconds().try_into().unwrap_or(u32::MAX)),
@@ -68,7 +70,8 @@ pub async fn sudo(command: &SudoArgs, gateway: &Gateway<'_>, env: &Environment) 
     let mut signals = Signals::listen().map_err(ProgramError::from)?;
     let outcome = async {
         let credential_dir = CredentialDir::new(env)?;
-        let issued = unless_interrupted(&mut signals, wait_for_token(gateway, &mut request, &key)).await?;
+        let issued =
+            unless_interrupted(&mut signals, wait_for_token(gateway, &mut request, &key)).await?;
         let context_name = gateway.entries["contexts"][0]["name"]
             .as_str()
             .unwrap_or_default();
@@ -89,30 +92,40 @@ pub async fn sudo(command: &SudoArgs, gateway: &Gateway<'_>, env: &Environment) 
         let cluster = Escaped(&gateway.context.pins.cluster_name);
         let program_name = program.name();
         ctx.say(&format!(
-            "{approved_by}you have the role {role} in cluster {cluster} until {}, or until {program_name} exits",
+            "{approved_by}you have the role {role} in cluster {cluster} until {}, or until \
+             {program_name} exits",
             time_of_day(expiry)
         ));
         let announce_expiry = async {
             sleep(ctx.clock, expiry - ctx.clock.now()).await;
             ctx.say(&format!(
-                "the role {role} has expired; exit {program_name} to continue with your normal permissions"
+                "the role {role} has expired; exit {program_name} to continue with your normal \
+                 permissions"
             ));
         };
-        program.run(&credential_dir, &mut signals, announce_expiry).await
+        program
+            .run(&credential_dir, &mut signals, announce_expiry)
+            .await
     };
     let outcome = outcome.await;
     match request.state {
-        // Ignore a failure to withdraw the request: it expires on its own, and cannot be used after this command discards its key.
-        State::Waiting => {
-            drop(timeout(gateway.cleanup_timeout(), call::withdraw(gateway, &request.id)).await)
-        }
+        // Ignore a failure to withdraw the request: it expires on its own, and cannot be used after
+        // this command discards its key.
+        State::Waiting => drop(
+            timeout(
+                gateway.cleanup_timeout(),
+                call::withdraw(gateway, &request.id),
+            )
+            .await,
+        ),
         State::Granted => gateway.revoke(&request.terms.session).await,
         _ => {}
     }
     outcome
 }
 
-/// Polls the issuer, updating `request`, until the approvers have decided. Returns the gateway token if the role was granted.
+/// Polls the issuer, updating `request`, until the approvers have decided. Returns the gateway
+/// token if the role was granted.
 async fn wait_for_token(
     gateway: &Gateway<'_>,
     request: &mut SudoRequest,
@@ -126,13 +139,15 @@ async fn wait_for_token(
             1 => "1 approval".into(),
             count => format!("{count} approvals"),
         };
-        // The flag has its own line, because scripts read the ID from the end of the command, and plugins before cfa0cf69 reject the flag.
+        // The flag has its own line, because scripts read the ID from the end of the command, and
+        // plugins before cfa0cf69 reject the flag.
         gateway.context.say(&format!(
-            "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send the approvers this command:\n  \
-             kubectl gatepass approve {id}\nwith this flag, unless their current context is this cluster:\n  --issuer {}{}",
+            "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send \
+             the approvers this command:\n  kubectl gatepass approve {id}\n\
+             with this flag, unless their current context is this cluster:\n  --issuer {}{}",
             Escaped(request.approvers.join(" or ")),
             argument(issuer.as_str(), "URL"),
-if request.has_page { &link } else { "" },
+            if request.has_page { &link } else { "" },
         ));
     }
     let issuer = gateway.context.client()?;

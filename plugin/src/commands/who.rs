@@ -1,21 +1,18 @@
 //! `who`: lists the gateway's active users, and the users that it rejected.
 
-use std::{
-    io::{self, Read, Write},
-    process::Stdio,
-    thread,
-};
+use std::io::{self, Read, Write};
+use std::process::Stdio;
+use std::thread;
 
-use gatepass_api::{path, people::Activity};
+use gatepass_api::path;
+use gatepass_api::people::Activity;
 
-use crate::{
-    cli::WhoArgs,
-    commands::revocation::kubectl,
-    error::{CommandError, Error},
-    os::terminal::Ui,
-    output::{print, table},
-    text::escape::Escaped,
-};
+use crate::cli::WhoArgs;
+use crate::commands::revocation::kubectl;
+use crate::error::{CommandError, Error};
+use crate::os::terminal::Ui;
+use crate::output::{print, table};
+use crate::text::escape::Escaped;
 
 #[derive(Debug, thiserror::Error)]
 enum WhoError {
@@ -35,8 +32,8 @@ impl CommandError for WhoError {
     fn hint(&self) -> Option<String> {
         let hint = match self {
             Self::NoGateway => {
-                "select a gateway's context with --context. In direct mode, the issuer's audit log shows \
-                 who got a certificate"
+                "select a gateway's context with --context. In direct mode, the issuer's audit log \
+                 shows who got a certificate"
             }
             Self::Forbidden => "ask your platform team for that permission",
             Self::NoList => "run: kubectl gatepass doctor",

@@ -1,49 +1,47 @@
-//! Settings, in order of precedence: flags, environment, the exec extension of the kubeconfig's cluster, the configuration file.
+//! Settings, in order of precedence: flags, environment, the exec extension of the kubeconfig's
+//! cluster, the configuration file.
 //!
-//! The kubeconfig is untrusted, yet it controls the arguments, environment and extension of `get-credential`. It may set the
-//! issuer, its CA, a profile and a workload's ID token. If it sets anything else, the command fails before sending any request. All
-//! other settings come from the configuration file or from a command that the user runs directly.
+//! The kubeconfig is untrusted, yet it controls the arguments, environment and extension of
+//! `get-credential`. It may set the issuer, its CA, a profile and a workload's ID token. If it sets
+//! anything else, the command fails before sending any request. All other settings come from the
+//! configuration file or from a command that the user runs directly.
 
 mod file;
 mod token_source;
 
-use std::{
-    collections::BTreeMap,
-    fmt, fs, io,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fmt, fs, io};
 
 use data_encoding::BASE64;
+pub use file::{ConfigFile, IssuerSettings};
 use gatepass_text::Reader;
 use serde::Deserialize;
 use serde_json::Value;
+pub use token_source::TokenSource;
 use tracing::level_filters::LevelFilter;
 
-use crate::{
-    cli::TargetArgs,
-    http::Trust,
-    os::paths::{Paths, is_remote},
-    store::{self, Store, StoreError},
-    text::{document::expand_tilde, hints::SETUP_HINT},
-};
-
-pub use file::{ConfigFile, IssuerSettings};
-pub use token_source::TokenSource;
+use crate::cli::TargetArgs;
+use crate::http::Trust;
+use crate::os::paths::{Paths, is_remote};
+use crate::store::{self, Store, StoreError};
+use crate::text::document::expand_tilde;
+use crate::text::hints::SETUP_HINT;
 
 /// The `GATEPASS_…` variables that a kubeconfig may set.
 const KUBECONFIG_VARIABLES: [&str; 5] = [
     "GATEPASS_ISSUER",
     "GATEPASS_ISSUER_CA",
     "GATEPASS_PROFILE",
-    // A CI job passes these two through kubectl's environment, and the plugin cannot tell inherited variables from a kubeconfig's.
-    // They affect only the job's identity.
+    // A CI job passes these two through kubectl's environment, and the plugin cannot tell inherited
+    // variables from a kubeconfig's. They affect only the job's identity.
     "GATEPASS_ID_TOKEN",
     "GATEPASS_ID_TOKEN_FILE",
 ];
 
-/// Whether Kubernetes may have injected this variable. A pod gets variables for each Service in its namespace, and a Service's
-/// name may begin with `gatepass`.
+/// Whether Kubernetes may have injected this variable. A pod gets variables for each Service in its
+/// namespace, and a Service's name may begin with `gatepass`.
 fn is_service_variable(variable: &str) -> bool {
     variable.ends_with("_SERVICE_HOST") || variable.contains("_PORT")
 }
@@ -86,7 +84,8 @@ impl Environment {
 pub enum SettingsError {
     /// A kubeconfig contains a setting that it is not allowed to set.
     #[error(
-        "{place} sets {name}, but a kubeconfig may set only the issuer's URL, its CA and the profile; no request was sent"
+        "{place} sets {name}, but a kubeconfig may set only the issuer's URL, its CA and the \
+         profile; no request was sent"
     )]
     NotAllowed { place: &'static str, name: String },
     #[error("{name}: {problem}")]
@@ -98,7 +97,10 @@ pub enum SettingsError {
     #[error("the issuer's URL {0}")]
     IssuerUrl(String),
     #[error("cannot read {path}: {source}", path = path.display())]
-    Unreadable { path: PathBuf, source: std::io::Error },
+    Unreadable {
+        path: PathBuf,
+        source: std::io::Error,
+    },
     #[error("{path} is not a valid configuration file: {problem}", path = path.display())]
     File { path: PathBuf, problem: String },
     #[error("no issuer is configured for this cluster")]
@@ -109,26 +111,33 @@ impl SettingsError {
     pub fn hint(&self) -> Option<String> {
         Some(match self {
             Self::NotAllowed { .. } => {
-                "remove that setting. Put other settings in ~/.config/gatepass/config.yaml, or pass them as flags to \
-                 `kubectl gatepass login`"
+                "remove that setting. Put other settings in ~/.config/gatepass/config.yaml, or \
+                 pass them as flags to `kubectl gatepass login`"
                     .into()
             }
             Self::NoIssuer => format!(
-                "{SETUP_HINT}\n  if you write the kubeconfig by hand, add --issuer URL to the user's exec args"
+                "{SETUP_HINT}\n  if you write the kubeconfig by hand, add --issuer URL to the \
+                 user's exec args"
             ),
-            Self::InvalidValue { .. } | Self::IssuerUrl(_) | Self::Unreadable { .. } | Self::File { .. } => return None,
+            Self::InvalidValue { .. }
+            | Self::IssuerUrl(_)
+            | Self::Unreadable { .. }
+            | Self::File { .. } => return None,
         })
     }
 }
 
-/// An issuer URL in the form that is pinned and signed: https, without trailing slash, query, fragment or userinfo.
+/// An issuer URL in the form that is pinned and signed: https, without trailing slash, query,
+/// fragment or userinfo.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct IssuerUrl(String);
 
 impl IssuerUrl {
-    /// Accepts only the canonical form, because the issuer compares the URL in each signed request (DPoP proof) byte for byte.
+    /// Accepts only the canonical form, because the issuer compares the URL in each signed request
+    /// (DPoP proof) byte for byte.
     pub fn parse(text: &str) -> Result<Self, SettingsError> {
-        let invalid = |problem: String| Err(SettingsError::IssuerUrl(format!("{text:?} {problem}")));
+        let invalid =
+            |problem: String| Err(SettingsError::IssuerUrl(format!("{text:?} {problem}")));
         if !text.starts_with("https://") {
             return invalid("must begin with https://".into());
         }
@@ -178,7 +187,8 @@ const DEFAULT_PROFILE: &str = "default";
 #[derive(Debug)]
 pub struct Settings {
     pub issuer: Option<IssuerUrl>,
-    /// The CA of the issuer's serving certificate, as PEM. If `None`, the pinned CA is used, or else the system's CAs.
+    /// The CA of the issuer's serving certificate, as PEM. If `None`, the pinned CA is used, or
+    /// else the system's CAs.
     pub issuer_ca: Option<String>,
     /// The CA of a proxy that inspects TLS, as PEM. Only the configuration file can set it.
     pub proxy_ca: Option<String>,
@@ -187,7 +197,8 @@ pub struct Settings {
     pub profile: String,
     /// The source of the ID token, if the plugin runs for a workload.
     pub workload: Option<TokenSource>,
-    /// Whether credentials are cached. False by default for workloads, because the next job on the machine may belong to another user.
+    /// Whether credentials are cached. False by default for workloads, because the next job on the
+    /// machine may belong to another user.
     pub caches_credentials: bool,
     /// Whether this is a CI job, where interactive login is impossible.
     pub in_ci: bool,
@@ -223,7 +234,8 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Builds the settings for `get-credential`. Fails if the kubeconfig contains a disallowed setting.
+    /// Builds the settings for `get-credential`. Fails if the kubeconfig contains a disallowed
+    /// setting.
     pub fn for_kubectl(
         target: &TargetArgs,
         env: &Environment,
@@ -240,12 +252,19 @@ impl Settings {
                 name: name.clone(),
             });
         }
-        let extension = extension.map(Extension::read).transpose()?.unwrap_or_default();
+        let extension = extension
+            .map(Extension::read)
+            .transpose()?
+            .unwrap_or_default();
         Self::merge(target, env, extension, file)
     }
 
     /// Builds the settings for a command that the user runs directly, which gets no exec extension.
-    pub fn for_user(target: &TargetArgs, env: &Environment, file: ConfigFile) -> Result<Self, SettingsError> {
+    pub fn for_user(
+        target: &TargetArgs,
+        env: &Environment,
+        file: ConfigFile,
+    ) -> Result<Self, SettingsError> {
         Self::merge(target, env, Extension::default(), file)
     }
 
@@ -261,7 +280,9 @@ impl Settings {
             .or(file.issuer.as_deref());
         let issuer = issuer.map(IssuerUrl::parse).transpose()?;
         let ca_variable = env.var("GATEPASS_ISSUER_CA").map(PathBuf::from);
-        let file_entry = issuer.as_ref().and_then(|issuer| file.issuer_settings(issuer));
+        let file_entry = issuer
+            .as_ref()
+            .and_then(|issuer| file.issuer_settings(issuer));
         let configured_ca = file_entry.and_then(|issuer| issuer.certificate_authority.clone());
         let issuer_ca = match (
             target.issuer_ca.clone().or(ca_variable),
@@ -315,7 +336,8 @@ impl Settings {
         self.issuer.as_ref().ok_or(SettingsError::NoIssuer)
     }
 
-    /// Returns the CAs to trust for a server: its private `ca` (the system's CAs if `None`), plus any configured proxy CA.
+    /// Returns the CAs to trust for a server: its private `ca` (the system's CAs if `None`), plus
+    /// any configured proxy CA.
     pub fn trust<'a>(&'a self, ca: Option<&'a str>) -> Trust<'a> {
         let proxy_ca = self.proxy_ca.as_deref();
         Trust { ca, proxy_ca }
@@ -397,13 +419,16 @@ impl Extension {
 /// Whether a browser can open on a screen that the user sees.
 fn has_desktop(env: &Environment) -> bool {
     let is_set = |name: &&str| env.var(name).is_some();
-    // Ignore displays forwarded by `ssh -X` (`localhost:10.0`). Few remote hosts have a browser, and while the plugin waits for
-    // a browser, the user cannot log in by pasting a URL.
-    let has_local_display = env.var("DISPLAY").is_some_and(|display| display.starts_with(':'));
+    // Ignore displays forwarded by `ssh -X` (`localhost:10.0`). Few remote hosts have a browser,
+    // and while the plugin waits for a browser, the user cannot log in by pasting a URL.
+    let has_local_display = env
+        .var("DISPLAY")
+        .is_some_and(|display| display.starts_with(':'));
     match cfg!(any(windows, target_os = "macos")) {
         // Over SSH, the browser would open on a screen that the user cannot see.
         true => !is_set(&"SSH_CONNECTION") || (cfg!(unix) && is_set(&"BROWSER")),
-        // WSL opens the Windows browser. The VS Code terminal sets `BROWSER` to open the browser on the client.
+        // WSL opens the Windows browser. The VS Code terminal sets `BROWSER` to open the browser on
+        // the client.
         false => {
             has_local_display
                 || ["WAYLAND_DISPLAY", "WSL_DISTRO_NAME", "BROWSER"]
@@ -455,7 +480,8 @@ fn decode_pem(data: &str) -> Result<String, SettingsError> {
     })
 }
 
-/// Removes the certificates of `unwanted` from a PEM bundle, and re-encodes the rest. Returns `None` if none remain.
+/// Removes the certificates of `unwanted` from a PEM bundle, and re-encodes the rest. Returns
+/// `None` if none remain.
 pub fn certificates_without(bundle: &str, unwanted: Option<&str>) -> Option<String> {
     let unwanted = pem::parse_many(unwanted.unwrap_or_default()).ok()?;
     let mut blocks = pem::parse_many(bundle).ok()?;
@@ -463,8 +489,8 @@ pub fn certificates_without(bundle: &str, unwanted: Option<&str>) -> Option<Stri
     normalize_certificates(&pem::encode_many(&blocks))
 }
 
-/// Re-encodes the certificates in a PEM string canonically, so that pins can be compared. Returns `None` if the PEM is
-/// invalid or contains no certificate.
+/// Re-encodes the certificates in a PEM string canonically, so that pins can be compared. Returns
+/// `None` if the PEM is invalid or contains no certificate.
 pub fn normalize_certificates(text: &str) -> Option<String> {
     let blocks: Vec<_> = pem::parse_many(text)
         .ok()?

@@ -1,26 +1,25 @@
 //! The issuers that this machine trusts, and their pins.
 //!
-//! This works like ssh's `known_hosts`. Trusting an issuer pins its URL, CA, cluster ID, identity provider and client ID. No
-//! token is sent to an issuer before it is trusted, and no pin changes silently afterwards.
+//! This works like ssh's `known_hosts`. Trusting an issuer pins its URL, CA, cluster ID, identity
+//! provider and client ID. No token is sent to an issuer before it is trusted, and no pin changes
+//! silently afterwards.
 
 mod error;
 mod file;
 
 use std::collections::BTreeMap;
 
-use gatepass_api::{Binding, ClusterInfo, Flow, IdentityProvider, gateway::Discovery, seconds_dated_back};
+pub use error::TrustError;
+pub use file::{NewIssuer, TrustedIssuersFile};
+use gatepass_api::gateway::Discovery;
+use gatepass_api::{Binding, ClusterInfo, Flow, IdentityProvider, seconds_dated_back};
 use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 
-use crate::{
-    config::settings::{IssuerUrl, Settings, SettingsError, read_pem},
-    os::clock::{MAX_OFFSET, seconds},
-    session::{LoginCa, MAX_AGE, ReplacedSession},
-    store::Entry,
-};
-
-pub use error::TrustError;
-pub use file::{NewIssuer, TrustedIssuersFile};
+use crate::config::settings::{IssuerUrl, Settings, SettingsError, read_pem};
+use crate::os::clock::{MAX_OFFSET, seconds};
+use crate::session::{LoginCa, MAX_AGE, ReplacedSession};
+use crate::store::Entry;
 
 /// A trusted issuer's pins and the state recorded for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,22 +32,25 @@ pub struct TrustedIssuer {
     pub cluster_id: String,
     pub cluster_name: String,
     pub identity_provider: PinnedIdp,
-    /// The issuer's clock minus the local clock, as measured at the last contact. It is never applied to other issuers.
+    /// The issuer's clock minus the local clock, as measured at the last contact. It is never
+    /// applied to other issuers.
     #[serde(default, rename = "clockOffsetSeconds", with = "seconds")]
     pub measured_offset: Duration,
     /// The longest session lifetime that this issuer has granted, if one has been recorded.
     #[serde(default, rename = "longestSessionSeconds", with = "seconds")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub longest_session: Option<Duration>,
-    /// The fingerprint of the last session used at this issuer, keyed by profile. A logout sets the value to an empty string.
+    /// The fingerprint of the last session used at this issuer, keyed by profile. A logout sets the
+    /// value to an empty string.
     #[serde(default)]
     pub shown: BTreeMap<String, String>,
-    /// The fingerprints of the sessions used at this issuer, oldest first. There are several if two machines, or a desktop and an SSH
-    /// shell, share the home directory. Each session is recorded before it is first used, so that a logout can always revoke it.
+    /// The fingerprints of the sessions used at this issuer, oldest first. There are several if two
+    /// machines, or a desktop and an SSH shell, share the home directory. Each session is recorded
+    /// before it is first used, so that a logout can always revoke it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub logins: Vec<String>,
-    /// The user's decisions on whether hosts reached with `kubectl gatepass ssh` may use this cluster. Keyed by host and profile; entries
-    /// from release 2d50dcc lack the profile.
+    /// The user's decisions on whether hosts reached with `kubectl gatepass ssh` may use this
+    /// cluster. Keyed by host and profile; entries from release 2d50dcc lack the profile.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hosts: BTreeMap<String, bool>,
 }
@@ -64,7 +66,8 @@ impl TrustedIssuer {
         self.logins.contains(fingerprint) || self.shown.get(profile) == Some(fingerprint)
     }
 
-    /// Whether a replaced session was used at this issuer and may still be valid there. `now` is the local clock's time.
+    /// Whether a replaced session was used at this issuer and may still be valid there. `now` is
+    /// the local clock's time.
     pub fn may_accept(&self, replaced: &ReplacedSession, now: OffsetDateTime) -> bool {
         /// Allows for an inaccurate local clock.
         const LEEWAY: Duration = Duration::HOUR;
@@ -85,8 +88,9 @@ impl TrustedIssuer {
         self.logins.drain(..excess);
     }
 
-    /// Removes the fingerprints of sessions that were logged out. Other fingerprints are kept, because another machine or the desktop
-    /// keyring may still hold a newer session. If `logged_out` is empty, clears only the profile's last used fingerprint.
+    /// Removes the fingerprints of sessions that were logged out. Other fingerprints are kept,
+    /// because another machine or the desktop keyring may still hold a newer session. If
+    /// `logged_out` is empty, clears only the profile's last used fingerprint.
     pub fn forget_logins(&mut self, profile: &str, logged_out: &[String]) {
         self.logins
             .retain(|fingerprint| !logged_out.contains(fingerprint));
@@ -110,8 +114,8 @@ impl TrustedIssuer {
     }
 }
 
-/// The identity provider used with an issuer. The OIDC issuer URL and client ID are pinned; the scopes and maximum token age are
-/// those that the issuer reported at the last login.
+/// The identity provider used with an issuer. The OIDC issuer URL and client ID are pinned; the
+/// scopes and maximum token age are those that the issuer reported at the last login.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PinnedIdp {
@@ -123,14 +127,16 @@ pub struct PinnedIdp {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_secret: Option<String>,
     pub scopes: Vec<String>,
-    /// The provider's private CA as PEM. It comes from `login --idp-ca`, or from the issuer at the time that the user trusted it.
+    /// The provider's private CA as PEM. It comes from `login --idp-ca`, or from the issuer at the
+    /// time that the user trusted it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_authority: Option<String>,
     pub max_token_age_seconds: u64,
 }
 
 impl PinnedIdp {
-    /// Creates a placeholder for the identity provider of a stored session, for use when no trusted issuer pins that provider any longer.
+    /// Creates a placeholder for the identity provider of a stored session, for use when no trusted
+    /// issuer pins that provider any longer.
     pub fn unpinned(issuer: &str, client_id: &str) -> Self {
         Self {
             issuer: issuer.into(),
@@ -150,8 +156,9 @@ impl PinnedIdp {
         }
     }
 
-    /// The CA for requests that carry a session's refresh token. `login_ca` is the CA that the login trusted, if known. It takes
-    /// precedence over the pinned CA, but not over the configuration file.
+    /// The CA for requests that carry a session's refresh token. `login_ca` is the CA that the
+    /// login trusted, if known. It takes precedence over the pinned CA, but not over the
+    /// configuration file.
     pub fn ca_for_session(
         &self,
         login_ca: Option<&LoginCa>,
@@ -164,7 +171,8 @@ impl PinnedIdp {
         }
     }
 
-    /// The maximum age of an ID token, measured from its `iat`. It is extended for a provider that backdates `iat`.
+    /// The maximum age of an ID token, measured from its `iat`. It is extended for a provider that
+    /// backdates `iat`.
     pub fn max_token_age(&self) -> Duration {
         let seconds: i64 = self.max_token_age_seconds.try_into().unwrap_or(i64::MAX);
         Duration::seconds(seconds.saturating_add(seconds_dated_back(&self.issuer)))
@@ -178,7 +186,8 @@ impl PinnedIdp {
         }
     }
 
-    /// Restores the pinned scopes in the response of an issuer that could not ask the provider which scopes it supports.
+    /// Restores the pinned scopes in the response of an issuer that could not ask the provider
+    /// which scopes it supports.
     pub fn correct_guessed_scopes(&self, discovery: &mut Discovery) {
         for offered in &mut discovery.cluster.identity_providers {
             let is_pinned = offered.issuer == self.issuer && offered.client_id == self.client_id;
@@ -188,13 +197,15 @@ impl PinnedIdp {
         }
     }
 
-    /// Whether two clusters share a session, which they do if they use the same identity provider and client ID.
+    /// Whether two clusters share a session, which they do if they use the same identity provider
+    /// and client ID.
     pub fn shares_session_with(&self, other: &Self) -> bool {
         self.issuer == other.issuer && self.client_id == other.client_id
     }
 }
 
-/// Checks an issuer's response against the pins. Returns the issuer's current settings for the pinned identity provider.
+/// Checks an issuer's response against the pins. Returns the issuer's current settings for the
+/// pinned identity provider.
 pub fn check_pins<'i>(
     pinned: &TrustedIssuer,
     url: &IssuerUrl,
@@ -220,7 +231,11 @@ pub fn check_pins<'i>(
             .map(|offered| describe(&offered.issuer, &offered.client_id))
             .collect();
         let pinned_name = describe(&idp.issuer, &idp.client_id);
-        pin_changed("the identity provider", &pinned_name, &offered_names.join(", "))
+        pin_changed(
+            "the identity provider",
+            &pinned_name,
+            &offered_names.join(", "),
+        )
     })?;
     match matching_idp.binding {
         Binding::Required => Ok(matching_idp),

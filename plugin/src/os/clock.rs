@@ -1,8 +1,11 @@
-//! The clock. Only this module reads the system time; other code takes a [`Clock`] or the time as a parameter.
+//! The clock. Only this module reads the system time; other code takes a [`Clock`] or the time as a
+//! parameter.
 
-use time::{Duration, OffsetDateTime, format_description::well_known::Rfc3339};
+use time::format_description::well_known::Rfc3339;
+use time::{Duration, OffsetDateTime};
 
-/// The largest offset between two clocks that the plugin compensates for. A larger offset means that one of the clocks is broken.
+/// The largest offset between two clocks that the plugin compensates for. A larger offset means
+/// that one of the clocks is broken.
 pub const MAX_OFFSET: Duration = Duration::days(366);
 
 pub trait Clock: Sync {
@@ -22,7 +25,8 @@ impl Clock for SystemClock {
     }
 }
 
-/// Converts Unix seconds, such as a claim of a token. A value out of range becomes the earliest or the latest time.
+/// Converts Unix seconds, such as a claim of a token. A value out of range becomes the earliest or
+/// the latest time.
 pub fn from_unix(seconds: i64) -> OffsetDateTime {
     OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::seconds(seconds))
 }
@@ -34,7 +38,8 @@ pub fn from_rfc3339(text: &str) -> Option<OffsetDateTime> {
 
 /// For `#[serde(with)]`: stores a time as Unix seconds, and a duration as seconds.
 pub mod seconds {
-    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer, de::Error as _};
+    use serde::de::Error as _;
+    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
     use time::{Duration, OffsetDateTime};
 
     /// `None` stands for JSON's `null`.
@@ -73,18 +78,25 @@ pub mod seconds {
         }
     }
 
-    pub fn serialize<S: Serializer>(value: &impl Seconds, serializer: S) -> Result<S::Ok, S::Error> {
+    pub fn serialize<S: Serializer>(
+        value: &impl Seconds,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
         value.store().serialize(serializer)
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>, T: Seconds>(deserializer: D) -> Result<T, D::Error> {
-        T::load(Option::deserialize(deserializer)?).ok_or_else(|| D::Error::custom("expected seconds"))
+    pub fn deserialize<'de, D: Deserializer<'de>, T: Seconds>(
+        deserializer: D,
+    ) -> Result<T, D::Error> {
+        T::load(Option::deserialize(deserializer)?)
+            .ok_or_else(|| D::Error::custom("expected seconds"))
     }
 }
 
 /// Waits until `duration` has passed, including any time for which the machine was suspended.
 ///
-/// Timers stop during suspend, so this also polls the wall clock. The timer still applies if the wall clock is set back.
+/// Timers stop during suspend, so this also polls the wall clock. The timer still applies if the
+/// wall clock is set back.
 pub async fn sleep(clock: &dyn Clock, duration: Duration) {
     const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
     let deadline = clock.now().saturating_add(duration);
@@ -96,7 +108,8 @@ pub async fn sleep(clock: &dyn Clock, duration: Duration) {
     let _ = tokio::time::timeout(duration.try_into().unwrap_or_default(), wall_clock).await;
 }
 
-/// Describes a clock offset, as in `90 s behind`. `offset` is the described clock minus the reference clock.
+/// Describes a clock offset, as in `90 s behind`. `offset` is the described clock minus the
+/// reference clock.
 pub fn describe_offset(offset: Duration) -> String {
     let direction = if offset.is_positive() {
         "ahead of"
@@ -138,7 +151,11 @@ mod tests {
     async fn sleep_ends_at_timer_or_wall_clock_deadline() {
         for (jump, expected_seconds) in [(200, 1), (0, 300), (-200, 300)] {
             let started = Instant::now();
-            sleep(&JumpingClock(jump, AtomicI64::new(0)), Duration::seconds(300)).await;
+            sleep(
+                &JumpingClock(jump, AtomicI64::new(0)),
+                Duration::seconds(300),
+            )
+            .await;
             assert_eq!(started.elapsed().as_secs(), expected_seconds, "{jump}");
         }
     }

@@ -1,23 +1,21 @@
 //! Helpers for the plugin's own files: non-blocking open, locking and atomic replacement.
 
-use std::{
-    fs::{self, File, OpenOptions},
-    io,
-    path::Path,
-    sync::mpsc,
-    thread,
-    time::Duration,
-};
+use std::fs::{self, File, OpenOptions};
+use std::path::Path;
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{io, thread};
 
 use tempfile::NamedTempFile;
 
 use crate::os::platform::open_file;
 
-/// Opens one of the plugin's own files. Anything but a regular file is rejected, without blocking on a pipe. A new file is
-/// accessible only to its owner.
+/// Opens one of the plugin's own files. Anything but a regular file is rejected, without blocking
+/// on a pipe. A new file is accessible only to its owner.
 pub fn open_regular(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     let file = open_file(path, options, true).map_err(|error| {
-        // If the path is not a regular file, report that instead of the OS error, which for a socket is a confusing "no such device".
+        // If the path is not a regular file, report that instead of the OS error, which for a
+        // socket is a confusing "no such device".
         let file_check = fs::metadata(path).and_then(ensure_regular);
         match error.kind() {
             io::ErrorKind::NotFound => error,
@@ -57,23 +55,27 @@ pub fn open_lock(path: &Path) -> io::Result<File> {
 pub struct LockGuard(pub(crate) Option<File>);
 
 impl Drop for LockGuard {
-    /// Unlocks explicitly, because closing the file is not enough. If another thread is spawning a child process, the child shares the
-    /// open file, and would hold the lock until it calls `exec`.
+    /// Unlocks explicitly, because closing the file is not enough. If another thread is spawning a
+    /// child process, the child shares the open file, and would hold the lock until it calls
+    /// `exec`.
     fn drop(&mut self) {
         // If this fails, closing the file releases the lock right after.
         let _ = self.0.as_ref().map(File::unlock);
     }
 }
 
-/// Waits up to `timeout` for the lock. Use it only for locks that are held briefly, because the timeout error blames a hung process.
+/// Waits up to `timeout` for the lock. Use it only for locks that are held briefly, because the
+/// timeout error blames a hung process.
 pub fn lock_with_timeout(path: &Path, timeout: Duration) -> io::Result<LockGuard> {
     let file = open_lock(path)?;
     let (sender, receiver) = mpsc::sync_channel(0);
-    // If the thread acquires the lock after the timeout, the send fails and drops the guard, which releases the lock.
+    // If the thread acquires the lock after the timeout, the send fails and drops the guard, which
+    // releases the lock.
     let wait = move || drop(sender.send(lock(file)));
     thread::Builder::new().name("lock".into()).spawn(wait)?;
     let timed_out = |_| {
-        let reason = "timed out waiting for another process to release the lock; if a kubectl-gatepass process is hung, stop it";
+        let reason = "timed out waiting for another process to release the lock; if a \
+            kubectl-gatepass process is hung, stop it";
         io::Error::new(io::ErrorKind::TimedOut, reason)
     };
     receiver.recv_timeout(timeout).map_err(timed_out)?
@@ -91,7 +93,8 @@ pub fn lock(file: File) -> io::Result<LockGuard> {
 
 /// Atomically renames a finished file to `path`. A crash leaves either the old file or the new one.
 pub fn persist(mut file: NamedTempFile, path: &Path) -> io::Result<()> {
-    // On Windows the rename fails briefly while a process reads the old file or a virus scanner reads the new one.
+    // On Windows the rename fails briefly while a process reads the old file or a virus scanner
+    // reads the new one.
     let mut failures = 0;
     while let Err(failure) = file.persist(path) {
         failures += 1;
@@ -109,8 +112,8 @@ pub fn persist(mut file: NamedTempFile, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Flushes the file's directory entry to disk. Errors are ignored: the file exists regardless, and not every system supports
-/// this.
+/// Flushes the file's directory entry to disk. Errors are ignored: the file exists regardless, and
+/// not every system supports this.
 pub fn sync_parent_dir(path: &Path) {
     let _ = File::open(parent_dir(path)).and_then(|dir| dir.sync_all());
 }

@@ -2,11 +2,14 @@
 
 use std::io;
 
-use tracing::{Subscriber, level_filters::LevelFilter};
-use tracing_subscriber::{
-    Layer, filter::filter_fn, fmt::MakeWriter, layer::SubscriberExt as _, registry::LookupSpan,
-    util::SubscriberInitExt as _,
-};
+use tracing::Subscriber;
+use tracing::level_filters::LevelFilter;
+use tracing_subscriber::Layer;
+use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::os::platform::is_in_raw_mode;
 
@@ -20,14 +23,16 @@ pub fn start(level: LevelFilter) {
     }
 }
 
-/// Logs only the plugin's own records, because at high verbosity the HTTP stack logs headers and bodies, which contain tokens.
+/// Logs only the plugin's own records, because at high verbosity the HTTP stack logs headers and
+/// bodies, which contain tokens.
 fn layer<S, W>(level: LevelFilter, writer: W) -> impl Layer<S>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     W: for<'w> MakeWriter<'w> + 'static,
 {
-    let filter =
-        filter_fn(move |record| record.target().starts_with("kubectl_gatepass") && *record.level() <= level);
+    let filter = filter_fn(move |record| {
+        record.target().starts_with("kubectl_gatepass") && *record.level() <= level
+    });
     tracing_subscriber::fmt::layer()
         .with_writer(writer)
         .with_target(false)
@@ -36,10 +41,8 @@ where
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        io::Write,
-        sync::{Arc, Mutex},
-    };
+    use std::io::Write;
+    use std::sync::{Arc, Mutex};
 
     use super::*;
 

@@ -4,11 +4,16 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use futures_util::{StreamExt as _, stream};
 
-/// The maximum number of clusters to contact at once. Each needs a socket, and macOS limits a process to 256 open files by default.
+/// The maximum number of clusters to contact at once. Each needs a socket, and macOS limits a
+/// process to 256 open files by default.
 pub const MAX_CONCURRENCY: usize = 100;
 
-/// Calls `task` for each cluster, and returns the results in the same order. A slow task occupies one slot and does not delay the others.
-pub async fn for_each_cluster<'a, C, T>(clusters: &'a [C], task: impl AsyncFn(&'a C) -> T) -> Vec<T> {
+/// Calls `task` for each cluster, and returns the results in the same order. A slow task occupies
+/// one slot and does not delay the others.
+pub async fn for_each_cluster<'a, C, T>(
+    clusters: &'a [C],
+    task: impl AsyncFn(&'a C) -> T,
+) -> Vec<T> {
     for_each_cluster_up_to(MAX_CONCURRENCY, clusters, task).await
 }
 
@@ -25,15 +30,18 @@ pub async fn for_each_cluster_up_to<'a, C, T>(
     let mut results = Vec::with_capacity(clusters.len());
     let has_progress = clusters.len() > 1 && io::stderr().is_terminal();
     // The cursor returns to the start of the line, so that any other message overwrites this one.
-    let show_progress =
-        |text: &str| has_progress.then(|| io::stderr().write_all(format!("{text:<40}\r").as_bytes()));
+    let show_progress = |text: &str| {
+        has_progress.then(|| io::stderr().write_all(format!("{text:<40}\r").as_bytes()))
+    };
     loop {
         show_progress(&format!(
             "Contacting clusters: {} of {}",
             results.len(),
             clusters.len()
         ));
-        let Some(result) = running.next().await else { break };
+        let Some(result) = running.next().await else {
+            break;
+        };
         results.push(result);
     }
     show_progress("");
@@ -43,7 +51,8 @@ pub async fn for_each_cluster_up_to<'a, C, T>(
 
 #[cfg(test)]
 mod tests {
-    use std::{cell::Cell, time::Duration};
+    use std::cell::Cell;
+    use std::time::Duration;
 
     use tokio::time::{Instant, sleep};
 

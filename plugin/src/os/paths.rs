@@ -1,14 +1,10 @@
 //! File locations, following the XDG Base Directory specification.
 
-use std::{
-    fs, io,
-    path::{Component, Path, PathBuf, Prefix},
-};
+use std::path::{Component, Path, PathBuf, Prefix};
+use std::{fs, io};
 
-use crate::{
-    os::platform::{HOME, insecure_permissions, make_private_dir},
-    text::escape,
-};
+use crate::os::platform::{HOME, insecure_permissions, make_private_dir};
+use crate::text::escape;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Paths {
@@ -27,7 +23,8 @@ pub enum PathsError {
 }
 
 impl Paths {
-    /// Reads the directories from an environment lookup. A relative XDG value is ignored, as the specification requires.
+    /// Reads the directories from an environment lookup. A relative XDG value is ignored, as the
+    /// specification requires.
     pub fn from_env(lookup: impl Fn(&str) -> Option<PathBuf>) -> Result<Self, PathsError> {
         let absolute = |name| lookup(name).filter(|path| path.is_absolute());
         let resolve = |xdg_variable, home_subdir: &str| {
@@ -69,8 +66,9 @@ impl Paths {
     }
 }
 
-/// Whether opening this path would contact another machine, as `\\host\share` does on Windows. Windows would authenticate to that machine,
-/// whose owner would learn the user's identity and could try to crack their password.
+/// Whether opening this path would contact another machine, as `\\host\share` does on Windows.
+/// Windows would authenticate to that machine, whose owner would learn the user's identity and
+/// could try to crack their password.
 pub fn is_remote(path: &Path) -> bool {
     let is_nt_path = path.as_os_str().as_encoded_bytes().starts_with(br"\??\");
     let prefix = path.components().next();
@@ -79,7 +77,8 @@ pub fn is_remote(path: &Path) -> bool {
             if !matches!(prefix.kind(), Prefix::Disk(_) | Prefix::VerbatimDisk(_)))
 }
 
-/// Creates a directory and its missing parents with mode 0700. An existing directory must pass [`check_private_dir`].
+/// Creates a directory and its missing parents with mode 0700. An existing directory must pass
+/// [`check_private_dir`].
 pub fn create_private_dir(path: &Path) -> Result<(), PathsError> {
     make_private_dir(path).map_err(|source| unusable(path, source))?;
     check_private_dir(path)
@@ -117,16 +116,18 @@ fn unusable(path: &Path, source: io::Error) -> PathsError {
 pub fn permission_hint(path: &Path) -> String {
     match topmost_foreign_entry(path) {
         Some(dir) => format!(
-            "take ownership of {0}, which another user such as root created, by running: sudo chown -R \"$(id -u)\" {0}",
+            "take ownership of {0}, which another user such as root created, by running: sudo \
+             chown -R \"$(id -u)\" {0}",
             escape::argument(&dir.to_string_lossy(), "DIRECTORY")
         ),
-        None => "make sure that the directory is writable by you and not by other users; if chmod does not help, set XDG_STATE_HOME \
-            to another directory"
+        None => "make sure that the directory is writable by you and not by other users; if chmod \
+                 does not help, set XDG_STATE_HOME to another directory"
             .into(),
     }
 }
 
-/// Walks up from `path` to the first directory that the current user owns, and returns the last entry on the way that another user owns.
+/// Walks up from `path` to the first directory that the current user owns, and returns the last
+/// entry on the way that another user owns.
 fn topmost_foreign_entry(path: &Path) -> Option<&Path> {
     let mut foreign_entry = None;
     for dir in path.ancestors() {

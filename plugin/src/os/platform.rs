@@ -5,15 +5,12 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
-use std::{
-    ffi::OsString,
-    io::{self, BufRead, BufReader, IsTerminal as _, Read},
-    path::Path,
-    time::Duration,
-};
+use std::ffi::OsString;
+use std::io::{self, BufRead, BufReader, IsTerminal as _, Read};
+use std::path::Path;
+use std::time::Duration;
 
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System, UpdateKind, get_current_pid};
-
 #[cfg(unix)]
 pub use unix::*;
 #[cfg(windows)]
@@ -22,8 +19,8 @@ pub use windows::*;
 /// Line-based input from a terminal or a pipe.
 pub trait LineInput: Send {
     fn input(&mut self) -> &mut dyn BufRead;
-    /// Whether typed or pasted input is unread or still arriving. Always false for a pipe, because a program may write its response
-    /// before the prompt appears.
+    /// Whether typed or pasted input is unread or still arriving. Always false for a pipe, because
+    /// a program may write its response before the prompt appears.
     fn has_pending_input(&mut self) -> bool;
     /// Discards unread typed or pasted input.
     fn discard_pending(&mut self);
@@ -67,8 +64,8 @@ pub fn stdin_lines() -> Box<dyn LineInput> {
     }
 }
 
-/// Discards unread input until no more arrives. An attacker may have added lines to pasted text, which the shell would otherwise
-/// run as commands.
+/// Discards unread input until no more arrives. An attacker may have added lines to pasted text,
+/// which the shell would otherwise run as commands.
 pub fn drain_input(lines: &mut dyn LineInput) {
     loop {
         lines.discard_pending();

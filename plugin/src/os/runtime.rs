@@ -6,7 +6,8 @@ use std::io;
 #[error("failed to start the async runtime: {0}")]
 pub struct RuntimeError(#[from] io::Error);
 
-/// Runs a future to completion. Does not wait for threads still blocked in a DNS lookup, because the resolver's timeout is long.
+/// Runs a future to completion. Does not wait for threads still blocked in a DNS lookup, because
+/// the resolver's timeout is long.
 pub fn block_on<T>(future: impl Future<Output = T>) -> Result<T, RuntimeError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

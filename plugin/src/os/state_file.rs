@@ -1,25 +1,24 @@
-//! JSON files that several processes update concurrently. Updates are atomic and serialized by a lock.
+//! JSON files that several processes update concurrently. Updates are atomic and serialized by a
+//! lock.
 
-use std::{
-    fs::OpenOptions,
-    io::{self, Write as _},
-    marker::PhantomData,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::fs::OpenOptions;
+use std::io::{self, Write as _};
+use std::marker::PhantomData;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-use crate::os::{
-    files::{lock_with_timeout, open_regular, parent_dir, persist},
-    memory_dir,
-    paths::{PathsError, check_private_dir, create_private_dir},
-};
+use crate::os::files::{lock_with_timeout, open_regular, parent_dir, persist};
+use crate::os::memory_dir;
+use crate::os::paths::{PathsError, check_private_dir, create_private_dir};
 
 /// How long to wait for another process that is writing the file.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A file in the state directory. If that directory is read-only, as in most containers, changes go to a tmpfs copy.
+/// A file in the state directory. If that directory is read-only, as in most containers, changes go
+/// to a tmpfs copy.
 pub struct StateFile<T> {
     pub path: PathBuf,
     content: PhantomData<T>,
@@ -42,10 +41,12 @@ impl<T: Default + Serialize + DeserializeOwned> StateFile<T> {
         }
     }
 
-    /// The tmpfs path to use while the home directory is read-only. `create` is passed to [`memory_dir::dir`].
+    /// The tmpfs path to use while the home directory is read-only. `create` is passed to
+    /// [`memory_dir::dir`].
     fn tmpfs_path(&self, create: bool) -> Option<PathBuf> {
         let dir = parent_dir(&self.path);
-        let fallback = memory_dir::is_read_only(dir).then(|| memory_dir::fallback_for(dir, create))??;
+        let fallback =
+            memory_dir::is_read_only(dir).then(|| memory_dir::fallback_for(dir, create))??;
         Some(fallback.join(self.path.file_name()?))
     }
 
@@ -63,14 +64,16 @@ impl<T: Default + Serialize + DeserializeOwned> StateFile<T> {
         }
     }
 
-    /// Reads, modifies and writes the file under a lock. Content that does not parse, for example after a crash, is treated as empty.
+    /// Reads, modifies and writes the file under a lock. Content that does not parse, for example
+    /// after a crash, is treated as empty.
     pub fn update<R>(&self, change: impl FnOnce(&mut T) -> R) -> io::Result<R> {
         let path = self.tmpfs_path(true).unwrap_or_else(|| self.path.clone());
         let dir = parent_dir(&path);
         create_private_dir(dir).map_err(io::Error::other)?;
         let _guard = match lock_with_timeout(&path.with_extension("lock"), LOCK_TIMEOUT) {
             Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
-            // Continue without the lock, because some network file systems do not support locking. A concurrent update may then be lost.
+            // Continue without the lock, because some network file systems do not support locking.
+            // A concurrent update may then be lost.
             locked => locked.ok(),
         };
         let mut content = match self.read() {
@@ -95,7 +98,8 @@ impl<T: Default + Serialize + DeserializeOwned> StateFile<T> {
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::BTreeSet, fs};
+    use std::collections::BTreeSet;
+    use std::fs;
 
     use super::*;
 

@@ -1,18 +1,17 @@
 //! Terminal interaction. All messages for the user go to stderr, because kubectl reads stdout.
 
-use std::{
-    io::{self, BufRead as _, Write as _},
-    sync::{Mutex, PoisonError},
-    thread,
-    time::Duration,
-};
+use std::io::{self, BufRead as _, Write as _};
+use std::sync::{Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
 
-use tokio::{sync::mpsc, time::timeout};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
 
-use crate::{
-    os::platform::{LineEditor, can_read_stdin, drain_input, is_in_raw_mode, process_ancestry, stdin_lines},
-    text::escape,
+use crate::os::platform::{
+    LineEditor, can_read_stdin, drain_input, is_in_raw_mode, process_ancestry, stdin_lines,
 };
+use crate::text::escape;
 
 /// Shows messages and prompts to the user.
 pub trait Ui: Sync {
@@ -25,7 +24,8 @@ pub trait Ui: Sync {
     }
     /// Asks a yes/no question. Returns `false` if the user cannot or does not respond.
     fn confirm(&self, question: &str) -> bool;
-    /// Receives the lines that the user enters until the returned value is dropped. The default implementation yields none.
+    /// Receives the lines that the user enters until the returned value is dropped. The default
+    /// implementation yields none.
     fn lines(&self) -> LineReceiver {
         LineReceiver(mpsc::channel(1).1, LineEditor::default())
     }
@@ -35,7 +35,8 @@ pub trait Ui: Sync {
 pub struct LineReceiver(mpsc::Receiver<String>, LineEditor);
 
 impl LineReceiver {
-    /// Returns the next group of lines that arrive together, as from a paste, or `None` at the end of input.
+    /// Returns the next group of lines that arrive together, as from a paste, or `None` at the end
+    /// of input.
     pub async fn next(&mut self) -> Option<String> {
         /// The idle time that marks the end of a paste.
         const PASTE_IDLE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -80,8 +81,9 @@ impl Terminal {
         opens_browser: false,
     };
 
-    /// For `get-credential`. `stdin_is_terminal` is the ExecCredential's `spec.interactive`. A terminal alone is not enough to prompt:
-    /// under k9s a prompt would freeze the screen, and a background command (`kubectl … &`) would be suspended.
+    /// For `get-credential`. `stdin_is_terminal` is the ExecCredential's `spec.interactive`. A
+    /// terminal alone is not enough to prompt: under k9s a prompt would freeze the screen, and a
+    /// background command (`kubectl … &`) would be suspended.
     pub fn for_kubectl(stdin_is_terminal: bool, opens_browser: bool) -> Self {
         Self {
             interactive: stdin_is_terminal && !is_in_raw_mode(io::stdin()) && can_read_stdin(),
@@ -134,8 +136,8 @@ impl Ui for Terminal {
     }
 }
 
-/// Buffers messages instead of printing them, for clients that may parse stderr together with stdout. This UI never prompts, because a
-/// buffered prompt would not be visible.
+/// Buffers messages instead of printing them, for clients that may parse stderr together with
+/// stdout. This UI never prompts, because a buffered prompt would not be visible.
 pub struct DeferredUi {
     messages: Mutex<Vec<String>>,
     opens_browser: bool,
@@ -151,7 +153,11 @@ impl DeferredUi {
 
     /// Shows the buffered messages, which may explain a failure.
     pub fn flush(self, ui: &dyn Ui) {
-        for text in self.messages.into_inner().unwrap_or_else(PoisonError::into_inner) {
+        for text in self
+            .messages
+            .into_inner()
+            .unwrap_or_else(PoisonError::into_inner)
+        {
             ui.say(&text);
         }
     }
@@ -176,8 +182,8 @@ impl Ui for DeferredUi {
     }
 }
 
-/// Whether the plugin was started for shell completion. The shell then runs kubectl, Helm or another program built with Cobra with the
-/// argument `__complete` or `__completeNoDesc`.
+/// Whether the plugin was started for shell completion. The shell then runs kubectl, Helm or
+/// another program built with Cobra with the argument `__complete` or `__completeNoDesc`.
 pub fn is_completing() -> bool {
     let mut args = process_ancestry()
         .into_iter()
@@ -194,8 +200,9 @@ pub fn columns() -> usize {
 pub fn show_error(text: &str) {
     let text = escape::message(text);
     let text = match is_in_raw_mode(io::stderr()) {
-        // k9s shows only a plugin's exit code, so draw the error directly on its screen. Write near the bottom, where its tables are
-        // usually empty and are not redrawn, then restore the cursor.
+        // k9s shows only a plugin's exit code, so draw the error directly on its screen. Write near
+        // the bottom, where its tables are usually empty and are not redrawn, then restore the
+        // cursor.
         true => {
             let lines: String = wrap_words(&text, 76)
                 .iter()
@@ -214,7 +221,10 @@ fn wrap_words(text: &str, width: usize) -> Vec<String> {
     for words in text.lines().map(str::split_whitespace) {
         lines.push(String::new());
         for word in words {
-            if let Some(line) = lines.last_mut().filter(|line| line.len() + word.len() < width) {
+            if let Some(line) = lines
+                .last_mut()
+                .filter(|line| line.len() + word.len() < width)
+            {
                 line.push_str(word);
                 line.push(' ');
             } else {

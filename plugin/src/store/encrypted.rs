@@ -1,30 +1,28 @@
 //! Encrypts secrets with a key that is stored separately.
 //!
-//! On Linux, sessions in the kernel keyring are encrypted. That keyring belongs to a user ID, so all containers with that ID on a machine
-//! share it, but they do not share the key file. All secrets in the in-memory store are encrypted too, because containers may share it.
+//! On Linux, sessions in the kernel keyring are encrypted. That keyring belongs to a user ID, so
+//! all containers with that ID on a machine share it, but they do not share the key file. All
+//! secrets in the in-memory store are encrypted too, because containers may share it.
 //!
-//! On macOS and Windows, all secrets are encrypted files and the keyring holds only the key. This is because Windows limits an entry to
-//! 2,560 bytes, and macOS prompts the user for each entry after every update of the plugin.
+//! On macOS and Windows, all secrets are encrypted files and the keyring holds only the key. This
+//! is because Windows limits an entry to 2,560 bytes, and macOS prompts the user for each entry
+//! after every update of the plugin.
 
-use std::{
-    io::ErrorKind::TimedOut,
-    path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::io::ErrorKind::TimedOut;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use aws_lc_rs::{
-    aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey},
-    error::Unspecified,
-    rand,
-};
+use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
+use aws_lc_rs::error::Unspecified;
+use aws_lc_rs::rand;
 use zeroize::Zeroizing;
 
-use super::{Attributes, Backend, KEYRING_TIMEOUT, Secret, StoreError, entry, file::Files, memory::InMemory};
-use crate::os::{
-    files::{LockGuard, lock_with_timeout, parent_dir},
-    memory_dir,
-    paths::create_private_dir,
-};
+use super::file::Files;
+use super::memory::InMemory;
+use super::{Attributes, Backend, KEYRING_TIMEOUT, Secret, StoreError, entry};
+use crate::os::files::{LockGuard, lock_with_timeout, parent_dir};
+use crate::os::memory_dir;
+use crate::os::paths::create_private_dir;
 
 /// A backend for encrypted secrets, with the backends that may hold their key.
 #[derive(Debug)]
@@ -33,10 +31,11 @@ pub(super) struct Encrypted<B> {
     pub(super) name: &'static str,
     /// Stores the ciphertexts.
     pub(super) backend: B,
-    /// The backends that may hold the encryption key. The key is created in the first writable one when the first secret is saved. A logout
-    /// keeps the key, because other sessions may need it.
+    /// The backends that may hold the encryption key. The key is created in the first writable one
+    /// when the first secret is saved. A logout keeps the key, because other sessions may need it.
     pub(super) key_backends: Vec<Box<dyn Backend>>,
-    /// The key that last worked. Each read of the macOS keychain may prompt the user, and a login needs the key nine times.
+    /// The key that last worked. Each read of the macOS keychain may prompt the user, and a login
+    /// needs the key nine times.
     pub(super) cached_key: CachedKey,
     /// The lock file. It must be the same for all processes that share the key.
     pub(super) lock_file: PathBuf,
@@ -51,7 +50,8 @@ const KEY_ENTRY: &str = "session-key";
 const LOCK_FILE: &str = "session-key.lock";
 
 impl<B: Backend> Encrypted<B> {
-    /// Wraps `backend`. The encryption key will be stored in `state_dir`, or in memory if that is not writable.
+    /// Wraps `backend`. The encryption key will be stored in `state_dir`, or in memory if that is
+    /// not writable.
     pub(super) fn new(state_dir: &Path, backend: B, should_encrypt: fn(&str) -> bool) -> Self {
         Self {
             name: backend.name(),
@@ -67,8 +67,8 @@ impl<B: Backend> Encrypted<B> {
     }
 
     fn get_or_create_key(&self) -> Result<Secret, StoreError> {
-        // Lock, because if two processes each created a key, one of their sessions could not be decrypted. If locking is unavailable,
-        // accept that risk.
+        // Lock, because if two processes each created a key, one of their sessions could not be
+        // decrypted. If locking is unavailable, accept that risk.
         let _guard = self.lock_key();
         let mut keys = self
             .key_backends
@@ -78,7 +78,8 @@ impl<B: Backend> Encrypted<B> {
         first.or_else(|error| keys.find_map(Result::ok).ok_or(error))
     }
 
-    /// Takes the key's lock. Falls back to a lock file in memory, for example if the home directory is read-only.
+    /// Takes the key's lock. Falls back to a lock file in memory, for example if the home directory
+    /// is read-only.
     fn lock_key(&self) -> Option<LockGuard> {
         // The directory does not exist yet at the first login.
         let _may_be_read_only = create_private_dir(parent_dir(&self.lock_file));
@@ -90,7 +91,8 @@ impl<B: Backend> Encrypted<B> {
         }
     }
 
-    /// Returns the key in this backend. Creates one if it is missing or another program has overwritten it with something else.
+    /// Returns the key in this backend. Creates one if it is missing or another program has
+    /// overwritten it with something else.
     fn get_or_create_key_in(&self, backend: &dyn Backend) -> Result<Secret, StoreError> {
         if let Some(key) = backend.get(KEY_ENTRY)?
             && key.len() == AES_256_GCM.key_len()
@@ -104,14 +106,18 @@ impl<B: Backend> Encrypted<B> {
     }
 
     fn encrypt(&self, name: &str, secret: &[u8]) -> Result<Vec<u8>, StoreError> {
-        let mut cached_key = self.cached_key.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached_key = self
+            .cached_key
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let key = match cached_key.take() {
             Some(key) => key,
             None => RandomizedNonceKey::new(&AES_256_GCM, &self.get_or_create_key()?)
                 .map_err(|error| self.store_error(error))?,
         };
         let key = cached_key.insert(key);
-        // Reserve space for the tag and nonce, because a growing vector leaves a copy of the secret in memory.
+        // Reserve space for the tag and nonce, because a growing vector leaves a copy of the secret
+        // in memory.
         let mut ciphertext = Vec::with_capacity(secret.len() + AES_256_GCM.tag_len() + NONCE_LEN);
         ciphertext.extend(secret);
         let nonce = key.seal_in_place_append_tag(Aad::from(name), &mut ciphertext);
@@ -120,14 +126,18 @@ impl<B: Backend> Encrypted<B> {
     }
 
     fn decrypt(&self, name: &str, ciphertext: &Secret) -> Result<Option<Secret>, StoreError> {
-        let mut cached_key = self.cached_key.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached_key = self
+            .cached_key
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if let Some(secret) = cached_key
             .as_ref()
             .and_then(|key| decrypt_with(key, name, ciphertext.clone()))
         {
             return Ok(Some(secret));
         }
-        // Read the key again if there is a cached one, because another process may have replaced it.
+        // Read the key again if there is a cached one, because another process may have replaced
+        // it.
         *cached_key = None;
         let mut outcome = Ok(None);
         for backend in &self.key_backends {
@@ -153,13 +163,14 @@ impl<B: Backend> Encrypted<B> {
     }
 }
 
-/// Whether an entry is a session. Only sessions are encrypted in the kernel keyring: credentials expire within minutes, and decrypting them
-/// would slow down every kubectl command.
+/// Whether an entry is a session. Only sessions are encrypted in the kernel keyring: credentials
+/// expire within minutes, and decrypting them would slow down every kubectl command.
 pub(super) fn is_session(name: &str) -> bool {
     name.split(':').next() == Some(entry::SESSION)
 }
 
-/// Decrypts a secret. Returns `None` if it was encrypted with another key or name, or is not a ciphertext.
+/// Decrypts a secret. Returns `None` if it was encrypted with another key or name, or is not a
+/// ciphertext.
 fn decrypt_with(key: &RandomizedNonceKey, name: &str, mut ciphertext: Secret) -> Option<Secret> {
     let nonce_start = ciphertext.len().checked_sub(NONCE_LEN)?;
     let nonce = ciphertext.split_off(nonce_start);
@@ -188,7 +199,8 @@ impl<B: Backend> Backend for Encrypted<B> {
         if !(self.should_encrypt)(name) {
             return self.backend.set(name, secret, attributes);
         }
-        self.backend.set(name, &self.encrypt(name, secret)?, attributes)
+        self.backend
+            .set(name, &self.encrypt(name, secret)?, attributes)
     }
 
     fn delete(&self, name: &str) -> Result<bool, StoreError> {

@@ -1,4 +1,5 @@
-//! Entry names, which are the same in every backend. They are human-readable and can be parsed back into their parts.
+//! Entry names, which are the same in every backend. They are human-readable and can be parsed back
+//! into their parts.
 
 use std::path::Path;
 
@@ -27,7 +28,8 @@ pub enum Entry<'a> {
         /// The certificate's credential ID, so that no key is ever used with another certificate.
         credential: &'a str,
     },
-    /// The newest token that `ssh` obtained for a host, which all connections to that host keep renewing.
+    /// The newest token that `ssh` obtained for a host, which all connections to that host keep
+    /// renewing.
     HostLease {
         issuer: &'a str,
         profile: &'a str,
@@ -67,8 +69,9 @@ impl Entry<'_> {
         }
     }
 
-    /// The name of the entry. Parts are percent-encoded, so they cannot contain the separator and names cannot collide. The state directory
-    /// is included to separate the home directories of one user.
+    /// The name of the entry. Parts are percent-encoded, so they cannot contain the separator and
+    /// names cannot collide. The state directory is included to separate the home directories of
+    /// one user.
     pub(crate) fn key(&self, state_dir: &Path) -> String {
         let (kind, parts): (_, &[&str]) = match self {
             Self::Credential { issuer, profile } => ("credential", &[issuer, profile]),
@@ -95,8 +98,8 @@ impl Entry<'_> {
     }
 }
 
-/// Parses an entry's name as a session name. Returns `None` for other kinds of entries, for sessions of other home directories, and for
-/// names that Gatepass did not create.
+/// Parses an entry's name as a session name. Returns `None` for other kinds of entries, for
+/// sessions of other home directories, and for names that Gatepass did not create.
 pub(crate) fn parse_session_name(key: &str, state_dir: &Path) -> Option<SessionName> {
     let [idp, client_id, profile] = parse_parts(key, SESSION)?;
     let name = SessionName {
@@ -104,7 +107,8 @@ pub(crate) fn parse_session_name(key: &str, state_dir: &Path) -> Option<SessionN
         client_id,
         profile,
     };
-    // Re-encode and compare. This checks the home directory, and rejects extra parts and non-canonical encodings.
+    // Re-encode and compare. This checks the home directory, and rejects extra parts and
+    // non-canonical encodings.
     (name.entry().key(state_dir) == key).then_some(name)
 }
 
@@ -115,7 +119,14 @@ pub(super) fn parse_parts(key: &str, kind: &str) -> Option<[String; 3]> {
         return None;
     }
 
-    let mut next_part = || Some(percent_decode_str(parts.next()?).decode_utf8().ok()?.into_owned());
+    let mut next_part = || {
+        Some(
+            percent_decode_str(parts.next()?)
+                .decode_utf8()
+                .ok()?
+                .into_owned(),
+        )
+    };
     Some([next_part()?, next_part()?, next_part()?])
 }
 
@@ -144,8 +155,7 @@ mod tests {
             issuer: "https://issuer.example.com:8443",
             profile: "default",
         };
-        let expected =
-            "credential:https%3A//issuer.example.com%3A8443:default:/home/alice/.local/state/gatepass";
+        let expected = "credential:https%3A//issuer.example.com%3A8443:default:/home/alice/.local/state/gatepass";
         assert_eq!(key(entry), expected);
     }
 
@@ -178,8 +188,14 @@ mod tests {
             key(Entry::Probe),
         ];
         for (i, entry_key) in keys.iter().enumerate() {
-            assert!(entry_key.is_ascii() && !entry_key.contains(' '), "{entry_key}");
-            assert!(!keys[i + 1..].contains(entry_key), "duplicate key {entry_key}");
+            assert!(
+                entry_key.is_ascii() && !entry_key.contains(' '),
+                "{entry_key}"
+            );
+            assert!(
+                !keys[i + 1..].contains(entry_key),
+                "duplicate key {entry_key}"
+            );
         }
     }
 
@@ -189,7 +205,10 @@ mod tests {
             issuer: "https://issuer",
             profile: "",
         };
-        assert_ne!(entry.key(Path::new("/home/a")), entry.key(Path::new("/home/b")));
+        assert_ne!(
+            entry.key(Path::new("/home/a")),
+            entry.key(Path::new("/home/b"))
+        );
     }
 
     #[test]
@@ -212,7 +231,11 @@ mod tests {
             "session:%4:b:c:/home/alice",
             "credential:a:b:/home/alice",
         ] {
-            assert_eq!(parse_session_name(invalid_name, home), None, "{invalid_name}");
+            assert_eq!(
+                parse_session_name(invalid_name, home),
+                None,
+                "{invalid_name}"
+            );
         }
     }
 }

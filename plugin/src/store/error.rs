@@ -1,6 +1,8 @@
 //! Store errors, each with a hint for the next step.
 
-use std::{io, path::PathBuf, time::Duration};
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
 
 use crate::os::paths;
 
@@ -10,7 +12,8 @@ use crate::os::paths;
 pub enum StoreError {
     #[error("the keyring is locked")]
     Locked,
-    /// macOS could not show its dialog, as over SSH and in the background process, or the user dismissed it.
+    /// macOS could not show its dialog, as over SSH and in the background process, or the user
+    /// dismissed it.
     #[error("the macOS keychain is locked, or does not allow this version of the plugin to use it")]
     KeychainLocked,
     #[error("no keyring is available (there is no D-Bus session bus)")]
@@ -18,7 +21,8 @@ pub enum StoreError {
     /// The session bus has no Secret Service.
     #[error("no keyring (Secret Service) is running on this D-Bus session bus")]
     NoService,
-    /// The keyring has never been set up, or it is locked and does not hold the entry. Both are usual over SSH and in WSL.
+    /// The keyring has never been set up, or it is locked and does not hold the entry. Both are
+    /// usual over SSH and in WSL.
     #[error("the keyring has no unlocked default collection")]
     NoCollection,
     /// The keyring prompts the user before it stores or deletes anything, as KeePassXC does.
@@ -53,34 +57,36 @@ pub enum StoreError {
 
 impl StoreError {
     pub fn hint(&self) -> String {
-        const USE_ANOTHER_STORE: &str = "set `store: file` (unencrypted, readable only by you) or, on Linux, `store: kernel` (cleared on \
-            reboot) in ~/.config/gatepass/config.yaml";
+        const USE_ANOTHER_STORE: &str = "set `store: file` (unencrypted, readable only by you) or, \
+            on Linux, `store: kernel` (cleared on reboot) in ~/.config/gatepass/config.yaml";
         let first_step = match self {
             Self::Locked => {
-                "unlock it: log in to the desktop, or open a program that asks for the keyring's password"
+                "unlock it: log in to the desktop, or open a program that asks for the keyring's \
+                 password"
             }
             Self::KeychainLocked => {
-                return "over SSH, run `security unlock-keychain`; after an upgrade, run `kubectl gatepass status` on the Mac's desktop \
-                        and choose Always Allow"
+                return "over SSH, run `security unlock-keychain`; after an upgrade, run `kubectl \
+                        gatepass status` on the Mac's desktop and choose Always Allow"
                     .into();
             }
             Self::NoBus | Self::NeedsPrompt => return USE_ANOTHER_STORE.into(),
             Self::NoService => "start a keyring such as gnome-keyring or KWallet",
             Self::NoCollection => {
-                "create or unlock the default keyring, for example with Passwords and Keys (seahorse)"
+                "create or unlock the default keyring, for example with Passwords and Keys \
+                 (seahorse)"
             }
             Self::Timeout { .. } => {
-                "check for an open keyring dialog and respond to it; if there is none, restart the keyring (on Linux, \
-                 gnome-keyring-daemon or KWallet)"
+                "check for an open keyring dialog and respond to it; if there is none, restart the \
+                 keyring (on Linux, gnome-keyring-daemon or KWallet)"
             }
             Self::Denied { .. } | Self::Unsupported { .. } => {
-                return "set `store: file` (unencrypted, readable only by you) in ~/.config/gatepass/config.yaml; containers \
-                        often block access to keyrings"
+                return "set `store: file` (unencrypted, readable only by you) in \
+                        ~/.config/gatepass/config.yaml; containers often block access to keyrings"
                     .into();
             }
             Self::Full { .. } => {
-                return "log out of sessions that you do not need (kubectl gatepass logout), or use another `store:` in \
-                        ~/.config/gatepass/config.yaml"
+                return "log out of sessions that you do not need (kubectl gatepass logout), or use \
+                        another `store:` in ~/.config/gatepass/config.yaml"
                     .into();
             }
             Self::Untrusted { path, .. } => {
@@ -94,7 +100,8 @@ impl StoreError {
                 return paths::permission_hint(path);
             }
             Self::Io { .. } => {
-                return "make sure that the file system of this path is mounted, has free space and is writable".into();
+                return "make sure that the file system of this path is mounted, has free space and \
+                        is writable".into();
             }
             Self::Disconnected | Self::TooLong { .. } | Self::Failed { .. } => {
                 return format!("try again, or {USE_ANOTHER_STORE}");
@@ -103,7 +110,8 @@ impl StoreError {
         format!("{first_step}, or {USE_ANOTHER_STORE}")
     }
 
-    /// Whether there is no keyring that works without user interaction, as is usual in containers and on servers.
+    /// Whether there is no keyring that works without user interaction, as is usual in containers
+    /// and on servers.
     pub fn is_unavailable(&self) -> bool {
         matches!(
             self,
@@ -115,7 +123,10 @@ impl StoreError {
     pub(super) fn allows_fallback(&self) -> bool {
         matches!(
             self,
-            Self::Denied { .. } | Self::Full { .. } | Self::Unsupported { .. } | Self::TooLong { .. }
+            Self::Denied { .. }
+                | Self::Full { .. }
+                | Self::Unsupported { .. }
+                | Self::TooLong { .. }
         )
     }
 }

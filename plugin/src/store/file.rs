@@ -1,24 +1,19 @@
-//! A store of files that only their owner can read. With `store: file`, it holds all secrets unencrypted. With other settings, it holds the
-//! encryption key or the ciphertexts for `encrypted.rs` and, if the user agrees, the key of an emergency session.
+//! A store of files that only their owner can read. With `store: file`, it holds all secrets
+//! unencrypted. With other settings, it holds the encryption key or the ciphertexts for
+//! `encrypted.rs` and, if the user agrees, the key of an emergency session.
 
-use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, Read as _, Write as _},
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read as _, Write as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use zeroize::Zeroizing;
 
 use super::{Attributes, Backend, SERVICE, Secret, StoreError};
-use crate::{
-    keys::sha256_hex,
-    os::{
-        files::persist,
-        paths::{PathsError, create_private_dir},
-        platform::{insecure_permissions, open_file},
-    },
-};
+use crate::keys::sha256_hex;
+use crate::os::files::persist;
+use crate::os::paths::{PathsError, create_private_dir};
+use crate::os::platform::{insecure_permissions, open_file};
 
 /// One file per entry. The directory is created on the first write.
 #[derive(Debug)]
@@ -31,9 +26,11 @@ impl Files {
         Self { dir }
     }
 
-    /// The path of an entry's file. The file name is a digest, because entry names contain URLs and can exceed the file name limit.
+    /// The path of an entry's file. The file name is a digest, because entry names contain URLs and
+    /// can exceed the file name limit.
     fn path(&self, key: &str) -> PathBuf {
-        self.dir.join(sha256_hex(format!("{SERVICE}:{key}").as_bytes()))
+        self.dir
+            .join(sha256_hex(format!("{SERVICE}:{key}").as_bytes()))
     }
 }
 
@@ -42,7 +39,8 @@ impl Backend for Files {
         "the file store"
     }
 
-    /// Reads an entry. If its file is incomplete or belongs to another entry, deletes the file and returns `None`.
+    /// Reads an entry. If its file is incomplete or belongs to another entry, deletes the file and
+    /// returns `None`.
     fn get(&self, key: &str) -> Result<Option<Secret>, StoreError> {
         let path = self.path(key);
         let Some(content) = read_private(&path)? else {
@@ -123,7 +121,8 @@ fn parse(content: &[u8]) -> Option<(&str, &[u8])> {
     (secret.len() == length).then_some((key, secret))
 }
 
-/// Reads a file, or returns `None` if it does not exist. Fails if other users could have read or written it.
+/// Reads a file, or returns `None` if it does not exist. Fails if other users could have read or
+/// written it.
 fn read_private(path: &Path) -> Result<Option<Secret>, StoreError> {
     let untrusted = |fault| {
         Err(StoreError::Untrusted {
@@ -151,8 +150,9 @@ fn read_private(path: &Path) -> Result<Option<Secret>, StoreError> {
     Ok(Some(content))
 }
 
-/// Deletes temporary files that crashed writers left behind. Their age is measured against the modification time of `just_written`, because
-/// the file system's clock may differ from the system clock.
+/// Deletes temporary files that crashed writers left behind. Their age is measured against the
+/// modification time of `just_written`, because the file system's clock may differ from the system
+/// clock.
 fn delete_stale_temp_files(dir: &Path, just_written: &File) {
     const MAX_AGE: Duration = Duration::from_secs(60);
     let modified_at =

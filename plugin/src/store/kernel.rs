@@ -1,8 +1,13 @@
-//! The kernel's user keyring. An entry lasts until its timeout, or at most until the machine restarts.
+//! The kernel's user keyring. An entry lasts until its timeout, or at most until the machine
+//! restarts.
 
-use std::{collections::BTreeSet, fs, time::Duration};
+use std::collections::BTreeSet;
+use std::fs;
+use std::time::Duration;
 
-use linux_keyutils::{Key, KeyError, KeyPermissionsBuilder, KeyRing, KeyRingIdentifier, Permission};
+use linux_keyutils::{
+    Key, KeyError, KeyPermissionsBuilder, KeyRing, KeyRingIdentifier, Permission,
+};
 use zeroize::Zeroizing;
 
 use super::{Attributes, Backend, SERVICE, Secret, StoreError};
@@ -20,15 +25,16 @@ impl Backend for UserKeyring {
 
     fn get(&self, key: &str) -> Result<Option<Secret>, StoreError> {
         none_if_missing(find(key).and_then(|key| match read(key) {
-            // Reading another process's key can require possessing it (see keyrings(7)). If the session keyring does not include `@u`, link
-            // `@u` into the thread keyring to gain possession, and retry.
+            // Reading another process's key can require possessing it (see keyrings(7)). If the
+            // session keyring does not include `@u`, link `@u` into the thread keyring to gain
+            // possession, and retry.
             Err(KeyError::AccessDenied) => possess_user_keyring().and_then(|()| read(key)),
             other => other,
         }))
     }
 
-    /// Prepares the key in the thread keyring, then links it into the user keyring, which replaces the old key. This way the user keyring
-    /// never holds a key whose timeout is not yet set.
+    /// Prepares the key in the thread keyring, then links it into the user keyring, which replaces
+    /// the old key. This way the user keyring never holds a key whose timeout is not yet set.
     fn set(&self, key: &str, secret: &[u8], attributes: &Attributes) -> Result<(), StoreError> {
         if secret.is_empty() || secret.len() > MAX_PAYLOAD {
             return Err(StoreError::TooLong {
@@ -53,7 +59,8 @@ impl Backend for UserKeyring {
         Ok(deleted.is_some())
     }
 
-    /// Reads `/proc/keys`, because the listing function of `linux-keyutils` panics if any program's key has a long name.
+    /// Reads `/proc/keys`, because the listing function of `linux-keyutils` panics if any program's
+    /// key has a long name.
     fn keys(&self) -> Result<Vec<String>, StoreError> {
         let text = fs::read_to_string("/proc/keys").unwrap_or_default();
         let keys: BTreeSet<_> = text.lines().filter_map(parse_entry_name).collect();
@@ -63,8 +70,8 @@ impl Backend for UserKeyring {
     }
 }
 
-/// Returns the entry name if a line of `/proc/keys` describes a Gatepass key. A line has nine columns, and the last is
-/// `description: length`.
+/// Returns the entry name if a line of `/proc/keys` describes a Gatepass key. A line has nine
+/// columns, and the last is `description: length`.
 fn parse_entry_name(line: &str) -> Option<&str> {
     let mut columns = line.split_ascii_whitespace().skip(7);
     if columns.next() != Some("user") {
@@ -96,11 +103,14 @@ fn possess_user_keyring() -> Result<(), KeyError> {
 fn set_timeout_and_permissions(key: Key, expires_in: Option<Duration>) -> Result<(), KeyError> {
     if let Some(expires_in) = expires_in {
         // Clamp the timeout, because zero means no timeout and the kernel reads only 32 bits.
-        let seconds = u32::try_from(expires_in.as_secs()).unwrap_or(u32::MAX).max(1);
+        let seconds = u32::try_from(expires_in.as_secs())
+            .unwrap_or(u32::MAX)
+            .max(1);
         key.set_timeout(usize::try_from(seconds).unwrap_or(usize::MAX))?;
     }
-    // Let every process of this user read the key, even if its session keyring lacks `@u`, as under cron, su or in a container. This
-    // exposes nothing, because any of these processes could link `@u` and read the key anyway.
+    // Let every process of this user read the key, even if its session keyring lacks `@u`, as under
+    // cron, su or in a container. This exposes nothing, because any of these processes could link
+    // `@u` and read the key anyway.
     let user_permissions = Permission::VIEW | Permission::READ | Permission::SEARCH;
     key.set_perms(
         KeyPermissionsBuilder::builder()

@@ -1,41 +1,37 @@
-//! Advisory locks, so that concurrent processes refresh a session once, prompt the user once and request one certificate.
+//! Advisory locks, so that concurrent processes refresh a session once, prompt the user once and
+//! request one certificate.
 //!
 //! A process that needs several locks takes them in this order: `login`, `issue`, `refresh`.
 //!
-//! Each lock is held on an empty file. The kernel releases it when the process exits, even after a crash. The files are never deleted,
-//! because a process waiting on a deleted file and a process that recreates it would both hold the lock.
+//! Each lock is held on an empty file. The kernel releases it when the process exits, even after a
+//! crash. The files are never deleted, because a process waiting on a deleted file and a process
+//! that recreates it would both hold the lock.
 //!
-//! If the home directory is read-only or on a network drive without locking, lock files in memory are used instead. If those are
-//! unavailable too, processes continue without locks and may prompt twice.
+//! If the home directory is read-only or on a network drive without locking, lock files in memory
+//! are used instead. If those are unavailable too, processes continue without locks and may prompt
+//! twice.
 
-use std::{
-    fs::{File, TryLockError},
-    io,
-    path::{Path, PathBuf},
-    thread,
-    time::Duration,
-};
+use std::fs::{File, TryLockError};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{io, thread};
 
 use tokio::sync::oneshot;
 
-use crate::{
-    keys::sha256_hex,
-    os::{
-        files::{LockGuard, lock, open_lock},
-        memory_dir::fallback_for,
-        paths::create_private_dir,
-    },
-    store::Entry,
-};
+use crate::keys::sha256_hex;
+use crate::os::files::{LockGuard, lock, open_lock};
+use crate::os::memory_dir::fallback_for;
+use crate::os::paths::create_private_dir;
+use crate::store::Entry;
 
 /// The operation that a lock protects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LockKind {
-    /// Refreshing the session at its identity provider, and updating the stored session. Never held while waiting for a login. Only a
-    /// logout holds it while waiting for an issuer.
+    /// Refreshing the session at its identity provider, and updating the stored session. Never held
+    /// while waiting for a login. Only a logout holds it while waiting for an issuer.
     Refresh,
-    /// Requesting a certificate from one issuer. This is separate from `Refresh`, so that an unresponsive issuer does not block other
-    /// clusters that share the session.
+    /// Requesting a certificate from one issuer. This is separate from `Refresh`, so that an
+    /// unresponsive issuer does not block other clusters that share the session.
     Issue,
     /// Prompting the user to log in. Other processes wait for the result.
     Login,
@@ -96,9 +92,9 @@ impl Locks {
             Err(busy_lock) => busy_lock,
         };
         let (sender, receiver) = oneshot::channel();
-        // The blocking call returns as soon as the lock is free, but cannot be cancelled. It runs on a detached thread, so that it never
-        // delays the runtime's shutdown. If it returns after the timeout, the guard has no receiver and is dropped, which releases the
-        // lock.
+        // The blocking call returns as soon as the lock is free, but cannot be cancelled. It runs
+        // on a detached thread, so that it never delays the runtime's shutdown. If it returns after
+        // the timeout, the guard has no receiver and is dropped, which releases the lock.
         let wait = move || drop(sender.send(lock(file)));
         let unusable = |source| LockError::Unusable {
             path: path.clone(),
@@ -113,7 +109,10 @@ impl Locks {
             Ok(Err(_)) => Err(unusable(io::Error::other(
                 "the worker thread exited unexpectedly",
             ))),
-            Err(_) => Err(LockError::Busy { path, after: timeout }),
+            Err(_) => Err(LockError::Busy {
+                path,
+                after: timeout,
+            }),
         }
     }
 
@@ -144,8 +143,8 @@ impl Locks {
                 Err(TryLockError::Error(error)) => Err(error),
             }
         };
-        let attempt =
-            try_lock_in(&self.dir).or_else(|error| try_lock_in(&fallback_for(&self.dir, true).ok_or(error)?));
+        let attempt = try_lock_in(&self.dir)
+            .or_else(|error| try_lock_in(&fallback_for(&self.dir, true).ok_or(error)?));
         attempt.unwrap_or_else(|error| {
             tracing::info!(%error, "file locking is unavailable; continuing without a lock");
             Ok(LockGuard(None))

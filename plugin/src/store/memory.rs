@@ -1,10 +1,12 @@
-//! A store of files in memory. They are lost when the machine or container stops, and systemd deletes a regular user's files at their last
-//! logout.
+//! A store of files in memory. They are lost when the machine or container stops, and systemd
+//! deletes a regular user's files at their last logout.
 
-use super::{Attributes, Backend, MEMORY, Secret, StoreError, file::Files};
+use super::file::Files;
+use super::{Attributes, Backend, MEMORY, Secret, StoreError};
 use crate::os::memory_dir;
 
-/// The files in [`memory_dir`]. The directory is looked up on every call and created on the first write.
+/// The files in [`memory_dir`]. The directory is looked up on every call and created on the first
+/// write.
 #[derive(Debug)]
 pub(super) struct InMemory;
 

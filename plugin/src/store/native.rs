@@ -1,23 +1,21 @@
-//! The macOS Keychain and the Windows Credential Manager, through keyring-core's stores, with a timeout.
+//! The macOS Keychain and the Windows Credential Manager, through keyring-core's stores, with a
+//! timeout.
 //!
-//! `make test-extended` runs this module's test under Wine, and `.github/workflows/test.yml` runs it on both systems.
+//! `make test-extended` runs this module's test under Wine, and `.github/workflows/test.yml` runs
+//! it on both systems.
 
-use std::{
-    collections::HashMap,
-    path::Path,
-    sync::{Arc, LazyLock},
-    time::Duration,
-};
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use keyring_core::{CredentialStore, Entry, Error};
 use zeroize::Zeroizing;
 
-use super::{
-    Attributes, Backend, Keyrings, SERVICE, Secret, StoreError,
-    encrypted::{CachedKey, Encrypted},
-    file::Files,
-    timeout::Timeout,
-};
+use super::encrypted::{CachedKey, Encrypted};
+use super::file::Files;
+use super::timeout::Timeout;
+use super::{Attributes, Backend, Keyrings, SERVICE, Secret, StoreError};
 
 #[cfg(target_os = "macos")]
 mod platform {
@@ -32,18 +30,24 @@ mod platform {
     pub(super) use windows_native_keyring_store::Store;
 
     pub(super) const NAME: &str = "the Windows Credential Manager";
-    /// By default, Windows would copy entries to the user's other machines. A session belongs to one machine.
+    /// By default, Windows would copy entries to the user's other machines. A session belongs to
+    /// one machine.
     pub(super) const MODIFIERS: [(&str, &str); 1] = [("persistence", "Local")];
 }
 
 use platform::NAME;
 
-/// The minimum timeout for keyring calls. It is long because macOS may prompt the user to allow access to the entry, in particular after an
-/// update of the plugin.
+/// The minimum timeout for keyring calls. It is long because macOS may prompt the user to allow
+/// access to the entry, in particular after an update of the plugin.
 const PROMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Opens the system keyring. There are no volatile backends, because neither system has a kernel keyring.
-pub(super) fn keyrings(dir: &Path, _: Option<bool>, limit: Duration) -> Result<Keyrings, StoreError> {
+/// Opens the system keyring. There are no volatile backends, because neither system has a kernel
+/// keyring.
+pub(super) fn keyrings(
+    dir: &Path,
+    _: Option<bool>,
+    limit: Duration,
+) -> Result<Keyrings, StoreError> {
     /// One process may open several stores, which all have the same key.
     static KEY: LazyLock<CachedKey> = LazyLock::new(CachedKey::default);
     let encrypted = Encrypted {
@@ -51,7 +55,8 @@ pub(super) fn keyrings(dir: &Path, _: Option<bool>, limit: Duration) -> Result<K
         backend: Files::new(dir.join("sealed")),
         key_backends: vec![Box::new(Keyring::new(limit.max(PROMPT_TIMEOUT))?)],
         cached_key: Arc::clone(&KEY),
-        // All home directories of a user share the key. On both systems, the temporary directory is per user.
+        // All home directories of a user share the key. On both systems, the temporary directory is
+        // per user.
         lock_file: std::env::temp_dir().join("gatepass-session-key.lock"),
         should_encrypt: |_| true,
     };
@@ -85,8 +90,8 @@ impl Keyring {
             let entry = store.build(SERVICE, &key, Some(&HashMap::from(platform::MODIFIERS)));
             match entry.and_then(|entry| operation(&entry)) {
                 Ok(value) => Ok(Some(value)),
-                // Treat an unreadable entry as missing, because Gatepass did not write it. Never display these errors: they contain the
-                // secret.
+                // Treat an unreadable entry as missing, because Gatepass did not write it. Never
+                // display these errors: they contain the secret.
                 Err(
                     Error::NoEntry
                     | Error::BadEncoding(_)
@@ -110,7 +115,8 @@ impl Backend for Keyring {
 
     fn set(&self, key: &str, secret: &[u8], _: &Attributes) -> Result<(), StoreError> {
         let secret = Zeroizing::new(secret.to_vec());
-        self.run(key, move |entry| entry.set_secret(&secret)).map(drop)
+        self.run(key, move |entry| entry.set_secret(&secret))
+            .map(drop)
     }
 
     fn delete(&self, key: &str) -> Result<bool, StoreError> {
@@ -127,7 +133,8 @@ fn store_error(error: &Error) -> StoreError {
     #[cfg(target_os = "macos")]
     if let Error::PlatformFailure(source) = error
         && let Some(status) = source.downcast_ref::<security_framework::base::Error>()
-        // errSecUserCanceled, errSecAuthFailed, errSecInteractionNotAllowed and errSecInteractionRequired.
+        // errSecUserCanceled, errSecAuthFailed, errSecInteractionNotAllowed and
+        // errSecInteractionRequired.
         && matches!(status.code(), -128 | -25293 | -25308 | -25315)
     {
         return StoreError::KeychainLocked;
@@ -142,7 +149,8 @@ fn store_error(error: &Error) -> StoreError {
 mod tests {
     use super::*;
 
-    /// Uses a separate entry name, so that macOS does not prompt the developer for access to their real encryption key.
+    /// Uses a separate entry name, so that macOS does not prompt the developer for access to their
+    /// real encryption key.
     #[test]
     fn round_trips_key_through_system_keyring() {
         let (keyring, key) = (Keyring::new(PROMPT_TIMEOUT).unwrap(), [200; 32]);

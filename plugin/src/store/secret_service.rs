@@ -1,15 +1,22 @@
 //! The desktop keyring: the Secret Service on the session bus (gnome-keyring, KWallet).
 //!
-//! This module never opens an unlock dialog, so a keyring that needs one is an error. Secrets cross D-Bus unencrypted. Encryption would cost 10 ms
-//! and protect nothing, because a process that can monitor the bus can also request the secret.
+//! This module never opens an unlock dialog, so a keyring that needs one is an error. Secrets cross
+//! D-Bus unencrypted. Encryption would cost 10 ms and protect nothing, because a process that can
+//! monitor the bus can also request the secret.
 
-use std::{cmp::Reverse, collections::HashMap, thread, time::Duration};
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::thread;
+use std::time::Duration;
 
 use data_encoding::BASE64;
-use dbus_secret_service::{EncryptionType, Error as ServiceError, Item, SearchItemsResult, SecretService};
+use dbus_secret_service::{
+    EncryptionType, Error as ServiceError, Item, SearchItemsResult, SecretService,
+};
 use zeroize::Zeroizing;
 
-use super::{Attributes, Backend, SERVICE, Secret, StoreError, timeout::Timeout};
+use super::timeout::Timeout;
+use super::{Attributes, Backend, SERVICE, Secret, StoreError};
 
 const NAME: &str = "the Secret Service";
 const USERNAME: &str = "username";
@@ -34,7 +41,9 @@ impl DesktopKeyring {
     fn run<T: Send + 'static>(
         &self,
         key: &str,
-        operation: impl Fn(&SecretService, HashMap<&str, &str>) -> Result<T, ServiceError> + Send + 'static,
+        operation: impl Fn(&SecretService, HashMap<&str, &str>) -> Result<T, ServiceError>
+        + Send
+        + 'static,
     ) -> Result<T, StoreError> {
         let key = key.to_owned();
         self.timeout.run(move || {
@@ -68,7 +77,8 @@ impl Backend for DesktopKeyring {
         self.run(key, move |keyring, attributes| {
             let collection = keyring.get_default_collection()?;
             if collection.is_locked()? && collection.unlock().is_err() {
-                // Another backend may take the secret, unless an older version of it here would shadow the new one after an unlock.
+                // Another backend may take the secret, unless an older version of it here would
+                // shadow the new one after an unlock.
                 let found = keyring.search_items(attributes)?;
                 let is_new = found.locked.is_empty() && found.unlocked.is_empty();
                 return Err(if is_new {
@@ -77,9 +87,10 @@ impl Backend for DesktopKeyring {
                     ServiceError::Locked
                 });
             }
-            let created = collection.create_item(&label, attributes.clone(), &secret, true, "text/plain")?;
-            // Delete duplicates of the item in any collection. `get` returns the most recently modified item, so it could otherwise return
-            // a stale duplicate later.
+            let created =
+                collection.create_item(&label, attributes.clone(), &secret, true, "text/plain")?;
+            // Delete duplicates of the item in any collection. `get` returns the most recently
+            // modified item, so it could otherwise return a stale duplicate later.
             let found = keyring.search_items(attributes)?.unlocked;
             for duplicate in found.iter().filter(|item| item.path != created.path) {
                 if let Err(error) = duplicate.delete() {
@@ -115,7 +126,8 @@ impl Backend for DesktopKeyring {
     }
 }
 
-/// Finds items, and unlocks them if that needs no dialog. A keyring without a password starts locked too.
+/// Finds items, and unlocks them if that needs no dialog. A keyring without a password starts
+/// locked too.
 fn search<'a>(
     keyring: &'a SecretService,
     attributes: HashMap<&str, &str>,
@@ -128,8 +140,9 @@ fn search<'a>(
     Ok(found)
 }
 
-/// Encodes a secret that a keyring could alter. Without a password, gnome-keyring writes secrets to a text file as they are, but unescapes
-/// them when it reads the file. A line break even makes it discard the file, with all other programs' secrets. KWallet stores only UTF-8.
+/// Encodes a secret that a keyring could alter. Without a password, gnome-keyring writes secrets to
+/// a text file as they are, but unescapes them when it reads the file. A line break even makes it
+/// discard the file, with all other programs' secrets. KWallet stores only UTF-8.
 fn encode(secret: &[u8]) -> Secret {
     let is_safe = |byte: &u8| byte.is_ascii_graphic() && *byte != b'\\';
     if secret.iter().all(is_safe) && !secret.starts_with(BASE64_PREFIX) {
@@ -142,7 +155,8 @@ fn encode(secret: &[u8]) -> Secret {
 fn decode(stored: Secret) -> Option<Secret> {
     match stored.strip_prefix(BASE64_PREFIX) {
         Some(encoded) => BASE64.decode(encoded).ok().map(Zeroizing::new),
-        // Up to f24d16de, sessions were never encoded. They are one line of JSON, so a line break is a `\n` that gnome-keyring unescaped.
+        // Up to f24d16de, sessions were never encoded. They are one line of JSON, so a line break
+        // is a `\n` that gnome-keyring unescaped.
         None if stored.starts_with(b"{") => {
             let lines: Vec<_> = stored.split(|byte| *byte == b'\n').collect();
             Some(Zeroizing::new(lines.join(br"\n".as_slice())))
@@ -151,24 +165,33 @@ fn decode(stored: Secret) -> Option<Secret> {
     }
 }
 
-/// Returns the most recently modified item. There are several only if the user copied one into another collection.
+/// Returns the most recently modified item. There are several only if the user copied one into
+/// another collection.
 fn newest<'a, 'b>(items: &'a [Item<'b>]) -> Result<Option<&'a Item<'b>>, ServiceError> {
     let mut items_by_date = Vec::new();
     for item in items {
         // With a single item, skip the round trip for its date.
-        let modified = if items.len() > 1 { item.get_modified()? } else { 0 };
+        let modified = if items.len() > 1 {
+            item.get_modified()?
+        } else {
+            0
+        };
         items_by_date.push((Reverse(modified), item));
     }
     items_by_date.sort_by_key(|(modified, _)| *modified);
     Ok(items_by_date.first().map(|(_, item)| *item))
 }
 
-/// Connects and runs `operation`, retrying once if the keyring exits during the call. When several clients open sessions concurrently,
-/// gnome-keyring crashes once in ten thousand calls and is then restarted.
-fn run_with_retry<T>(operation: impl Fn(&SecretService) -> Result<T, ServiceError>) -> Result<T, StoreError> {
+/// Connects and runs `operation`, retrying once if the keyring exits during the call. When several
+/// clients open sessions concurrently, gnome-keyring crashes once in ten thousand calls and is then
+/// restarted.
+fn run_with_retry<T>(
+    operation: impl Fn(&SecretService) -> Result<T, ServiceError>,
+) -> Result<T, StoreError> {
     const RESTART_DELAY: Duration = Duration::from_millis(300);
     let try_once = || {
-        // A zero prompt timeout stops dbus-secret-service from prompting, which would print to stdout.
+        // A zero prompt timeout stops dbus-secret-service from prompting, which would print to
+        // stdout.
         let keyring = SecretService::connect_with_max_prompt_timeout(EncryptionType::Plain, 0)?;
         operation(&keyring)
     };
@@ -182,7 +205,8 @@ fn run_with_retry<T>(operation: impl Fn(&SecretService) -> Result<T, ServiceErro
     )]
     thread::sleep(RESTART_DELAY);
     try_once().map_err(|error| match StoreError::from(&error) {
-        // Report a timeout: dbus-secret-service waits two seconds for a reply, and there were two attempts.
+        // Report a timeout: dbus-secret-service waits two seconds for a reply, and there were two
+        // attempts.
         StoreError::Disconnected => StoreError::Timeout {
             after: Duration::from_secs(4),
         },
@@ -194,7 +218,8 @@ impl From<&ServiceError> for StoreError {
     fn from(error: &ServiceError) -> Self {
         match error {
             ServiceError::Locked => Self::Locked,
-            // `set` and `delete` first check that the keyring is unlocked, so this prompt asks the user to confirm the change.
+            // `set` and `delete` first check that the keyring is unlocked, so this prompt asks the
+            // user to confirm the change.
             ServiceError::Prompt => Self::NeedsPrompt,
             ServiceError::NoResult => Self::NoCollection,
             ServiceError::Unavailable => Self::NoService,
@@ -207,28 +232,35 @@ impl From<&ServiceError> for StoreError {
 }
 
 fn store_error(reason: String) -> StoreError {
-    StoreError::Failed { store: NAME, reason }
+    StoreError::Failed {
+        store: NAME,
+        reason,
+    }
 }
 
 fn from_dbus_name(name: &str, message: impl FnOnce() -> String) -> StoreError {
     let (prefix, name) = name.rsplit_once('.').unwrap_or(("", name));
     match (prefix, name) {
         ("org.freedesktop.Secret.Error", "IsLocked") => StoreError::Locked,
-        // The keyring may have exited: the item or the Secret Service session has disappeared since the last call, or there was no reply
-        // within two seconds.
+        // The keyring may have exited: the item or the Secret Service session has disappeared since
+        // the last call, or there was no reply within two seconds.
         ("org.freedesktop.Secret.Error", "NoSession" | "NoSuchObject")
         | (
             "org.freedesktop.DBus.Error",
             "UnknownObject" | "UnknownMethod" | "NoReply" | "Timeout" | "TimedOut",
         ) => StoreError::Disconnected,
-        // libdbus also returns one of these errors if no bus address is set and there is no display for which to autolaunch a bus.
+        // libdbus also returns one of these errors if no bus address is set and there is no display
+        // for which to autolaunch a bus.
         (
             "org.freedesktop.DBus.Error",
-            "NotSupported" | "NoServer" | "FileNotFound" | "BadAddress" | "Disconnected" | "IOError",
+            "NotSupported" | "NoServer" | "FileNotFound" | "BadAddress" | "Disconnected"
+            | "IOError",
         ) => StoreError::NoBus,
         ("org.freedesktop.DBus.Error", "ServiceUnknown" | "NameHasNoOwner")
         | ("org.freedesktop.DBus.Error.Spawn", _) => StoreError::NoService,
-        ("org.freedesktop.DBus.Error", "AccessDenied" | "AuthFailed") => StoreError::Denied { store: NAME },
+        ("org.freedesktop.DBus.Error", "AccessDenied" | "AuthFailed") => {
+            StoreError::Denied { store: NAME }
+        }
         _ => store_error(message()),
     }
 }
@@ -263,7 +295,9 @@ mod tests {
 
     #[test]
     fn reads_secrets_of_earlier_releases() {
-        let read = |stored: &str| String::from_utf8(decode(Zeroizing::new(stored.into())).unwrap().to_vec());
+        let read = |stored: &str| {
+            String::from_utf8(decode(Zeroizing::new(stored.into())).unwrap().to_vec())
+        };
         let session = r#"{"version":1,"idpCa":"line\nline\n"}"#;
         assert_eq!(read(session).unwrap(), session);
         assert_eq!(read(&session.replace(r"\n", "\n")).unwrap(), session);
@@ -277,22 +311,35 @@ mod tests {
             b"base64:eyJ2ZXJzaW9uIjoxLCJzdWJqZWN0IjoiWm/DqyA/Pz8+Pj4iLCJpZHBDYSI6ImxpbmVcbmxpbmVcbiJ9";
         let session = r#"{"version":1,"subject":"Zoë ???>>>","idpCa":"line\nline\n"}"#.as_bytes();
         assert_eq!(*decode(Zeroizing::new(stored.into())).unwrap(), session);
-        assert_eq!(*encode(session), stored, "that release reads today's entries");
+        assert_eq!(
+            *encode(session),
+            stored,
+            "that release reads today's entries"
+        );
     }
 
     #[test]
     fn maps_dbus_errors() {
         for (name, expected) in [
             ("org.freedesktop.Secret.Error.IsLocked", StoreError::Locked),
-            ("org.freedesktop.Secret.Error.NoSession", StoreError::Disconnected),
+            (
+                "org.freedesktop.Secret.Error.NoSession",
+                StoreError::Disconnected,
+            ),
             ("org.freedesktop.DBus.Error.NotSupported", StoreError::NoBus),
             ("org.freedesktop.DBus.Error.FileNotFound", StoreError::NoBus),
-            ("org.freedesktop.DBus.Error.ServiceUnknown", StoreError::NoService),
+            (
+                "org.freedesktop.DBus.Error.ServiceUnknown",
+                StoreError::NoService,
+            ),
             (
                 "org.freedesktop.DBus.Error.Spawn.ChildExited",
                 StoreError::NoService,
             ),
-            ("org.freedesktop.DBus.Error.NoReply", StoreError::Disconnected),
+            (
+                "org.freedesktop.DBus.Error.NoReply",
+                StoreError::Disconnected,
+            ),
             (
                 "org.freedesktop.DBus.Error.AccessDenied",
                 StoreError::Denied { store: NAME },
@@ -303,8 +350,15 @@ mod tests {
             ),
             ("", store_error("message".into())),
         ] {
-            assert_eq!(from_dbus_name(name, || "message".into()), expected, "{name}");
+            assert_eq!(
+                from_dbus_name(name, || "message".into()),
+                expected,
+                "{name}"
+            );
         }
-        assert_eq!(StoreError::from(&ServiceError::Prompt), StoreError::NeedsPrompt);
+        assert_eq!(
+            StoreError::from(&ServiceError::Prompt),
+            StoreError::NeedsPrompt
+        );
     }
 }

@@ -1,9 +1,9 @@
-use std::{collections::HashMap, sync::Barrier, thread};
+use std::collections::HashMap;
+use std::sync::Barrier;
+use std::thread;
 
-use super::{
-    encrypted::{Encrypted, is_session},
-    *,
-};
+use super::encrypted::{Encrypted, is_session};
+use super::*;
 
 const CREDENTIAL: Entry<'_> = Entry::Credential {
     issuer: "https://issuer.example.com",
@@ -35,8 +35,14 @@ fn round_trips_secrets() {
         .save(&CREDENTIAL, &[7; 10_000], Some(Duration::from_secs(600)))
         .unwrap();
     assert_eq!(load(&store, &SESSION).unwrap(), b"two\n\0");
-    assert_eq!(load(&file_store(home.path()), &CREDENTIAL).unwrap(), [7; 10_000]);
-    assert_eq!(store.find(&SESSION).unwrap().unwrap().backend, "the file store");
+    assert_eq!(
+        load(&file_store(home.path()), &CREDENTIAL).unwrap(),
+        [7; 10_000]
+    );
+    assert_eq!(
+        store.find(&SESSION).unwrap().unwrap().backend,
+        "the file store"
+    );
     assert!(store.delete(&SESSION).unwrap());
     assert!(!store.delete(&SESSION).unwrap());
     assert_eq!(load(&store, &SESSION), None);
@@ -86,7 +92,10 @@ impl FakeBackend {
         self.secrets.lock().unwrap().values().cloned().collect()
     }
 
-    fn access<T>(&self, operation: impl FnOnce(&mut HashMap<String, Vec<u8>>) -> T) -> Result<T, StoreError> {
+    fn access<T>(
+        &self,
+        operation: impl FnOnce(&mut HashMap<String, Vec<u8>>) -> T,
+    ) -> Result<T, StoreError> {
         *self.calls.lock().unwrap() += 1;
         match &self.error {
             Some(error) => Err(error.clone()),
@@ -119,7 +128,11 @@ impl Backend for FakeBackend {
 
 fn store_with(kernel: impl Backend + 'static, desktop: &FakeBackend) -> Store {
     let desktop: Arc<dyn Backend> = Arc::new(desktop.clone());
-    Store::with_backends(Path::new("/home/alice"), Some(desktop), vec![Arc::new(kernel)])
+    Store::with_backends(
+        Path::new("/home/alice"),
+        Some(desktop),
+        vec![Arc::new(kernel)],
+    )
 }
 
 #[test]
@@ -150,7 +163,11 @@ fn sessions_use_kernel_only_without_desktop() {
     ] {
         let (kernel, desktop) = (FakeBackend::default(), FakeBackend::failing(error.clone()));
         let store = store_with(kernel.clone(), &desktop);
-        assert_eq!(store.save(&SESSION, b"s", None).is_ok(), falls_back, "{error}");
+        assert_eq!(
+            store.save(&SESSION, b"s", None).is_ok(),
+            falls_back,
+            "{error}"
+        );
         assert_eq!(
             store.sessions().map_or(0, |names| names.len()),
             kernel.stored_secrets().len()
@@ -186,7 +203,10 @@ fn finds_sessions_in_both_keyrings() {
         .save(&SESSION, b"over SSH", None)
         .unwrap();
     let sessions = store_with(kernel, &desktop).all(&SESSION).unwrap();
-    let secrets: Vec<_> = sessions.iter().map(|found| found.secret.as_slice()).collect();
+    let secrets: Vec<_> = sessions
+        .iter()
+        .map(|found| found.secret.as_slice())
+        .collect();
     assert_eq!(secrets, [b"on the desktop".as_slice(), b"over SSH"]);
 }
 
@@ -202,7 +222,9 @@ fn kernel_session_requires_key_from_its_home() {
         Encrypted::new(other_home.path(), kernel.clone(), is_session),
     );
     let name = |entry: Entry<'_>| entry.key(Path::new("/home/user"));
-    let get = |backend: &Encrypted<_>, name: &str| backend.get(name).unwrap().map(|secret| secret.to_vec());
+    let get = |backend: &Encrypted<_>, name: &str| {
+        backend.get(name).unwrap().map(|secret| secret.to_vec())
+    };
     let set = |backend: &Encrypted<_>, name: &str, secret: &[u8]| {
         backend.set(name, secret, &Attributes::default()).unwrap()
     };
@@ -255,7 +277,9 @@ fn reads_keychain_once_in_a_process() {
     let renewal = with_key_in(&keychain, &files, home.path());
     for _ in 0..3 {
         assert_eq!(*renewal.get("session").unwrap().unwrap(), b"s");
-        renewal.set("credential", b"c", &Attributes::default()).unwrap();
+        renewal
+            .set("credential", b"c", &Attributes::default())
+            .unwrap();
     }
     assert_eq!(keychain.calls() - calls_before, 1);
 }
@@ -266,17 +290,24 @@ fn running_process_notices_replaced_key() {
     let keychain = FakeBackend::default();
     let files = FakeBackend::default();
     let running = with_key_in(&keychain, &files, home.path());
-    running.set("session", b"old", &Attributes::default()).unwrap();
+    running
+        .set("session", b"old", &Attributes::default())
+        .unwrap();
 
     keychain.delete("session-key").unwrap();
     let login = with_key_in(&keychain, &files, home.path());
-    login.set("session", b"new", &Attributes::default()).unwrap();
+    login
+        .set("session", b"new", &Attributes::default())
+        .unwrap();
     assert_eq!(*running.get("session").unwrap().unwrap(), b"new");
-    running.set("credential", b"c", &Attributes::default()).unwrap();
+    running
+        .set("credential", b"c", &Attributes::default())
+        .unwrap();
     assert_eq!(*login.get("credential").unwrap().unwrap(), b"c");
 }
 
-/// Concurrent first saves occur when an IDE opens the clusters of several identity providers for the first time.
+/// Concurrent first saves occur when an IDE opens the clusters of several identity providers for
+/// the first time.
 #[test]
 fn concurrent_first_saves_lose_no_secret() {
     let (kernel, home) = (FakeBackend::default(), tempfile::tempdir().unwrap());
@@ -288,7 +319,11 @@ fn concurrent_first_saves_lose_no_secret() {
 #[test]
 fn first_save_creates_lock_in_state_directory() {
     let home = tempfile::tempdir().unwrap();
-    let backend = Encrypted::new(&home.path().join("missing"), FakeBackend::default(), is_session);
+    let backend = Encrypted::new(
+        &home.path().join("missing"),
+        FakeBackend::default(),
+        is_session,
+    );
     backend
         .set("session:a", b"secret", &Attributes::default())
         .unwrap();
@@ -300,7 +335,8 @@ fn first_save_creates_lock_in_state_directory() {
 fn concurrent_first_saves_survive_read_only_home() {
     let (kernel, key_dir) = (FakeBackend::default(), tempfile::tempdir().unwrap());
     assert_concurrent_saves_succeed(|| Encrypted {
-        // Use a temporary directory for the key, because the real in-memory store may already have one.
+        // Use a temporary directory for the key, because the real in-memory store may already have
+        // one.
         key_backends: vec![Box::new(file::Files::new(key_dir.path().join("keys")))],
         ..Encrypted::new(Path::new("/proc/home"), kernel.clone(), is_session)
     });
@@ -313,7 +349,9 @@ fn assert_concurrent_saves_succeed(new_backend: impl Fn() -> Encrypted<FakeBacke
         for name in names {
             scope.spawn(|| {
                 barrier.wait();
-                new_backend().set(name, b"s", &Attributes::default()).unwrap();
+                new_backend()
+                    .set(name, b"s", &Attributes::default())
+                    .unwrap();
             });
         }
     });
@@ -329,7 +367,9 @@ fn reads_entries_of_first_release() {
     let credential = format!("credential:https%3A//gatepass.example.com:default:{STATE_DIR}");
     // Encrypted with the key `[7; 32]`.
     let ciphertext = "79a19a156e7ab026198b7146dfe5d0454745667007fa8ca925000102030405060708090a0b";
-    let ciphertext = data_encoding::HEXLOWER.decode(ciphertext.as_bytes()).unwrap();
+    let ciphertext = data_encoding::HEXLOWER
+        .decode(ciphertext.as_bytes())
+        .unwrap();
     let (home, volatile, desktop) = (
         tempfile::tempdir().unwrap(),
         FakeBackend::default(),
@@ -337,10 +377,17 @@ fn reads_entries_of_first_release() {
     );
     let attributes = Attributes::default();
     volatile.set(&session, &ciphertext, &attributes).unwrap();
-    volatile.set(&credential, b"a credential", &attributes).unwrap();
-    desktop.set(&session, b"on the desktop", &attributes).unwrap();
+    volatile
+        .set(&credential, b"a credential", &attributes)
+        .unwrap();
+    desktop
+        .set(&session, b"on the desktop", &attributes)
+        .unwrap();
     for (desktop, expected) in [
-        (FakeBackend::failing(StoreError::NoBus), b"a session".as_slice()),
+        (
+            FakeBackend::failing(StoreError::NoBus),
+            b"a session".as_slice(),
+        ),
         (desktop, b"on the desktop"),
     ] {
         let keyring = Encrypted::new(home.path(), volatile.clone(), is_session);
@@ -368,7 +415,10 @@ fn reads_entries_of_first_release() {
 
 #[test]
 fn session_delete_reports_unreachable_desktop() {
-    let store = store_with(FakeBackend::default(), &FakeBackend::failing(StoreError::NoBus));
+    let store = store_with(
+        FakeBackend::default(),
+        &FakeBackend::failing(StoreError::NoBus),
+    );
     assert_eq!(store.delete(&SESSION).unwrap_err(), StoreError::NoBus);
     assert!(!store.delete(&CREDENTIAL).unwrap());
 }
@@ -383,7 +433,10 @@ fn missing_desktop_does_not_mask_kernel_result() {
     for entry in [SESSION, CREDENTIAL] {
         assert_eq!(store.save(&entry, b"s", None).unwrap_err(), denied);
     }
-    let store = store_with(FakeBackend::default(), &FakeBackend::failing(StoreError::NoBus));
+    let store = store_with(
+        FakeBackend::default(),
+        &FakeBackend::failing(StoreError::NoBus),
+    );
     store.save(&CREDENTIAL, b"c", None).unwrap();
     assert!(
         store.delete(&CREDENTIAL).unwrap(),
@@ -447,14 +500,26 @@ fn fallback_save_deletes_stale_kernel_secret() {
 
 #[test]
 fn reports_error_of_last_backend() {
-    let (kernel, desktop) = (FakeBackend::default(), FakeBackend::failing(StoreError::Locked));
+    let (kernel, desktop) = (
+        FakeBackend::default(),
+        FakeBackend::failing(StoreError::Locked),
+    );
     let store = store_with(kernel.clone(), &desktop);
-    assert_eq!(store.load(&BREAK_GLASS_KEY).unwrap_err(), StoreError::Locked);
-    assert_eq!(store.save(&SESSION, b"s", None).unwrap_err(), StoreError::Locked);
+    assert_eq!(
+        store.load(&BREAK_GLASS_KEY).unwrap_err(),
+        StoreError::Locked
+    );
+    assert_eq!(
+        store.save(&SESSION, b"s", None).unwrap_err(),
+        StoreError::Locked
+    );
     store.save(&BREAK_GLASS_KEY, b"c", None).unwrap();
     assert_eq!(load(&store, &BREAK_GLASS_KEY).unwrap(), b"c");
     // The key is deleted from the kernel keyring, but the desktop keyring could not be checked.
-    assert_eq!(store.delete(&BREAK_GLASS_KEY).unwrap_err(), StoreError::Locked);
+    assert_eq!(
+        store.delete(&BREAK_GLASS_KEY).unwrap_err(),
+        StoreError::Locked
+    );
     assert_eq!(kernel.stored_secrets(), Vec::<Vec<u8>>::new());
 }
 

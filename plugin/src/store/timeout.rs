@@ -1,23 +1,21 @@
 //! A timeout for calls that may never return.
 
-use std::{
-    sync::{Mutex, PoisonError, mpsc},
-    thread,
-    time::{Duration, Instant},
-};
+use std::sync::{Mutex, PoisonError, mpsc};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use super::StoreError;
 
-/// Runs each call on a thread of its own. If the call hangs, the thread is abandoned, because a call to libdbus or to a stopped
-/// keyring cannot be interrupted.
+/// Runs each call on a thread of its own. If the call hangs, the thread is abandoned, because a
+/// call to libdbus or to a stopped keyring cannot be interrupted.
 #[derive(Debug)]
 pub(super) struct Timeout {
     limit: Duration,
     last_failure: Mutex<Option<(Instant, StoreError)>>,
 }
 
-/// After a timeout or a dismissed dialog, calls fail immediately for this long. Otherwise each later call in the same command would wait
-/// or prompt again.
+/// After a timeout or a dismissed dialog, calls fail immediately for this long. Otherwise each
+/// later call in the same command would wait or prompt again.
 const FAIL_FAST_PERIOD: Duration = Duration::from_secs(30);
 
 impl Timeout {
@@ -32,7 +30,10 @@ impl Timeout {
         &self,
         call: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let mut last_failure = self.last_failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_failure = self
+            .last_failure
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if let Some((_, error)) = last_failure
             .as_ref()
             .filter(|(failed_at, _)| failed_at.elapsed() < FAIL_FAST_PERIOD)
@@ -41,7 +42,8 @@ impl Timeout {
         }
         let (sender, receiver) = mpsc::sync_channel(1);
         let worker = move || {
-            // After the timeout the result has no receiver and is dropped, which zeroizes any secret.
+            // After the timeout the result has no receiver and is dropped, which zeroizes any
+            // secret.
             let _ = sender.send(call());
         };
         let store_error = |reason: String| StoreError::Failed {
@@ -113,8 +115,8 @@ mod tests {
 
     #[test]
     fn reports_panic_as_error() {
-        let result =
-            Timeout::new(Duration::from_secs(5)).run(|| -> Result<(), _> { panic!("deliberate panic") });
+        let result = Timeout::new(Duration::from_secs(5))
+            .run(|| -> Result<(), _> { panic!("deliberate panic") });
         assert!(matches!(result, Err(StoreError::Failed { .. })));
     }
 }

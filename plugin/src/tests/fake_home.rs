@@ -4,26 +4,17 @@ use std::sync::Mutex;
 
 use time::Duration;
 
-use crate::{
-    auth::{
-        context::{AuthContext, TrustedContext},
-        credential::{
-            Credential,
-            tests::{issuer_response, test_credential},
-        },
-    },
-    cli::TargetArgs,
-    config::{
-        settings::{ConfigFile, Environment, Settings},
-        trusted_issuers::{TrustedIssuer, tests::pinned},
-    },
-    os::{
-        clock::{Clock as _, SystemClock},
-        paths::Paths,
-        terminal::Ui,
-    },
-    store::{Store, StoreKind},
-};
+use crate::auth::context::{AuthContext, TrustedContext};
+use crate::auth::credential::Credential;
+use crate::auth::credential::tests::{issuer_response, test_credential};
+use crate::cli::TargetArgs;
+use crate::config::settings::{ConfigFile, Environment, Settings};
+use crate::config::trusted_issuers::TrustedIssuer;
+use crate::config::trusted_issuers::tests::pinned;
+use crate::os::clock::{Clock as _, SystemClock};
+use crate::os::paths::Paths;
+use crate::os::terminal::Ui;
+use crate::store::{Store, StoreKind};
 
 /// Nothing listens at this address, so every request fails immediately.
 pub(crate) const UNREACHABLE_URL: &str = "https://127.0.0.1:1";

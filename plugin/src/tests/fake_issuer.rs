@@ -1,21 +1,17 @@
 //! A fake issuer for tests that serves scripted responses on a loopback port.
 
-use std::{
-    io::{Read as _, Write as _},
-    net::TcpListener,
-    sync::{Arc, mpsc},
-    thread,
-    time::Duration,
-};
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
+use std::sync::{Arc, mpsc};
+use std::thread;
+use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::gateway::probe;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, PublicKeyData as _};
-use rustls::{
-    ServerConfig, ServerConnection, Stream,
-    pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer},
-};
+use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::{ServerConfig, ServerConnection, Stream};
 use serde_json::{Value, json};
 
 /// A request that the fake server received.
@@ -35,7 +31,8 @@ pub(crate) const OWN_URL: &str = "https://itself.invalid";
 /// Placeholder in a response for the server's own CA.
 pub(crate) const OWN_CA: &str = "its CA";
 
-/// An issuer or identity provider that serves its scripted responses in order, then stops listening.
+/// An issuer or identity provider that serves its scripted responses in order, then stops
+/// listening.
 pub(crate) struct FakeServer {
     pub(crate) url: String,
     pub(crate) ca: String,
@@ -53,8 +50,8 @@ impl FakeServer {
     }
 }
 
-/// Waits until each server has received a request, and then advances tokio's clock by `timeout`. The clock cannot stay paused, because it
-/// would then also skip ahead during TLS handshakes.
+/// Waits until each server has received a request, and then advances tokio's clock by `timeout`.
+/// The clock cannot stay paused, because it would then also skip ahead during TLS handshakes.
 pub(crate) async fn time_out_requests(servers: &[FakeServer], timeout: Duration) {
     let start = tokio::time::Instant::now();
     for server in servers {
@@ -137,7 +134,8 @@ pub(crate) fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
             let mut tls = ServerConnection::new(config.clone()).unwrap();
             let mut stream = Stream::new(&mut tls, &mut tcp);
             let request = read_request(&mut stream);
-            // Respond to connectivity probes with 404, as an older issuer does, without consuming a scripted response.
+            // Respond to connectivity probes with 404, as an older issuer does, without consuming a
+            // scripted response.
             let (status, body) = if request.path == probe::PATH {
                 problem(404, "not_found", "")
             } else {

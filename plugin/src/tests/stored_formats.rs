@@ -1,29 +1,24 @@
-//! Files stored by the first release must keep working, so that an upgrade requires no new login or setup. The fixtures are that
-//! release's own files, with URLs, tokens and keys replaced.
+//! Files stored by the first release must keep working, so that an upgrade requires no new login or
+//! setup. The fixtures are that release's own files, with URLs, tokens and keys replaced.
 
-use std::{
-    fs::{self, Permissions},
-    os::unix::fs::PermissionsExt as _,
-};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::{BASE64, HEXLOWER};
 use serde_json::{Value, json};
-use time::{Duration, OffsetDateTime, macros::datetime};
+use time::macros::datetime;
+use time::{Duration, OffsetDateTime};
 
-use crate::{
-    auth::context::AuthContext,
-    cli::{GetCredentialArgs, TargetArgs},
-    commands::get_credential::get_credential,
-    config::settings::{ConfigFile, Environment, Settings},
-    keys::SessionKey,
-    os::{
-        clock::FixedClock,
-        paths::{Paths, create_private_dir},
-    },
-    session::Session,
-    tests::fake_home::FakeUi,
-};
+use crate::auth::context::AuthContext;
+use crate::cli::{GetCredentialArgs, TargetArgs};
+use crate::commands::get_credential::get_credential;
+use crate::config::settings::{ConfigFile, Environment, Settings};
+use crate::keys::SessionKey;
+use crate::os::clock::FixedClock;
+use crate::os::paths::{Paths, create_private_dir};
+use crate::session::Session;
+use crate::tests::fake_home::FakeUi;
 
 const LOGIN_TIME: OffsetDateTime = datetime!(2026-12-22 16:17:48 UTC);
 const CONFIG: &str = r#"
@@ -73,7 +68,10 @@ fn reads_files_from_first_release() {
             "session:https%3A//idp.example.com:gatepass:default",
             session.as_str(),
         ),
-        ("credential:https%3A//gatepass.example.com:default", CREDENTIAL),
+        (
+            "credential:https%3A//gatepass.example.com:default",
+            CREDENTIAL,
+        ),
     ] {
         let name = format!("gatepass:{name}:{state_dir}");
         let file_name = HEXLOWER.encode(digest(&SHA256, name.as_bytes()).as_ref());
@@ -85,7 +83,8 @@ fn reads_files_from_first_release() {
         issuer: Some("https://gatepass.example.com".into()),
         ..TargetArgs::default()
     };
-    let exec_info = json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"interactive": false}});
+    let exec_info =
+        json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"interactive": false}});
     let env = Environment::new([("KUBERNETES_EXEC_INFO".into(), exec_info.to_string().into())]);
     let (minute_after_login, hour_after_login) = (
         FixedClock(LOGIN_TIME + Duration::MINUTE),
@@ -111,27 +110,38 @@ fn reads_files_from_first_release() {
         .session()
         .unwrap()
         .expect("the stored session is readable");
-    assert_eq!(session.refresh_token.as_ref().unwrap().expose(), "refresh-token");
+    assert_eq!(
+        session.refresh_token.as_ref().unwrap().expose(),
+        "refresh-token"
+    );
     assert_eq!(
         context.pins.shown["default"],
         session.fingerprint(),
-        "the stored fingerprint must still match, so that logout finds the issuers that used the session"
+        "the stored fingerprint must still match, so that logout finds the issuers that used the \
+         session"
     );
     let opened_browser = context.attempts().opened_browser_recently();
     assert!(opened_browser, "the recent browser launch is remembered");
 }
 
-/// Every release stores a sentence in `cannotRefresh`. Only a refusal stops the session's ID tokens from being exchanged.
+/// Every release stores a sentence in `cannotRefresh`. Only a refusal stops the session's ID tokens
+/// from being exchanged.
 #[test]
 fn reads_why_session_cannot_be_refreshed() {
     let session = SESSION.replace("KEY", &BASE64.encode(&SessionKey::generate().unwrap().1));
     for (sentence, is_refusal) in [
-        ("your session at the identity provider has ended: disabled", true),
+        (
+            "your session at the identity provider has ended: disabled",
+            true,
+        ),
         (
             "the identity provider returns no ID token for a refresh token",
             false,
         ),
-        ("the identity provider returns no ID token when refreshing", false),
+        (
+            "the identity provider returns no ID token when refreshing",
+            false,
+        ),
     ] {
         let mut stored: Value = serde_json::from_str(&session).unwrap();
         stored["cannotRefresh"] = sentence.into();

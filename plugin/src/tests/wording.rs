@@ -1,26 +1,32 @@
-//! Pins the wording of errors, with their hints and exit codes, so that other tests can assert on variants. To accept a change, run
-//! these tests with `INSTA_UPDATE=always` and review the diff of `snapshots/`.
+//! Pins the wording of errors, with their hints and exit codes, so that other tests can assert on
+//! variants. To accept a change, run these tests with `INSTA_UPDATE=always` and review the diff of
+//! `snapshots/`.
 
-use std::{io, path::PathBuf, time::Duration};
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
 
 use gatepass_api::{Code, Problem};
 use insta::assert_snapshot;
 
-use crate::{
-    break_glass::error::BreakGlassError,
-    clients::issuer::{IssuerError, IssuerRefusal},
-    commands::{revocation::RevocationError, setup::SetupError},
-    config::{
-        settings::{IssuerUrl, SettingsError},
-        trusted_issuers::TrustError,
-    },
-    error::{Error, with_hint},
-    store::StoreError,
-};
+use crate::break_glass::error::BreakGlassError;
+use crate::clients::issuer::{IssuerError, IssuerRefusal};
+use crate::commands::revocation::RevocationError;
+use crate::commands::setup::SetupError;
+use crate::config::settings::{IssuerUrl, SettingsError};
+use crate::config::trusted_issuers::TrustError;
+use crate::error::{Error, with_hint};
+use crate::store::StoreError;
 
 /// Renders each error as the plugin prints it, prefixed with its exit code.
 fn render(errors: impl IntoIterator<Item = impl Into<Error>>) -> String {
-    let render_one = |error: Error| format!("[{}] {}\n", error.exit_code(), with_hint(&error, error.hint()));
+    let render_one = |error: Error| {
+        format!(
+            "[{}] {}\n",
+            error.exit_code(),
+            with_hint(&error, error.hint())
+        )
+    };
     errors.into_iter().map(Into::into).map(render_one).collect()
 }
 
@@ -151,7 +157,10 @@ fn trust_errors() {
         },
         AmbiguousIdp {
             url: url(),
-            choices: vec!["https://a.example.com".into(), "https://b.example.com".into()],
+            choices: vec![
+                "https://a.example.com".into(),
+                "https://b.example.com".into(),
+            ],
         },
         NoFlow(url()),
     ];
@@ -175,7 +184,10 @@ fn keyring_errors() {
         },
         Denied { store },
         Full { store },
-        TooLong { store, bytes: 40_000 },
+        TooLong {
+            store,
+            bytes: 40_000,
+        },
     ];
     assert_snapshot!(render(errors));
 }

@@ -1,14 +1,13 @@
 //! Reads, parses and serializes the YAML files that users edit.
 
-use std::{
-    env::home_dir,
-    io,
-    path::{Path, PathBuf},
-};
+use std::env::home_dir;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use gatepass_escape::yaml::quote_go_strings;
 use gatepass_text::Reader;
-use serde::{Deserialize, Deserializer, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_saphyr::UserMessageFormatter;
 
@@ -31,12 +30,13 @@ pub fn expand_tilde(path: &Path) -> PathBuf {
 /// Parses YAML. An error names the offending key.
 pub fn from_yaml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     let mut key = String::new();
-    let parsed = serde_saphyr::with_deserializer_from_str_with_options(text, parser_options(), |yaml| {
-        serde_path_to_error::deserialize(yaml).map_err(|error| {
-            key = error.path().to_string();
-            error.into_inner()
-        })
-    });
+    let parsed =
+        serde_saphyr::with_deserializer_from_str_with_options(text, parser_options(), |yaml| {
+            serde_path_to_error::deserialize(yaml).map_err(|error| {
+                key = error.path().to_string();
+                error.into_inner()
+            })
+        });
     parsed.map_err(|error| match &*key {
         // The error concerns the whole document.
         "" | "." | "?" => yaml_error_message(&error),
@@ -50,7 +50,8 @@ pub(crate) fn null_as_default<'de, D: Deserializer<'de>, T: Default + Deserializ
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
-/// Parses all documents in a YAML file. As in kubectl, the last value of a repeated key wins, and `0755` is octal.
+/// Parses all documents in a YAML file. As in kubectl, the last value of a repeated key wins, and
+/// `0755` is octal.
 pub fn yaml_documents(text: &str) -> io::Result<Vec<Value>> {
     let mut options = parser_options();
     options.duplicate_keys = serde_saphyr::DuplicateKeyPolicy::LastWins;
@@ -59,8 +60,8 @@ pub fn yaml_documents(text: &str) -> io::Result<Vec<Value>> {
         .map_err(|error| io::Error::other(yaml_error_message(&error)))
 }
 
-/// Raises the YAML parser's limits. The defaults would reject the fleet file and the kubeconfig of a very large fleet, and files in which
-/// many clusters share labels through YAML aliases.
+/// Raises the YAML parser's limits. The defaults would reject the fleet file and the kubeconfig of
+/// a very large fleet, and files in which many clusters share labels through YAML aliases.
 fn parser_options() -> serde_saphyr::Options {
     serde_saphyr::options! {
         budget: serde_saphyr::budget! {
@@ -109,7 +110,10 @@ mod tests {
             "+.nan",
             "2026-01-02",
         ];
-        let documents = yaml_documents(&format!("[{}]\n---\n[1e3, On, 0755, 089]", strings.join(", ")));
+        let documents = yaml_documents(&format!(
+            "[{}]\n---\n[1e3, On, 0755, 089]",
+            strings.join(", ")
+        ));
         assert_eq!(
             documents.unwrap(),
             [json!(strings), json!([1000.0, true, 493, 89.0])]

@@ -2,12 +2,13 @@
 
 use time::Duration;
 
-/// Parses a duration such as `90s`, `12h` or `1d12h`. The format is like Go's, but adds days, and has no signs, fractions or units
-/// below a second. A zero duration is an error.
+/// Parses a duration such as `90s`, `12h` or `1d12h`. The format is like Go's, but adds days, and
+/// has no signs, fractions or units below a second. A zero duration is an error.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     let invalid = || {
         format!(
-            "{text:?} is not a duration: use whole numbers with the units d, h, m and s, such as 7d or 1d12h"
+            "{text:?} is not a duration: use whole numbers with the units d, h, m and s, such as \
+             7d or 1d12h"
         )
     };
     let (mut rest, mut seconds) = (text, 0_i64);

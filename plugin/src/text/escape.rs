@@ -1,18 +1,20 @@
 //! Escapes untrusted text for display on a terminal, using the `gatepass-escape` crate.
 
-use std::{io, path::Path};
+use std::io;
+use std::path::Path;
 
 use gatepass_escape::classify_chars;
 pub use gatepass_escape::{Escaped, argument, json, message};
 use serde::Serialize;
 
-/// Makes a path safe for one line on a terminal. An attacker could put line breaks into a file's name to forge additional
-/// lines of the plugin's output.
+/// Makes a path safe for one line on a terminal. An attacker could put line breaks into a file's
+/// name to forge additional lines of the plugin's output.
 pub fn path(path: &Path) -> String {
     message(&path.to_string_lossy()).replace('\n', "\\u{a}")
 }
 
-/// Serializes a value as YAML that is safe for a terminal. If any character needs an escape, returns JSON, which is also valid YAML.
+/// Serializes a value as YAML that is safe for a terminal. If any character needs an escape,
+/// returns JSON, which is also valid YAML.
 pub fn yaml(value: &impl Serialize) -> io::Result<String> {
     let text = serde_saphyr::to_string(value).map_err(io::Error::other)?;
     match is_plain(&text.replace('\n', "")) {

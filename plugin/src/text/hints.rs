@@ -6,16 +6,20 @@ use gatepass_api::Code;
 
 use crate::text::escape::argument;
 
-/// The hint for a cluster that is not set up on this machine. The plugin cannot print the full command, because it may need the hash of a
-/// private CA, which only the platform team can provide.
-pub const SETUP_HINT: &str = "run the full setup command from your platform team: kubectl gatepass setup …";
+/// The hint for a cluster that is not set up on this machine. The plugin cannot print the full
+/// command, because it may need the hash of a private CA, which only the platform team can provide.
+pub const SETUP_HINT: &str =
+    "run the full setup command from your platform team: kubectl gatepass setup …";
 
-/// The hint for a network that inspects TLS. The CA must come from a source that the user trusts, never from the connection itself.
-pub const INSPECTION_HINT: &str = "ask your IT department to exempt this host from TLS inspection. Or get the proxy's CA certificate from \
-     them, set `proxyCertificateAuthority: FILE` in ~/.config/gatepass/config.yaml, and run the setup command again; your \
-     platform team must then also set `gateway.bearerTokens: always` in the issuer's configuration";
+/// The hint for a network that inspects TLS. The CA must come from a source that the user trusts,
+/// never from the connection itself.
+pub const INSPECTION_HINT: &str = "ask your IT department to exempt this host from TLS inspection. \
+    Or get the proxy's CA certificate from them, set `proxyCertificateAuthority: FILE` in \
+    ~/.config/gatepass/config.yaml, and run the setup command again; your platform team must then \
+    also set `gateway.bearerTokens: always` in the issuer's configuration";
 
-/// The flags that select these contexts, each after a space. A name that contains a comma needs a flag of its own.
+/// The flags that select these contexts, each after a space. A name that contains a comma needs a
+/// flag of its own.
 pub fn contexts_flags(contexts: &[impl Borrow<str>]) -> String {
     let flag = |value: &str| format!(" --contexts={}", argument(value, "<CONTEXTS>"));
     let names = contexts.iter().map(Borrow::borrow);
@@ -47,7 +51,10 @@ pub fn for_code(code: &Code) -> (&'static str, &'static str) {
         | Code::MalformedProof
         | Code::MalformedCsr
         | Code::BadCsrSignature
-        | Code::WeakKey => ("the issuer does not understand this plugin's request", UPDATE),
+        | Code::WeakKey => (
+            "the issuer does not understand this plugin's request",
+            UPDATE,
+        ),
         Code::NotFound | Code::MethodNotAllowed | Code::UnsupportedMediaType => (
             "the issuer does not support this request",
             "check the issuer's URL; if it is correct, update kubectl-gatepass",
@@ -66,7 +73,8 @@ pub fn for_code(code: &Code) -> (&'static str, &'static str) {
         ),
         Code::UnknownKey | Code::BadSignature => (
             "the issuer cannot verify the ID token",
-            "log in again: kubectl gatepass login; if that does not help, send this message to your platform team",
+            "log in again: kubectl gatepass login; if that does not help, send this message to \
+             your platform team",
         ),
         Code::TokenExpired | Code::TokenNotFresh => ("the ID token is too old", LOG_IN_AGAIN),
         Code::ProofWrongUrl | Code::ProofWrongCluster => (
@@ -78,7 +86,8 @@ pub fn for_code(code: &Code) -> (&'static str, &'static str) {
             "correct this machine's clock, then try again",
         ),
         Code::BindingMissing => (
-            "the identity provider omitted the nonce from the ID token, so the token cannot be tied to this machine's key",
+            "the identity provider omitted the nonce from the ID token, so the token cannot be \
+             tied to this machine's key",
             CONTACT_PLATFORM_TEAM,
         ),
         Code::BindingMismatch | Code::LoginTokenInvalid => {
@@ -123,7 +132,8 @@ pub fn for_code(code: &Code) -> (&'static str, &'static str) {
             "the issuer is temporarily unable to issue credentials",
             RETRY_LATER,
         ),
-        // `Code` is non-exhaustive: a newer issuer may send unknown codes. The full error message includes the code.
+        // `Code` is non-exhaustive: a newer issuer may send unknown codes. The full error message
+        // includes the code.
         _ => ("the issuer refused the request", UPDATE),
     }
 }
@@ -135,7 +145,11 @@ mod tests {
     #[test]
     fn every_known_code_has_an_explanation() {
         for code in Code::ALL {
-            assert_ne!(for_code(code).0, for_code(&Code::Other("new".into())).0, "{code}");
+            assert_ne!(
+                for_code(code).0,
+                for_code(&Code::Other("new".into())).0,
+                "{code}"
+            );
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Label selectors, in the syntax of `kubectl get -l`.
 
-use std::{collections::BTreeMap, str::FromStr};
+use std::collections::BTreeMap;
+use std::str::FromStr;
 
 use gatepass_api::fleet::{check_label_key, check_label_value};
 
@@ -32,7 +33,8 @@ impl Selector {
 impl FromStr for Selector {
     type Err = String;
 
-    /// Unlike kubectl, this rejects an empty selector: an unset shell variable must not select every cluster.
+    /// Unlike kubectl, this rejects an empty selector: an unset shell variable must not select
+    /// every cluster.
     fn from_str(text: &str) -> Result<Self, String> {
         let mut is_in_set = false;
         let parts = text.split(|c| {
@@ -48,10 +50,12 @@ impl Requirement {
     fn parse(text: &str) -> Result<Self, String> {
         let malformed = || {
             format!(
-                "{text:?} is not a valid label selector: use KEY=VALUE, KEY!=VALUE, KEY in (A,B), KEY notin (A,B), KEY or !KEY"
+                "{text:?} is not a valid label selector: use KEY=VALUE, KEY!=VALUE, KEY in (A,B), \
+                 KEY notin (A,B), KEY or !KEY"
             )
         };
-        let (key, values, is_negated) = if let Some((key_and_operator, set)) = text.split_once('(') {
+        let (key, values, is_negated) = if let Some((key_and_operator, set)) = text.split_once('(')
+        {
             let set = set.strip_suffix(')').filter(|set| !set.trim().is_empty());
             let values = Some(set.ok_or_else(malformed)?.split(',').collect());
             match key_and_operator.split_whitespace().collect::<Vec<_>>()[..] {

@@ -22,15 +22,20 @@ impl CsrKey {
     }
 }
 
-/// Creates a PEM certificate request with a new key. Its subject requests `system:admin`, which the issuer must never grant.
+/// Creates a PEM certificate request with a new key. Its subject requests `system:admin`, which the
+/// issuer must never grant.
 pub fn csr(key: CsrKey) -> String {
     pem(&csr_der(&key.generate()))
 }
 
-/// Creates a DER certificate request for `key`. Its subject and extensions request names that the issuer must never grant.
+/// Creates a DER certificate request for `key`. Its subject and extensions request names that the
+/// issuer must never grant.
 pub fn csr_der(key: &KeyPair) -> Vec<u8> {
-    let mut params = CertificateParams::new(["attacker.example".to_owned()]).expect("a valid DNS name");
-    params.distinguished_name.push(DnType::CommonName, "system:admin");
+    let mut params =
+        CertificateParams::new(["attacker.example".to_owned()]).expect("a valid DNS name");
+    params
+        .distinguished_name
+        .push(DnType::CommonName, "system:admin");
     params
         .distinguished_name
         .push(DnType::OrganizationName, "system:masters");

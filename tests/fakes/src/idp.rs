@@ -2,8 +2,8 @@ use aws_lc_rs::encoding::{AsDer, PublicKeyX509Der};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::{KeyPair as RsaKeyPair, KeySize};
 use aws_lc_rs::signature::{
-    self, ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING, ECDSA_P521_SHA512_FIXED_SIGNING,
-    EcdsaKeyPair, Ed25519KeyPair, KeyPair,
+    self, ECDSA_P256_SHA256_FIXED_SIGNING, ECDSA_P384_SHA384_FIXED_SIGNING,
+    ECDSA_P521_SHA512_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair,
 };
 use serde_json::{Value, json};
 
@@ -34,17 +34,23 @@ impl SigningKey {
 
     /// A new P-256 key.
     pub fn p256() -> Self {
-        Self::P256(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).expect("key generation"))
+        Self::P256(
+            EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).expect("key generation"),
+        )
     }
 
     /// A new P-384 key.
     pub fn p384() -> Self {
-        Self::P384(EcdsaKeyPair::generate(&ECDSA_P384_SHA384_FIXED_SIGNING).expect("key generation"))
+        Self::P384(
+            EcdsaKeyPair::generate(&ECDSA_P384_SHA384_FIXED_SIGNING).expect("key generation"),
+        )
     }
 
     /// A new P-521 key.
     pub fn p521() -> Self {
-        Self::P521(EcdsaKeyPair::generate(&ECDSA_P521_SHA512_FIXED_SIGNING).expect("key generation"))
+        Self::P521(
+            EcdsaKeyPair::generate(&ECDSA_P521_SHA512_FIXED_SIGNING).expect("key generation"),
+        )
     }
 
     /// A new Ed25519 key.
@@ -86,9 +92,11 @@ impl SigningKey {
                     .expect("signing");
                 signature_bytes
             }
-            Self::P256(key) | Self::P384(key) | Self::P521(key) => {
-                key.sign(&random, message).expect("signing").as_ref().to_vec()
-            }
+            Self::P256(key) | Self::P384(key) | Self::P521(key) => key
+                .sign(&random, message)
+                .expect("signing")
+                .as_ref()
+                .to_vec(),
             Self::Ed25519(key) => key.sign(message).as_ref().to_vec(),
         }
     }
@@ -98,19 +106,23 @@ impl SigningKey {
         match self {
             Self::Rsa(key) => {
                 let public = key.public_key();
-                let b64_uint =
-                    |bytes: &[u8]| b64(&bytes[bytes.iter().take_while(|byte| **byte == 0).count()..]);
+                let b64_uint = |bytes: &[u8]| {
+                    b64(&bytes[bytes.iter().take_while(|byte| **byte == 0).count()..])
+                };
                 let (n, e) = rsa_components(public.as_ref());
                 json!({"kty": "RSA", "n": b64_uint(&n), "e": b64_uint(&e)})
             }
             Self::P256(key) => ec_jwk("P-256", key.public_key().as_ref()),
             Self::P384(key) => ec_jwk("P-384", key.public_key().as_ref()),
             Self::P521(key) => ec_jwk("P-521", key.public_key().as_ref()),
-            Self::Ed25519(key) => json!({"kty": "OKP", "crv": "Ed25519", "x": b64(key.public_key())}),
+            Self::Ed25519(key) => {
+                json!({"kty": "OKP", "crv": "Ed25519", "x": b64(key.public_key())})
+            }
         }
     }
 
-    /// Returns the public key as DER (SubjectPublicKeyInfo), which an algorithm confusion attack uses as the HMAC secret.
+    /// Returns the public key as DER (SubjectPublicKeyInfo), which an algorithm confusion attack
+    /// uses as the HMAC secret.
     ///
     /// # Panics
     ///
@@ -153,7 +165,8 @@ fn rsa_components(der: &[u8]) -> (Vec<u8>, Vec<u8>) {
     (n.to_vec(), e.to_vec())
 }
 
-/// A fake identity provider with one published key of each type. The key IDs are `rsa`, `p256`, `p384`, `p521` and `ed25519`.
+/// A fake identity provider with one published key of each type. The key IDs are `rsa`, `p256`,
+/// `p384`, `p521` and `ed25519`.
 #[derive(Debug)]
 pub struct Idp {
     issuer: String,
@@ -210,13 +223,19 @@ impl Idp {
     ///
     /// If the header has no `alg` that a published key supports.
     pub fn sign_with_header(&self, header: &Value, claims: &Value) -> String {
-        let alg = header["alg"].as_str().expect("a header with `alg`").to_owned();
+        let alg = header["alg"]
+            .as_str()
+            .expect("a header with `alg`")
+            .to_owned();
         self.sign_text(&alg, &header.to_string(), &claims.to_string())
     }
 
-    /// Signs `header` and `payload` verbatim with `alg`, regardless of the algorithm that the header names.
+    /// Signs `header` and `payload` verbatim with `alg`, regardless of the algorithm that the
+    /// header names.
     pub fn sign_text(&self, alg: &str, header: &str, payload: &str) -> String {
-        compact(header, payload, |message| self.key(alg).1.sign(alg, message))
+        compact(header, payload, |message| {
+            self.key(alg).1.sign(alg, message)
+        })
     }
 
     /// The published key set.

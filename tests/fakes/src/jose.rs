@@ -24,7 +24,8 @@ pub fn sha256(bytes: impl AsRef<[u8]>) -> [u8; 32] {
     hash
 }
 
-/// Builds a compact JWS from `header` and `payload` verbatim, so that tests can sign malformed JSON, such as duplicate members.
+/// Builds a compact JWS from `header` and `payload` verbatim, so that tests can sign malformed
+/// JSON, such as duplicate members.
 pub fn compact(header: &str, payload: &str, sign: impl FnOnce(&[u8]) -> Vec<u8>) -> String {
     let input = format!("{}.{}", b64(header), b64(payload));
     let signature = sign(input.as_bytes());

@@ -1,7 +1,8 @@
-//! Fake identity providers and clients that sign tokens, proofs and CSRs, either valid or deliberately invalid. Keys are generated at
-//! run time.
+//! Fake identity providers and clients that sign tokens, proofs and CSRs, either valid or
+//! deliberately invalid. Keys are generated at run time.
 //!
-//! Apart from [`quorum`], this crate uses no product code, so it is an independent implementation of the protocol:
+//! Apart from [`quorum`], this crate uses no product code, so it is an independent implementation
+//! of the protocol:
 //!
 //! ```
 //! use serde_json::json;

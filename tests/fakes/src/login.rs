@@ -61,11 +61,14 @@ impl SessionKey {
     }
 }
 
-/// Generates the salt from which a login's OIDC nonce is derived: `login_time` (Unix seconds), followed by random bytes.
+/// Generates the salt from which a login's OIDC nonce is derived: `login_time` (Unix seconds),
+/// followed by random bytes.
 pub fn salt(login_time: u64) -> [u8; 32] {
     let mut salt = [0; 32];
     salt[..8].copy_from_slice(&login_time.to_be_bytes());
-    SystemRandom::new().fill(&mut salt[8..]).expect("randomness");
+    SystemRandom::new()
+        .fill(&mut salt[8..])
+        .expect("randomness");
     salt
 }
 
@@ -76,7 +79,8 @@ pub fn nonce(jkt: &str, salt: &[u8]) -> String {
     ))
 }
 
-/// The client's state for one login: the session key, and the salt from which the OIDC nonce is derived.
+/// The client's state for one login: the session key, and the salt from which the OIDC nonce is
+/// derived.
 #[derive(Debug)]
 pub struct ClientSession {
     pub key: SessionKey,
@@ -107,6 +111,7 @@ impl ClientSession {
 
     /// Signs a valid proof for a POST of `body` to `url`.
     pub fn proof(&self, url: &str, cluster_id: &str, body: &[u8], now: i64) -> String {
-        self.key.proof(&self.proof_claims(url, cluster_id, body, now))
+        self.key
+            .proof(&self.proof_claims(url, cluster_id, body, now))
     }
 }

@@ -51,21 +51,23 @@ impl Quorum {
         Self { kit, shares }
     }
 
-    /// Signs a certificate for `break-glass:alice` that is valid for the hour before `not_after` (Unix seconds). `key` is an
-    /// uncompressed P-256 point.
+    /// Signs a certificate for `break-glass:alice` that is valid for the hour before `not_after`
+    /// (Unix seconds). `key` is an uncompressed P-256 point.
     pub fn sign(&self, key: &[u8], not_after: i64) -> Certificate {
         let grant = self.grant(key, not_after, &[]);
         grant.certificate.expect("a certificate was requested")
     }
 
-    /// Like `sign`, and also returns the proof of who signed. `issuers` must be empty unless the kit is for a fleet.
+    /// Like `sign`, and also returns the proof of who signed. `issuers` must be empty unless the
+    /// kit is for a fleet.
     pub fn grant(&self, key: &[u8], not_after: i64, issuers: &[String]) -> Grant {
         let request = RequestKind::Certificate {
             reason: "a test".to_owned().try_into().expect("a valid reason"),
             seconds: 3600,
             key: BASE64.encode(key),
         };
-        let request_time = OffsetDateTime::UNIX_EPOCH + Duration::seconds(not_after - 3600) + BACKDATE;
+        let request_time =
+            OffsetDateTime::UNIX_EPOCH + Duration::seconds(not_after - 3600) + BACKDATE;
         let ceremony = Ceremony::begin(
             &self.kit,
             parse_name("alice"),
@@ -75,7 +77,9 @@ impl Quorum {
             &self.shares,
             &mut OsRng,
         );
-        ceremony.and_then(Ceremony::finish).expect("both holders sign")
+        ceremony
+            .and_then(Ceremony::finish)
+            .expect("both holders sign")
     }
 }
 

@@ -1,24 +1,33 @@
-//! Fuzzes what API servers send to the issuer. Users control much of that data: their names, URLs and headers.
+//! Fuzzes what API servers send to the issuer. Users control much of that data: their names, URLs
+//! and headers.
 
 use gatepass_core::policy::authorize::{
     self, BREAK_GLASS_GROUP, Decision, EXTRA_CREDENTIAL_ID, EXTRA_SESSION, SubjectAccessReview,
 };
-use gatepass_core::policy::detection::{DetectionContext, DetectionRules, EventListParser, analyze};
+use gatepass_core::policy::detection::{
+    DetectionContext, DetectionRules, EventListParser, analyze,
+};
 use serde_json::{Value, json};
 
 use crate::cluster::{FIXTURE, NOW};
 use crate::{Target, assert_terminal_safe, to_seeds};
 
-/// Returns the username, groups and `extra` of five callers: Alice with her certificate, Alice as the gateway impersonates her, the
-/// revoked user Mallory, a node, and a break-glass user.
+/// Returns the username, groups and `extra` of five callers: Alice with her certificate, Alice as
+/// the gateway impersonates her, the revoked user Mallory, a node, and a break-glass user.
 fn users() -> [(String, Value, Value); 5] {
     let alice = FIXTURE
         .request_certificate(&FIXTURE.body(&FIXTURE.token))
         .expect("a valid request");
     let (name, groups) = (alice.identity().username(), alice.identity().groups());
-    let certificate_groups =
-        json!([groups, &[alice.marker().into(), "system:authenticated".into()]].concat());
-    let credential_id_extra = json!({EXTRA_CREDENTIAL_ID: [format!("X509SHA256={}", "0".repeat(64))]});
+    let certificate_groups = json!(
+        [
+            groups,
+            &[alice.marker().into(), "system:authenticated".into()]
+        ]
+        .concat()
+    );
+    let credential_id_extra =
+        json!({EXTRA_CREDENTIAL_ID: [format!("X509SHA256={}", "0".repeat(64))]});
     [
         (name.into(), certificate_groups, credential_id_extra.clone()),
         (
@@ -40,7 +49,8 @@ fn users() -> [(String, Value, Value); 5] {
     ]
 }
 
-/// A SubjectAccessReview for the authorization webhook. The revoked user Mallory must be denied, unless in the break-glass group.
+/// A SubjectAccessReview for the authorization webhook. The revoked user Mallory must be denied,
+/// unless in the break-glass group.
 pub(crate) const REVIEWS: Target = Target {
     name: "reviews",
     seeds: || {
@@ -77,7 +87,8 @@ pub(crate) const REVIEWS: Target = Target {
     },
 };
 
-/// An audit event list. It is parsed as a stream, so the result must not depend on the chunk boundaries.
+/// An audit event list. It is parsed as a stream, so the result must not depend on the chunk
+/// boundaries.
 pub(crate) const AUDIT_EVENTS: Target = Target {
     name: "audit-events",
     seeds: || {
@@ -104,13 +115,18 @@ pub(crate) const AUDIT_EVENTS: Target = Target {
             let (mut list, mut findings) = (EventListParser::default(), Vec::new());
             for chunk in input.chunks(chunk_size) {
                 list.feed(chunk, &mut |event| {
-                    findings.push(event.and_then(|event| Some(analyze(&event, &context, NOW)?.findings)));
+                    findings.push(
+                        event.and_then(|event| Some(analyze(&event, &context, NOW)?.findings)),
+                    );
                 });
             }
             (list.finish(), findings)
         };
         let (count, findings) = RULES.with(|rules| analyze_in_chunks(rules, usize::MAX));
-        assert_eq!(RULES.with(|rules| analyze_in_chunks(rules, 7)), (count, findings));
+        assert_eq!(
+            RULES.with(|rules| analyze_in_chunks(rules, 7)),
+            (count, findings)
+        );
         // No event in an accepted list may be skipped.
         if let (Ok(count), Ok(document)) = (count, serde_json::from_slice::<Value>(input)) {
             assert!(count >= document["items"].as_array().map_or(0, Vec::len));

@@ -12,14 +12,17 @@ use serde_json::json;
 
 use crate::{Target, assert_terminal_safe, to_seeds};
 
-const SHARE: &str = include_str!("../../../issuer/shared/break-glass/src/tests/first_release/alice.share");
-const REQUEST: &str = include_str!("../../../issuer/shared/break-glass/src/tests/first_release/request.txt");
+const SHARE: &str =
+    include_str!("../../../issuer/shared/break-glass/src/tests/first_release/alice.share");
+const REQUEST: &str =
+    include_str!("../../../issuer/shared/break-glass/src/tests/first_release/request.txt");
 const RESPONSE: &str =
     include_str!("../../../issuer/shared/break-glass/src/tests/first_release/keys/answer.txt");
 
 static KIT: LazyLock<Kit> = LazyLock::new(|| Kit::parse(SHARE).expect("a kit"));
 
-/// An armored message, its JSON payload, the JSON of a break-glass request, a log, or a certificate.
+/// An armored message, its JSON payload, the JSON of a break-glass request, a log, or a
+/// certificate.
 pub(crate) const MESSAGES: Target = Target {
     name: "break-glass-messages",
     seeds: || {
@@ -32,7 +35,8 @@ pub(crate) const MESSAGES: Target = Target {
             BASE64.decode(base64.as_bytes()).expect("base64")
         };
         let request_json = String::from(armor::read::<Request>(REQUEST).expect("a request"));
-        let log = json!({"time": "2026-01-01T00:00:00Z", "event": {"asked": request_json}}).to_string();
+        let log =
+            json!({"time": "2026-01-01T00:00:00Z", "event": {"asked": request_json}}).to_string();
         let armored_texts = [SHARE, REQUEST, RESPONSE];
         let certificate = vec![KIT.certificate().to_vec()];
         [

@@ -1,10 +1,11 @@
-//! Fuzzes what the plugin reads from files, identity providers and SSH agents. This also covers the issuer's parsers for
-//! key sets and agent responses.
+//! Fuzzes what the plugin reads from files, identity providers and SSH agents. This also covers the
+//! issuer's parsers for key sets and agent responses.
 
 use std::sync::LazyLock;
 
 use gatepass_core::token::id_token::KeySet;
-use kubectl_gatepass::{ExecInfo, Kubeconfig, Provider, Redirect, text::document};
+use kubectl_gatepass::text::document;
+use kubectl_gatepass::{ExecInfo, Kubeconfig, Provider, Redirect};
 use serde_json::{from_value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixListener;
@@ -35,15 +36,18 @@ users:
 more: 1.50
 ";
 
-/// A kubeconfig, or the value of `KUBERNETES_EXEC_INFO`. `setup` rewrites the kubeconfig, so parsing and writing it must lose no data.
+/// A kubeconfig, or the value of `KUBERNETES_EXEC_INFO`. `setup` rewrites the kubeconfig, so
+/// parsing and writing it must lose no data.
 pub(crate) const KUBECONFIGS: Target = Target {
     name: "kubeconfigs",
     seeds: || {
-        let cluster =
-            json!({"server": "https://api.test", "proxy-url": "socks5://a", "config": {"issuer": URL}});
+        let cluster = json!({"server": "https://api.test", "proxy-url": "socks5://a", "config": {"issuer": URL}});
         let exec_info =
             json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"cluster": cluster}});
-        let utf16 = KUBECONFIG.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let utf16 = KUBECONFIG
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect();
         vec![KUBECONFIG.into(), utf16, exec_info.to_string().into()]
     },
     run: |input| {
@@ -60,7 +64,11 @@ pub(crate) const KUBECONFIGS: Target = Target {
         // Empty documents may be dropped.
         documents.retain(|document| !document.is_null());
         if let Ok(yaml) = document::to_yaml(&documents) {
-            assert_eq!(document::yaml_documents(&yaml).ok(), Some(documents), "{yaml}");
+            assert_eq!(
+                document::yaml_documents(&yaml).ok(),
+                Some(documents),
+                "{yaml}"
+            );
         }
     },
 };
@@ -70,7 +78,10 @@ pub(crate) const METADATA: Target = Target {
     name: "metadata",
     seeds: || {
         let redirect = "state=s&error=access_denied&error_description=no&iss=x".to_owned();
-        let (metadata, keys) = (FIXTURE.idp.metadata(&format!("{IDP}/keys")), FIXTURE.idp.jwks());
+        let (metadata, keys) = (
+            FIXTURE.idp.metadata(&format!("{IDP}/keys")),
+            FIXTURE.idp.jwks(),
+        );
         to_seeds([metadata.to_string(), keys.to_string(), redirect])
     },
     run: |input| {
@@ -108,8 +119,14 @@ pub(crate) const AGENT_RESPONSES: Target = Target {
     name: "agent-responses",
     seeds: || {
         let ssh_string = |bytes: &[u8]| [&(bytes.len() as u32).to_be_bytes(), bytes].concat();
-        let ssh_string_list =
-            |parts: &[&[u8]]| ssh_string(&parts.iter().flat_map(|part| ssh_string(part)).collect::<Vec<_>>());
+        let ssh_string_list = |parts: &[&[u8]]| {
+            ssh_string(
+                &parts
+                    .iter()
+                    .flat_map(|part| ssh_string(part))
+                    .collect::<Vec<_>>(),
+            )
+        };
         let key_type = b"ecdsa-sha2-nistp256";
         let keys = [
             vec![12, 0, 0, 0, 1],
@@ -142,7 +159,10 @@ pub(crate) const AGENT_RESPONSES: Target = Target {
             let (keys, _) = tokio::join!(gatepass_agent::keys(&socket), respond());
             let mut points = keys.into_iter().flatten().filter_map(|key| key.point);
             assert!(points.all(|point| point.len() == 65));
-            let _ = tokio::join!(gatepass_agent::sign(&socket, &[4; 65], b"message"), respond());
+            let _ = tokio::join!(
+                gatepass_agent::sign(&socket, &[4; 65], b"message"),
+                respond()
+            );
         });
     },
 };

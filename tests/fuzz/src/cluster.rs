@@ -47,11 +47,15 @@ pub(crate) fn claims(nonce: &str) -> Value {
 
 impl Fixture {
     fn new() -> Self {
-        let (idp, session) = (Idp::new(IDP), ClientSession::new(NOW.to_unix().unsigned_abs()));
+        let (idp, session) = (
+            Idp::new(IDP),
+            ClientSession::new(NOW.to_unix().unsigned_abs()),
+        );
         let ca_key = CsrKey::P256.generate();
         let keys = KeySet::parse(idp.jwks().to_string().as_bytes()).expect("a valid JWKS");
         let revocations = RevocationCache::new(Mode::Strict);
-        let spec = serde_json::from_value(json!({"target": {"user": "mallory"}, "blockIssuance": true}));
+        let spec =
+            serde_json::from_value(json!({"target": {"user": "mallory"}, "blockIssuance": true}));
         let spec = spec.expect("a revocation");
         revocations.update(|view| {
             view.insert(
@@ -74,13 +78,19 @@ impl Fixture {
 
     /// Builds the body of a certificate request.
     pub(crate) fn body(&self, token: &str) -> Vec<u8> {
-        json!({"idToken": token, "csr": self.csr}).to_string().into()
+        json!({"idToken": token, "csr": self.csr})
+            .to_string()
+            .into()
     }
 
     /// Signs a valid proof as Alice.
     pub(crate) fn proof(&self, path: &str, body: &[u8]) -> String {
-        self.session
-            .proof(&format!("{URL}{path}"), &self.cluster.id, body, NOW.to_unix())
+        self.session.proof(
+            &format!("{URL}{path}"),
+            &self.cluster.id,
+            body,
+            NOW.to_unix(),
+        )
     }
 
     /// Requests a certificate with a valid proof.
@@ -97,15 +107,21 @@ impl Fixture {
             proofs: &[proof],
             body,
         };
-        let verified = self
-            .cluster
-            .verify(request, &self.keys, NOW, &mut AuditContext::default())?;
+        let verified =
+            self.cluster
+                .verify(request, &self.keys, NOW, &mut AuditContext::default())?;
         let unlimited_validity = Validity {
             not_before: Timestamp::from_unix(0),
             not_after: Timestamp::MAX,
         };
-        self.cluster
-            .decide(verified, None, None, &self.revocations, unlimited_validity, NOW)
+        self.cluster.decide(
+            verified,
+            None,
+            None,
+            &self.revocations,
+            unlimited_validity,
+            NOW,
+        )
     }
 }
 
@@ -126,7 +142,10 @@ fn cluster(ca_key: &KeyPair) -> Cluster {
     let authenticator = JwtAuthenticator {
         idp: IdentityProvider {
             issuer: IDP.into(),
-            clients: vec![client("gatepass", Flow::Browser), client("jobs", Flow::Workload)],
+            clients: vec![
+                client("gatepass", Flow::Browser),
+                client("jobs", Flow::Workload),
+            ],
             max_token_age: Duration::from_hours(1),
             certificate_authority: None,
         },
@@ -138,8 +157,9 @@ fn cluster(ca_key: &KeyPair) -> Cluster {
             }))
         },
     };
-    // Derive the HMAC key from the CA key, which is new in each run. With a fixed key, a gateway token that an earlier run left in the
-    // corpus would still be accepted, and be reported as a forgery.
+    // Derive the HMAC key from the CA key, which is new in each run. With a fixed key, a gateway
+    // token that an earlier run left in the corpus would still be accepted, and be reported as a
+    // forgery.
     let hmac_key = MarkerKey::new(&ca_key.serialize_der());
     Cluster {
         id: "one".into(),

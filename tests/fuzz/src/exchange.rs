@@ -1,7 +1,8 @@
 //! Fuzzes what clients and identity providers send to the issuer.
 //!
-//! A fuzzer cannot produce signatures, so the targets sign the tokens and proofs themselves. Uppercase words in an input, such as
-//! `NONCE`, are placeholders for values that change with each run.
+//! A fuzzer cannot produce signatures, so the targets sign the tokens and proofs themselves.
+//! Uppercase words in an input, such as `NONCE`, are placeholders for values that change with each
+//! run.
 
 use fakes::{CsrKey, b64, sha256};
 use gatepass_api::path;
@@ -21,7 +22,9 @@ pub(crate) const TOKENS: Target = Target {
     name: "tokens",
     seeds: || {
         assert!(
-            FIXTURE.request_certificate(&FIXTURE.body(&FIXTURE.token)).is_ok(),
+            FIXTURE
+                .request_certificate(&FIXTURE.body(&FIXTURE.token))
+                .is_ok(),
             "valid input must be accepted"
         );
         let (mut workload, mut logout) = (claims("NONCE"), claims(""));
@@ -32,8 +35,13 @@ pub(crate) const TOKENS: Target = Target {
             .and_then(|members| members.remove("nonce"))
             .into();
         let header = json!({"alg": "ES256", "kid": "p256", "typ": "JWT"});
-        let inputs = [claims("NONCE"), workload, logout].map(|claims| format!("{header}\n{claims}"));
-        to_seeds(inputs.into_iter().chain([fakes::unsigned(&header, &claims(""))]))
+        let inputs =
+            [claims("NONCE"), workload, logout].map(|claims| format!("{header}\n{claims}"));
+        to_seeds(
+            inputs
+                .into_iter()
+                .chain([fakes::unsigned(&header, &claims(""))]),
+        )
     },
     run: |input| {
         let text = String::from_utf8_lossy(input).replace("NONCE", &FIXTURE.session.nonce());
@@ -44,14 +52,18 @@ pub(crate) const TOKENS: Target = Target {
             );
         };
         let token = FIXTURE.idp.sign_text("ES256", header, claims);
-        let _ = FIXTURE
-            .cluster
-            .backchannel_logout(&token, &FIXTURE.keys, NOW, &mut AuditContext::default());
+        let _ = FIXTURE.cluster.backchannel_logout(
+            &token,
+            &FIXTURE.keys,
+            NOW,
+            &mut AuditContext::default(),
+        );
         let approved = match FIXTURE.request_certificate(&FIXTURE.body(&token)) {
             Ok(approved) => approved,
             Err(refusal) => return assert_terminal_safe(&refusal.to_string()),
         };
-        let claims: Value = serde_json::from_str(claims).expect("the claims of an accepted token are JSON");
+        let claims: Value =
+            serde_json::from_str(claims).expect("the claims of an accepted token are JSON");
         assert_eq!(claims["iss"], IDP);
         assert!((NOW..=NOW.add_seconds(LIFETIME_SECONDS)).contains(&approved.validity().not_after));
         let (user, groups) = (approved.identity().username(), approved.identity().groups());
@@ -60,9 +72,11 @@ pub(crate) const TOKENS: Target = Target {
             assert!(reserved_prefix(name).is_none() && !name.is_empty() && name == name.trim());
             assert!(!name.contains(char::is_control));
         }
-        let gateway_credential = FIXTURE
-            .cluster
-            .authenticate_token(&FIXTURE.cluster.issue_token(&approved, &CredentialIds::new(b"")));
+        let gateway_credential = FIXTURE.cluster.authenticate_token(
+            &FIXTURE
+                .cluster
+                .issue_token(&approved, &CredentialIds::new(b"")),
+        );
         let identity = gateway_credential.expect("a genuine token").identity;
         assert!(identity.username == user && identity.groups == groups);
     },
@@ -74,7 +88,9 @@ pub(crate) const PROOFS: Target = Target {
     seeds: || {
         let header = json!({"typ": "dpop+jwt", "alg": "ES256", "jwk": {"kty": "EC", "crv": "P-256", "x": "KEY-X", "y": "KEY-Y"}});
         let url = format!("{URL}{}", path::CERTIFICATES);
-        let mut claims = FIXTURE.session.proof_claims(&url, "one", b"", NOW.to_unix());
+        let mut claims = FIXTURE
+            .session
+            .proof_claims(&url, "one", b"", NOW.to_unix());
         (claims["salt"], claims["body"]) = ("SALT".into(), "BODY".into());
         let genuine = format!("{header}\n{claims}");
         assert!(is_accepted_proof(&genuine), "valid input must be accepted");
@@ -116,11 +132,14 @@ pub(crate) const REQUESTS: Target = Target {
     name: "requests",
     seeds: || {
         let scope = json!({"by": "agent", "until": NOW.add_seconds(300), "namespaces": ["shop"]});
-        let role_request = json!({"role": "admin", "reason": "incident", "seconds": 600, "key": "k"});
+        let role_request =
+            json!({"role": "admin", "reason": "incident", "seconds": 600, "key": "k"});
         to_seeds([
-            json!({"idToken": "TOKEN", "loginToken": "TOKEN", "csr": "CSR", "purpose": scope}).to_string(),
+            json!({"idToken": "TOKEN", "loginToken": "TOKEN", "csr": "CSR", "purpose": scope})
+                .to_string(),
             json!({"idToken": "TOKEN", "csr": "CSR", "sudo": "id"}).to_string(),
-            json!({"idToken": "TOKEN", "action": {"ask": role_request}, "confirmation": "TOKEN"}).to_string(),
+            json!({"idToken": "TOKEN", "action": {"ask": role_request}, "confirmation": "TOKEN"})
+                .to_string(),
             json!({"token": "TOKEN", "lent": format!("{0}-{0}", "a".repeat(26))}).to_string(),
             "logout_token=a.b.c&other=%20".into(),
         ])
@@ -137,14 +156,21 @@ pub(crate) const REQUESTS: Target = Target {
         match FIXTURE.request_certificate(body) {
             Ok(approved) => {
                 assert_eq!(approved.identity().username(), "alice@example.test");
-                assert!((NOW..=NOW.add_seconds(LIFETIME_SECONDS)).contains(&approved.validity().not_after));
+                assert!(
+                    (NOW..=NOW.add_seconds(LIFETIME_SECONDS))
+                        .contains(&approved.validity().not_after)
+                );
                 approved
                     .delegation()
                     .inspect(|scope| assert_terminal_safe(&scope.by));
             }
             Err(refusal) => assert_terminal_safe(&refusal.to_string()),
         }
-        let (cluster, keys, audit) = (&FIXTURE.cluster, &FIXTURE.keys, &mut AuditContext::default());
+        let (cluster, keys, audit) = (
+            &FIXTURE.cluster,
+            &FIXTURE.keys,
+            &mut AuditContext::default(),
+        );
         let proofs = &[&*FIXTURE.proof(path::LOGOUT, body)];
         let _ = cluster.log_out(RawRequest { proofs, body }, keys, NOW, audit);
         let proofs = &[&*FIXTURE.proof(path::SUDO, body)];
@@ -164,7 +190,10 @@ pub(crate) const CERTIFICATE_REQUESTS: Target = Target {
     seeds: || {
         let keys = [CsrKey::P256, CsrKey::P384, CsrKey::Ed25519, CsrKey::Rsa2048];
         let requests = keys.map(|key| fakes::csr_der(&key.generate()));
-        requests.into_iter().chain([FIXTURE.csr.clone().into()]).collect()
+        requests
+            .into_iter()
+            .chain([FIXTURE.csr.clone().into()])
+            .collect()
     },
     run: |input| {
         for pem in [fakes::pem(input), String::from_utf8_lossy(input).into()] {

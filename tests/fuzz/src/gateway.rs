@@ -15,11 +15,12 @@ use x509_cert::der::asn1::Utf8StringRef;
 use crate::cluster::{FIXTURE, NOW};
 use crate::{Target, to_seeds};
 
-/// The only two credentials that may be accepted: a gateway token with a MAC, and a delegation's (`lend`) certificate in DER, which is
-/// itself a gateway token.
+/// The only two credentials that may be accepted: a gateway token with a MAC, and a delegation's
+/// (`lend`) certificate in DER, which is itself a gateway token.
 static GENUINE_CREDENTIALS: LazyLock<(String, Vec<u8>)> = LazyLock::new(|| {
     let mut claims = crate::cluster::claims(&FIXTURE.session.nonce());
-    // Remove the groups: rcgen writes only one organization attribute, and the session marker needs that attribute.
+    // Remove the groups: rcgen writes only one organization attribute, and the session marker needs
+    // that attribute.
     (claims["groups"], claims["roles"]) = (json!([]), json!(""));
     let token = FIXTURE.idp.sign("ES256", &claims);
     let body = json!({"idToken": token, "csr": FIXTURE.csr, "purpose": {"by": "agent", "until": NOW.add_seconds(300)}});
@@ -39,7 +40,10 @@ static GENUINE_CREDENTIALS: LazyLock<(String, Vec<u8>)> = LazyLock::new(|| {
             .expect("the certificate is for a gateway"),
     )
     .and_then(|text| text.to_der());
-    let oid: Vec<_> = credential::ISSUANCE_CONTEXT_OID.arcs().map(u64::from).collect();
+    let oid: Vec<_> = credential::ISSUANCE_CONTEXT_OID
+        .arcs()
+        .map(u64::from)
+        .collect();
     params.custom_extensions = vec![CustomExtension::from_oid_content(
         &oid,
         context_der.expect("a string"),
@@ -83,7 +87,8 @@ pub(crate) const CREDENTIALS: Target = Target {
     },
 };
 
-/// A method and a URL. If a delegation (`lend`) allows the request, the API server must interpret it as a read within the delegated scope.
+/// A method and a URL. If a delegation (`lend`) allows the request, the API server must interpret
+/// it as a read within the delegated scope.
 pub(crate) const URLS: Target = Target {
     name: "urls",
     seeds: || {
@@ -101,7 +106,8 @@ pub(crate) const URLS: Target = Target {
         let line = String::from_utf8_lossy(input);
         let (method, url) = line.split_once(' ').unwrap_or(("GET", &line));
         let (path, query) = url.split_once('?').unwrap_or((url, ""));
-        let review = RequestInfo::parse(method, &DecodedPath::new(path), query).impersonation_review("");
+        let review =
+            RequestInfo::parse(method, &DecodedPath::new(path), query).impersonation_review("");
         let attributes = &review["resourceAttributes"];
         let attribute = |key| attributes[key].as_str().expect("a string");
         for namespaces in [vec![], vec!["shop".to_owned()]] {
@@ -118,7 +124,8 @@ pub(crate) const URLS: Target = Target {
                 continue;
             }
             assert!(
-                ["get", "list", "watch"].contains(&attribute("verb").trim_start_matches("impersonate-on::"))
+                ["get", "list", "watch"]
+                    .contains(&attribute("verb").trim_start_matches("impersonate-on::"))
             );
             assert!(attribute("resource") != "secrets");
             assert!(["", "log", "status", "scale"].contains(&attribute("subresource")));

@@ -1,7 +1,8 @@
-//! Fuzz targets for every parser of untrusted input. `tests/fuzz/run` runs them, and the `FUZZ` environment variable selects one.
-//! Without that variable, the program prints the targets' names.
+//! Fuzz targets for every parser of untrusted input. `tests/fuzz/run` runs them, and the `FUZZ`
+//! environment variable selects one. Without that variable, the program prints the targets' names.
 //!
-//! No input may cause a panic or take a long time. Each target also asserts the invariants of accepted input.
+//! No input may cause a panic or take a long time. Each target also asserts the invariants of
+//! accepted input.
 #![no_main]
 
 mod api_server;
@@ -42,7 +43,8 @@ const TARGETS: [Target; 13] = [
 #[expect(
     clippy::disallowed_methods,
     clippy::print_stdout,
-    reason = "libFuzzer owns `main` and the command line, so an environment variable selects the target"
+    reason = "libFuzzer owns `main` and the command line, so an environment variable selects the \
+              target"
 )]
 static TARGET: LazyLock<Target> = LazyLock::new(|| {
     let name = std::env::var("FUZZ").unwrap_or_default();
@@ -65,11 +67,18 @@ fn write_seeds() {
 }
 
 fn to_seeds<T: ToString>(seeds: impl IntoIterator<Item = T>) -> Vec<Vec<u8>> {
-    seeds.into_iter().map(|seed| seed.to_string().into()).collect()
+    seeds
+        .into_iter()
+        .map(|seed| seed.to_string().into())
+        .collect()
 }
 
-/// Asserts that text shown to users has no control characters, which could manipulate their terminal. Newlines are allowed.
+/// Asserts that text shown to users has no control characters, which could manipulate their
+/// terminal. Newlines are allowed.
 #[track_caller]
 fn assert_terminal_safe(text: &str) {
-    assert!(!text.contains(|c: char| c.is_control() && c != '\n'), "{text:?}");
+    assert!(
+        !text.contains(|c: char| c.is_control() && c != '\n'),
+        "{text:?}"
+    );
 }

@@ -1,4 +1,5 @@
-//! `audit-events.md` is written by hand, because its examples come from real runs. These tests compare it with the source code.
+//! `audit-events.md` is written by hand, because its examples come from real runs. These tests
+//! compare it with the source code.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -38,14 +39,17 @@ fn examples() -> Vec<Value> {
 
 /// The names in the first column of the page's tables.
 fn documented_names() -> BTreeSet<String> {
-    let cells: String = find_all(r"(?m)^\| (`[^|]+)\|", &read(PAGE)).into_iter().collect();
+    let cells: String = find_all(r"(?m)^\| (`[^|]+)\|", &read(PAGE))
+        .into_iter()
+        .collect();
     find_all("`([^`]+)`", &cells)
 }
 
 /// Returns the JSON member names that the audit `Record` and its nested types serialize.
 fn declared_members() -> BTreeSet<String> {
     let field_pattern =
-        Regex::new(r"(?m)(?:^    #\[serde\((.*)\)\]\n)?^    (?:pub(?:\(\w+\))? )?(\w+): .*,$").unwrap();
+        Regex::new(r"(?m)(?:^    #\[serde\((.*)\)\]\n)?^    (?:pub(?:\(\w+\))? )?(\w+): .*,$")
+            .unwrap();
     let mut members = BTreeSet::new();
     for source in [AUDIT_SOURCE, "issuer/core/src/audit_context.rs"].map(read) {
         // An untagged variant, such as `Opened { stream: … }`, adds its one field.
@@ -64,7 +68,10 @@ fn declared_members() -> BTreeSet<String> {
 /// Returns the JSON member names that the code under `dir` passes to `AuditContext::add`.
 fn added_members(dir: &Path) -> BTreeSet<String> {
     let mut members = BTreeSet::new();
-    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+    for path in fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+    {
         members.extend(match path.is_dir() {
             true => added_members(&path),
             false => find_all(
@@ -78,10 +85,13 @@ fn added_members(dir: &Path) -> BTreeSet<String> {
 
 /// Converts the name of a field or variant to camelCase, as serde does.
 fn camel_case(name: &str) -> String {
-    let words = name.split('_').enumerate().map(|(index, word)| match index {
-        0 => word[..1].to_lowercase() + &word[1..],
-        _ => word[..1].to_uppercase() + &word[1..],
-    });
+    let words = name
+        .split('_')
+        .enumerate()
+        .map(|(index, word)| match index {
+            0 => word[..1].to_lowercase() + &word[1..],
+            _ => word[..1].to_uppercase() + &word[1..],
+        });
     words.collect()
 }
 
@@ -94,7 +104,8 @@ fn every_event_has_an_example() {
     assert_eq!(
         example_events.collect::<BTreeSet<_>>(),
         events,
-        "{PAGE} needs an example record for each audit event: copy it from an audit.jsonl under target/e2e"
+        "{PAGE} needs an example record for each audit event: copy it from an audit.jsonl under \
+         target/e2e"
     );
 }
 
@@ -102,13 +113,16 @@ fn every_event_has_an_example() {
 fn every_member_is_described() {
     let mut names = declared_members();
     names.extend(added_members(&repo_path("issuer")));
-    let variants =
-        enum_body("issuer/core/src/flows/credential.rs", "Proof") + &enum_body(AUDIT_SOURCE, "AuthMethod");
+    let variants = enum_body("issuer/core/src/flows/credential.rs", "Proof")
+        + &enum_body(AUDIT_SOURCE, "AuthMethod");
     let methods = find_all(r"(?m)^    (\w+),$", &variants);
     names.extend(methods.iter().map(|method| camel_case(method)));
     let documented = documented_names();
     let missing: Vec<_> = names.difference(&documented).collect();
-    assert!(missing.is_empty(), "{PAGE} needs a row for each of {missing:?}");
+    assert!(
+        missing.is_empty(),
+        "{PAGE} needs a row for each of {missing:?}"
+    );
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Generates the end of the chart's `values.schema.json` from `issuer/config.schema.json`, so that Helm rejects a misspelled key under
-//! `config`.
+//! Generates the end of the chart's `values.schema.json` from `issuer/config.schema.json`, so that
+//! Helm rejects a misspelled key under `config`.
 
 use serde_json::{Map, Value, json};
 
@@ -34,8 +34,9 @@ fn chart_schema_has_the_issuers_keys() {
     assert_file_current(FILE, &format!("{head}{MARKER}{tail}"));
 }
 
-/// Drops everything but the names of keys. `config` is merged with what the chart generates, so no key is required. Types are not checked,
-/// because the issuer accepts more than its schema says, such as a number for a string.
+/// Drops everything but the names of keys. `config` is merged with what the chart generates, so no
+/// key is required. Types are not checked, because the issuer accepts more than its schema says,
+/// such as a number for a string.
 fn keys_only(schema: Schema<'_>) -> Value {
     if schema.is_list() {
         let items = keys_only(schema.element());

@@ -1,7 +1,8 @@
-//! Generates `chart-values.md` from the comments in `values.yaml`, with types from `values.schema.json`.
+//! Generates `chart-values.md` from the comments in `values.yaml`, with types from
+//! `values.schema.json`.
 //!
-//! A value's description is the comment above it, or after it on the same line. A value without a default is commented out, with an
-//! example: `# nodePort: 30443`.
+//! A value's description is the comment above it, or after it on the same line. A value without a
+//! default is commented out, with an example: `# nodePort: 30443`.
 
 use regex_lite::Regex;
 use serde_json::Value;
@@ -45,22 +46,28 @@ fn chart_values_page_is_current() {
     }
     let rows = entries.iter().map(|entry| row(entry, &entries));
     let page = INTRODUCTION.to_owned() + &table(["Value", "Type", "Default", "Description"], rows);
-    assert_current("chart-values", "the comments in deploy/chart/values.yaml", &page);
+    assert_current(
+        "chart-values",
+        "the comments in deploy/chart/values.yaml",
+        &page,
+    );
 }
 
 fn parse<'a>(yaml: &str, root: Schema<'a>, defaults: &'a Value) -> Vec<Entry<'a>> {
-    let key_line = Regex::new(r"^( *)(# )?( *(?:- )?)(\w+):(?: +([^# ].*?))?(?: +# (.*))?$").unwrap();
+    let key_line =
+        Regex::new(r"^( *)(# )?( *(?:- )?)(\w+):(?: +([^# ].*?))?(?: +# (.*))?$").unwrap();
     let (mut entries, mut comment) = (Vec::<Entry<'_>>::new(), String::new());
     for line in yaml.lines() {
         let entry = key_line.captures(line).and_then(|parts| {
             let (indent, key) = (parts[1].len() + parts[3].len(), &parts[4]);
-            let (prefix, parent, defaults) = match entries.iter().rfind(|entry| entry.indent < indent) {
-                Some(list) if list.schema.is_list() => {
-                    (format!("{}[].", list.name), list.schema, list.default)
-                }
-                Some(map) => (format!("{}.", map.name), map.schema, map.default),
-                None => (String::new(), root, defaults),
-            };
+            let (prefix, parent, defaults) =
+                match entries.iter().rfind(|entry| entry.indent < indent) {
+                    Some(list) if list.schema.is_list() => {
+                        (format!("{}[].", list.name), list.schema, list.default)
+                    }
+                    Some(map) => (format!("{}.", map.name), map.schema, map.default),
+                    None => (String::new(), root, defaults),
+                };
             let trailing_comment = parts.get(6).map(|text| capitalize(text.as_str()));
             Some(Entry {
                 name: prefix + key,
@@ -90,7 +97,9 @@ fn row(entry: &Entry<'_>, entries: &[Entry<'_>]) -> [String; 4] {
     let keys = declared_keys.chain(strings(&schema.element().node["propertyNames"]["enum"]));
     let (keys_with_row, keys_without_row): (Vec<_>, Vec<_>) = keys.partition(|key| {
         let child = format!("{name}.{key}").replace("[]", "");
-        entries.iter().any(|other| other.name.replace("[]", "") == child)
+        entries
+            .iter()
+            .any(|other| other.name.replace("[]", "") == child)
     });
     let mut description = prose(&entry.description.replace(" (required)", ""));
     assert!(
@@ -118,10 +127,18 @@ fn row(entry: &Entry<'_>, entries: &[Entry<'_>]) -> [String; 4] {
         Value::Object(_) if !keys_with_row.is_empty() => String::new(),
         value => format!(
             "`{}`",
-            value.to_string().replace("\":", "\": ").replace(",\"", ", \"")
+            value
+                .to_string()
+                .replace("\":", "\": ")
+                .replace(",\"", ", \"")
         ),
     };
-    [format!("`{name}`"), schema.type_name(), default, description]
+    [
+        format!("`{name}`"),
+        schema.type_name(),
+        default,
+        description,
+    ]
 }
 
 fn capitalize(text: &str) -> String {

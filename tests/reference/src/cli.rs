@@ -19,7 +19,10 @@ fn cli_page_is_current() {
         kubectl_gatepass::cli::Cli::command(),
         gatepass_issuer::cli::Cli::command(),
     ] {
-        let name = program.get_bin_name().unwrap_or(program.get_name()).to_owned();
+        let name = program
+            .get_bin_name()
+            .unwrap_or(program.get_name())
+            .to_owned();
         let mut program = program.bin_name(name).disable_help_subcommand(true);
         program.build();
         add_command(&mut page, &program, "##");
@@ -35,7 +38,11 @@ fn add_command(page: &mut String, command: &Command, heading: &str) {
     let usage = command.clone().render_usage().to_string();
     *page += &format!("\n```text\n{}\n```\n", usage.trim_start_matches("Usage: "));
 
-    let subcommands = || command.get_subcommands().filter(|command| !command.is_hide_set());
+    let subcommands = || {
+        command
+            .get_subcommands()
+            .filter(|command| !command.is_hide_set())
+    };
     if command.has_subcommands() {
         let rows = subcommands().map(|command| {
             let anchor = command.get_bin_name().unwrap().replace(' ', "-");
@@ -44,7 +51,8 @@ fn add_command(page: &mut String, command: &Command, heading: &str) {
         });
         *page += &table(["Command", "Description"], rows);
     }
-    let is_listed = |arg: &&Arg| !arg.is_hide_set() && !["help", "version"].contains(&arg.get_id().as_str());
+    let is_listed =
+        |arg: &&Arg| !arg.is_hide_set() && !["help", "version"].contains(&arg.get_id().as_str());
     let rows: Vec<_> = command
         .get_arguments()
         .filter(is_listed)
@@ -65,7 +73,8 @@ fn argument_row(arg: &Arg) -> [String; 3] {
     let short = arg.get_short().map(|letter| format!("-{letter}, "));
     let help = plain_text(arg.get_long_help().or(arg.get_help()));
     assert!(!help.is_empty(), "{arg} needs a doc comment");
-    // A default that is computed at run time is unknown to clap, so the help text states it as `[default: …]`.
+    // A default that is computed at run time is unknown to clap, so the help text states it as
+    // `[default: …]`.
     let (help, stated_default) = match help.split_once(" [default: ") {
         Some((help, default)) => (help, Some(default.trim_end_matches([']', '.']))),
         None => (&*help, None),
@@ -74,7 +83,9 @@ fn argument_row(arg: &Arg) -> [String; 3] {
     let default = match (stated_default, arg.get_default_values()) {
         (Some(stated), _) => stated.to_owned(),
         _ if arg.is_required_set() => "(required)".into(),
-        (_, [value]) if takes_values && !value.is_empty() => format!("`{}`", value.to_string_lossy()),
+        (_, [value]) if takes_values && !value.is_empty() => {
+            format!("`{}`", value.to_string_lossy())
+        }
         _ => String::new(),
     };
     let mut description = prose(help);

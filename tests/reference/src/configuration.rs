@@ -1,4 +1,5 @@
-//! Generates `configuration.md` from `issuer/config.schema.json`. An issuer unit test keeps that schema in sync with the Rust types.
+//! Generates `configuration.md` from `issuer/config.schema.json`. An issuer unit test keeps that
+//! schema in sync with the Rust types.
 
 use regex_lite::Regex;
 use serde_json::Value;
@@ -31,13 +32,23 @@ fn configuration_page_is_current() {
         }
     }
     let page = format!("{INTRODUCTION}{}{sections}", table(HEADER, leaf_rows));
-    assert_current("configuration", "the doc comments in issuer/src/config", &page);
+    assert_current(
+        "configuration",
+        "the doc comments in issuer/src/config",
+        &page,
+    );
 }
 
 const HEADER: [&str; 4] = ["Key", "Type", "Default", "Description"];
 
 /// Adds the rows of one key of `parent`, and of all keys below it.
-fn add_rows(parent: Schema<'_>, prefix: &str, key: &str, declaration: &Value, rows: &mut Vec<[String; 4]>) {
+fn add_rows(
+    parent: Schema<'_>,
+    prefix: &str,
+    key: &str,
+    declaration: &Value,
+    rows: &mut Vec<[String; 4]>,
+) {
     let (schema, path) = (parent.resolve(declaration), format!("{prefix}{key}"));
     let description = declaration["description"].as_str();
     let description = prose(description.unwrap_or_else(|| panic!("{path} needs a doc comment")));
@@ -49,21 +60,29 @@ fn add_rows(parent: Schema<'_>, prefix: &str, key: &str, declaration: &Value, ro
         (None, value) => format!("`{value}`"),
     };
     let description = description + &allowed_values(schema.element().node);
-    rows.push([format!("`{path}`"), schema.type_name(), default, description]);
+    rows.push([
+        format!("`{path}`"),
+        schema.type_name(),
+        default,
+        description,
+    ]);
     let prefix = format!("{path}{}.", if schema.is_list() { "[]" } else { "" });
     for (key, declaration) in schema.properties() {
         add_rows(schema, &prefix, key, declaration, rows);
     }
 }
 
-/// Splits a short sentence such as "Defaults to 10m." from a description, and returns the remaining text and the default. The schema has
-/// no `default` for durations and computed values, so their descriptions state it.
+/// Splits a short sentence such as "Defaults to 10m." from a description, and returns the remaining
+/// text and the default. The schema has no `default` for durations and computed values, so their
+/// descriptions state it.
 fn split_default(description: &str) -> (String, Option<String>) {
     let sentence = Regex::new(r#" Defaults to ("[^"]+"|`[^`]+`|[^.`]{1,45})\.( |$)"#).unwrap();
-    let default = sentence.captures(description).map(|captures| match &captures[1] {
-        words if words.contains([' ', '`']) => words.to_owned(),
-        literal => format!("`{literal}`"),
-    });
+    let default = sentence
+        .captures(description)
+        .map(|captures| match &captures[1] {
+            words if words.contains([' ', '`']) => words.to_owned(),
+            literal => format!("`{literal}`"),
+        });
     (sentence.replace(description, "$2").into_owned(), default)
 }
 

@@ -27,7 +27,8 @@ fn metrics_page_is_current() {
     assert_current("metrics", "issuer/src/telemetry/metrics.rs", &page);
 }
 
-/// Builds the table row of one metric. `family` is the metric's help line, followed by its type and samples.
+/// Builds the table row of one metric. `family` is the metric's help line, followed by its type and
+/// samples.
 fn row(family: &str) -> [String; 3] {
     let (first_line, rest) = family.split_once('\n').unwrap();
     let (name, help) = first_line.split_once(' ').unwrap();
@@ -38,7 +39,10 @@ fn row(family: &str) -> [String; 3] {
         _ => "",
     };
     let mut labels = BTreeMap::<_, Vec<_>>::new();
-    for label in Regex::new(r#"(\w+)="([^"]*)""#).unwrap().captures_iter(rest) {
+    for label in Regex::new(r#"(\w+)="([^"]*)""#)
+        .unwrap()
+        .captures_iter(rest)
+    {
         let (_, [label, value]) = label.extract();
         labels.entry(label).or_default().push(value);
     }

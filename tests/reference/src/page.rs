@@ -8,18 +8,22 @@ use regex_lite::Regex;
 
 /// Resolves a path from the repository's root.
 pub(crate) fn repo_path(relative: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(relative)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../..")
+        .join(relative)
 }
 
 pub(crate) fn read(relative: &str) -> String {
     fs::read_to_string(repo_path(relative)).unwrap_or_else(|error| panic!("{relative}: {error}"))
 }
 
-/// Asserts that a page in `docs/reference/` is up to date. If the page is stale, rewrites it before failing.
+/// Asserts that a page in `docs/reference/` is up to date. If the page is stale, rewrites it before
+/// failing.
 pub(crate) fn assert_current(name: &str, source: &str, page: &str) {
     let file = format!("docs/reference/{name}.md");
-    let page =
-        format!("<!-- Generated from {source}. To update it, run: cargo test -p reference -->\n\n{page}");
+    let page = format!(
+        "<!-- Generated from {source}. To update it, run: cargo test -p reference -->\n\n{page}"
+    );
     assert_file_current(&file, &page);
 }
 
@@ -38,21 +42,29 @@ pub(crate) fn table<const N: usize>(
 ) -> String {
     let mut table = format!("\n| {} |\n|{}\n", header.join(" | "), "---|".repeat(N));
     for row in rows {
-        table += &format!("| {} |\n", row.map(|cell| cell.replace('|', r"\|")).join(" | "));
+        table += &format!(
+            "| {} |\n",
+            row.map(|cell| cell.replace('|', r"\|")).join(" | ")
+        );
     }
     table
 }
 
-/// Converts a comment or a help text to one line of Markdown that ends with a period. Paths like `docs/keys.md` become links.
+/// Converts a comment or a help text to one line of Markdown that ends with a period. Paths like
+/// `docs/keys.md` become links.
 pub(crate) fn prose(text: &str) -> String {
-    static DOCS_PATH: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"docs/[\w/-]+\.md(#[\w-]+)?").unwrap());
+    static DOCS_PATH: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"docs/[\w/-]+\.md(#[\w-]+)?").unwrap());
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let parts = text.split('`').enumerate().map(|(index, part)| {
         let is_code = index % 2 == 1;
         if is_code {
             return part.to_owned();
         }
-        let escaped = part.replace('<', "&lt;").replace('*', r"\*").replace('~', r"\~");
+        let escaped = part
+            .replace('<', "&lt;")
+            .replace('*', r"\*")
+            .replace('~', r"\~");
         DOCS_PATH
             .replace_all(&escaped, "[${0}](../../${0})")
             .replace("(../../docs/", "(../")
@@ -66,12 +78,17 @@ pub(crate) fn prose(text: &str) -> String {
 
 /// Formats values as a comma-separated list of code spans.
 pub(crate) fn code_list(values: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    let values = values.into_iter().map(|value| format!("`{}`", value.as_ref()));
+    let values = values
+        .into_iter()
+        .map(|value| format!("`{}`", value.as_ref()));
     values.collect::<Vec<_>>().join(", ")
 }
 
 #[test]
 fn prose_escapes_markup_outside_code() {
     assert_eq!(prose("Use <b> or\n  `<*>`"), "Use &lt;b> or `<*>`.");
-    assert_eq!(prose("See docs/keys.md."), "See [docs/keys.md](../keys.md).");
+    assert_eq!(
+        prose("See docs/keys.md."),
+        "See [docs/keys.md](../keys.md)."
+    );
 }

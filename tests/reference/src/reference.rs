@@ -1,5 +1,6 @@
-//! Keeps the pages in `docs/reference/` in sync with the code. A test that finds its page stale rewrites it and fails, so that you can
-//! review the change. Run the tests with `cargo test -p reference`.
+//! Keeps the pages in `docs/reference/` in sync with the code. A test that finds its page stale
+//! rewrites it and fails, so that you can review the change. Run the tests with
+//! `cargo test -p reference`.
 
 #![cfg(test)]
 

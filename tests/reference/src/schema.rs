@@ -14,10 +14,15 @@ impl<'a> Schema<'a> {
         Self { root, node: root }
     }
 
-    /// Returns `node`, which must be in the same document, after following `$ref`s. An optional value, `anyOf: [T, null]`, resolves to `T`.
+    /// Returns `node`, which must be in the same document, after following `$ref`s. An optional
+    /// value, `anyOf: [T, null]`, resolves to `T`.
     pub(crate) fn resolve(self, node: &'a Value) -> Self {
         if let Some(reference) = node["$ref"].as_str() {
-            return self.resolve(self.root.pointer(reference.trim_start_matches('#')).unwrap());
+            return self.resolve(
+                self.root
+                    .pointer(reference.trim_start_matches('#'))
+                    .unwrap(),
+            );
         }
         match node["anyOf"].as_array().map(Vec::as_slice) {
             Some([value, null]) if null["type"] == "null" => self.resolve(value),
@@ -27,7 +32,9 @@ impl<'a> Schema<'a> {
 
     /// Returns the schema of a list's items, or `self` if this node is not a list.
     pub(crate) fn element(self) -> Self {
-        self.node.get("items").map_or(self, |items| self.resolve(items))
+        self.node
+            .get("items")
+            .map_or(self, |items| self.resolve(items))
     }
 
     pub(crate) fn is_list(self) -> bool {
@@ -38,8 +45,8 @@ impl<'a> Schema<'a> {
         Some(self.resolve(self.element().node["properties"].get(key)?))
     }
 
-    /// The declared properties of an object, or of a list's items. Their `$ref`s are not resolved, because the description is
-    /// stored next to the `$ref` and would be lost.
+    /// The declared properties of an object, or of a list's items. Their `$ref`s are not resolved,
+    /// because the description is stored next to the `$ref` and would be lost.
     pub(crate) fn properties(self) -> impl Iterator<Item = (&'a str, &'a Value)> {
         let properties = self.element().node["properties"]
             .as_object()

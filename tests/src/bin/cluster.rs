@@ -1,4 +1,5 @@
-//! `make cluster`: installs the Helm chart on a Kubernetes node for interactive use with a browser. Runs until Ctrl-C.
+//! `make cluster`: installs the Helm chart on a Kubernetes node for interactive use with a browser.
+//! Runs until Ctrl-C.
 
 use std::io;
 use std::process::ExitCode;
@@ -23,7 +24,8 @@ fn main() -> ExitCode {
 
 fn run_cluster() -> io::Result<()> {
     print_line(
-        "Starting a Kubernetes node with Gatepass under target/e2e/cluster. This takes about 30 seconds. Press Ctrl-C to stop the node.",
+        "Starting a Kubernetes node with Gatepass under target/e2e/cluster. This takes about 30 \
+         seconds. Press Ctrl-C to stop the node.",
     )?;
     let dir = DIRS.dir("node");
     let node = Node::start(&dir);
@@ -32,8 +34,9 @@ fn run_cluster() -> io::Result<()> {
     let release = Release::new(&node, &idp, "gatepass", 30_443);
     release.helm("install", "--wait");
     release.kubectl("create clusterrolebinding developers --clusterrole=edit --group=dev");
-    let check_output =
-        release.kubectl("exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml");
+    let check_output = release.kubectl(
+        "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml",
+    );
     run_interactive(
         &dir.join("you"),
         &idp,

@@ -1,11 +1,13 @@
-//! `make demo`: an unattended walkthrough of login, the certificate, key binding, `lend` and revocation against real components.
+//! `make demo`: an unattended walkthrough of login, the certificate, key binding, `lend` and
+//! revocation against real components.
 
 use std::error::Error;
 use std::process::ExitCode;
 
 use e2e::client::machine::{Machine, Store};
 use e2e::demo::{
-    DemoEnv, print_excerpt, print_indented, print_line, print_step, require_failure, require_success, run,
+    DemoEnv, print_excerpt, print_indented, print_line, print_step, require_failure,
+    require_success, run,
 };
 use e2e::issuer::Issuer;
 use e2e::operator::Operator;
@@ -28,7 +30,11 @@ fn demo() -> Result<(), Box<dyn Error>> {
     print_line(format!("Logins are stored in {}.", store_description()))?;
 
     // This prints steps 1 and 2.
-    let DemoEnv { issuer, cluster, idp } = DemoEnv::start(&dir, "demo")?;
+    let DemoEnv {
+        issuer,
+        cluster,
+        idp,
+    } = DemoEnv::start(&dir, "demo")?;
     let alice = Machine::new(&dir.join("alice"), "alice", &idp);
     alice.configure(|config| config["log"] = "warn".into());
     log_in(&alice, &issuer)?;
@@ -48,7 +54,9 @@ fn store_description() -> &'static str {
     match Store::best() {
         Store::SecretService => "a private Secret Service (gnome-keyring), apart from your own",
         Store::KernelKeyring => "the kernel keyring, because gnome-keyring is not available here",
-        Store::Memory => "memory, because neither gnome-keyring nor the kernel keyring is available here",
+        Store::Memory => {
+            "memory, because neither gnome-keyring nor the kernel keyring is available here"
+        }
         Store::File => "a temporary file, so that your keychain is left alone",
     }
 }
@@ -56,7 +64,8 @@ fn store_description() -> &'static str {
 fn log_in(alice: &Machine, issuer: &Issuer) -> Result<(), Box<dyn Error>> {
     print_step(
         3,
-        "Alice runs the setup command once. kubectl then logs her in, and gets a certificate with her groups",
+        "Alice runs the setup command once. kubectl then logs her in, and gets a certificate with \
+         her groups",
     )?;
     let setup_command = issuer.setup_command();
     print_line(format!("   $ {setup_command}"))?;
@@ -79,7 +88,10 @@ fn show_certificate(alice: &Machine, issuer: &Issuer) -> Result<(), Box<dyn Erro
     let not_after = certificate.validity().not_after.to_datetime();
     print_line("   The certificate that kubectl received:")?;
     print_line(format!("     subject        {}", certificate.subject()))?;
-    print_line(format!("     valid until    {}", not_after.format(&Rfc3339)?))?;
+    print_line(format!(
+        "     valid until    {}",
+        not_after.format(&Rfc3339)?
+    ))?;
 
     print_line("   $ kubectl gatepass status")?;
     let status = require_success(alice.gatepass(&["status"]))?;
@@ -96,21 +108,32 @@ fn show_certificate(alice: &Machine, issuer: &Issuer) -> Result<(), Box<dyn Erro
     Ok(print_excerpt(&whoami.stdout, &["Username", "Groups"])?)
 }
 
-fn use_stolen_token(alice: &Machine, attacker: &Machine, issuer: &Issuer) -> Result<(), Box<dyn Error>> {
+fn use_stolen_token(
+    alice: &Machine,
+    attacker: &Machine,
+    issuer: &Issuer,
+) -> Result<(), Box<dyn Error>> {
     print_step(4, "Her token leaks. It is useless without her private key")?;
     let (_, authorization) = alice.identity_at_gateway(issuer);
     print_line("   $ kubectl --token $STOLEN_TOKEN get pods")?;
     let refusal = require_failure(attacker.kubectl(&[
         &format!("--server={}", issuer.url),
-        &format!("--certificate-authority={}", issuer.serving_ca_file().display()),
+        &format!(
+            "--certificate-authority={}",
+            issuer.serving_ca_file().display()
+        ),
         &format!("--token={}", authorization.trim_start_matches("Bearer ")),
         "get",
         "pods",
     ]))?;
     // The rest of the message is advice for a user whose own client fails to send the certificate.
     let reason = "the token is valid only together with its client certificate";
-    let line = refusal.lines().rev().find_map(|line| line.split_once(reason));
-    let (start, _) = line.ok_or_else(|| format!("the token was refused for another reason:\n{refusal}"))?;
+    let line = refusal
+        .lines()
+        .rev()
+        .find_map(|line| line.split_once(reason));
+    let (start, _) =
+        line.ok_or_else(|| format!("the token was refused for another reason:\n{refusal}"))?;
     print_line(format!("   {start}{reason} …"))?;
     Ok(print_excerpt(&refusal, &["You must be logged in"])?)
 }
@@ -118,7 +141,8 @@ fn use_stolen_token(alice: &Machine, attacker: &Machine, issuer: &Issuer) -> Res
 fn lend(alice: &Machine) -> Result<(), Box<dyn Error>> {
     print_step(
         5,
-        "She lends read-only access to a program, such as an AI agent. It can list pods, but can never write or read Secrets",
+        "She lends read-only access to a program, such as an AI agent. It can list pods, but can \
+         never write or read Secrets",
     )?;
     let lend = |command: &str| {
         let command = format!("lend --read -- kubectl {command}");
@@ -135,7 +159,11 @@ fn lend(alice: &Machine) -> Result<(), Box<dyn Error>> {
     )?)
 }
 
-fn revoke(alice: &Machine, administrator: &Operator, issuer: &Issuer) -> Result<(), Box<dyn Error>> {
+fn revoke(
+    alice: &Machine,
+    administrator: &Operator,
+    issuer: &Issuer,
+) -> Result<(), Box<dyn Error>> {
     print_step(
         6,
         "Her laptop is stolen while a watch is open. An administrator revokes her access",
@@ -155,10 +183,14 @@ fn revoke(alice: &Machine, administrator: &Operator, issuer: &Issuer) -> Result<
 
     print_step(
         7,
-        "The gateway has closed the watch. It rejects the credentials on the laptop, and a new login too",
+        "The gateway has closed the watch. It rejects the credentials on the laptop, and a new \
+         login too",
     )?;
     print_line("   $ kubectl get pods")?;
-    print_excerpt(&require_failure(alice.kubectl(&["get", "pods"]))?, &[REASON])?;
+    print_excerpt(
+        &require_failure(alice.kubectl(&["get", "pods"]))?,
+        &[REASON],
+    )?;
     print_line("   $ kubectl gatepass login")?;
     Ok(print_excerpt(
         &require_failure(alice.gatepass(&["login"]))?,

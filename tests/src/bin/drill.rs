@@ -1,7 +1,8 @@
-//! `make drill`: an unattended break-glass drill with the real binaries, in which two of three holders grant an engineer access.
+//! `make drill`: an unattended break-glass drill with the real binaries, in which two of three
+//! holders grant an engineer access.
 //!
-//! Part 1 uses the gateway of a managed cluster while the identity provider is down. Part 2 connects directly to an API server while the
-//! issuer is down too.
+//! Part 1 uses the gateway of a managed cluster while the identity provider is down. Part 2
+//! connects directly to an API server while the issuer is down too.
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -9,7 +10,9 @@ use std::process::ExitCode;
 use e2e::break_glass::participant::{KeyKind, Participant};
 use e2e::break_glass::quorum::{OPEN_ARGS, Quorum};
 use e2e::client::machine::{Context, Machine};
-use e2e::demo::{DemoEnv, print_excerpt, print_line, print_step, require_failure, require_success, run};
+use e2e::demo::{
+    DemoEnv, print_excerpt, print_line, print_step, require_failure, require_success, run,
+};
 use e2e::issuer::findings::findings;
 use e2e::system::terminal::{Input, Terminal};
 use e2e::system::test_dirs::TestDirs;
@@ -22,7 +25,8 @@ const OPEN_COMMAND: &str = "kubectl gatepass break-glass open --reason 'IdP down
 fn main() -> ExitCode {
     run(|| {
         print_line(
-            "Break-glass drill: two simulated outages. Everything runs on this machine. Long output is shortened.",
+            "Break-glass drill: two simulated outages. Everything runs on this machine. Long \
+             output is shortened.",
         )?;
         drill_through_gateway()?;
         drill_direct_access()
@@ -31,7 +35,8 @@ fn main() -> ExitCode {
 
 fn drill_through_gateway() -> Result<(), Box<dyn Error>> {
     print_line(
-        "\nPART 1: A MANAGED CLUSTER. The API server has no flags for Gatepass, as on EKS, GKE and AKS.",
+        "\nPART 1: A MANAGED CLUSTER. The API server has no flags for Gatepass, as on EKS, GKE and \
+         AKS.",
     )?;
     let dir = DIRS.dir("managed");
     let DemoEnv {
@@ -42,26 +47,31 @@ fn drill_through_gateway() -> Result<(), Box<dyn Error>> {
 
     print_step(
         3,
-        "Alice creates a break-glass CA and its public file, the kit. Alice, Bob and Carol each hold a key share, and any two can sign",
+        "Alice creates a break-glass CA and its public file, the kit. Alice, Bob and Carol each \
+         hold a key share, and any two can sign",
     )?;
     let machine = Machine::new(&dir.join("alice"), "alice", &idp);
     machine.configure(|config| config["log"] = "warn".into());
     let mut setup = machine.command("kubectl");
     setup.args(issuer.setup_command().split(' ').skip(1));
     let trust_prompt = [("Trust this issuer", Input::Line("yes"))];
-    Terminal::start(&setup).answer_prompts(&trust_prompt).expect_ok();
+    Terminal::start(&setup)
+        .answer_prompts(&trust_prompt)
+        .expect_ok();
     require_success(machine.kubectl(&["auth", "whoami"]))?;
     let alice = Participant::on_machine(machine, "alice", KeyKind::X25519);
     let other_holders = ["bob", "carol"].map(|name| Participant::new(&dir, name, KeyKind::X25519));
     print_line(
-        "   $ kubectl gatepass break-glass init --threshold 2 --holder alice=age1… --holder bob=age1… --holder carol=age1…",
+        "   $ kubectl gatepass break-glass init --threshold 2 --holder alice=age1… --holder \
+         bob=age1… --holder carol=age1…",
     )?;
     let quorum = Quorum::create_by_holder(alice, other_holders.into(), &[]);
     let alice = quorum.participant("alice");
 
     print_step(
         4,
-        "An operator adds the kit to the issuer's configuration, and Alice and Bob test it with a drill",
+        "An operator adds the kit to the issuer's configuration, and Alice and Bob test it with a \
+         drill",
     )?;
     issuer.trust_kits(&serde_json::json!([{"kit": quorum.file}]));
     print_line("   $ kubectl gatepass break-glass drill")?;
@@ -70,7 +80,8 @@ fn drill_through_gateway() -> Result<(), Box<dyn Error>> {
 
     print_step(
         5,
-        "The identity provider is stopped, the issuer restarts meanwhile, and Alice's credential expires",
+        "The identity provider is stopped, the issuer restarts meanwhile, and Alice's credential \
+         expires",
     )?;
     drop(idp);
     issuer.restart();
@@ -79,7 +90,8 @@ fn drill_through_gateway() -> Result<(), Box<dyn Error>> {
 
     print_step(
         6,
-        "Alice sends a request to Bob by chat, and reads six words to him on a call. He approves, and sends one message back",
+        "Alice sends a request to Bob by chat, and reads six words to him on a call. He approves, \
+         and sends one message back",
     )?;
     print_line(format!("   alice$ {OPEN_COMMAND}"))?;
     let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
@@ -105,7 +117,10 @@ fn drill_through_gateway() -> Result<(), Box<dyn Error>> {
         ))?;
     }
 
-    print_step(8, "She closes the emergency session, and kubectl fails again")?;
+    print_step(
+        8,
+        "She closes the emergency session, and kubectl fails again",
+    )?;
     print_line("   $ kubectl gatepass break-glass close")?;
     require_success(alice.run(&["close"]))?;
     print_refused_whoami(alice, &["idp_unavailable"])
@@ -113,7 +128,8 @@ fn drill_through_gateway() -> Result<(), Box<dyn Error>> {
 
 fn drill_direct_access() -> Result<(), Box<dyn Error>> {
     print_line(
-        "\nPART 2: A SELF-MANAGED CLUSTER. The API server trusts the break-glass CA, so break-glass also works without the issuer.",
+        "\nPART 2: A SELF-MANAGED CLUSTER. The API server trusts the break-glass CA, so \
+         break-glass also works without the issuer.",
     )?;
     let World {
         issuer,
@@ -134,7 +150,8 @@ fn drill_direct_access() -> Result<(), Box<dyn Error>> {
 
     print_step(
         1,
-        "An administrator creates a kit, adds its CA to the API server's --client-ca-file, and binds the break-glass group",
+        "An administrator creates a kit, adds its CA to the API server's --client-ca-file, and \
+         binds the break-glass group",
     )?;
     let holders = vec![
         Participant::on_machine(machine, "alice", KeyKind::X25519),
@@ -156,7 +173,10 @@ fn drill_direct_access() -> Result<(), Box<dyn Error>> {
     alice.machine.forget_credential();
     print_refused_whoami(alice, &["cannot be reached"])?;
 
-    print_step(3, "Bob approves her request as before, and kubectl works again")?;
+    print_step(
+        3,
+        "Bob approves her request as before, and kubectl works again",
+    )?;
     print_line(format!("   $ {OPEN_COMMAND}"))?;
     require_success(quorum.run_ceremony(&OPEN_ARGS))?;
     print_emergency_whoami(alice)?;

@@ -1,8 +1,10 @@
-//! Part of `make bench`: compares `setup --fleet` and `revoke --all-contexts` for 10 and 100 issuers, each with 50 ms of latency.
+//! Part of `make bench`: compares `setup --fleet` and `revoke --all-contexts` for 10 and 100
+//! issuers, each with 50 ms of latency.
 //!
-//! The issuers are gateways to one API server. Each round uses a new machine with a desktop keyring, and the two sizes alternate, so
-//! machine noise affects both equally. Only the ratio is meaningful. Running 100 issuers needs an idle machine; pass a number
-//! as the argument to change that count.
+//! The issuers are gateways to one API server. Each round uses a new machine with a desktop
+//! keyring, and the two sizes alternate, so machine noise affects both equally. Only the ratio is
+//! meaningful. Running 100 issuers needs an idle machine; pass a number as the argument to change
+//! that count.
 
 use std::error::Error;
 use std::path::Path;
@@ -27,8 +29,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 static DIRS: TestDirs = TestDirs::new("fleet-bench");
 const ROUNDS: usize = 3;
 const ROUND_TRIP: Duration = Duration::from_millis(50);
-/// The pause after each `revoke`. Every issuer tries to write the status of a new revocation, some after two seconds, and those writes
-/// would disturb the next measurement.
+/// The pause after each `revoke`. Every issuer tries to write the status of a new revocation, some
+/// after two seconds, and those writes would disturb the next measurement.
 const SETTLE_INTERVAL: Duration = Duration::from_millis(2500);
 
 /// The label and command line of each timed step, in the order in which they run.
@@ -38,7 +40,10 @@ const STEPS: [(&str, &str); 3] = [
         "revoke, including the login",
         "revoke --user alice --all-contexts",
     ),
-    ("revoke, already logged in", "revoke --user alice --all-contexts"),
+    (
+        "revoke, already logged in",
+        "revoke --user alice --all-contexts",
+    ),
 ];
 
 fn main() -> ExitCode {
@@ -46,7 +51,9 @@ fn main() -> ExitCode {
 }
 
 fn measure() -> Result<(), Box<dyn Error>> {
-    let issuer_count: usize = std::env::args().nth(1).map_or(Ok(100), |text| text.parse())?;
+    let issuer_count: usize = std::env::args()
+        .nth(1)
+        .map_or(Ok(100), |text| text.parse())?;
     let sizes = [issuer_count.div_ceil(10), issuer_count];
     let (dir, cluster) = (DIRS.dir("world"), DIRS.shared_cluster());
     let idp = Idp::start(&dir.join("idp"));
@@ -73,8 +80,12 @@ fn measure() -> Result<(), Box<dyn Error>> {
             .flat_map(|thread| thread.join().expect("the issuers start"))
             .collect()
     });
-    let entries: Vec<_> = issuers.iter().map(|issuer| fleet_entry(issuer, &[])).collect();
-    // Log Alice in first. An issuer delays confirming a revocation by another second if it has not seen the revoked user.
+    let entries: Vec<_> = issuers
+        .iter()
+        .map(|issuer| fleet_entry(issuer, &[]))
+        .collect();
+    // Log Alice in first. An issuer delays confirming a revocation by another second if it has not
+    // seen the revoked user.
     let alice = Machine::without_desktop(&dir.join("alice"), "alice", &idp, None);
     alice.trust_issuer(&issuers[0]);
     require_success(alice.get_credential(&issuers[0]))?;
@@ -119,7 +130,8 @@ fn measure() -> Result<(), Box<dyn Error>> {
             large_median / small_median
         ))?;
     }
-    // Stop all issuers in parallel. Dropping them would wait for each one to exit before stopping the next.
+    // Stop all issuers in parallel. Dropping them would wait for each one to exit before stopping
+    // the next.
     for issuer in &issuers {
         issuer.signal("TERM");
     }
@@ -135,7 +147,8 @@ fn start_issuer(dir: &Path, idp: &Idp, number: usize) -> Issuer {
     setup.serve()
 }
 
-/// Returns a loopback port that forwards to `upstream` with the latency of a distant host, including that of the TCP handshake.
+/// Returns a loopback port that forwards to `upstream` with the latency of a distant host,
+/// including that of the TCP handshake.
 fn start_latency_proxy(upstream: String) -> u16 {
     let listener = runtime().block_on(TcpListener::bind("127.0.0.1:0"));
     let listener = listener.expect("loopback has a free port");

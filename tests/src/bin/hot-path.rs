@@ -1,6 +1,8 @@
-//! Part of `make bench`: compares `/bin/true` with the hot path, `get-credential` with a credential cached in the kernel keyring.
+//! Part of `make bench`: compares `/bin/true` with the hot path, `get-credential` with a credential
+//! cached in the kernel keyring.
 //!
-//! The processes are started alternately, so machine noise affects both equally. Only the ratio is meaningful.
+//! The processes are started alternately, so machine noise affects both equally. Only the ratio is
+//! meaningful.
 
 use std::error::Error;
 use std::io::{self, Write as _};
@@ -34,7 +36,11 @@ fn measure() -> Result<(), Box<dyn Error>> {
     }
     let connections_before = (idp.stats().connections(), issuer.connections());
     let mut variants = [
-        ("/bin/true", alice.command("true"), Vec::with_capacity(ROUNDS)),
+        (
+            "/bin/true",
+            alice.command("true"),
+            Vec::with_capacity(ROUNDS),
+        ),
         (
             "kubectl-gatepass version",
             alice.command("kubectl-gatepass"),
@@ -54,7 +60,8 @@ fn measure() -> Result<(), Box<dyn Error>> {
     }
     if (idp.stats().connections(), issuer.connections()) != connections_before {
         return Err(
-            "get-credential used the network, so the measurement is not of a cached credential".into(),
+            "get-credential used the network, so the measurement is not of a cached credential"
+                .into(),
         );
     }
     let mut out = io::stdout();

@@ -1,4 +1,5 @@
-//! `make playground`: starts the demo's components for interactive use with a browser. Runs until Ctrl-C.
+//! `make playground`: starts the demo's components for interactive use with a browser. Runs until
+//! Ctrl-C.
 
 use std::process::ExitCode;
 
@@ -11,7 +12,8 @@ static DIRS: TestDirs = TestDirs::new("playground");
 fn main() -> ExitCode {
     run(|| {
         print_line(
-            "Gatepass playground. Everything runs locally under target/e2e/playground until you press Ctrl-C.",
+            "Gatepass playground. Everything runs locally under target/e2e/playground until you \
+             press Ctrl-C.",
         )?;
         let dir = DIRS.dir("world");
         let demo_env = DemoEnv::start(&dir, "playground")?;

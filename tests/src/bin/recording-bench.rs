@@ -1,4 +1,5 @@
-//! Part of `make bench`: the cost of session recording. Usage: `recording-bench [--small] [PART...]`, which runs all parts by default.
+//! Part of `make bench`: the cost of session recording. Usage:
+//! `recording-bench [--small] [PART...]`, which runs all parts by default.
 //!
 //! | part | measures |
 //! |---|---|
@@ -6,8 +7,9 @@
 //! | `copy` | the time and the storage that `kubectl cp` of random bytes takes |
 //! | `list` | the time to list one day out of a year of recordings; needs no node |
 //!
-//! One gateway serves a recorded and an unrecorded pod on a real node. Measurements alternate between them, so machine noise affects both
-//! equally. `--small` gives `copy` and `list` a twentieth of their data, to try the benchmark with unoptimized programs.
+//! One gateway serves a recorded and an unrecorded pod on a real node. Measurements alternate
+//! between them, so machine noise affects both equally. `--small` gives `copy` and `list` a
+//! twentieth of their data, to try the benchmark with unoptimized programs.
 
 use std::error::Error;
 use std::fs;
@@ -68,7 +70,8 @@ fn measure() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// A gateway that records shells only in the namespace `recorded`. That namespace and `default` each have a pod named `shell`.
+/// A gateway that records shells only in the namespace `recorded`. That namespace and `default`
+/// each have a pod named `shell`.
 struct World {
     dir: PathBuf,
     alice: Machine,
@@ -127,10 +130,12 @@ fn measure_shell(
 ) -> Result<(), Box<dyn Error>> {
     let [unrecorded, recorded] = echo_times(alice)?;
     for (name, percent) in [("median", 50), ("99th percentile", 99)] {
-        let [unrecorded, recorded] = [&unrecorded, &recorded].map(|times| times[times.len() * percent / 100]);
+        let [unrecorded, recorded] =
+            [&unrecorded, &recorded].map(|times| times[times.len() * percent / 100]);
         let ratio = recorded.div_duration_f64(unrecorded);
         print_line(format!(
-            "keystroke echo, {name}: {unrecorded:.0?} unrecorded, {recorded:.0?} recorded: {ratio:.2} x"
+            "keystroke echo, {name}: {unrecorded:.0?} unrecorded, {recorded:.0?} recorded: \
+             {ratio:.2} x"
         ))?;
     }
     let idle_kb = issuer.memory();
@@ -154,7 +159,8 @@ fn measure_shell(
 fn measure_copy(world: &World, len: usize) -> Result<(), Box<dyn Error>> {
     let mut bytes = vec![0; len];
     aws_lc_rs::rand::fill(&mut bytes).expect("the system provides random numbers");
-    let [original, copy] = ["original", "copy"].map(|name| world.dir.join(name).display().to_string());
+    let [original, copy] =
+        ["original", "copy"].map(|name| world.dir.join(name).display().to_string());
     fs::write(&original, &bytes)?;
     for (direction, from, to) in [
         ("to", &*original, "shell:/tmp/data"),
@@ -165,11 +171,14 @@ fn measure_copy(world: &World, len: usize) -> Result<(), Box<dyn Error>> {
         for _ in 0..COPY_ROUNDS {
             for (namespace, times) in ["default", "recorded"].into_iter().zip(&mut times) {
                 let start = Instant::now();
-                require_success(
-                    world
-                        .alice
-                        .kubectl(&["cp", "--retries=3", "-n", namespace, from, to]),
-                )?;
+                require_success(world.alice.kubectl(&[
+                    "cp",
+                    "--retries=3",
+                    "-n",
+                    namespace,
+                    from,
+                    to,
+                ]))?;
                 times.push(start.elapsed());
                 if to == copy {
                     assert!(fs::read(&copy)? == bytes, "the copy differs");
@@ -192,9 +201,11 @@ fn measure_copy(world: &World, len: usize) -> Result<(), Box<dyn Error>> {
             times[COPY_ROUNDS / 2]
         });
         let megabytes = len as f64 / 1e6;
-        let describe = |time: Duration| format!("{time:.2?} ({:.1} MB/s)", megabytes / time.as_secs_f64());
+        let describe =
+            |time: Duration| format!("{time:.2?} ({:.1} MB/s)", megabytes / time.as_secs_f64());
         print_line(format!(
-            "kubectl cp of {megabytes} MB {direction} a pod: {} unrecorded, {} recorded: {:.2} x; {stored_per_byte:.2} bytes stored for each byte",
+            "kubectl cp of {megabytes} MB {direction} a pod: {} unrecorded, {} recorded: {:.2} x; \
+             {stored_per_byte:.2} bytes stored for each byte",
             describe(unrecorded),
             describe(recorded),
             recorded.div_duration_f64(unrecorded),
@@ -221,7 +232,8 @@ fn directory_size(dir: &Path) -> io::Result<u64> {
     Ok(size)
 }
 
-/// Spreads the recordings evenly over a year, and lists its last day. That search also examines the 30 days before it for open shells.
+/// Spreads the recordings evenly over a year, and lists its last day. That search also examines the
+/// 30 days before it for open shells.
 fn measure_list(counts: [usize; 2]) -> Result<(), Box<dyn Error>> {
     const DAYS: usize = 365;
     let dir = DIRS.dir("list");
@@ -235,10 +247,10 @@ fn measure_list(counts: [usize; 2]) -> Result<(), Box<dyn Error>> {
     let mut stored = 0;
     for count in counts {
         for number in stored..count {
-            let started = datetime!(2025-12-31 12:00 UTC) - time::Duration::days((number % DAYS) as i64);
+            let started =
+                datetime!(2025-12-31 12:00 UTC) - time::Duration::days((number % DAYS) as i64);
             let id = format!("{}T120000Z-{number:012x}", started.date());
-            let session =
-                json!({"id": id, "username": "alice", "namespace": "shop", "pod": "web", "command": ["sh"]});
+            let session = json!({"id": id, "username": "alice", "namespace": "shop", "pod": "web", "command": ["sh"]});
             let header = json!({"version": 2, "width": 80, "height": 24, "timestamp": started.unix_timestamp(), "gatepass": session});
             let recording = store.join(started.date().to_string()).join(id);
             fs::create_dir_all(&recording)?;
@@ -256,7 +268,8 @@ fn measure_list(counts: [usize; 2]) -> Result<(), Box<dyn Error>> {
         let start = Instant::now();
         auditor.run(&["list"]);
         print_line(format!(
-            "list out of {count} recordings: {one_day:.2?} for one day ({} sessions), {:.2?} without a filter",
+            "list out of {count} recordings: {one_day:.2?} for one day ({} sessions), {:.2?} \
+             without a filter",
             sessions.len(),
             start.elapsed(),
         ))?;
@@ -277,7 +290,8 @@ fn exec(user: &Machine, namespace: &str, script: &str, label: &str) -> io::Resul
         .spawn()
 }
 
-/// Returns the sorted round-trip times of single bytes, unrecorded and recorded. Without a terminal, both directions are recorded.
+/// Returns the sorted round-trip times of single bytes, unrecorded and recorded. Without a
+/// terminal, both directions are recorded.
 fn echo_times(user: &Machine) -> io::Result<[Vec<Duration>; 2]> {
     let mut shells = [
         exec(user, "default", "cat", "typing")?,
@@ -286,7 +300,11 @@ fn echo_times(user: &Machine) -> io::Result<[Vec<Duration>; 2]> {
     let echo = |shell: &mut Child| -> io::Result<Duration> {
         let start = Instant::now();
         shell.stdin.as_mut().expect("a pipe").write_all(b"x")?;
-        shell.stdout.as_mut().expect("a pipe").read_exact(&mut [0])?;
+        shell
+            .stdout
+            .as_mut()
+            .expect("a pipe")
+            .read_exact(&mut [0])?;
         Ok(start.elapsed())
     };
     for shell in &mut shells {
@@ -305,10 +323,12 @@ fn echo_times(user: &Machine) -> io::Result<[Vec<Duration>; 2]> {
     Ok(times)
 }
 
-/// Returns the issuer's highest memory use so far, in KB, when one recorded shell has printed each of [`OUTPUT_MEGABYTES`].
+/// Returns the issuer's highest memory use so far, in KB, when one recorded shell has printed each
+/// of [`OUTPUT_MEGABYTES`].
 fn peak_memory(user: &Machine, issuer: &Issuer) -> io::Result<Vec<u32>> {
     let [.., total] = OUTPUT_MEGABYTES;
-    // `cat` keeps the stream open. Once the kubelet has closed it, a ping from kubectl resets it and discards unread output.
+    // `cat` keeps the stream open. Once the kubelet has closed it, a ping from kubectl resets it
+    // and discards unread output.
     let script = format!("yes {} | head -c {total}000000; cat", "x".repeat(79));
     let mut shell = exec(user, "recorded", &script, "printing")?;
     let (mut output, mut chunk) = (shell.stdout.take().expect("a pipe"), vec![0; 100_000]);

@@ -27,9 +27,15 @@ pub fn generate_native_key(file: &Path) -> String {
         .arg(file)
         .output();
     let out = out.expect("age-keygen runs");
-    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    assert!(
+        out.status.success(),
+        "{}",
+        String::from_utf8_lossy(&out.stderr)
+    );
     let text = fs::read_to_string(file).expect("age-keygen wrote the key file");
-    let recipient = text.lines().find_map(|line| line.strip_prefix("# public key: "));
+    let recipient = text
+        .lines()
+        .find_map(|line| line.strip_prefix("# public key: "));
     recipient
         .expect("the key file contains the public key")
         .to_owned()
@@ -42,7 +48,11 @@ pub fn write_plugin_identity(native_key_file: &Path, file: &Path) {
         .args([file, native_key_file])
         .output();
     let out = out.expect("age-plugin-pq runs");
-    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    assert!(
+        out.status.success(),
+        "{}",
+        String::from_utf8_lossy(&out.stderr)
+    );
 }
 
 /// Installs the real plugin in the machine's `PATH`.
@@ -50,15 +60,15 @@ pub fn install_pq(machine: &Machine) {
     symlink(age(PQ), bin_path(machine, PQ)).expect("the link does not exist yet");
 }
 
-/// Installs or replaces the fake plugin in the machine's `PATH`. The plugin reads all input from age, runs the shell code `hook`, and then
-/// wraps or unwraps the file key without encrypting it.
+/// Installs or replaces the fake plugin in the machine's `PATH`. The plugin reads all input from
+/// age, runs the shell code `hook`, and then wraps or unwraps the file key without encrypting it.
 pub fn install_fake(machine: &Machine, hook: &str) {
     let path = bin_path(machine, "age-plugin-fake");
     install_script(&path, &SCRIPT.replace("HOOK", hook));
 }
 
-/// Encodes a stanza body: unpadded base64 in lines of 64 characters, with a shorter last line (age specification, "ABNF definition of file
-/// format").
+/// Encodes a stanza body: unpadded base64 in lines of 64 characters, with a shorter last line (age
+/// specification, "ABNF definition of file format").
 pub fn stanza_body(text: &str) -> String {
     let base64 = BASE64_NOPAD.encode(text.as_bytes());
     let lines = base64.as_bytes().chunks(64).map(String::from_utf8_lossy);

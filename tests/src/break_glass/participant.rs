@@ -1,4 +1,5 @@
-//! A break-glass participant, with a machine and a key that decrypts the participant's share of the CA key.
+//! A break-glass participant, with a machine and a key that decrypts the participant's share of the
+//! CA key.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -47,18 +48,27 @@ pub struct Participant {
 }
 
 impl Participant {
-    /// Creates a participant in a subdirectory of `dir`. The machine has no keyring, so kubectl-gatepass stores secrets in files.
+    /// Creates a participant in a subdirectory of `dir`. The machine has no keyring, so
+    /// kubectl-gatepass stores secrets in files.
     pub fn new(dir: &Path, name: &str, key_kind: KeyKind) -> Self {
-        Self::on_machine(Machine::without_idp(&dir.join(name), None, None), name, key_kind)
+        Self::on_machine(
+            Machine::without_idp(&dir.join(name), None, None),
+            name,
+            key_kind,
+        )
     }
 
-    /// Creates a participant on an existing machine, such as one with an identity provider or a fake clock.
+    /// Creates a participant on an existing machine, such as one with an identity provider or a
+    /// fake clock.
     pub fn on_machine(machine: Machine, name: &str, key_kind: KeyKind) -> Self {
         let key_file = machine.dir.join("home").join(IDENTITY_FILE);
         let recipient = match key_kind {
             KeyKind::X25519 => {
                 let identity = age::x25519::Identity::generate();
-                write_atomically(&key_file, &format!("{}\n", identity.to_string().expose_secret()));
+                write_atomically(
+                    &key_file,
+                    &format!("{}\n", identity.to_string().expose_secret()),
+                );
                 identity.to_public().to_string()
             }
             KeyKind::PostQuantum => generate_post_quantum_key(&key_file),
@@ -67,7 +77,9 @@ impl Participant {
                 age_plugin::RECIPIENT.to_owned()
             }
             KeyKind::SshEd25519 => generate_ssh_key(&key_file, name, "ed25519", ""),
-            KeyKind::SshEd25519Locked(passphrase) => generate_ssh_key(&key_file, name, "ed25519", passphrase),
+            KeyKind::SshEd25519Locked(passphrase) => {
+                generate_ssh_key(&key_file, name, "ed25519", passphrase)
+            }
             KeyKind::SshRsa => generate_ssh_key(&key_file, name, "rsa", ""),
             KeyKind::Passphrase => "passphrase".to_owned(),
         };
@@ -131,7 +143,10 @@ impl Participant {
     /// Builds a `kubectl-gatepass break-glass …` command with this participant's environment.
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = self.machine.command("kubectl-gatepass");
-        command.env("USER", &self.name).arg("break-glass").args(args);
+        command
+            .env("USER", &self.name)
+            .arg("break-glass")
+            .args(args);
         if !self.offline {
             return command;
         }
@@ -176,7 +191,12 @@ impl Participant {
     pub fn kubectl_in_emergency_session(&self, args: &[&str]) -> CommandOutput {
         let run = self.machine.kubectl(args).expect_ok();
         let notice = format!("as break-glass:{} until ", self.name);
-        assert_eq!(run.stderr.matches("BREAK-GLASS: ").count(), 1, "{}", run.stderr);
+        assert_eq!(
+            run.stderr.matches("BREAK-GLASS: ").count(),
+            1,
+            "{}",
+            run.stderr
+        );
         assert!(run.stderr.contains(&notice), "{}", run.stderr);
         run
     }
@@ -184,7 +204,9 @@ impl Participant {
     /// Runs the last line of the output of `open`, which must use the emergency session.
     pub fn run_suggested_command(&self, output: &str) {
         let command = output.trim().lines().last().expect("a line");
-        let run = self.machine.run(self.machine.command("sh").args(["-c", command]));
+        let run = self
+            .machine
+            .run(self.machine.command("sh").args(["-c", command]));
         let user = format!("break-glass:{}", self.name);
         assert!(run.expect_ok().stdout.contains(&user), "{output}");
     }
@@ -192,7 +214,10 @@ impl Participant {
     /// Starts an interactive shell, for typing the commands of a runbook.
     pub fn shell(&self) -> Terminal {
         let mut command = self.machine.command("sh");
-        command.env("PS1", PROMPT).env("ENV", "").env("USER", &self.name);
+        command
+            .env("PS1", PROMPT)
+            .env("ENV", "")
+            .env("USER", &self.name);
         let mut shell = Terminal::start(&command);
         shell.wait_for(PROMPT);
         shell
@@ -217,8 +242,16 @@ fn generate_ssh_key(file: &Path, name: &str, kind: &str, passphrase: &str) -> St
         // 2048 bits is the smallest size that all tools accept, and so the fastest to generate.
         command.args(["-b", "2048"]);
     }
-    let out = command.arg("-f").arg(file).output().expect("ssh-keygen runs");
-    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    let out = command
+        .arg("-f")
+        .arg(file)
+        .output()
+        .expect("ssh-keygen runs");
+    assert!(
+        out.status.success(),
+        "{}",
+        String::from_utf8_lossy(&out.stderr)
+    );
     let public_key_file = file.with_extension("txt.pub");
     let public_key = fs::read_to_string(public_key_file).expect("ssh-keygen wrote the public key");
     // Drop the key's comment.
@@ -226,7 +259,8 @@ fn generate_ssh_key(file: &Path, name: &str, kind: &str, passphrase: &str) -> St
     fields.join(" ")
 }
 
-/// Extracts the commands from a printed runbook: lines that start with `$ `, continued by a trailing `\`.
+/// Extracts the commands from a printed runbook: lines that start with `$ `, continued by a
+/// trailing `\`.
 pub fn runbook_commands(runbook: &str) -> Vec<String> {
     let mut commands = Vec::new();
     let mut lines = runbook.lines().map(str::trim);

@@ -1,4 +1,5 @@
-//! Simulates participants who communicate by chat: each is a separate process, and only armored messages pass between them.
+//! Simulates participants who communicate by chat: each is a separate process, and only armored
+//! messages pass between them.
 
 use std::io::Write as _;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
@@ -11,7 +12,8 @@ use crate::system::process::{HANG_TIMEOUT, poll_delay, until};
 const BEGIN: &str = "-----BEGIN GATEPASS ";
 const END: &str = "-----END GATEPASS ";
 
-/// A process that reads lines and messages from stdin, prompts on stderr, and prints armored messages on stdout.
+/// A process that reads lines and messages from stdin, prompts on stderr, and prints armored
+/// messages on stdout.
 #[derive(Debug)]
 pub struct PipedProcess {
     /// The participant's name.
@@ -42,7 +44,8 @@ impl PipedProcess {
         }
     }
 
-    /// Writes one or more lines to stdin. Does nothing if the process has exited or stdin is closed.
+    /// Writes one or more lines to stdin. Does nothing if the process has exited or stdin is
+    /// closed.
     pub fn send(&mut self, text: &str) {
         let Some(stdin) = &mut self.stdin else { return };
         let _ = stdin.write_all(text.as_bytes());
@@ -98,8 +101,8 @@ impl PipedProcess {
         }
     }
 
-    /// Returns the next message if it is complete. Any other output on stdout fails the test, because a user who pipes stdout
-    /// to another participant would send that output too.
+    /// Returns the next message if it is complete. Any other output on stdout fails the test,
+    /// because a user who pipes stdout to another participant would send that output too.
     fn try_next_message(&mut self) -> Option<String> {
         let stdout = self.stdout.contents();
         let unread = &stdout[self.consumed..];

@@ -1,4 +1,5 @@
-//! A break-glass kit (the CA's public file), and the holders of the CA key's shares, each on their own machine.
+//! A break-glass kit (the CA's public file), and the holders of the CA key's shares, each on their
+//! own machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,7 +35,8 @@ pub const PASSPHRASE_PROMPTS: [(&str, Input<'_>); 3] = [
 /// The name of the share file in a holder's home directory.
 pub const SHARE_FILE: &str = "own.share";
 
-/// A kit for which any two holders can sign. Each holder has their share file and a copy of the kit.
+/// A kit for which any two holders can sign. Each holder has their share file and a copy of the
+/// kit.
 pub struct Quorum {
     pub participants: Vec<Participant>,
     /// The kit file on the machine that created it.
@@ -46,7 +48,8 @@ pub struct Quorum {
 impl Quorum {
     /// Creates a kit held by Alice, Bob and Carol, for an unreachable cluster.
     pub fn new(dir: &Path) -> Self {
-        let participants = ["alice", "bob", "carol"].map(|name| Participant::new(dir, name, KeyKind::X25519));
+        let participants =
+            ["alice", "bob", "carol"].map(|name| Participant::new(dir, name, KeyKind::X25519));
         Self::with_participants(dir, participants.into())
     }
 
@@ -67,7 +70,8 @@ impl Quorum {
         Self::create(&creator, participants, &server_args)
     }
 
-    /// Creates the kit at the terminal of `creator`. `args` can select a cluster other than the one in the creator's kubeconfig.
+    /// Creates the kit at the terminal of `creator`. `args` can select a cluster other than the one
+    /// in the creator's kubeconfig.
     pub fn create(creator: &Participant, participants: Vec<Participant>, args: &[&str]) -> Self {
         let (file, output) = Self::init(creator, &participants, args);
         Self {
@@ -78,7 +82,11 @@ impl Quorum {
     }
 
     /// Like `create`, but the creator is also a holder.
-    pub fn create_by_holder(creator: Participant, mut participants: Vec<Participant>, args: &[&str]) -> Self {
+    pub fn create_by_holder(
+        creator: Participant,
+        mut participants: Vec<Participant>,
+        args: &[&str],
+    ) -> Self {
         participants.insert(0, creator);
         let (file, output) = Self::init(&participants[0], &participants, args);
         Self {
@@ -89,7 +97,11 @@ impl Quorum {
     }
 
     /// Runs `init` and distributes its files. Returns the kit's file and the output.
-    fn init(creator: &Participant, participants: &[Participant], args: &[&str]) -> (PathBuf, String) {
+    fn init(
+        creator: &Participant,
+        participants: &[Participant],
+        args: &[&str],
+    ) -> (PathBuf, String) {
         let holders: Vec<_> = participants.iter().map(Participant::holder_arg).collect();
         let mut init_args = vec!["init", "--threshold", "2"];
         init_args.extend(holders.iter().flat_map(|holder| ["--holder", holder]));
@@ -103,7 +115,8 @@ impl Quorum {
         let file = find_file(creator, ".kit");
         for participant in participants {
             let share = find_file(creator, &format!(".{}.share", participant.name));
-            fs::rename(share, participant.file(SHARE_FILE)).expect("both paths are on one file system");
+            fs::rename(share, participant.file(SHARE_FILE))
+                .expect("both paths are on one file system");
             // `init` has already installed the kit for the creator.
             if participant.home() != creator.home() {
                 install_kit(participant, &file);
@@ -112,7 +125,8 @@ impl Quorum {
         (file, output)
     }
 
-    /// Makes the API server trust the kit's CA, and applies the ClusterRoleBinding for the break-glass group.
+    /// Makes the API server trust the kit's CA, and applies the ClusterRoleBinding for the
+    /// break-glass group.
     pub fn grant_access_to(&self, cluster: &Cluster) {
         cluster.trust_client_ca(&self.kit().certificate_pem());
         cluster.bind_break_glass();
@@ -144,11 +158,13 @@ impl Quorum {
         args
     }
 
-    /// Starts `open`, `drill` or `approve` on the machine of a holder, who signs with their own share.
+    /// Starts `open`, `drill` or `approve` on the machine of a holder, who signs with their own
+    /// share.
     pub fn start_with_share(&self, name: &str, args: &[&str]) -> PipedProcess {
         let share_args = self.share_args(&[name]);
         let share_args: Vec<_> = share_args.iter().map(String::as_str).collect();
-        self.participant(name).start_piped(&[args, &share_args].concat())
+        self.participant(name)
+            .start_piped(&[args, &share_args].concat())
     }
 
     /// Starts `approve` at a holder's terminal.
@@ -183,7 +199,8 @@ impl Quorum {
 }
 
 /// The error of an `open` that has started its session, when no route gives access.
-pub const OPEN_WITHOUT_ACCESS: &str = "the emergency session is open, but does not grant access now";
+pub const OPEN_WITHOUT_ACCESS: &str =
+    "the emergency session is open, but does not grant access now";
 
 impl CommandOutput {
     /// Asserts the result of a complete ceremony for an unreachable cluster.
@@ -232,7 +249,9 @@ pub fn install_kit(participant: &Participant, kit: &Path) {
 pub fn find_file(participant: &Participant, suffix: &str) -> PathBuf {
     let files = fs::read_dir(participant.home()).expect("the path exists");
     let files = files.map(|file| file.expect("the directory is readable").path());
-    let mut found: Vec<_> = files.filter(|path| path_arg(path).ends_with(suffix)).collect();
+    let mut found: Vec<_> = files
+        .filter(|path| path_arg(path).ends_with(suffix))
+        .collect();
     assert_eq!(found.len(), 1, "{suffix}: {found:?}");
     found.remove(0)
 }

@@ -1,4 +1,5 @@
-//! Calls the API server with a client certificate, from the test process. This is fast enough to poll many times per second.
+//! Calls the API server with a client certificate, from the test process. This is fast enough to
+//! poll many times per second.
 
 use std::time::{Duration, Instant};
 
@@ -39,10 +40,16 @@ pub struct CertificateInfo {
 }
 
 impl CertClient {
-    /// Uses the credential that the plugin returns on `machine`, as anyone with access to the machine could.
+    /// Uses the credential that the plugin returns on `machine`, as anyone with access to the
+    /// machine could.
     pub fn from_machine(machine: &Machine, issuer: &Issuer, cluster: &Cluster) -> Self {
         let exec_credential = machine.get_credential(issuer).expect_ok().json();
-        let status_field = |name: &str| exec_credential["status"][name].as_str().expect("PEM").to_owned();
+        let status_field = |name: &str| {
+            exec_credential["status"][name]
+                .as_str()
+                .expect("PEM")
+                .to_owned()
+        };
         Self::new(
             Identity {
                 certificate: status_field("clientCertificateData"),
@@ -93,7 +100,8 @@ impl CertClient {
         self.get("/api/v1/namespaces/default/pods")
     }
 
-    /// Lists pods until the response has this status. Returns the time since `start`, and the response.
+    /// Lists pods until the response has this status. Returns the time since `start`, and the
+    /// response.
     pub fn wait_for_status(&self, status: u16, start: Instant) -> (Duration, ApiResponse) {
         let response = until(&format!("the API server responds with {status}"), || {
             let response = self.list_pods();
@@ -113,7 +121,12 @@ impl CertClient {
             .expect("the subject's organizations include a session marker");
         let uid = subject
             .lines()
-            .find_map(|line| line.trim().strip_prefix("1.3.6.1.4.1.57683.2")?.split('=').nth(1))
+            .find_map(|line| {
+                line.trim()
+                    .strip_prefix("1.3.6.1.4.1.57683.2")?
+                    .split('=')
+                    .nth(1)
+            })
             .expect("a UID")
             .trim()
             .to_owned();

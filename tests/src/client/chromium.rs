@@ -1,4 +1,5 @@
-//! A user's Chromium, driven by `idp/browser-remote.mjs`. The browser exits when its last tab is dropped.
+//! A user's Chromium, driven by `idp/browser-remote.mjs`. The browser exits when its last tab is
+//! dropped.
 
 use std::cell::RefCell;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -145,7 +146,8 @@ impl Tab {
 
     /// Returns the browser's Gatepass cookies.
     pub fn cookies(&self) -> Vec<Value> {
-        let mut cookies: Vec<Value> = serde_json::from_value(self.call("cookies", ())).expect("a list");
+        let mut cookies: Vec<Value> =
+            serde_json::from_value(self.call("cookies", ())).expect("a list");
         cookies.retain(|cookie| cookie["name"].to_string().contains("gatepass"));
         cookies
     }
@@ -154,7 +156,8 @@ impl Tab {
         self.call("setCookies", cookies);
     }
 
-    /// Takes screenshots in light and dark mode at phone and desktop size, and asserts that axe-core reports no violations.
+    /// Takes screenshots in light and dark mode at phone and desktop size, and asserts that
+    /// axe-core reports no violations.
     #[track_caller]
     pub fn check_accessibility(&self, name: &str) -> &Self {
         let prefix = self.0.borrow().dir.join(name);

@@ -15,8 +15,9 @@ pub struct GoClient {
 }
 
 impl GoClient {
-    /// Starts the client with the machine's environment and kubeconfig. `args` are the number of users to simulate and, optionally, a pod
-    /// whose log to follow. That second argument also starts an informer; an empty one starts only the informer.
+    /// Starts the client with the machine's environment and kubeconfig. `args` are the number of
+    /// users to simulate and, optionally, a pod whose log to follow. That second argument also
+    /// starts an informer; an empty one starts only the informer.
     pub fn start(machine: &Machine, args: &[&str]) -> Self {
         let mut command = machine.command("kubectl");
         let environment: Vec<_> = command
@@ -56,8 +57,9 @@ impl GoClient {
         self.lines.try_iter().collect()
     }
 
-    /// Stops the client, and fails the test if any of its requests failed. Every unread output line counts as a failure. Shows only the
-    /// first and last failure, because the CI log drops long messages.
+    /// Stops the client, and fails the test if any of its requests failed. Every unread output line
+    /// counts as a failure. Shows only the first and last failure, because the CI log drops long
+    /// messages.
     #[track_caller]
     pub fn expect_no_failure(mut self) {
         let mut failures = self.lines();

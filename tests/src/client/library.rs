@@ -1,4 +1,5 @@
-//! Long-running programs that use a Kubernetes client library. Their source is in `tests/libraries`.
+//! Long-running programs that use a Kubernetes client library. Their source is in
+//! `tests/libraries`.
 
 use std::ffi::OsString;
 
@@ -24,7 +25,8 @@ impl Library {
         self.start_under(user, &[])
     }
 
-    /// Starts the program under a wrapper command, such as `lend`. The program and its arguments are appended to `wrapper`.
+    /// Starts the program under a wrapper command, such as `lend`. The program and its arguments
+    /// are appended to `wrapper`.
     pub fn start_under(self, user: &Machine, wrapper: &[&str]) -> LibraryProcess {
         let argv: Vec<OsString> = match self {
             Self::Python => vec![nanoidp_python().into(), asset("libraries/client.py").into()],
@@ -34,7 +36,9 @@ impl Library {
                 node_modules().into(),
             ],
         };
-        LibraryProcess(Terminal::start(user.command("env").args(wrapper).args(argv)))
+        LibraryProcess(Terminal::start(
+            user.command("env").args(wrapper).args(argv),
+        ))
     }
 }
 

@@ -12,7 +12,11 @@ use std::process::{Command, Output, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use desktop::{BROWSER_CA_FILE, BROWSER_USER_FILE, Desktop, write_browser, write_noop_browser};
+pub use desktop::{Browser, Keyring};
 use serde_json::{Value, json};
+pub use store::Store;
+pub use terminal::RunningCommand;
 
 use crate::idp::Provider;
 use crate::issuer::Issuer;
@@ -23,11 +27,6 @@ use crate::system::clock::Clock;
 use crate::system::kernel_keyring;
 use crate::system::paths::{binary, control_plane, env_var, program};
 use crate::system::process::write_atomically;
-
-use desktop::{BROWSER_CA_FILE, BROWSER_USER_FILE, Desktop, write_browser, write_noop_browser};
-pub use desktop::{Browser, Keyring};
-pub use store::Store;
-pub use terminal::RunningCommand;
 
 /// One user's machine. Dropping it stops its keyring.
 pub struct Machine {
@@ -72,9 +71,13 @@ impl Machine {
         clock: Option<&Clock>,
     ) -> Self {
         match Store::best() {
-            Store::SecretService => Self::with_keyring(dir, user, idp, browser, clock, Keyring::Unlocked),
+            Store::SecretService => {
+                Self::with_keyring(dir, user, idp, browser, clock, Keyring::Unlocked)
+            }
             // The machine's environment names no bus, so the plugin falls back by itself.
-            Store::KernelKeyring | Store::Memory => Self::build(dir, Some((user, idp, browser)), clock, None),
+            Store::KernelKeyring | Store::Memory => {
+                Self::build(dir, Some((user, idp, browser)), clock, None)
+            }
             Store::File => {
                 let machine = Self::build(dir, Some((user, idp, browser)), clock, None);
                 machine.configure(|config| config["store"] = "file".into());
@@ -97,15 +100,17 @@ impl Machine {
         Self::build(dir, Some((user, idp, browser)), clock, Some(desktop))
     }
 
-    /// Creates a machine without a desktop, so that a test can run fifty of them. The plugin stores secrets in files, because the
-    /// kernel's keyring quota for a non-root user fits only a few credentials.
+    /// Creates a machine without a desktop, so that a test can run fifty of them. The plugin stores
+    /// secrets in files, because the kernel's keyring quota for a non-root user fits only a few
+    /// credentials.
     pub fn without_desktop(dir: &Path, user: &str, idp: &Provider, clock: Option<&Clock>) -> Self {
         let machine = Self::build(dir, Some((user, idp, Browser::Fast)), clock, None);
         machine.configure(|config| config["store"] = "file".into());
         machine
     }
 
-    /// Creates a machine with no identity provider and a no-op browser. Without a keyring, the plugin stores secrets in files.
+    /// Creates a machine with no identity provider and a no-op browser. Without a keyring, the
+    /// plugin stores secrets in files.
     pub fn without_idp(dir: &Path, clock: Option<&Clock>, keyring: Option<Keyring>) -> Self {
         fs::create_dir_all(dir).expect("the test directory is writable");
         let desktop = keyring.map(|keyring| Desktop::start(dir, keyring));
@@ -158,7 +163,8 @@ impl Machine {
             ("KUBECONFIG".into(), path_of("kubeconfig")),
         ]);
         // tests/run sets GOGC, so that kubectl spends less time on garbage collection.
-        environment.extend(env_var("GOGC").map(|value| ("GOGC".into(), value.to_string_lossy().into())));
+        environment
+            .extend(env_var("GOGC").map(|value| ("GOGC".into(), value.to_string_lossy().into())));
         if let Some(clock) = clock {
             environment.extend(clock.variables().map(|(name, value)| (name.into(), value)));
         }
@@ -174,7 +180,8 @@ impl Machine {
                 // Tests may run as root, for which the kernel keyring must be enabled explicitly.
                 "kernelKeyring": kernel_keyring::is_usable(),
                 "browserCommand": [path_of("bin/browser")],
-                // Tests count how often the browser is opened, so non-interactive commands must not open it.
+                // Tests count how often the browser is opened, so non-interactive commands must not
+                // open it.
                 "browserWithoutTerminal": false,
                 "identityProviders": providers,
                 "log": "trace",
@@ -190,7 +197,8 @@ impl Machine {
     pub fn configure(&self, change: impl FnOnce(&mut Value)) {
         let path = self.dir.join("config/gatepass/config.yaml");
         let text = fs::read_to_string(&path).unwrap_or_else(|_| "null".into());
-        let mut config = serde_json::from_str(&text).expect("the harness writes the configuration as JSON");
+        let mut config =
+            serde_json::from_str(&text).expect("the harness writes the configuration as JSON");
         change(&mut config);
         // JSON is YAML.
         write_atomically(&path, &format!("{config:#}"));
@@ -200,7 +208,8 @@ impl Machine {
     pub fn trust_issuer(&self, issuer: &Issuer) {
         self.configure(|config| {
             let mut trusted = config["issuers"].as_array().cloned().unwrap_or_default();
-            trusted.push(json!({"url": issuer.url, "certificateAuthority": issuer.serving_ca_file()}));
+            trusted
+                .push(json!({"url": issuer.url, "certificateAuthority": issuer.serving_ca_file()}));
             config["issuers"] = json!(trusted);
         });
     }
@@ -235,9 +244,11 @@ impl Machine {
     /// Writes the kubeconfig; the first context is the current one.
     pub fn write_contexts(&self, contexts: &[Context<'_>]) {
         let clusters = contexts.iter().map(|context| {
-            context
-                .cluster
-                .entry(context.name, &context.issuer.url, &context.issuer.serving_ca)
+            context.cluster.entry(
+                context.name,
+                &context.issuer.url,
+                &context.issuer.serving_ca,
+            )
         });
         self.write_kubeconfig(&kubeconfig(clusters.collect()));
     }
@@ -255,13 +266,15 @@ impl Machine {
     }
 
     pub fn read_kubeconfig(&self) -> Value {
-        let text = fs::read_to_string(self.dir.join("kubeconfig")).expect("a kubeconfig was written");
+        let text =
+            fs::read_to_string(self.dir.join("kubeconfig")).expect("a kubeconfig was written");
         serde_json::from_str(&text).expect("this harness writes kubeconfigs as JSON")
     }
 
     /// Builds a command with the machine's environment. Nothing is inherited from the test process.
     pub fn command(&self, name: &str) -> Command {
-        // Resolve the path here, because a program may be on the test process's `PATH` but not on the machine's.
+        // Resolve the path here, because a program may be on the test process's `PATH` but not on
+        // the machine's.
         let mut command = Command::new(self.which(name));
         command
             .env_clear()
@@ -313,9 +326,15 @@ impl Machine {
         self.run(command.env(EXEC_INFO, info))
     }
 
-    /// Returns kubectl's credentials for a gateway: an HTTP client with the certificate, and the `Authorization` header value.
+    /// Returns kubectl's credentials for a gateway: an HTTP client with the certificate, and the
+    /// `Authorization` header value.
     pub fn credential_at_gateway(&self, issuer: &Issuer) -> (Http, String) {
-        let (Identity { certificate, key, .. }, token) = self.identity_at_gateway(issuer);
+        let (
+            Identity {
+                certificate, key, ..
+            },
+            token,
+        ) = self.identity_at_gateway(issuer);
         (
             Http::with_client_cert(&issuer.serving_ca, &certificate, &key),
             token,
@@ -344,15 +363,19 @@ impl Machine {
 
     /// Builds the `get-credential` command that kubectl would run.
     pub fn get_credential_command(&self, issuer: &Issuer) -> Command {
-        let config = json!({"issuer": issuer.url, "certificateAuthorityData": base64(&issuer.serving_ca)});
-        // Make each call look like a separate kubectl, because the plugin shows each message only once per kubectl process.
+        let config =
+            json!({"issuer": issuer.url, "certificateAuthorityData": base64(&issuer.serving_ca)});
+        // Make each call look like a separate kubectl, because the plugin shows each message only
+        // once per kubectl process.
         let number = self.run_count.fetch_add(1, Ordering::SeqCst);
         let info = json!({
             "apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "metadata": {"name": number.to_string()},
             "spec": {"interactive": true, "cluster": {"server": "https://localhost", "config": config}},
         });
         let mut command = self.command("kubectl-gatepass");
-        command.arg("get-credential").env(EXEC_INFO, info.to_string());
+        command
+            .arg("get-credential")
+            .env(EXEC_INFO, info.to_string());
         command
     }
 
@@ -367,7 +390,10 @@ impl Machine {
     /// Runs a command and records its output in the transcript.
     pub fn run(&self, command: &mut Command) -> CommandOutput {
         let output = command_output(command);
-        let argv: Vec<_> = command.get_args().map(|arg| arg.to_string_lossy()).collect();
+        let argv: Vec<_> = command
+            .get_args()
+            .map(|arg| arg.to_string_lossy())
+            .collect();
         let line = format!("{} {}", command.get_program().display(), argv.join(" "));
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         self.record(
@@ -388,7 +414,10 @@ impl Machine {
 
     /// Returns all commands run so far, with their output.
     pub fn transcript(&self) -> Vec<(String, CommandOutput)> {
-        self.transcript.lock().expect("the mutex is not poisoned").clone()
+        self.transcript
+            .lock()
+            .expect("the mutex is not poisoned")
+            .clone()
     }
 
     /// Returns the URLs opened in the browser.
@@ -399,7 +428,8 @@ impl Machine {
 
     /// Completes the login at `url` that [`Browser::Idle`] left pending.
     pub fn finish_login(&self, url: &str) {
-        self.run(self.command("simulated-user").arg(url)).expect_ok();
+        self.run(self.command("simulated-user").arg(url))
+            .expect_ok();
     }
 }
 
@@ -419,7 +449,11 @@ impl CommandOutput {
     /// Asserts that the command succeeded, and shows its output otherwise.
     #[track_caller]
     pub fn expect_ok(self) -> Self {
-        assert!(self.ok, "the command failed:\n{}\n{}", self.stdout, self.stderr);
+        assert!(
+            self.ok,
+            "the command failed:\n{}\n{}",
+            self.stdout, self.stderr
+        );
         self
     }
 
@@ -448,7 +482,8 @@ impl CommandOutput {
     }
 }
 
-/// Builds a kubeconfig with one user entry for all clusters. The first cluster is the current context.
+/// Builds a kubeconfig with one user entry for all clusters. The first cluster is the current
+/// context.
 pub fn kubeconfig(clusters: Vec<Value>) -> Value {
     let names = clusters.iter().map(|cluster| &cluster["name"]);
     let contexts: Vec<_> = names
@@ -461,14 +496,17 @@ pub fn kubeconfig(clusters: Vec<Value>) -> Value {
     })
 }
 
-/// Returns the groups of a `userInfo`, without the session marker or any other group that starts with `gatepass:`.
+/// Returns the groups of a `userInfo`, without the session marker or any other group that starts
+/// with `gatepass:`.
 pub fn groups(user: &Value) -> Vec<&str> {
     let groups = user["groups"]
         .as_array()
         .expect("a list of groups")
         .iter()
         .filter_map(Value::as_str);
-    groups.filter(|group| !group.starts_with("gatepass:")).collect()
+    groups
+        .filter(|group| !group.starts_with("gatepass:"))
+        .collect()
 }
 
 /// The environment variable in which kubectl passes its request to the plugin.

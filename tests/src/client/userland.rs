@@ -1,4 +1,5 @@
-//! Another Linux system on this kernel: a root directory from `tests/setup`, in which the packages of a release are installed.
+//! Another Linux system on this kernel: a root directory from `tests/setup`, in which the packages
+//! of a release are installed.
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead as _, BufReader};
@@ -16,10 +17,12 @@ use crate::system::netns::is_root;
 use crate::system::paths::{asset, control_plane, release_packages, root, userland};
 use crate::system::process::{ManagedProcess, StopSignal, combined_output, install_script, until};
 
-/// The user's UID and GID. It is the host's `nobody`, because D-Bus runs on the host and accepts only users that it knows.
+/// The user's UID and GID. It is the host's `nobody`, because D-Bus runs on the host and accepts
+/// only users that it knows.
 const USER_ID: u32 = 65534;
 
-/// Copies the system, and installs kubectl and the issuer. The user is not in `/etc/passwd`, like one from a directory service.
+/// Copies the system, and installs kubectl and the issuer. The user is not in `/etc/passwd`, like
+/// one from a directory service.
 const CREATE_SCRIPT: &str = r#"
   cp -a "$SYSTEM" root
   cd root
@@ -37,7 +40,8 @@ const CREATE_SCRIPT: &str = r#"
   tar -C usr/local/bin -xzf "$RELEASE/gatepass-issuer-$PLATFORM.tar.gz"
 "#;
 
-/// `enter ID COMMAND…` runs a command in the system, with this UID and GID. The mounts exist only for that command.
+/// `enter ID COMMAND…` runs a command in the system, with this UID and GID. The mounts exist only
+/// for that command.
 const ENTER_SCRIPT: &str = r#"#!/usr/bin/env -S unshare --mount sh -e
 root=${0%/*}/root id=$1
 shift
@@ -67,18 +71,21 @@ pub enum Package {
     Deb,
 }
 
-/// A system with kubectl, both released programs and one unprivileged user. Its DNS server resolves [`API_SERVER_HOST`] to loopback.
+/// A system with kubectl, both released programs and one unprivileged user. Its DNS server resolves
+/// [`API_SERVER_HOST`] to loopback.
 pub struct Userland {
     dir: PathBuf,
     /// The user's home directory, as seen from inside.
     home: String,
     keyring: Option<DesktopKeyring>,
-    /// The user's `/dev/shm`. The plugin needs it in memory when the kernel keyring, which all systems share, is full.
+    /// The user's `/dev/shm`. The plugin needs it in memory when the kernel keyring, which all
+    /// systems share, is full.
     shm: TempDir,
 }
 
 impl Userland {
-    /// Creates the system in `dir`. `user` must be unique among the tests, because they share one kernel keyring.
+    /// Creates the system in `dir`. `user` must be unique among the tests, because they share one
+    /// kernel keyring.
     pub fn new(dir: &Path, user: &str, system: System, package: Package) -> Self {
         assert!(is_root(), "a userland needs root");
         fs::create_dir_all(dir).expect("the test directory is writable");
@@ -86,19 +93,25 @@ impl Userland {
             System::Debian12 => ("debian-12", Some("passwd: files\nhosts: files dns\n")),
             System::Debian13Desktop => (
                 "debian-13",
-                Some("passwd: files sss\nhosts: files myhostname mdns4_minimal [NOTFOUND=return] dns\n"),
+                Some(
+                    "passwd: files sss\nhosts: files myhostname mdns4_minimal [NOTFOUND=return] \
+                     dns\n",
+                ),
             ),
             System::BusyBox => ("busybox", None),
         };
         let install_plugin = match package {
-            Package::Archive => r#"tar -C usr/local/bin -xzf "$RELEASE/kubectl-gatepass-$PLATFORM.tar.gz""#,
+            Package::Archive => {
+                r#"tar -C usr/local/bin -xzf "$RELEASE/kubectl-gatepass-$PLATFORM.tar.gz""#
+            }
             Package::Deb => {
                 r#"cp "$RELEASE/kubectl-gatepass-$PLATFORM.deb" tmp/plugin.deb; ../enter 0 dpkg -i /tmp/plugin.deb"#
             }
         };
         let home = format!("/home/{user}");
         install_script(&dir.join("enter"), ENTER_SCRIPT);
-        let script = format!("PLATFORM=linux-$(dpkg --print-architecture)\n{CREATE_SCRIPT}{install_plugin}");
+        let script =
+            format!("PLATFORM=linux-$(dpkg --print-architecture)\n{CREATE_SCRIPT}{install_plugin}");
         let output = Command::new("bash")
             .args(["-euc", &script])
             .current_dir(dir)
@@ -115,10 +128,12 @@ impl Userland {
             .expect("bash runs");
         assert!(output.status.success(), "{}", combined_output(&output));
         if let Some(nsswitch) = nsswitch {
-            fs::write(dir.join("root/etc/nsswitch.conf"), nsswitch).expect("the test directory is writable");
+            fs::write(dir.join("root/etc/nsswitch.conf"), nsswitch)
+                .expect("the test directory is writable");
         }
         let shm = TempDir::new_in("/dev/shm").expect("Linux has /dev/shm");
-        fs::set_permissions(shm.path(), Permissions::from_mode(0o1777)).expect("the test owns the directory");
+        fs::set_permissions(shm.path(), Permissions::from_mode(0o1777))
+            .expect("the test owns the directory");
         Self {
             shm,
             dir: dir.to_owned(),
@@ -141,11 +156,13 @@ impl Userland {
         command
     }
 
-    /// Returns a program that runs the system's issuer. That issuer can read the files of all tests.
+    /// Returns a program that runs the system's issuer. That issuer can read the files of all
+    /// tests.
     pub fn issuer_program(&self) -> PathBuf {
         let program = self.dir.join("gatepass-issuer");
         let script = format!(
-            "#!/bin/sh\nSHARED_DIR='{}' exec \"${{0%/*}}/enter\" 0 /usr/local/bin/gatepass-issuer \"$@\"\n",
+            "#!/bin/sh\nSHARED_DIR='{}' exec \"${{0%/*}}/enter\" 0 /usr/local/bin/gatepass-issuer \
+             \"$@\"\n",
             shared_dir().display()
         );
         install_script(&program, &script);
@@ -177,7 +194,8 @@ struct DesktopKeyring {
 impl DesktopKeyring {
     fn start(dir: &Path) -> Self {
         // Pass the script's text, because the user may be unable to read this checkout.
-        let script = fs::read_to_string(asset("keyring/headless-keyring.sh")).expect("the path exists");
+        let script =
+            fs::read_to_string(asset("keyring/headless-keyring.sh")).expect("the path exists");
         let mut command = Command::new("setpriv");
         command
             .args([format!("--reuid={USER_ID}"), format!("--regid={USER_ID}")])
@@ -194,7 +212,8 @@ impl DesktopKeyring {
             .current_dir("/");
         let log = dir.join("keyring.log");
         let stdout = Some(Stdio::piped());
-        let mut process = ManagedProcess::spawn("the keyring", &command, &log, stdout, StopSignal::Term);
+        let mut process =
+            ManagedProcess::spawn("the keyring", &command, &log, stdout, StopSignal::Term);
         let stdout = process.take_stdout().expect("the stream is piped");
         let Some(Ok(bus_dir)) = BufReader::new(stdout).lines().next() else {
             panic!("the keyring did not start: see {}", log.display());
@@ -210,7 +229,8 @@ impl DesktopKeyring {
 fn name_server() -> Ipv4Addr {
     static SERVER: OnceLock<(Ipv4Addr, ManagedProcess)> = OnceLock::new();
     let (address, _) = SERVER.get_or_init(|| {
-        // `resolv.conf` cannot name a port, so each test process uses a loopback address of its own.
+        // `resolv.conf` cannot name a port, so each test process uses a loopback address of its
+        // own.
         let [.., high, low] = std::process::id().to_be_bytes();
         let address = Ipv4Addr::new(127, 53, high, low);
         let mut command = Command::new("/usr/sbin/dnsmasq");

@@ -1,9 +1,8 @@
 //! The interactive part of `make playground` and `make cluster`, which uses the user's own browser.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -12,7 +11,8 @@ use crate::idp::Provider;
 use crate::net::http::runtime;
 use crate::system::paths::{asset, binary, control_plane, env_var};
 
-/// Sets up a user who logs in at `idp`, prints the commands to try, including `setup_command` and `extra_commands`, and waits for Ctrl-C.
+/// Sets up a user who logs in at `idp`, prints the commands to try, including `setup_command` and
+/// `extra_commands`, and waits for Ctrl-C.
 pub fn run_interactive(
     dir: &Path,
     idp: &Provider,
@@ -47,9 +47,14 @@ impl UserEnv {
         ] {
             symlink(std::path::absolute(target)?, dir.join("bin").join(name))?;
         }
-        let user_env = Self { dir: dir.to_owned() };
+        let user_env = Self {
+            dir: dir.to_owned(),
+        };
         fs::write(dir.join("env"), user_env.env_script())?;
-        fs::write(dir.join("config/gatepass/config.yaml"), user_env.config(idp))?;
+        fs::write(
+            dir.join("config/gatepass/config.yaml"),
+            user_env.config(idp),
+        )?;
         let browser = dir.join("bin/browser");
         fs::write(&browser, user_env.browser_script(idp)?)?;
         fs::set_permissions(&browser, fs::Permissions::from_mode(0o755))?;
@@ -79,31 +84,30 @@ impl UserEnv {
         )
     }
 
-    /// Returns the browser script. Chromium gets a separate profile and is told to trust the provider's key; other browsers show a warning.
-    /// Without a display, the login runs unattended. The script restores the user's own XDG directories first.
+    /// Returns the browser script. Chromium gets a separate profile and is told to trust the
+    /// provider's key; other browsers show a warning. Without a display, the login runs unattended.
+    /// The script restores the user's own XDG directories first.
     fn browser_script(&self, idp: &Provider) -> io::Result<String> {
         let mut restore_xdg = String::new();
         for name in ["XDG_CONFIG_HOME", "XDG_STATE_HOME"] {
             match env_var(name) {
-                Some(value) => restore_xdg.push_str(&format!("export {name}={}\n", quote(Path::new(&value)))),
+                Some(value) => {
+                    restore_xdg.push_str(&format!("export {name}={}\n", quote(Path::new(&value))))
+                }
                 None => restore_xdg.push_str(&format!("unset {name}\n")),
             }
         }
         let pin = fs::read_to_string(&idp.pin_file)?;
         Ok(format!(
-            "#!/bin/sh\n{restore_xdg}\
-             if [ -z \"$DISPLAY$WAYLAND_DISPLAY\" ]; then\n\
-             \x20 echo 'No display: alice logs in unattended.' >&2\n\
-             \x20 exec python3 {unattended} --user alice --ca {ca} \"$1\" >{log} 2>&1\n\
-             fi\n\
-             for browser in chromium chromium-browser google-chrome; do\n\
-             \x20 if command -v \"$browser\" >/dev/null; then\n\
-             \x20   # Chromium runs as root only with its sandbox disabled.\n\
-             \x20   [ \"$(id -u)\" != 0 ] || set -- --no-sandbox \"$1\"\n\
-             \x20   exec \"$browser\" --user-data-dir={profile} --no-first-run --ignore-certificate-errors-spki-list={pin} \"$@\" >{log} 2>&1\n\
-             \x20 fi\n\
-             done\n\
-             exec xdg-open \"$1\" >{log} 2>&1\n",
+            "#!/bin/sh\n{restore_xdg}if [ -z \"$DISPLAY$WAYLAND_DISPLAY\" ]; then\n\x20 echo 'No \
+             display: alice logs in unattended.' >&2\n\x20 exec python3 {unattended} --user alice \
+             --ca {ca} \"$1\" >{log} 2>&1\n\
+             fi\nfor browser in chromium chromium-browser google-chrome; do\n\x20 if command -v \
+             \"$browser\" >/dev/null; then\n\x20   # Chromium runs as root only with its sandbox \
+             disabled.\n\x20   [ \"$(id -u)\" != 0 ] || set -- --no-sandbox \"$1\"\n\x20   exec \
+             \"$browser\" --user-data-dir={profile} --no-first-run \
+             --ignore-certificate-errors-spki-list={pin} \"$@\" >{log} 2>&1\n\x20 fi\n\
+             done\nexec xdg-open \"$1\" >{log} 2>&1\n",
             unattended = quote(&asset("idp/browser-http.py")),
             ca = quote(&idp.ca_file),
             profile = quote(&self.dir.join("chromium")),
@@ -131,14 +135,15 @@ impl UserEnv {
         .chain(&["kubectl gatepass status", "kubectl gatepass logout"])
         .try_for_each(|line| print_line(format!("   $ {line}")))?;
         print_line(format!(
-            "\nThe first command adds kubectl and the plugin to that terminal's PATH. Your own settings are not changed.\n\
-             The identity provider knows user alice with password alice-pw, and user bob with password bob-pw.\n\n\
-             Your browser does not trust the provider's certificate. Chromium and Chrome open with a profile that trusts it;\n\
-             other browsers show a warning that you can accept. Without a display, alice logs in unattended.\n\n\
-             To revoke alice's access and close her open connections, run this as the cluster administrator:\n   \
-             KUBECONFIG={} kubectl gatepass revoke --user alice\n\n\
-             All logs are under {}\n\
-             Ctrl-C here stops all components.",
+            "\nThe first command adds kubectl and the plugin to that terminal's PATH. Your own \
+             settings are not changed.\n\
+             The identity provider knows user alice with password alice-pw, and user bob with \
+             password bob-pw.\n\nYour browser does not trust the provider's certificate. Chromium \
+             and Chrome open with a profile that trusts it;\n\
+             other browsers show a warning that you can accept. Without a display, alice logs in \
+             unattended.\n\nTo revoke alice's access and close her open connections, run this as \
+             the cluster administrator:\n   KUBECONFIG={} kubectl gatepass revoke --user alice\n\n\
+             All logs are under {}\nCtrl-C here stops all components.",
             quote(admin_kubeconfig),
             self.dir.parent().unwrap_or(&self.dir).display(),
         ))

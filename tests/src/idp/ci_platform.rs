@@ -1,5 +1,5 @@
-//! A fake CI platform that issues ID tokens to jobs, like GitHub and GitLab. It serves a JWKS and GitHub's token endpoint, which issues
-//! tokens for any audience.
+//! A fake CI platform that issues ID tokens to jobs, like GitHub and GitLab. It serves a JWKS and
+//! GitHub's token endpoint, which issues tokens for any audience.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -39,7 +39,8 @@ impl CiPlatform {
         let issuer = format!("https://localhost:{port}");
         let idp = Arc::new(fakes::Idp::new(&issuer));
         let job_claims = Arc::new(Mutex::new(json!({})));
-        let (signer, shared_job_claims, key_set) = (Arc::clone(&idp), Arc::clone(&job_claims), jwks(&idp));
+        let (signer, shared_job_claims, key_set) =
+            (Arc::clone(&idp), Arc::clone(&job_claims), jwks(&idp));
         let router = Router::new().fallback(move |request: Request| {
             let job_claims = shared_job_claims
                 .lock()
@@ -49,7 +50,11 @@ impl CiPlatform {
             let response = Response::builder()
                 .status(status)
                 .header("content-type", "application/json");
-            std::future::ready(response.body(Body::from(body.to_string())).expect("a response"))
+            std::future::ready(
+                response
+                    .body(Body::from(body.to_string()))
+                    .expect("a response"),
+            )
         });
         serve(
             listener,
@@ -72,7 +77,10 @@ impl CiPlatform {
 
     /// Sets the job claims for later requests to the token endpoint.
     pub fn set_job_claims(&self, job_claims: &Value) {
-        *self.job_claims.lock().unwrap_or_else(PoisonError::into_inner) = job_claims.clone();
+        *self
+            .job_claims
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = job_claims.clone();
     }
 
     /// Signs a token for a job. The job's claims override the defaults.
@@ -101,7 +109,8 @@ fn sign_token(idp: &fakes::Idp, audience: &str, job_claims: &Value) -> String {
     idp.sign("RS256", &claims)
 }
 
-/// Builds a JWKS with several RSA keys, as GitHub and GitLab publish it. The first key is not in use yet.
+/// Builds a JWKS with several RSA keys, as GitHub and GitLab publish it. The first key is not in
+/// use yet.
 fn jwks(idp: &fakes::Idp) -> Value {
     let jwk = |kid: &str, key: &fakes::SigningKey| {
         let mut jwk = key.public_jwk();
@@ -114,7 +123,12 @@ fn jwks(idp: &fakes::Idp) -> Value {
     json!({"keys": [jwk("next", &fakes::SigningKey::rsa()), jwk(kid, key)]})
 }
 
-fn respond(idp: &fakes::Idp, key_set: &Value, job_claims: &Value, request: &Request) -> (u16, Value) {
+fn respond(
+    idp: &fakes::Idp,
+    key_set: &Value,
+    job_claims: &Value,
+    request: &Request,
+) -> (u16, Value) {
     let path = request.uri().path();
     // Every path prefix is a separate OIDC issuer URL. All share one JWKS.
     if let Some(path_prefix) = path.strip_suffix("/.well-known/openid-configuration") {
@@ -129,12 +143,16 @@ fn respond(idp: &fakes::Idp, key_set: &Value, job_claims: &Value, request: &Requ
         "/keys" => (200, key_set.clone()),
         "/idtoken" => {
             let authorization = request.headers().get("authorization");
-            if authorization.is_none_or(|authorization| authorization != &format!("Bearer {REQUEST_TOKEN}")) {
+            if authorization
+                .is_none_or(|authorization| authorization != &format!("Bearer {REQUEST_TOKEN}"))
+            {
                 return (401, json!({"message": "invalid request token"}));
             }
             let query = request.uri().query().unwrap_or_default();
             let mut query = form_urlencoded::parse(query.as_bytes());
-            let (_, audience) = query.find(|(name, _)| name == "audience").expect("an audience");
+            let (_, audience) = query
+                .find(|(name, _)| name == "audience")
+                .expect("an audience");
             (
                 200,
                 json!({"count": 1, "value": sign_token(idp, &audience, job_claims)}),

@@ -30,7 +30,8 @@ impl Deref for Keycloak {
 }
 
 impl Keycloak {
-    /// Starts Keycloak in `dir`. Each of the `users` is in the group `dev`. The IDs of the users and the group are their names.
+    /// Starts Keycloak in `dir`. Each of the `users` is in the group `dev`. The IDs of the users
+    /// and the group are their names.
     pub fn start(dir: &Path, users: &[&str]) -> Self {
         std::fs::create_dir_all(dir).expect("the test directory is writable");
         let test_ca = TestCa::new("Keycloak");
@@ -40,7 +41,12 @@ impl Keycloak {
         let url = format!("https://localhost:{port}");
         let mut command = Command::new(keycloak());
         command
-            .args(["start", "--optimized", "--cache=local", "--http-host=127.0.0.1"])
+            .args([
+                "start",
+                "--optimized",
+                "--cache=local",
+                "--http-host=127.0.0.1",
+            ])
             .args([format!("--https-port={port}"), format!("--hostname={url}")])
             .env("KC_HTTPS_CERTIFICATE_FILE", dir.join("tls.crt"))
             .env("KC_HTTPS_CERTIFICATE_KEY_FILE", dir.join("tls.key"))
@@ -71,12 +77,20 @@ impl Keycloak {
 
     /// Disables an account, as an administrator does to offboard a user.
     pub fn disable(&self, user: &str) {
-        self.admin("PUT", &format!("/test/users/{user}"), &json!({"enabled": false}));
+        self.admin(
+            "PUT",
+            &format!("/test/users/{user}"),
+            &json!({"enabled": false}),
+        );
     }
 
     /// Removes a user from the group `dev`.
     pub fn remove_from_group(&self, user: &str) {
-        self.admin("DELETE", &format!("/test/users/{user}/groups/dev"), &json!({}));
+        self.admin(
+            "DELETE",
+            &format!("/test/users/{user}/groups/dev"),
+            &json!({}),
+        );
     }
 
     fn admin_token(&self) -> Option<String> {
@@ -88,7 +102,10 @@ impl Keycloak {
             &[("content-type", "application/x-www-form-urlencoded")],
             form.into(),
         );
-        let tokens = response.ok().filter(|response| response.status == 200)?.json();
+        let tokens = response
+            .ok()
+            .filter(|response| response.status == 200)?
+            .json();
         Some(format!("Bearer {}", tokens["access_token"].as_str()?))
     }
 

@@ -9,8 +9,8 @@ use crate::system::clock::Clock;
 use crate::system::paths::{asset, nanoidp_python};
 use crate::system::process::ManagedProcess;
 
-/// A running nanoidp, with the same client and accounts as [`super::Idp`]. Its ID tokens identify an account only by `sub`, which is
-/// the account name.
+/// A running nanoidp, with the same client and accounts as [`super::Idp`]. Its ID tokens identify
+/// an account only by `sub`, which is the account name.
 pub struct NanoIdp {
     provider: Provider,
     _process: ManagedProcess,

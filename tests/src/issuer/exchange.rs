@@ -1,12 +1,15 @@
-//! A manual client for the certificate exchange. It logs in to the real identity provider with a session key that the test holds, then
-//! requests certificates from the real issuer. A test can make any field of a request invalid.
+//! A manual client for the certificate exchange. It logs in to the real identity provider with a
+//! session key that the test holds, then requests certificates from the real issuer. A test can
+//! make any field of a request invalid.
 //!
-//! This client was written only from the protocol specification (`docs/reference/protocol.md`), so it is also an independent second client.
+//! This client was written only from the protocol specification (`docs/reference/protocol.md`), so
+//! it is also an independent second client.
 
 use std::process::Command;
 
 use fakes::{CsrKey, SessionKey, b64, sha256};
 use gatepass_api::{Code, PROOF_HEADER, path};
+use rcgen::{CertificateParams, KeyPair};
 use serde_json::{Value, json};
 use url::Url;
 
@@ -15,20 +18,21 @@ use crate::issuer::Issuer;
 use crate::net::http::Http;
 use crate::net::pki::Identity;
 use crate::system::paths::{asset, program, unix_time};
-use rcgen::{CertificateParams, KeyPair};
 
 /// The keys and tokens of one login session.
 pub struct ManualLogin {
     /// The session key, and the salt from which the OIDC nonce is derived.
     pub keys: fakes::ClientSession,
-    /// The ID token from the login. It contains the nonce, so it also serves as the protocol's `loginToken`.
+    /// The ID token from the login. It contains the nonce, so it also serves as the protocol's
+    /// `loginToken`.
     pub id_token: String,
     pub access_token: String,
 }
 
 /// An exchange request, which is valid until the test modifies it.
 pub struct Request {
-    /// The proof's claims. If the `body` claim is null, `signed` sets it to the hash of the request body.
+    /// The proof's claims. If the `body` claim is null, `signed` sets it to the hash of the request
+    /// body.
     pub claims: Value,
     pub body: Value,
 }
@@ -71,7 +75,8 @@ impl ManualLogin {
                 String::from_utf8_lossy(&out.stderr)
             )
         });
-        let final_url = Url::parse(browser_result["final"].as_str().expect("a final URL")).expect("a URL");
+        let final_url =
+            Url::parse(browser_result["final"].as_str().expect("a final URL")).expect("a URL");
         let code = final_url
             .query_pairs()
             .find(|(name, _)| name == "code")
@@ -116,11 +121,18 @@ impl ManualLogin {
         }
     }
 
-    /// Generates a key and requests a certificate for it from the replica of `issuer` that listens at `direct_url`.
-    pub fn credential_at(&self, direct_url: &str, issuer: &Issuer) -> Result<Identity, IssuerResponse> {
+    /// Generates a key and requests a certificate for it from the replica of `issuer` that listens
+    /// at `direct_url`.
+    pub fn credential_at(
+        &self,
+        direct_url: &str,
+        issuer: &Issuer,
+    ) -> Result<Identity, IssuerResponse> {
         let key = KeyPair::generate().expect("key generation succeeds");
         let csr = CertificateParams::default().serialize_request(&key);
-        let csr = csr.and_then(|csr| csr.pem()).expect("the CSR can be encoded");
+        let csr = csr
+            .and_then(|csr| csr.pem())
+            .expect("the CSR can be encoded");
         let (proof, body) = self
             .request(issuer)
             .with_member("csr", csr)

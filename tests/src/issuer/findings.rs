@@ -1,4 +1,5 @@
-//! Reads findings from the issuer's log. A finding reports that an unexpected, revoked or break-glass certificate was used.
+//! Reads findings from the issuer's log. A finding reports that an unexpected, revoked or
+//! break-glass certificate was used.
 
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
@@ -17,7 +18,8 @@ pub fn credential_id(identity: &Identity) -> String {
     format!("X509SHA256={}", HEXLOWER.encode(&fakes::sha256(der)))
 }
 
-/// Returns the log records of findings, in order, except those about the test cluster's administrator.
+/// Returns the log records of findings, in order, except those about the test cluster's
+/// administrator.
 pub fn findings(issuer: &Issuer) -> Vec<Value> {
     let log = issuer.log();
     let records = log

@@ -22,10 +22,12 @@ pub struct RecordedRequest {
     pub body: Vec<u8>,
 }
 
-/// Rewrites a response, given the request's method and path, the status and the body. `None` makes the request hang.
+/// Rewrites a response, given the request's method and path, the status and the body. `None` makes
+/// the request hang.
 pub type ResponseRewriter = dyn Fn(&str, u16, Value) -> Option<(u16, Value)> + Send + Sync;
 
-/// Poses as the issuer. It records every request and forwards it to the real issuer, optionally rewriting the response.
+/// Poses as the issuer. It records every request and forwards it to the real issuer, optionally
+/// rewriting the response.
 pub struct Interceptor {
     port: u16,
     recorded: Arc<Mutex<Vec<RecordedRequest>>>,
@@ -35,15 +37,20 @@ pub struct Interceptor {
 impl Interceptor {
     /// Listens on a free port in front of `issuer`, using the issuer's serving certificate.
     pub fn start(issuer: &IssuerSetup) -> Self {
-        let read = |name: &str| std::fs::read(issuer.dir.join(name)).expect("`init` wrote the file");
+        let read =
+            |name: &str| std::fs::read(issuer.dir.join(name)).expect("`init` wrote the file");
         let http = Http::trusting(&String::from_utf8_lossy(&read("serving-ca.crt")));
         let upstream = issuer.direct_url();
         let recorded = Arc::new(Mutex::new(Vec::new()));
         let rewriter = Arc::new(Mutex::new(None::<Arc<ResponseRewriter>>));
         let (requests, shared_rewriter) = (Arc::clone(&recorded), Arc::clone(&rewriter));
         let router = Router::new().fallback(move |request: axum::extract::Request| {
-            let (requests, http, upstream) = (Arc::clone(&requests), http.clone(), upstream.clone());
-            let rewriter = shared_rewriter.lock().expect("the mutex is not poisoned").clone();
+            let (requests, http, upstream) =
+                (Arc::clone(&requests), http.clone(), upstream.clone());
+            let rewriter = shared_rewriter
+                .lock()
+                .expect("the mutex is not poisoned")
+                .clone();
             async move { forward(request, &requests, &http, &upstream, rewriter.as_deref()).await }
         });
         let (listener, port) = listen();
@@ -69,7 +76,10 @@ impl Interceptor {
 
     /// Returns the requests received so far.
     pub fn recorded(&self) -> Vec<RecordedRequest> {
-        self.recorded.lock().expect("the mutex is not poisoned").clone()
+        self.recorded
+            .lock()
+            .expect("the mutex is not poisoned")
+            .clone()
     }
 }
 
@@ -104,7 +114,11 @@ async fn forward(
             body: body.clone(),
         });
     let mut headers = vec![("content-type", "application/json")];
-    headers.extend(proof.as_deref().map(|proof| (gatepass_api::PROOF_HEADER, proof)));
+    headers.extend(
+        proof
+            .as_deref()
+            .map(|proof| (gatepass_api::PROOF_HEADER, proof)),
+    );
     let url = format!("{upstream}{}", head.uri.path());
     let mut upstream_response = http
         .send_async(head.method.as_str(), &url, &headers, body)
@@ -114,7 +128,8 @@ async fn forward(
         let line = format!("{} {}", head.method, head.uri.path());
         match rewriter(&line, upstream_response.status, upstream_response.json()) {
             Some((status, body)) => {
-                (upstream_response.status, upstream_response.body) = (status, body.to_string().into_bytes())
+                (upstream_response.status, upstream_response.body) =
+                    (status, body.to_string().into_bytes())
             }
             None => std::future::pending().await,
         }

@@ -33,7 +33,8 @@ pub struct Cluster {
     pub ca: String,
     client_cas: Mutex<String>,
     issuer_kubeconfig: OnceLock<PathBuf>,
-    /// The cluster's own client CA, which signs the administrator's certificate and others that bypass Gatepass.
+    /// The cluster's own client CA, which signs the administrator's certificate and others that
+    /// bypass Gatepass.
     admin_ca: TestCa,
     /// The administrator's certificate.
     pub administrator: Identity,
@@ -58,16 +59,29 @@ impl Cluster {
         Self::start_api_server(dir, Some(etcd), etcd_url, admin_ca, "", None)
     }
 
-    /// Starts an API server that trusts the issuer's CA and calls its authorization and audit webhooks.
+    /// Starts an API server that trusts the issuer's CA and calls its authorization and audit
+    /// webhooks.
     pub fn with_webhooks(dir: &Path, client_ca: &str, webhook_dir: &Path) -> Self {
         let (etcd, etcd_url) = start_etcd(dir);
         let admin_ca = TestCa::new("test administrators");
-        Self::start_api_server(dir, Some(etcd), etcd_url, admin_ca, client_ca, Some(webhook_dir))
+        Self::start_api_server(
+            dir,
+            Some(etcd),
+            etcd_url,
+            admin_ca,
+            client_ca,
+            Some(webhook_dir),
+        )
     }
 
-    /// Starts another API server for the same cluster, with the webhook configuration in `webhook_dir`.
+    /// Starts another API server for the same cluster, with the webhook configuration in
+    /// `webhook_dir`.
     pub fn another_api_server(&self, dir: &Path, webhook_dir: &Path) -> Self {
-        let bundle = self.client_cas.lock().expect("the mutex is not poisoned").clone();
+        let bundle = self
+            .client_cas
+            .lock()
+            .expect("the mutex is not poisoned")
+            .clone();
         let admin_ca = TestCa::new("more test administrators");
         Self::start_api_server(
             dir,
@@ -79,8 +93,8 @@ impl Cluster {
         )
     }
 
-    /// Starts another API server for the same cluster that authenticates ID tokens itself. `jwt` becomes the `jwt` list of its
-    /// AuthenticationConfiguration.
+    /// Starts another API server for the same cluster that authenticates ID tokens itself. `jwt`
+    /// becomes the `jwt` list of its AuthenticationConfiguration.
     pub fn another_with_jwt_auth(&self, dir: &Path, jwt: &Value) -> Self {
         std::fs::create_dir_all(dir).expect("the test directory is writable");
         let configuration = json!({
@@ -91,23 +105,28 @@ impl Cluster {
         Self::start_api_server(dir, None, self.etcd_url.clone(), admin_ca, "", None)
     }
 
-    /// Returns the `userInfo` that this API server derives from an ID token, or `None` if it rejects the token.
+    /// Returns the `userInfo` that this API server derives from an ID token, or `None` if it
+    /// rejects the token.
     pub fn authenticate_token(&self, token: &str) -> Option<Value> {
-        let url = format!("{}/apis/authentication.k8s.io/v1/selfsubjectreviews", self.url);
+        let url = format!(
+            "{}/apis/authentication.k8s.io/v1/selfsubjectreviews",
+            self.url
+        );
         let authorization = format!("Bearer {token}");
         let headers = [
             ("authorization", authorization.as_str()),
             ("content-type", "application/json"),
         ];
         let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
-        let response = Http::trusting(&self.ca).send("POST", &url, &headers, review.to_string().into_bytes());
+        let response =
+            Http::trusting(&self.ca).send("POST", &url, &headers, review.to_string().into_bytes());
         let response = response.expect("the API server responds");
         assert!([201, 401].contains(&response.status), "{}", response.json());
         (response.status == 201).then(|| response.json()["status"]["userInfo"].clone())
     }
 
-    /// Like `another_api_server`, with the configuration from `init --strict`, so the authorization webhook fails closed. Its audit events
-    /// are not delivered to any issuer.
+    /// Like `another_api_server`, with the configuration from `init --strict`, so the authorization
+    /// webhook fails closed. Its audit events are not delivered to any issuer.
     pub fn another_strict_api_server(&self, dir: &Path, webhook_dir: &Path) -> Self {
         let strict_dir = dir.with_extension("strict");
         let out = Command::new(binary("gatepass-issuer"))
@@ -117,7 +136,11 @@ impl Cluster {
             .arg(webhook_dir)
             .output()
             .expect("gatepass-issuer runs");
-        assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+        assert!(
+            out.status.success(),
+            "{}",
+            String::from_utf8_lossy(&out.stderr)
+        );
         self.another_api_server(dir, &strict_dir.join("apiserver"))
     }
 
@@ -162,7 +185,8 @@ impl Cluster {
         let (private_key, public_key) = pki::key_pair();
         std::fs::write(dir.join("service-accounts.key"), private_key)
             .expect("the test directory is writable");
-        std::fs::write(dir.join("service-accounts.pub"), public_key).expect("the test directory is writable");
+        std::fs::write(dir.join("service-accounts.pub"), public_key)
+            .expect("the test directory is writable");
         let client_cas = format!("{}{client_cas}", admin_ca.pem());
         write_atomically(&dir.join("client-ca.crt"), &client_cas);
         write_kubeconfig(&dir.join("admin.kubeconfig"), &url, &ca, &admin);
@@ -191,7 +215,8 @@ impl Cluster {
         }
     }
 
-    /// Stops the API server, calls `meanwhile`, and starts it again without waiting until it is ready.
+    /// Stops the API server, calls `meanwhile`, and starts it again without waiting until it is
+    /// ready.
     pub fn without_api_server(&self, meanwhile: impl FnOnce()) {
         let mut apiserver = self.apiserver.lock().expect("the mutex is not poisoned");
         apiserver.stop();
@@ -233,7 +258,8 @@ impl Cluster {
         std::fs::read_to_string(self.dir.join("kube-apiserver.log")).expect("the log file exists")
     }
 
-    /// Returns the kubeconfig that `gatepass-issuer init` generates for an out-of-cluster issuer. All issuers share it.
+    /// Returns the kubeconfig that `gatepass-issuer init` generates for an out-of-cluster issuer.
+    /// All issuers share it.
     ///
     /// The first call runs `init`, which also creates the issuer's objects in the cluster.
     pub fn issuer_kubeconfig(&self) -> &Path {
@@ -246,7 +272,11 @@ impl Cluster {
                 .arg(self.admin_kubeconfig())
                 .output()
                 .expect("gatepass-issuer runs");
-            assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+            assert!(
+                out.status.success(),
+                "{}",
+                String::from_utf8_lossy(&out.stderr)
+            );
             dir.join("issuer.kubeconfig")
         })
     }
@@ -259,7 +289,8 @@ impl Cluster {
         let rows = table
             .lines()
             .map(|row| row.split_whitespace().collect::<Vec<_>>());
-        // A row can appear twice if the table changes during the read, so count distinct client addresses.
+        // A row can appear twice if the table changes during the read, so count distinct client
+        // addresses.
         let clients: HashSet<_> = rows
             .filter(|row| row[2].ends_with(&port_suffix) && row[3] == ESTABLISHED)
             .map(|row| row[1])
@@ -268,18 +299,25 @@ impl Cluster {
     }
 
     pub fn port(&self) -> u16 {
-        let port = self.url.rsplit(':').next().and_then(|port| port.parse().ok());
+        let port = self
+            .url
+            .rsplit(':')
+            .next()
+            .and_then(|port| port.parse().ok());
         port.expect("a port")
     }
 
-    /// Returns an interruptible link to the API server, and an issuer kubeconfig that connects through it.
+    /// Returns an interruptible link to the API server, and an issuer kubeconfig that connects
+    /// through it.
     pub fn link(&self) -> (Link, PathBuf) {
         let link = Link::to(self.port());
-        let text = std::fs::read_to_string(self.issuer_kubeconfig()).expect("`init` wrote the file");
+        let text =
+            std::fs::read_to_string(self.issuer_kubeconfig()).expect("`init` wrote the file");
         let file = self.dir.join(format!("link-{}.kubeconfig", link.port));
         let url = format!("https://localhost:{}", link.port);
         write_atomically(&file, &text.replace(&self.url, &url));
-        std::fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("the file was just written");
+        std::fs::set_permissions(&file, Permissions::from_mode(0o600))
+            .expect("the file was just written");
         (link, file)
     }
 
@@ -331,7 +369,8 @@ impl Cluster {
             .expect("kubectl runs")
     }
 
-    /// Applies `deploy/break-glass`, which gives break-glass certificates full permissions, and waits until it takes effect.
+    /// Applies `deploy/break-glass`, which gives break-glass certificates full permissions, and
+    /// waits until it takes effect.
     pub fn bind_break_glass(&self) {
         // If two tests applied the manifests concurrently, one could fail with "already exists".
         static APPLY_LOCK: Mutex<()> = Mutex::new(());
@@ -341,13 +380,17 @@ impl Cluster {
         drop(guard);
         until("the binding takes effect", || {
             let can_i = ["auth", "can-i", "*", "*", "--all-namespaces"];
-            let impersonation = ["--as=break-glass:anybody", "--as-group=gatepass:break-glass"];
+            let impersonation = [
+                "--as=break-glass:anybody",
+                "--as-group=gatepass:break-glass",
+            ];
             let out = self.admin(&[&can_i[..], &impersonation].concat());
             out.status.success().then_some(())
         });
     }
 
-    /// Returns a kubeconfig cluster entry for this API server and the issuer of its client certificates.
+    /// Returns a kubeconfig cluster entry for this API server and the issuer of its client
+    /// certificates.
     pub fn entry(&self, name: &str, issuer: &str, issuer_ca: &str) -> Value {
         cluster_entry(name, &self.url, &self.ca, issuer, issuer_ca)
     }
@@ -366,10 +409,12 @@ impl Cluster {
         self.kubectl(&self.admin_kubeconfig(), args)
     }
 
-    /// Lets `group` get, list and watch pods in the default namespace, and waits until that takes effect.
+    /// Lets `group` get, list and watch pods in the default namespace, and waits until that takes
+    /// effect.
     pub fn allow_list_pods(&self, group: &str) {
         let name = format!("{group}-may-list-pods");
-        // Create a role, because the built-in `view` role has no rules unless kube-controller-manager runs.
+        // Create a role, because the built-in `view` role has no rules unless
+        // kube-controller-manager runs.
         let role = [
             "create",
             "role",
@@ -377,7 +422,15 @@ impl Cluster {
             "--verb=get,list,watch",
             "--resource=pods",
         ];
-        let binding = ["create", "rolebinding", &name, "--role", &name, "--group", group];
+        let binding = [
+            "create",
+            "rolebinding",
+            &name,
+            "--role",
+            &name,
+            "--group",
+            group,
+        ];
         for args in [&role[..], &binding] {
             let out = self.admin(args);
             let stderr = String::from_utf8_lossy(&out.stderr);
@@ -419,15 +472,20 @@ pub fn revocation(name: &str, spec: &Value) -> Value {
     })
 }
 
-fn spawn_api_server(dir: &Path, port: u16, etcd_url: &str, webhook_dir: Option<&Path>) -> ManagedProcess {
+fn spawn_api_server(
+    dir: &Path,
+    port: u16,
+    etcd_url: &str,
+    webhook_dir: Option<&Path>,
+) -> ManagedProcess {
     let path_of = |name: &str| dir.join(name).display().to_string();
     let mut apiserver = Command::new(control_plane("kube-apiserver"));
     apiserver.args([
         format!("--etcd-servers={etcd_url}"),
         format!("--secure-port={port}"),
         "--bind-address=127.0.0.1".into(),
-        // Advertise an address reserved for documentation (RFC 5737). Without this flag, the API server looks for a local address, and
-        // fails if the host has no route.
+        // Advertise an address reserved for documentation (RFC 5737). Without this flag, the API
+        // server looks for a local address, and fails if the host has no route.
         "--advertise-address=192.0.2.1".into(),
         format!("--cert-dir={}", path_of("certs")),
         format!("--tls-cert-file={}", path_of("apiserver.crt")),
@@ -435,7 +493,10 @@ fn spawn_api_server(dir: &Path, port: u16, etcd_url: &str, webhook_dir: Option<&
         format!("--client-ca-file={}", path_of("client-ca.crt")),
         format!("--service-account-issuer=https://localhost:{port}"),
         format!("--service-account-jwks-uri=https://localhost:{port}/openid/v1/jwks"),
-        format!("--service-account-key-file={}", path_of("service-accounts.pub")),
+        format!(
+            "--service-account-key-file={}",
+            path_of("service-accounts.pub")
+        ),
         format!(
             "--service-account-signing-key-file={}",
             path_of("service-accounts.key")
@@ -461,7 +522,10 @@ fn spawn_api_server(dir: &Path, port: u16, etcd_url: &str, webhook_dir: Option<&
             apiserver.args([
                 format!("--authorization-config={}", path_of("authorization.yaml")),
                 format!("--audit-policy-file={}", path_of("audit-policy.yaml")),
-                format!("--audit-webhook-config-file={}", path_of("audit.kubeconfig")),
+                format!(
+                    "--audit-webhook-config-file={}",
+                    path_of("audit.kubeconfig")
+                ),
                 format!("--audit-log-path={}", dir.join("audit.jsonl").display()),
                 // The default of 30 seconds would slow the tests down.
                 "--audit-webhook-batch-max-wait=1s".into(),
@@ -484,7 +548,8 @@ fn start_etcd(dir: &Path) -> (ManagedProcess, String) {
     .arg(format!("--listen-client-urls={url}"))
     .arg(format!("--advertise-client-urls={url}"))
     .arg(format!("--data-dir={}", dir.join("etcd").display()));
-    let mut etcd = ManagedProcess::spawn("etcd", &etcd, &dir.join("etcd.log"), None, StopSignal::Kill);
+    let mut etcd =
+        ManagedProcess::spawn("etcd", &etcd, &dir.join("etcd.log"), None, StopSignal::Kill);
     let http = Http::plain();
     until("etcd is healthy (see etcd.log)", || {
         assert!(

@@ -20,9 +20,11 @@ pub struct Release<'a> {
 }
 
 impl<'a> Release<'a> {
-    /// Creates the namespace. Pods must be able to reach `idp`, and the issuer image on the node must trust its CA.
+    /// Creates the namespace. Pods must be able to reach `idp`, and the issuer image on the node
+    /// must trust its CA.
     pub fn new(node: &'a Node, idp: &'a Idp, namespace: &'a str, port: u16) -> Self {
-        let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
+        let object =
+            json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
         node.apply(&object);
         Self {
             node,
@@ -36,8 +38,8 @@ impl<'a> Release<'a> {
     pub fn values(&self) -> String {
         let Self { idp, port, .. } = self;
         format!(
-            "--set url=https://{}:{port},idp.issuer={},idp.clientId=gatepass,idp.parameters.prompt=consent,image={ISSUER_IMAGE},\
-             service.type=NodePort,service.nodePort={port}",
+            "--set \
+             url=https://{}:{port},idp.issuer={},idp.clientId=gatepass,idp.parameters.prompt=consent,image={ISSUER_IMAGE},service.type=NodePort,service.nodePort={port}",
             node_address(),
             idp.issuer
         )
@@ -52,10 +54,15 @@ impl<'a> Release<'a> {
         ))
     }
 
-    /// Runs shell commands as the administrator in the repository root, and asserts that they succeed.
+    /// Runs shell commands as the administrator in the repository root, and asserts that they
+    /// succeed.
     pub fn shell(&self, commands: &str) -> String {
         let out = self.try_shell(commands);
-        assert!(out.status.success(), "{commands}: {}", combined_output(&out));
+        assert!(
+            out.status.success(),
+            "{commands}: {}",
+            combined_output(&out)
+        );
         combined_output(&out)
     }
 
@@ -66,7 +73,8 @@ impl<'a> Release<'a> {
         shell.envs(self.environment()).output().expect("sh runs")
     }
 
-    /// Returns the environment variables that let a shell run Helm and kubectl as the administrator.
+    /// Returns the environment variables that let a shell run Helm and kubectl as the
+    /// administrator.
     pub fn environment(&self) -> [(&'static str, String); 2] {
         let bin_dir = node_program("helm")
             .parent()
@@ -75,11 +83,15 @@ impl<'a> Release<'a> {
             .to_string();
         [
             ("PATH", format!("{bin_dir}:/usr/bin:/bin")),
-            ("KUBECONFIG", self.node.admin_kubeconfig().display().to_string()),
+            (
+                "KUBECONFIG",
+                self.node.admin_kubeconfig().display().to_string(),
+            ),
         ]
     }
 
-    /// Waits until the pods of earlier revisions have terminated, so that exactly `replicas` pods are left.
+    /// Waits until the pods of earlier revisions have terminated, so that exactly `replicas` pods
+    /// are left.
     pub fn wait_for_pods(&self, replicas: usize) {
         until("the old replicas have terminated", || {
             (self.kubectl("get pods -o name").lines().count() == replicas).then_some(())
@@ -106,7 +118,8 @@ impl<'a> Release<'a> {
 impl Drop for Release<'_> {
     fn drop(&mut self) {
         self.try_shell(&match self.namespace {
-            // Keep this namespace: the gateway tests use the service account that `gatepass-issuer init` created in it.
+            // Keep this namespace: the gateway tests use the service account that
+            // `gatepass-issuer init` created in it.
             "gatepass" => "helm uninstall gatepass --namespace gatepass".to_owned(),
             namespace => format!("kubectl delete --wait=false namespace {namespace}"),
         });

@@ -1,7 +1,8 @@
-//! A real Kubernetes node that runs pods. `tests/node/start` starts its components in separate Linux namespaces. Requires root.
+//! A real Kubernetes node that runs pods. `tests/node/start` starts its components in separate
+//! Linux namespaces. Requires root.
 //!
-//! NodePorts listen on [`node_address`]. Pods can reach this machine at [`crate::net::addresses::host_address`], and nothing else outside
-//! the cluster.
+//! NodePorts listen on [`node_address`]. Pods can reach this machine at
+//! [`crate::net::addresses::host_address`], and nothing else outside the cluster.
 
 mod image;
 
@@ -13,6 +14,7 @@ use std::sync::OnceLock;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::HEXLOWER;
+use image::{Image, copy_with_libraries};
 use serde_json::{Value, json};
 
 use crate::kubernetes::cluster::Cluster;
@@ -22,7 +24,6 @@ use crate::system::netns::is_root;
 use crate::system::paths::{asset, binary, headlamp, program, root};
 use crate::system::process::{ManagedProcess, StopSignal, until, write_atomically};
 use crate::system::test_dirs::TestDirs;
-use image::{Image, copy_with_libraries};
 
 /// The image that `load_issuer` loads.
 pub const ISSUER_IMAGE: &str = "gatepass-issuer:test";
@@ -68,7 +69,8 @@ impl Node {
         node.admin_ok(&["apply", "-f", &asset("node/dns.yaml").display().to_string()]);
         for wait in [
             "wait --timeout=60s --for=create node/node serviceaccount/default",
-            "wait --timeout=60s --for=condition=Ready --namespace=kube-system node/node pod/coredns",
+            "wait --timeout=60s --for=condition=Ready --namespace=kube-system node/node \
+             pod/coredns",
         ] {
             node.admin_ok(&wait.split(' ').collect::<Vec<_>>());
         }
@@ -85,7 +87,9 @@ impl Node {
     /// Builds a command that runs `program` in the node's network, where it can reach pods.
     pub fn command_in_network(&self, program: &Path) -> Command {
         let mut command = Command::new("nsenter");
-        command.args(["--target", &self.pid(), "--net"]).arg(program);
+        command
+            .args(["--target", &self.pid(), "--net"])
+            .arg(program);
         command
     }
 
@@ -94,7 +98,8 @@ impl Node {
         pid.trim().to_owned()
     }
 
-    /// Loads the issuer's image as [`ISSUER_IMAGE`]. `ca_bundle` is the CA bundle that it uses to verify identity providers.
+    /// Loads the issuer's image as [`ISSUER_IMAGE`]. `ca_bundle` is the CA bundle that it uses to
+    /// verify identity providers.
     pub fn load_issuer(&self, ca_bundle: &Path) {
         self.load_issuer_as(ISSUER_IMAGE, &binary("gatepass-issuer"), ca_bundle);
     }
@@ -113,7 +118,8 @@ impl Node {
         self.load_image(name, &rootfs, &image.config);
     }
 
-    /// Loads `headlamp:test`, which has `cp` and the frontend at the same paths as Headlamp's image.
+    /// Loads `headlamp:test`, which has `cp` and the frontend at the same paths as Headlamp's
+    /// image.
     pub fn load_headlamp(&self) {
         let rootfs = self.dir.join("headlamp");
         copy_with_libraries(&rootfs, &program("busybox"), "/bin/cp");
@@ -131,7 +137,8 @@ impl Node {
         );
     }
 
-    /// Loads an image with BusyBox and these host files. A file's path in the image is its host path from the last `/usr/` onwards.
+    /// Loads an image with BusyBox and these host files. A file's path in the image is its host
+    /// path from the last `/usr/` onwards.
     pub fn load_programs(&self, name: &str, programs: &[&Path]) {
         let rootfs = self.dir.join(name);
         copy_with_libraries(&rootfs, &program("busybox"), "/bin/busybox");
@@ -144,11 +151,12 @@ impl Node {
             );
         }
         fs::create_dir(rootfs.join("tmp")).expect("the test directory is writable");
-        run_ok(
-            Command::new("chroot")
-                .arg(&rootfs)
-                .args(["/bin/busybox", "--install", "-s", "/bin"]),
-        );
+        run_ok(Command::new("chroot").arg(&rootfs).args([
+            "/bin/busybox",
+            "--install",
+            "-s",
+            "/bin",
+        ]));
         self.load_image(
             name,
             &rootfs,
@@ -156,7 +164,8 @@ impl Node {
         );
     }
 
-    /// Stops a node component with a signal, after which it restarts. This affects all tests on the node.
+    /// Stops a node component with a signal, after which it restarts. This affects all tests on the
+    /// node.
     pub fn restart(&self, component: &str, signal: &str) {
         let kill = format!("kill -s {signal} $(cat /run/node/{component}.pid)");
         run_ok(self.command_in_node("sh").args(["-c", &kill]));
@@ -199,15 +208,19 @@ impl Node {
         let path_of = |name: &str| image.path().join(name);
         let tar = |archive: &str, source_dir: &Path, members: &[&str]| {
             let mut tar = Command::new("tar");
-            tar.args(["--owner=0", "--group=0", "-cf"]).arg(path_of(archive));
+            tar.args(["--owner=0", "--group=0", "-cf"])
+                .arg(path_of(archive));
             run_ok(tar.arg("-C").arg(source_dir).args(members));
         };
         tar("layer.tar", rootfs, &["."]);
         let layer = fs::read(path_of("layer.tar")).expect("the file was just written");
-        let diff_id = format!("sha256:{}", HEXLOWER.encode(digest(&SHA256, &layer).as_ref()));
-        let manifest = json!([{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}]);
-        let config =
-            json!({"os": "linux", "config": config, "rootfs": {"type": "layers", "diff_ids": [diff_id]}});
+        let diff_id = format!(
+            "sha256:{}",
+            HEXLOWER.encode(digest(&SHA256, &layer).as_ref())
+        );
+        let manifest =
+            json!([{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}]);
+        let config = json!({"os": "linux", "config": config, "rootfs": {"type": "layers", "diff_ids": [diff_id]}});
         write_atomically(&path_of("manifest.json"), &manifest.to_string());
         write_atomically(&path_of("config.json"), &config.to_string());
         tar(
@@ -218,7 +231,13 @@ impl Node {
         let archive = File::open(path_of("image.tar")).expect("the file was just written");
         run_ok(
             self.command_in_node("ctr")
-                .args(["--namespace=k8s.io", "images", "import", "--all-platforms", "-"])
+                .args([
+                    "--namespace=k8s.io",
+                    "images",
+                    "import",
+                    "--all-platforms",
+                    "-",
+                ])
                 .stdin(archive),
         );
     }

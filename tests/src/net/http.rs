@@ -1,18 +1,22 @@
-//! A small blocking HTTP client for the harness itself, used for readiness checks, the identity provider's control API and raw requests.
+//! A small blocking HTTP client for the harness itself, used for readiness checks, the identity
+//! provider's control API and raw requests.
 
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use reqwest::{Certificate, Identity, Method, Response, StatusCode, header::HeaderMap, redirect};
+use reqwest::header::HeaderMap;
+use reqwest::{Certificate, Identity, Method, Response, StatusCode, redirect};
 use tokio::runtime::Runtime;
 
 use crate::system::process::HANG_TIMEOUT;
 
-/// Waits until the gateway closes a watch, by aborting it or with a last event. Panics if the API server ends the watch instead.
+/// Waits until the gateway closes a watch, by aborting it or with a last event. Panics if the API
+/// server ends the watch instead.
 pub fn wait_until_closed(watch: Response) {
-    let body = runtime().block_on(async { tokio::time::timeout(HANG_TIMEOUT, watch.bytes()).await });
+    let body =
+        runtime().block_on(async { tokio::time::timeout(HANG_TIMEOUT, watch.bytes()).await });
     if let Ok(body) = body.expect("the watch is closed before the timeout") {
         let body = String::from_utf8_lossy(&body);
         let last_event = body.lines().last().unwrap_or_default();
@@ -34,8 +38,12 @@ pub struct HttpResponse {
 impl HttpResponse {
     /// Parses the body as JSON.
     pub fn json(&self) -> serde_json::Value {
-        serde_json::from_slice(&self.body)
-            .unwrap_or_else(|error| panic!("invalid JSON ({error}): {}", String::from_utf8_lossy(&self.body)))
+        serde_json::from_slice(&self.body).unwrap_or_else(|error| {
+            panic!(
+                "invalid JSON ({error}): {}",
+                String::from_utf8_lossy(&self.body)
+            )
+        })
     }
 }
 
@@ -65,9 +73,11 @@ pub fn tls_provider() -> Arc<rustls::crypto::CryptoProvider> {
 impl Http {
     /// Creates a client that trusts only the CAs in the PEM bundle `ca`.
     ///
-    /// Clients use HTTP/1.1, so that each open response has its own connection and no stream limit applies.
+    /// Clients use HTTP/1.1, so that each open response has its own connection and no stream limit
+    /// applies.
     pub fn trusting(ca: &str) -> Self {
-        // Only the first call installs the provider. Later calls find the same one already installed.
+        // Only the first call installs the provider. Later calls find the same one already
+        // installed.
         let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
         let roots = Certificate::from_pem_bundle(ca.as_bytes()).expect("a PEM bundle");
         let client = reqwest::Client::builder()
@@ -161,8 +171,12 @@ impl Http {
 
     /// POSTs JSON, asserts status 200, and parses the JSON response.
     pub fn post_json(&self, url: &str, body: &serde_json::Value) -> serde_json::Value {
-        // Do not reuse connections: Node.js closes one after five idle seconds, even if a request is already in transit.
-        let headers = [("content-type", "application/json"), ("connection", "close")];
+        // Do not reuse connections: Node.js closes one after five idle seconds, even if a request
+        // is already in transit.
+        let headers = [
+            ("content-type", "application/json"),
+            ("connection", "close"),
+        ];
         let response = self
             .send("POST", url, &headers, body.to_string().into_bytes())
             .unwrap_or_else(|error| panic!("{url}: {error}"));
@@ -176,8 +190,8 @@ impl Http {
     }
 }
 
-/// Returns a free port. The port is below the kernel's ephemeral range, in a block reserved for this process, so no other test or
-/// outgoing connection takes it before the caller binds it.
+/// Returns a free port. The port is below the kernel's ephemeral range, in a block reserved for
+/// this process, so no other test or outgoing connection takes it before the caller binds it.
 pub fn free_port() -> u16 {
     const BLOCK_SIZE: u16 = 2_000;
     /// A process reserves a block by listening on its first port.

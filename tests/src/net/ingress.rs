@@ -20,7 +20,8 @@ pub enum Product {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Terminates TLS, verifies the issuer's certificate, pools its connections, and sends `X-Forwarded-For`.
+    /// Terminates TLS, verifies the issuer's certificate, pools its connections, and sends
+    /// `X-Forwarded-For`.
     Terminate,
     /// Passes TLS through, after a PROXY protocol header.
     Passthrough,
@@ -133,17 +134,23 @@ impl IngressConfig<'_> {
                 )
             }
             Mode::Passthrough => format!(
-                "stream {{ server {{ listen 127.0.0.1:{port}; proxy_pass 127.0.0.1:{upstream}; proxy_protocol on; {extra} }} }}"
+                "stream {{ server {{ listen 127.0.0.1:{port}; proxy_pass 127.0.0.1:{upstream}; \
+                 proxy_protocol on; {extra} }} }}"
             ),
         };
         let module: PathBuf = program.with_file_name("../lib/nginx/modules/ngx_stream_module.so");
         let config = format!(
-            "load_module {};\ndaemon off;\nmaster_process off;\npid nginx.pid;\nerror_log stderr;\nevents {{}}\n{section}\n",
+            "load_module {};\ndaemon off;\n\
+             master_process off;\npid nginx.pid;\n\
+             error_log stderr;\nevents {{}}\n\
+             {section}\n",
             module.display()
         );
         write_atomically(&dir.join("nginx.conf"), &config);
         let mut command = Command::new(program);
-        command.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(dir);
+        command
+            .args(["-e", "stderr", "-c", "nginx.conf", "-p"])
+            .arg(dir);
         command
     }
 
@@ -158,12 +165,16 @@ impl IngressConfig<'_> {
   server issuer 127.0.0.1:{upstream} ssl ca-file backend-ca.crt verifyhost localhost alpn h2 {extra}"
             ),
             Mode::Passthrough => {
-                format!("bind 127.0.0.1:{port}\n  server issuer 127.0.0.1:{upstream} send-proxy-v2 {extra}")
+                format!("bind 127.0.0.1:{port}\n  server issuer 127.0.0.1:{upstream} send-proxy-v2 \
+                         {extra}")
             }
         };
-        // Use one thread, because each HAProxy thread keeps its own pool of connections to the issuer.
+        // Use one thread, because each HAProxy thread keeps its own pool of connections to the
+        // issuer.
         let config = format!(
-            "global\n  nbthread 1\n  maxconn 200\nlisten issuer\n  timeout connect 1m\n  timeout client 1h\n  timeout server 1h\n  {section}\n"
+            "global\n  nbthread 1\n  maxconn 200\n\
+             listen issuer\n  timeout connect 1m\n  timeout client 1h\n  timeout server 1h\n  \
+             {section}\n"
         );
         write_atomically(&dir.join("haproxy.cfg"), &config);
         let mut command = Command::new(haproxy());
@@ -173,8 +184,8 @@ impl IngressConfig<'_> {
 }
 
 impl Ingress {
-    /// Starts a proxy for the issuer at the port `upstream`. `backend_ca` is the CA of the issuer's serving certificate. The proxy's
-    /// files and log are in `dir`.
+    /// Starts a proxy for the issuer at the port `upstream`. `backend_ca` is the CA of the issuer's
+    /// serving certificate. The proxy's files and log are in `dir`.
     pub fn start(dir: &Path, config: IngressConfig<'_>, upstream: u16, backend_ca: &str) -> Self {
         std::fs::create_dir_all(dir).expect("the test directory is writable");
         let (ca, port) = (TestCa::new("public CA"), free_port());

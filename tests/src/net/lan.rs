@@ -1,5 +1,5 @@
-//! Virtual hosts on one network. Each has its own address, loopback interface and `/etc` with host names and trusted CAs, so commands from
-//! the documentation work unchanged. Requires root.
+//! Virtual hosts on one network. Each has its own address, loopback interface and `/etc` with host
+//! names and trusted CAs, so commands from the documentation work unchanged. Requires root.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -9,7 +9,8 @@ use std::process::Command;
 use crate::system::paths::program;
 use crate::system::process::{ManagedProcess, StopSignal, until};
 
-/// Gives the host a private copy of `/etc`, then writes the PID of the process that holds its namespaces. `$0` is the host's directory.
+/// Gives the host a private copy of `/etc`, then writes the PID of the process that holds its
+/// namespaces. `$0` is the host's directory.
 const BOOT_SCRIPT: &str = r#"
 cp -a /etc "$0/etc"
 cp "$0/hosts" "$0/etc/hosts"
@@ -20,7 +21,8 @@ mv "$0/pid.new" "$0/pid"
 exec sleep infinity
 "#;
 
-/// A virtual host. Dropping the value stops only the process that holds its namespaces, not the programs started on it.
+/// A virtual host. Dropping the value stops only the process that holds its namespaces, not the
+/// programs started on it.
 pub struct Host {
     /// The directory that contains the host's files.
     pub dir: PathBuf,
@@ -38,7 +40,12 @@ pub fn start_hosts<const N: usize>(dir: &Path, names: [&str; N]) -> [Host; N] {
     let etc_hosts: String = entries
         .map(|(address, name)| format!("{address} {name}\n"))
         .collect();
-    let hosts = names.map(|name| Host::start(&dir.join(name), &format!("127.0.0.1 localhost\n{etc_hosts}")));
+    let hosts = names.map(|name| {
+        Host::start(
+            &dir.join(name),
+            &format!("127.0.0.1 localhost\n{etc_hosts}"),
+        )
+    });
     let switch = &hosts[0];
     switch.ip("link add switch type bridge");
     switch.ip("link set switch up");

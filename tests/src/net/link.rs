@@ -68,7 +68,10 @@ async fn relay(
 ) {
     let mut buffer = vec![0; 16 * 1024];
     while let Ok(count @ 1..) = reader.read(&mut buffer).await {
-        if is_connected.wait_for(|is_connected| *is_connected).await.is_err()
+        if is_connected
+            .wait_for(|is_connected| *is_connected)
+            .await
+            .is_err()
             || writer.write_all(&buffer[..count]).await.is_err()
         {
             return;

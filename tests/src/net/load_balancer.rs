@@ -10,14 +10,16 @@ use tokio::net::{TcpSocket, TcpStream};
 use crate::net::http::runtime;
 use crate::net::server::listen;
 
-/// The source address of client connections to an ingress. It differs from the ingress's own address, so that a test can check which
-/// of the two an audit record contains.
+/// The source address of client connections to an ingress. It differs from the ingress's own
+/// address, so that a test can check which of the two an audit record contains.
 pub const CLIENT_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 9);
 
-/// Forwards connections unchanged and counts them, so that a test can assert that no network request was made.
+/// Forwards connections unchanged and counts them, so that a test can assert that no network
+/// request was made.
 ///
-/// Connections are distributed round-robin, like a Kubernetes Service. A replica that refuses a connection is skipped, like a terminating
-/// pod that has been removed from the Service's endpoints. An accepted connection stays with its replica.
+/// Connections are distributed round-robin, like a Kubernetes Service. A replica that refuses a
+/// connection is skipped, like a terminating pod that has been removed from the Service's
+/// endpoints. An accepted connection stays with its replica.
 pub struct LoadBalancer {
     /// The port on which the load balancer listens.
     pub port: u16,
@@ -98,7 +100,8 @@ impl LoadBalancer {
             .push(upstream);
     }
 
-    /// Forwards all new connections to this replica's port. Open connections stay with their replica.
+    /// Forwards all new connections to this replica's port. Open connections stay with their
+    /// replica.
     pub fn forward_only_to(&self, upstream: u16) {
         *self.upstreams.lock().expect("the mutex is not poisoned") = vec![upstream];
     }

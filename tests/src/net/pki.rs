@@ -5,8 +5,8 @@ use std::path::Path;
 use aws_lc_rs::digest;
 use data_encoding::BASE64;
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
-    IsCa, KeyPair, KeyUsagePurpose, PublicKeyData as _,
+    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, PublicKeyData as _,
 };
 
 use crate::net::addresses::{
@@ -26,7 +26,8 @@ pub struct Identity {
     pub certificate: String,
     /// The private key, in PKCS #8.
     pub key: String,
-    /// The base64 SHA-256 hash of the SubjectPublicKeyInfo, used to make Chromium trust the certificate. It is empty if not computed.
+    /// The base64 SHA-256 hash of the SubjectPublicKeyInfo, used to make Chromium trust the
+    /// certificate. It is empty if not computed.
     pub pin: String,
 }
 
@@ -38,7 +39,8 @@ impl TestCa {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate().expect("key generation succeeds");
         Self {
-            issuer: CertifiedIssuer::self_signed(params, key).expect("certificate signing succeeds"),
+            issuer: CertifiedIssuer::self_signed(params, key)
+                .expect("certificate signing succeeds"),
         }
     }
 
@@ -50,14 +52,19 @@ impl TestCa {
     /// Like [`TestCa::server`], with the validity period of the certificate `template`.
     pub fn server_with_validity_of(&self, template: &str) -> Identity {
         let (_, template) = x509_parser::pem::parse_x509_pem(template.as_bytes()).expect("PEM");
-        let validity = template.parse_x509().expect("a certificate").validity().clone();
+        let validity = template
+            .parse_x509()
+            .expect("a certificate")
+            .validity()
+            .clone();
         let mut params = server_params();
         params.not_before = validity.not_before.to_datetime();
         params.not_after = validity.not_after.to_datetime();
         self.sign(params)
     }
 
-    /// Issues a server certificate for loopback, the hosts in [`crate::net::addresses`], and the `kubernetes` Service's address.
+    /// Issues a server certificate for loopback, the hosts in [`crate::net::addresses`], and the
+    /// `kubernetes` Service's address.
     pub fn server(&self) -> Identity {
         self.sign(server_params())
     }
@@ -65,19 +72,24 @@ impl TestCa {
     /// Issues a client certificate for `name` in `group`.
     pub fn client(&self, name: &str, group: &str) -> Identity {
         let mut params = base_params(name);
-        params.distinguished_name.push(DnType::OrganizationName, group);
+        params
+            .distinguished_name
+            .push(DnType::OrganizationName, group);
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         self.sign(params)
     }
 
     /// Issues a client certificate for `name`, with one organization attribute per group.
     pub fn client_in_groups(&self, name: &str, groups: &[&str]) -> Identity {
-        // openssl limits an attribute to 64 characters, which is too short for a session marker. rcgen has no such limit, but can write
-        // only two organization attributes: one by name and one by OID. So use rcgen for two groups, and openssl for any other number.
+        // openssl limits an attribute to 64 characters, which is too short for a session marker.
+        // rcgen has no such limit, but can write only two organization attributes: one by name and
+        // one by OID. So use rcgen for two groups, and openssl for any other number.
         if let [first, second] = groups {
             let mut params = base_params(name);
             let organization_oid = DnType::CustomDnType(vec![2, 5, 4, 10]);
-            params.distinguished_name.push(DnType::OrganizationName, *first);
+            params
+                .distinguished_name
+                .push(DnType::OrganizationName, *first);
             params.distinguished_name.push(organization_oid, *second);
             params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
             return self.sign(params);
@@ -96,7 +108,8 @@ impl TestCa {
         let certificate = params
             .signed_by(&key, &self.issuer)
             .expect("certificate signing succeeds");
-        let pin = BASE64.encode(digest::digest(&digest::SHA256, &key.subject_public_key_info()).as_ref());
+        let pin =
+            BASE64.encode(digest::digest(&digest::SHA256, &key.subject_public_key_info()).as_ref());
         Identity {
             certificate: certificate.pem(),
             key: key.serialize_pem(),
@@ -110,11 +123,13 @@ impl Identity {
     pub fn write(&self, dir: &Path, name: &str) {
         std::fs::write(dir.join(format!("{name}.crt")), &self.certificate)
             .expect("the test directory is writable");
-        std::fs::write(dir.join(format!("{name}.key")), &self.key).expect("the test directory is writable");
+        std::fs::write(dir.join(format!("{name}.key")), &self.key)
+            .expect("the test directory is writable");
     }
 }
 
-/// Issues a client certificate from any CA, for a subject in openssl's notation. The subject can repeat an attribute any number of times.
+/// Issues a client certificate from any CA, for a subject in openssl's notation. The subject can
+/// repeat an attribute any number of times.
 pub fn sign_with_openssl(ca: &str, ca_key: &str, subject: &str) -> Identity {
     // Older versions and LibreSSL have no `req -CA`.
     let version = openssl(&["version"], "");
@@ -149,7 +164,11 @@ pub fn sign_with_openssl(ca: &str, ca_key: &str, subject: &str) -> Identity {
         .args(["-keyout", &path_of("key"), "-out", &path_of("crt")])
         .output()
         .expect("openssl runs");
-    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    assert!(
+        out.status.success(),
+        "{}",
+        String::from_utf8_lossy(&out.stderr)
+    );
     let read = |name: &str| std::fs::read_to_string(path_of(name)).expect("openssl wrote the file");
     Identity {
         certificate: read("crt"),
@@ -219,6 +238,7 @@ fn base_params(name: &str) -> CertificateParams {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     params.use_authority_key_identifier_extension = true;
-    // Keep rcgen's default validity, which spans centuries, so that certificates stay valid under a fake clock.
+    // Keep rcgen's default validity, which spans centuries, so that certificates stay valid under a
+    // fake clock.
     params
 }

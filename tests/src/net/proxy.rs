@@ -9,7 +9,8 @@ use tokio::net::TcpStream;
 use crate::net::http::runtime;
 use crate::net::server::listen;
 
-/// A running proxy. It connects every client to the requested port on loopback, regardless of the requested host name.
+/// A running proxy. It connects every client to the requested port on loopback, regardless of the
+/// requested host name.
 pub struct Proxy {
     /// The `host:port` on which the proxy listens.
     pub address: String,
@@ -35,7 +36,8 @@ impl Proxy {
 
     /// Returns the distinct `host:port` targets requested since the last call.
     pub fn take_targets(&self) -> Vec<String> {
-        let mut targets = std::mem::take(&mut *self.targets.lock().expect("the mutex is not poisoned"));
+        let mut targets =
+            std::mem::take(&mut *self.targets.lock().expect("the mutex is not poisoned"));
         targets.sort();
         targets.dedup();
         targets
@@ -57,14 +59,19 @@ async fn relay(mut client: TcpStream, targets: Arc<Mutex<Vec<String>>>) -> io::R
         .rsplit(':')
         .next()
         .and_then(|port| port.parse::<u16>().ok());
-    targets.lock().expect("the mutex is not poisoned").push(target);
-    let mut server = TcpStream::connect(("127.0.0.1", port.ok_or(io::ErrorKind::InvalidData)?)).await?;
+    targets
+        .lock()
+        .expect("the mutex is not poisoned")
+        .push(target);
+    let mut server =
+        TcpStream::connect(("127.0.0.1", port.ok_or(io::ErrorKind::InvalidData)?)).await?;
     client.write_all(success_reply).await?;
     copy_bidirectional(&mut client, &mut server).await?;
     Ok(())
 }
 
-/// Reads a SOCKS5 request (RFC 1928). It must contain a host name: an address would mean that the client resolved the name.
+/// Reads a SOCKS5 request (RFC 1928). It must contain a host name: an address would mean that the
+/// client resolved the name.
 async fn read_socks_target(client: &mut TcpStream) -> io::Result<String> {
     let mut methods = vec![0; client.read_u8().await?.into()];
     client.read_exact(&mut methods).await?;
@@ -80,7 +87,8 @@ async fn read_socks_target(client: &mut TcpStream) -> io::Result<String> {
     Ok(format!("{}:{port}", String::from_utf8_lossy(&name)))
 }
 
-/// Reads `CONNECT host:port HTTP/1.1` and the headers. The caller has already consumed the first byte.
+/// Reads `CONNECT host:port HTTP/1.1` and the headers. The caller has already consumed the first
+/// byte.
 async fn read_connect_target(client: &mut TcpStream) -> io::Result<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {

@@ -1,4 +1,5 @@
-//! An HTTPS webhook receiver with scripted replies, so that a test can simulate a hang, an outage or rate limiting.
+//! An HTTPS webhook receiver with scripted replies, so that a test can simulate a hang, an outage
+//! or rate limiting.
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -72,7 +73,10 @@ impl Receiver {
     }
 
     pub fn url(&self) -> String {
-        format!("https://{}/hooks/{URL_SECRET}?sig={URL_SECRET}", self.address)
+        format!(
+            "https://{}/hooks/{URL_SECRET}?sig={URL_SECRET}",
+            self.address
+        )
     }
 
     pub fn start(&self) {
@@ -82,7 +86,12 @@ impl Receiver {
             .with_state(Arc::clone(&self.script));
         let identity = self.ca.server();
         let (certificate, key) = (identity.certificate.as_bytes(), identity.key.as_bytes());
-        serve(listener.expect("the port is free"), router, certificate, key);
+        serve(
+            listener.expect("the port is free"),
+            router,
+            certificate,
+            key,
+        );
     }
 
     /// Queues the next responses. After those, the receiver responds with 200.
@@ -96,7 +105,9 @@ impl Receiver {
 
     /// Waits for the request with this index.
     pub fn wait_for_request(&self, index: usize) -> Received {
-        until("the webhook is called", || self.received().into_iter().nth(index))
+        until("the webhook is called", || {
+            self.received().into_iter().nth(index)
+        })
     }
 }
 
@@ -104,8 +115,8 @@ fn lock(script: &Mutex<Script>) -> MutexGuard<'_, Script> {
     script.lock().expect("the mutex is not poisoned")
 }
 
-/// Records a request and sends the next scripted reply. The response body echoes the URL, as the error pages of many web frameworks do,
-/// so a client that logs the body leaks [`URL_SECRET`].
+/// Records a request and sends the next scripted reply. The response body echoes the URL, as the
+/// error pages of many web frameworks do, so a client that logs the body leaks [`URL_SECRET`].
 async fn receive(
     State(script): State<Arc<Mutex<Script>>>,
     uri: Uri,
@@ -115,7 +126,10 @@ async fn receive(
     let reply = {
         let (mut script, at) = (lock(&script), Instant::now());
         script.received.push(Received { at, headers, body });
-        script.replies.pop_front().unwrap_or(Reply::Status(200, &[]))
+        script
+            .replies
+            .pop_front()
+            .unwrap_or(Reply::Status(200, &[]))
     };
     let Reply::Status(status, headers) = reply else {
         return std::future::pending().await;

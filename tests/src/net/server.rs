@@ -17,7 +17,9 @@ use crate::net::http::{runtime, tls_provider};
 pub(crate) fn listen() -> (TcpListener, u16) {
     let listener = runtime().block_on(TcpListener::bind("127.0.0.1:0"));
     let listener = listener.expect("loopback has a free port");
-    let address = listener.local_addr().expect("a bound listener has an address");
+    let address = listener
+        .local_addr()
+        .expect("a bound listener has an address");
     (listener, address.port())
 }
 

@@ -1,4 +1,5 @@
-//! Raw TLS connections, to observe a server's reaction to a client certificate without an HTTP client in between.
+//! Raw TLS connections, to observe a server's reaction to a client certificate without an HTTP
+//! client in between.
 
 use std::io::Read as _;
 use std::net::TcpStream;
@@ -42,11 +43,13 @@ pub fn client_config(ca: &str, identity: Option<&Identity>) -> ClientConfig {
     }
 }
 
-/// Connects to `address` (`localhost:port`), optionally presenting `identity`, and returns the server's alert. Returns `None` if the server
-/// closes the connection without an alert or waits for a request.
+/// Connects to `address` (`localhost:port`), optionally presenting `identity`, and returns the
+/// server's alert. Returns `None` if the server closes the connection without an alert or waits for
+/// a request.
 ///
-/// In TLS 1.3 the client completes the handshake before the server has verified its certificate (RFC 8446, section 4.4.2.4), so the alert
-/// arrives afterwards. This function sends no data: unread data would make the server reset the connection, and the alert would be lost.
+/// In TLS 1.3 the client completes the handshake before the server has verified its certificate
+/// (RFC 8446, section 4.4.2.4), so the alert arrives afterwards. This function sends no data:
+/// unread data would make the server reset the connection, and the alert would be lost.
 pub fn alert(ca: &str, identity: Option<&Identity>, address: &str) -> Option<AlertDescription> {
     let config = client_config(ca, identity);
     let name = ServerName::try_from("localhost").expect("a valid server name");

@@ -36,11 +36,13 @@ impl Pkcs11Token {
     /// Creates a token in a software TPM.
     pub fn tpm(dir: &Path) -> Self {
         let mut token = Self::empty(dir, library("libtpm2_pkcs11.so.1"));
-        let listeners = "--server type=unixio,path=$SOCKETS/tpm --ctrl type=unixio,path=$SOCKETS/tpm.ctrl";
+        let listeners =
+            "--server type=unixio,path=$SOCKETS/tpm --ctrl type=unixio,path=$SOCKETS/tpm.ctrl";
         token.start_daemon(
             "tpm",
             &format!(
-                "swtpm socket --tpm2 --tpmstate dir=tokens --flags not-need-init,startup-clear {listeners}"
+                "swtpm socket --tpm2 --tpmstate dir=tokens --flags not-need-init,startup-clear \
+                 {listeners}"
             ),
         );
         token.with_key()
@@ -114,7 +116,8 @@ impl Pkcs11Token {
         shell
     }
 
-    /// Runs shell commands in the token's directory, with `$SSH_AUTH_SOCK`, `$MODULE` and `$PIN` set.
+    /// Runs shell commands in the token's directory, with `$SSH_AUTH_SOCK`, `$MODULE` and `$PIN`
+    /// set.
     #[track_caller]
     pub fn shell(&self, script: &str) -> String {
         let Output {
@@ -122,7 +125,11 @@ impl Pkcs11Token {
             stdout,
             stderr,
         } = self.command(script).output().expect("sh runs");
-        assert!(status.success(), "{script}: {}", String::from_utf8_lossy(&stderr));
+        assert!(
+            status.success(),
+            "{script}: {}",
+            String::from_utf8_lossy(&stderr)
+        );
         String::from_utf8(stdout).expect("UTF-8 text")
     }
 

@@ -1,7 +1,8 @@
 //! Fake clocks based on libfaketime, so that no test has to wait for an expiry.
 //!
-//! Go programs get the time directly from the kernel and are not affected. That includes the API server and kubectl. To simulate
-//! elapsed time, a test therefore sets the fake clock to the past, logs in, resets the clock, and then runs kubectl.
+//! Go programs get the time directly from the kernel and are not affected. That includes the API
+//! server and kubectl. To simulate elapsed time, a test therefore sets the fake clock to the past,
+//! logs in, resets the clock, and then runs kubectl.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

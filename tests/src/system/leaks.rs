@@ -9,8 +9,9 @@ use std::thread::JoinHandle;
 
 use crate::system::process::poll_delay;
 
-/// Splits secrets into fragments that reveal a leak even if a log truncates or wraps the value. The fragments are a JWT's payload and
-/// signature (the header is not secret), each line of a PEM body, and any other value as a whole.
+/// Splits secrets into fragments that reveal a leak even if a log truncates or wraps the value. The
+/// fragments are a JWT's payload and signature (the header is not secret), each line of a PEM body,
+/// and any other value as a whole.
 pub fn fragments(values: impl IntoIterator<Item = String>) -> BTreeSet<String> {
     let mut fragments = BTreeSet::new();
     for value in values {
@@ -43,8 +44,13 @@ pub fn in_text(label: &str, text: &str, fragments: &BTreeSet<String>) -> Vec<Str
         .collect()
 }
 
-/// Reports each of `fragments` that occurs in a file under `dir`, skipping files for which `is_exempt` returns true.
-pub fn in_files(dir: &Path, fragments: &BTreeSet<String>, is_exempt: &dyn Fn(&Path) -> bool) -> Vec<String> {
+/// Reports each of `fragments` that occurs in a file under `dir`, skipping files for which
+/// `is_exempt` returns true.
+pub fn in_files(
+    dir: &Path,
+    fragments: &BTreeSet<String>,
+    is_exempt: &dyn Fn(&Path) -> bool,
+) -> Vec<String> {
     let mut leaks = Vec::new();
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
@@ -91,6 +97,8 @@ impl CommandLineMonitor {
     /// Stops polling and returns every command line seen.
     pub fn finish(self) -> BTreeSet<String> {
         self.stop.store(true, Ordering::SeqCst);
-        self.thread.join().expect("the polling thread does not panic")
+        self.thread
+            .join()
+            .expect("the polling thread does not panic")
     }
 }

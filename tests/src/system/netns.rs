@@ -1,4 +1,5 @@
-//! Runs a test in its own network namespace, with no routes, no DNS and no servers other than those it starts.
+//! Runs a test in its own network namespace, with no routes, no DNS and no servers other than those
+//! it starts.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -11,11 +12,13 @@ use crate::system::optional::{propagate_skip, require};
 use crate::system::paths::env_var;
 use crate::system::process::{ManagedProcess, StopSignal, within};
 
-/// The environment variable that holds the test's directory. It is set only in the process that runs inside the namespace.
+/// The environment variable that holds the test's directory. It is set only in the process that
+/// runs inside the namespace.
 const ISOLATED_DIR_VAR: &str = "GATEPASS_E2E_ISOLATED_DIR";
 
-/// Brings up the loopback interface, which is down in a new namespace, mounts the test's `hosts` file if there is one, and executes its
-/// arguments. It uses Python because Debian does not install `ip` by default.
+/// Brings up the loopback interface, which is down in a new namespace, mounts the test's `hosts`
+/// file if there is one, and executes its arguments. It uses Python because Debian does not install
+/// `ip` by default.
 const INIT_SCRIPT: &str = r#"
 import fcntl, os, socket, struct, subprocess, sys
 SIOCSIFFLAGS, IFF_UP = 0x8914, 1
@@ -26,9 +29,9 @@ if os.path.exists(hosts):
 os.execv(sys.argv[1], sys.argv[1:])
 "#;
 
-/// Returns whether the caller should run the test body. The first call re-runs the calling test in a new network namespace, with `dir` as
-/// its directory, and returns false once that run has passed. In the re-run, the call verifies that the network is unreachable and returns
-/// true.
+/// Returns whether the caller should run the test body. The first call re-runs the calling test in
+/// a new network namespace, with `dir` as its directory, and returns false once that run has
+/// passed. In the re-run, the call verifies that the network is unreachable and returns true.
 #[must_use]
 pub fn run_isolated(dir: &Path) -> bool {
     if env_var(ISOLATED_DIR_VAR).is_some() {
@@ -37,7 +40,9 @@ pub fn run_isolated(dir: &Path) -> bool {
     }
     let executable = std::env::current_exe().expect("a running program has a path");
     let thread = std::thread::current();
-    let test_name = thread.name().expect("a test's thread is named after the test");
+    let test_name = thread
+        .name()
+        .expect("a test's thread is named after the test");
     let mut command = unshare();
     command
         .args(["python3", "-c", INIT_SCRIPT])
@@ -51,7 +56,8 @@ pub fn run_isolated(dir: &Path) -> bool {
         ])
         .env(ISOLATED_DIR_VAR, dir);
     let log = dir.join("isolated.log");
-    let mut child = ManagedProcess::spawn("the isolated test", &command, &log, None, StopSignal::Term);
+    let mut child =
+        ManagedProcess::spawn("the isolated test", &command, &log, None, StopSignal::Term);
     let status = within(
         Duration::from_secs(300),
         &format!(
@@ -63,7 +69,8 @@ pub fn run_isolated(dir: &Path) -> bool {
     let output = fs::read_to_string(&log).expect("the file was just written");
     propagate_skip(&output);
 
-    // Check the number of passed tests too, because the test binary also succeeds if the name matches no test.
+    // Check the number of passed tests too, because the test binary also succeeds if the name
+    // matches no test.
     assert!(
         status.success() && output.contains("test result: ok. 1 passed"),
         "{test_name} failed in its network namespace:\n{output}"
@@ -128,6 +135,10 @@ fn assert_isolated() {
         let address = address.parse().expect("an address");
         let error = TcpStream::connect_timeout(&address, Duration::from_secs(5))
             .expect_err("the network must be unreachable");
-        assert_eq!(error.kind(), ErrorKind::NetworkUnreachable, "{address}: {error}");
+        assert_eq!(
+            error.kind(),
+            ErrorKind::NetworkUnreachable,
+            "{address}: {error}"
+        );
     }
 }

@@ -51,7 +51,8 @@ impl OutputBuffer {
             .to_owned()
     }
 
-    /// Advances past the earliest occurrence of any of `patterns`. Returns that pattern's index and the output before it.
+    /// Advances past the earliest occurrence of any of `patterns`. Returns that pattern's index and
+    /// the output before it.
     pub(crate) fn read_until_any(&mut self, patterns: &[&str]) -> Option<(usize, String)> {
         let unread = self.unread();
         let matches = patterns.iter().enumerate();

@@ -1,6 +1,7 @@
 //! Locates the tests' dependencies. If one is missing, the test fails and says how to install it.
 //!
-//! This module also reads environment variables, the real clock, and code blocks in the documentation.
+//! This module also reads environment variables, the real clock, and code blocks in the
+//! documentation.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -44,7 +45,8 @@ pub fn unix_time() -> i64 {
         .expect("the time fits in an i64")
 }
 
-/// The path of a control plane binary. `KUBEBUILDER_ASSETS` takes precedence over the binaries that `tests/setup` installs.
+/// The path of a control plane binary. `KUBEBUILDER_ASSETS` takes precedence over the binaries that
+/// `tests/setup` installs.
 pub fn control_plane(program: &str) -> PathBuf {
     match env_var("KUBEBUILDER_ASSETS") {
         Some(dir) => require_installed(PathBuf::from(dir).join(program)),
@@ -91,7 +93,8 @@ pub fn userland(name: &str) -> PathBuf {
     extended_dependency(&format!("userlands/{name}"))
 }
 
-/// The output of `deploy/release/pack`: the directory in `GATEPASS_RELEASE` if set, otherwise the one that `make static-packages` builds.
+/// The output of `deploy/release/pack`: the directory in `GATEPASS_RELEASE` if set, otherwise the
+/// one that `make static-packages` builds.
 pub fn release_packages() -> PathBuf {
     let dir = env_var("GATEPASS_RELEASE").unwrap_or_else(|| "target/static/release".into());
     let dir = root().join(dir);
@@ -103,7 +106,8 @@ pub fn release_packages() -> PathBuf {
     dir
 }
 
-/// Headlamp's frontend: the directory in `HEADLAMP` if set, otherwise the one that `tests/headlamp` builds.
+/// Headlamp's frontend: the directory in `HEADLAMP` if set, otherwise the one that `tests/headlamp`
+/// builds.
 pub fn headlamp() -> PathBuf {
     env_var("HEADLAMP").map_or_else(|| extended_dependency("headlamp/dist"), PathBuf::from)
 }
@@ -127,7 +131,8 @@ pub fn node_modules() -> PathBuf {
     require_installed(root().join("target/idp"))
 }
 
-/// The Python interpreter that has nanoidp (the second identity provider) and the Kubernetes client installed.
+/// The Python interpreter that has nanoidp (the second identity provider) and the Kubernetes client
+/// installed.
 pub fn nanoidp_python() -> PathBuf {
     extended_dependency("nanoidp/bin/python3")
 }
@@ -183,7 +188,8 @@ pub fn faketime() -> PathBuf {
     library("faketime/libfaketimeMT.so.1")
 }
 
-/// A program for the external signer tests: `bao` (OpenBao), or the `python3` that has moto (an AWS emulator) installed.
+/// A program for the external signer tests: `bao` (OpenBao), or the `python3` that has moto (an AWS
+/// emulator) installed.
 pub fn signer_program(program: &str) -> PathBuf {
     extended_dependency(&format!("signers/bin/{program}"))
 }
@@ -221,29 +227,38 @@ pub fn code_blocks(document: &str, language: &str) -> Vec<String> {
         .collect()
 }
 
-/// Returns a path under `target/` that only `make test-extended` installs. In the standard tier, this panics even if the path exists, so that
-/// an author who forgets to mark a test as extended sees it fail locally.
+/// Returns a path under `target/` that only `make test-extended` installs. In the standard tier,
+/// this panics even if the path exists, so that an author who forgets to mark a test as extended
+/// sees it fail locally.
 fn extended_dependency(path: &str) -> PathBuf {
     assert!(
         env_var("GATEPASS_TIER").is_none_or(|tier| tier != "standard"),
-        "the standard tier does not install target/{path}: mark this test #[ignore = \"extended: needs …\"]"
+        "the standard tier does not install target/{path}: mark this test #[ignore = \"extended: \
+         needs …\"]"
     );
     require_installed(root().join("target").join(path))
 }
 
 fn require_installed(path: PathBuf) -> PathBuf {
-    assert!(path.exists(), "{} is missing: run tests/setup", path.display());
+    assert!(
+        path.exists(),
+        "{} is missing: run tests/setup",
+        path.display()
+    );
     path
 }
 
-/// A Gatepass binary: from `GATEPASS_BIN` if set, otherwise from the running test's build directory. `make bench` and `make storm` set the
-/// variable to use the release binaries.
+/// A Gatepass binary: from `GATEPASS_BIN` if set, otherwise from the running test's build
+/// directory. `make bench` and `make storm` set the variable to use the release binaries.
 pub fn binary(name: &str) -> PathBuf {
     let dir = match env_var("GATEPASS_BIN") {
         Some(dir) => std::path::absolute(dir).expect("a path"),
         None => {
             let executable = std::env::current_exe().expect("a running program has a path");
-            let dir = executable.ancestors().skip(1).find(|dir| !dir.ends_with("deps"));
+            let dir = executable
+                .ancestors()
+                .skip(1)
+                .find(|dir| !dir.ends_with("deps"));
             dir.expect("the binary has a parent directory").to_owned()
         }
     };

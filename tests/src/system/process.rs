@@ -9,12 +9,14 @@ use std::time::{Duration, Instant};
 
 use crate::system::paths::program;
 
-/// Runs `"$@"` until it exits or stdin closes. The test holds the other end of stdin, which the kernel closes whenever the test exits.
-/// `Drop` is not enough, because statics are never dropped and a killed test drops nothing.
+/// Runs `"$@"` until it exits or stdin closes. The test holds the other end of stdin, which the
+/// kernel closes whenever the test exits. `Drop` is not enough, because statics are never dropped
+/// and a killed test drops nothing.
 ///
-/// `$0` is the stop signal. SIGCONT follows it, because a suspended program handles signals only once it resumes. The subshell that
-/// watches stdin ignores signals that tools such as `timeout` send to the whole process group. If those signals killed the subshell, a
-/// program that is slow to exit would be left running.
+/// `$0` is the stop signal. SIGCONT follows it, because a suspended program handles signals only
+/// once it resumes. The subshell that watches stdin ignores signals that tools such as `timeout`
+/// send to the whole process group. If those signals killed the subshell, a program that is slow to
+/// exit would be left running.
 const SUPERVISOR_SCRIPT: &str = r#"
 exec 3<&0
 "$@" </dev/null 3<&- & child=$!
@@ -22,7 +24,8 @@ exec 3<&0
 wait "$child"
 "#;
 
-/// How long the harness waits before it assumes a hang. It is long enough that a slow test on a busy machine does not time out.
+/// How long the harness waits before it assumes a hang. It is long enough that a slow test on a
+/// busy machine does not time out.
 pub const HANG_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The signal that stops a program.
@@ -42,7 +45,8 @@ pub struct ManagedProcess {
 }
 
 impl ManagedProcess {
-    /// Starts `program` and appends its output to `log`. If `stdout` is given, standard output goes there instead.
+    /// Starts `program` and appends its output to `log`. If `stdout` is given, standard output goes
+    /// there instead.
     pub fn spawn(
         name: &str,
         program: &Command,
@@ -79,7 +83,8 @@ impl ManagedProcess {
             .stdin(Stdio::piped())
             .stdout(stdout)
             .stderr(log_file)
-            // Use a separate process group, so that Ctrl-C reaches only the parent, which stops its children in order.
+            // Use a separate process group, so that Ctrl-C reaches only the parent, which stops its
+            // children in order.
             .process_group(0)
             .spawn()
             .unwrap_or_else(|error| panic!("{name} failed to start: {error}"));
@@ -110,20 +115,24 @@ impl ManagedProcess {
         );
     }
 
-    /// Returns the program's anonymous resident memory in KB. Code is excluded, because the kernel pages it in and out at will.
+    /// Returns the program's anonymous resident memory in KB. Code is excluded, because the kernel
+    /// pages it in and out at will.
     pub fn memory(&self) -> u32 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.program_pid()));
         let status = status.expect("the program runs");
-        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix("RssAnon:"));
         let kilobytes = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse().ok());
         kilobytes.expect("Linux reports RssAnon in kB")
     }
 
     /// Returns the CPU time that the program's running threads have used, in user and kernel mode.
     pub fn cpu_time(&self) -> Duration {
-        // Sum each thread's `schedstat`, which counts nanoseconds. The process total in `stat` has a resolution of only 10 ms.
-        let threads =
-            std::fs::read_dir(format!("/proc/{}/task", self.program_pid())).expect("the program runs");
+        // Sum each thread's `schedstat`, which counts nanoseconds. The process total in `stat` has
+        // a resolution of only 10 ms.
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.program_pid()))
+            .expect("the program runs");
         let times = threads.flatten().filter_map(|thread| {
             let statistics = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
             statistics
@@ -139,7 +148,9 @@ impl ManagedProcess {
     /// Returns the PID of the program itself, rather than its supervisor.
     fn program_pid(&self) -> String {
         let supervisor_pid = self.child.id().to_string();
-        let children = std::fs::read(format!("/proc/{supervisor_pid}/task/{supervisor_pid}/children"));
+        let children = std::fs::read(format!(
+            "/proc/{supervisor_pid}/task/{supervisor_pid}/children"
+        ));
         let children = children.unwrap_or_else(|_no_such_file_on_macos| {
             let pgrep = Command::new(program("pgrep"))
                 .args(["-P", &supervisor_pid])
@@ -152,20 +163,24 @@ impl ManagedProcess {
         pid.expect("the program runs").to_owned()
     }
 
-    /// Describes where each thread is blocked in the kernel, to diagnose a program that never becomes ready.
+    /// Describes where each thread is blocked in the kernel, to diagnose a program that never
+    /// becomes ready.
     pub fn wait_channels(&self) -> String {
         let read = |path: String| std::fs::read_to_string(path).unwrap_or_default();
         let supervisor_pid = self.child.id();
         let mut text = String::new();
-        for pid in
-            read(format!("/proc/{supervisor_pid}/task/{supervisor_pid}/children")).split_ascii_whitespace()
+        for pid in read(format!(
+            "/proc/{supervisor_pid}/task/{supervisor_pid}/children"
+        ))
+        .split_ascii_whitespace()
         {
             let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
                 .into_iter()
                 .flatten()
                 .flatten();
             for thread in threads {
-                let read_thread_file = |name: &str| read(thread.path().join(name).display().to_string());
+                let read_thread_file =
+                    |name: &str| read(thread.path().join(name).display().to_string());
                 text.push_str(&format!(
                     "{} {} {}\n",
                     read_thread_file("comm").trim(),
@@ -195,7 +210,8 @@ impl Drop for ManagedProcess {
     }
 }
 
-/// Returns whether the process exists. Uses the shell's `kill`, because minimal systems have no other.
+/// Returns whether the process exists. Uses the shell's `kill`, because minimal systems have no
+/// other.
 pub fn send_signal(signal: &str, pid: &str) -> bool {
     let mut kill = Command::new("sh");
     kill.args(["-c", r#"kill -s "$0" "$1""#, signal, pid]);
@@ -216,15 +232,18 @@ pub fn open_for_append(path: &Path) -> File {
         .unwrap_or_else(|error| panic!("cannot write {}: {error}", path.display()))
 }
 
-/// Polls `probe` until it yields a value. After [`HANG_TIMEOUT`], the test fails with a message that names `condition`.
+/// Polls `probe` until it yields a value. After [`HANG_TIMEOUT`], the test fails with a message
+/// that names `condition`.
 pub fn until<T>(condition: &str, probe: impl FnMut() -> Option<T>) -> T {
     within(HANG_TIMEOUT, condition, probe)
 }
 
-/// Polls `probe` until it yields a value. After `limit`, the test fails with a message that names `condition`.
+/// Polls `probe` until it yields a value. After `limit`, the test fails with a message that names
+/// `condition`.
 ///
-/// Prefer [`until`]. Use this function only for a wait longer than [`HANG_TIMEOUT`], or when the test depends on the limit because a timer
-/// or an expiry would eventually satisfy the condition even if the product were broken. In that case, name the timer in a comment.
+/// Prefer [`until`]. Use this function only for a wait longer than [`HANG_TIMEOUT`], or when the
+/// test depends on the limit because a timer or an expiry would eventually satisfy the condition
+/// even if the product were broken. In that case, name the timer in a comment.
 pub fn within<T>(limit: Duration, condition: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
@@ -235,7 +254,8 @@ pub fn within<T>(limit: Duration, condition: &str, mut probe: impl FnMut() -> Op
             start.elapsed() < limit,
             "timed out after {limit:?} waiting until {condition}"
         );
-        // Back off, because many probes start a process. The pause is an eighth of the elapsed time, so it adds little to a measured wait.
+        // Back off, because many probes start a process. The pause is an eighth of the elapsed
+        // time, so it adds little to a measured wait.
         pause((start.elapsed() / 8).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL));
     }
 }
@@ -264,8 +284,8 @@ pub fn write_secret(path: &Path, text: &str) {
 
 /// Writes an executable script that can be run immediately.
 pub fn install_script(path: &Path, text: &str) {
-    // Write from a separate process. Otherwise another test's child could inherit the open file, and executing the script would fail
-    // with "Text file busy".
+    // Write from a separate process. Otherwise another test's child could inherit the open file,
+    // and executing the script would fail with "Text file busy".
     let mut install = Command::new("sh");
     install.args([
         "-c",
@@ -279,7 +299,8 @@ pub fn install_script(path: &Path, text: &str) {
 pub fn write_atomically(path: &Path, text: &str) {
     let temp_path = path.with_extension("new");
     let mut file = File::create(&temp_path).expect("the test directory is writable");
-    file.write_all(text.as_bytes()).expect("the disk has free space");
+    file.write_all(text.as_bytes())
+        .expect("the disk has free space");
     drop(file);
     std::fs::rename(&temp_path, path).expect("a file can be renamed within its directory");
 }

@@ -26,7 +26,8 @@ os.execvp(sys.argv[1], sys.argv[1:])
 /// The command holds the terminal's other end, so reads return EOF only after it is dropped.
 pub(crate) fn attach(program: &Command, defaults: &[(&str, &str)]) -> (File, Command) {
     let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
-    let controller = open("/dev/ptmx", flags, Mode::empty()).expect("a pseudo-terminal is available");
+    let controller =
+        open("/dev/ptmx", flags, Mode::empty()).expect("a pseudo-terminal is available");
     grantpt(&controller).expect("the test owns the pseudo-terminal");
     unlockpt(&controller).expect("the test owns the pseudo-terminal");
 

@@ -1,7 +1,8 @@
-//! Drives a program through a pseudo-terminal: reads its output, waits for prompts and types responses.
+//! Drives a program through a pseudo-terminal: reads its output, waits for prompts and types
+//! responses.
 //!
-//! The pseudo-terminal is the program's controlling terminal, so the program can disable echo, read a passphrase from `/dev/tty` and be
-//! interrupted by Ctrl-C.
+//! The pseudo-terminal is the program's controlling terminal, so the program can disable echo, read
+//! a passphrase from `/dev/tty` and be interrupted by Ctrl-C.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -19,7 +20,8 @@ use crate::system::pty;
 const ROWS: NonZero<u16> = NonZero::new(50).expect("a constant");
 const COLUMNS: NonZero<u16> = NonZero::new(100).expect("a constant");
 
-/// A program running in a terminal. It is killed when this value is dropped, and receives SIGHUP when the test process exits.
+/// A program running in a terminal. It is killed when this value is dropped, and receives SIGHUP
+/// when the test process exits.
 #[derive(Debug)]
 pub struct Terminal {
     child: Child,
@@ -45,14 +47,17 @@ pub struct TerminalOutput {
 }
 
 impl Terminal {
-    /// Starts `program` with all standard streams on the terminal. It does not inherit the test's environment.
+    /// Starts `program` with all standard streams on the terminal. It does not inherit the test's
+    /// environment.
     pub fn start(program: &Command) -> Self {
         let defaults = [("PATH", "/usr/bin:/bin"), ("TERM", "xterm-256color")];
         let (keyboard, mut command) = pty::attach(program, &defaults);
         set_size(&keyboard, COLUMNS.get(), ROWS.get());
         let child = command.spawn().expect("Python starts");
 
-        let reader = keyboard.try_clone().expect("a file handle can be duplicated");
+        let reader = keyboard
+            .try_clone()
+            .expect("a file handle can be duplicated");
         Self {
             buffer: OutputBuffer::collect(reader),
             child,
@@ -80,12 +85,17 @@ impl Terminal {
     /// Waits for `text` after the previous match, and returns the output in between.
     pub fn wait_for(&mut self, text: &str) -> String {
         let found = self.wait_for_any(&[text]);
-        let (_, preceding_output) = found
-            .unwrap_or_else(|| panic!("the program exited without printing {text:?}:\n{}", self.output()));
+        let (_, preceding_output) = found.unwrap_or_else(|| {
+            panic!(
+                "the program exited without printing {text:?}:\n{}",
+                self.output()
+            )
+        });
         preceding_output
     }
 
-    /// Waits for the first of `patterns` to appear. Returns its index and the output before it, or `None` if the program has exited.
+    /// Waits for the first of `patterns` to appear. Returns its index and the output before it, or
+    /// `None` if the program has exited.
     pub fn wait_for_any(&mut self, patterns: &[&str]) -> Option<(usize, String)> {
         let start = Instant::now();
         loop {
@@ -130,8 +140,8 @@ impl Terminal {
             .expect("the terminal accepts input");
     }
 
-    /// Responds to prompts, in any order and as often as they appear, until the program exits. Each rule pairs a substring of a prompt with
-    /// its response.
+    /// Responds to prompts, in any order and as often as they appear, until the program exits. Each
+    /// rule pairs a substring of a prompt with its response.
     pub fn answer_prompts(mut self, rules: &[(&str, Input<'_>)]) -> TerminalOutput {
         let prompts: Vec<_> = rules.iter().map(|(prompt, _)| *prompt).collect();
         while let Some((index, _)) = self.wait_for_any(&prompts) {

@@ -1,4 +1,5 @@
-//! Working directories under `target/e2e`: one for each test file, with a subdirectory for each test.
+//! Working directories under `target/e2e`: one for each test file, with a subdirectory for each
+//! test.
 
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -13,7 +14,8 @@ pub struct TestDirs {
 }
 
 impl TestDirs {
-    /// Uses the directory `target/e2e/<name>`. Files remain until the next run, so that failures can be investigated.
+    /// Uses the directory `target/e2e/<name>`. Files remain until the next run, so that failures
+    /// can be investigated.
     pub const fn new(name: &'static str) -> Self {
         Self {
             name,
@@ -21,7 +23,8 @@ impl TestDirs {
         }
     }
 
-    /// Creates an empty subdirectory. Other subdirectories are kept, because a concurrent test process may be using them.
+    /// Creates an empty subdirectory. Other subdirectories are kept, because a concurrent test
+    /// process may be using them.
     pub fn dir(&self, name: &'static str) -> PathBuf {
         let mut used_names = self.used_names.lock().expect("the mutex is not poisoned");
         assert!(
@@ -31,7 +34,8 @@ impl TestDirs {
         );
         used_names.push(name);
         let dir = root().join("target/e2e").join(self.name).join(name);
-        // A test that was re-run in a network namespace continues in the directory that the outer run prepared.
+        // A test that was re-run in a network namespace continues in the directory that the outer
+        // run prepared.
         if dir.exists() && !netns::is_isolated_in(&dir) {
             std::fs::remove_dir_all(&dir).expect("an earlier run's directory can be removed");
         }

@@ -1,4 +1,5 @@
-//! Share files encrypted with age plugins: a real post-quantum plugin, and plugins that are missing, fail, or print terminal escapes.
+//! Share files encrypted with age plugins: a real post-quantum plugin, and plugins that are
+//! missing, fail, or print terminal escapes.
 
 use e2e::break_glass::age_plugin::{install_fake, install_pq, stanza_body};
 use e2e::break_glass::participant::{KeyKind, Participant};
@@ -10,7 +11,8 @@ use e2e::system::test_dirs::TestDirs;
 
 static DIRS: TestDirs = TestDirs::new("age_plugins");
 
-/// Output of a malicious plugin. It would clear the screen, reverse the text direction and hide what follows.
+/// Output of a malicious plugin. It would clear the screen, reverse the text direction and hide
+/// what follows.
 const HOSTILE_TEXT: &str = "touch \u{1b}[2J\u{202e}\u{9b}8m me";
 
 /// `HOSTILE_TEXT` after escaping.
@@ -52,7 +54,10 @@ fn post_quantum_share_decrypts_once_plugin_is_installed() {
     ]);
     let init = init.answer_prompts(&[&[YES], &PASSPHRASE_PROMPTS[..]].concat());
     assert!(
-        !init.status.success() && init.output.contains("Could not find 'age-plugin-pq' on the PATH"),
+        !init.status.success()
+            && init
+                .output
+                .contains("Could not find 'age-plugin-pq' on the PATH"),
         "{}",
         init.output
     );
@@ -65,7 +70,11 @@ fn post_quantum_share_decrypts_once_plugin_is_installed() {
     install_pq(&quorum.participant("alice").machine);
     ceremony.type_line("key.txt");
     let result = ceremony.answer_prompts(&[&[YES], &PASSPHRASE_PROMPTS[..]].concat());
-    assert!(result.output.contains(OPEN_WITHOUT_ACCESS), "{}", result.output);
+    assert!(
+        result.output.contains(OPEN_WITHOUT_ACCESS),
+        "{}",
+        result.output
+    );
     assert_eq!(emergency_sessions(quorum.participant("alice")).len(), 1);
 }
 
@@ -110,7 +119,11 @@ fn tolerates_failing_or_hostile_plugin() {
     ceremony.wait_for(&format!("{ESCAPED_TEXT}: "));
     ceremony.type_secret(PIN);
     let result = ceremony.answer_prompts(&[("bob: do you agree", Input::Line("yes"))]);
-    assert!(result.output.contains(OPEN_WITHOUT_ACCESS), "{}", result.output);
+    assert!(
+        result.output.contains(OPEN_WITHOUT_ACCESS),
+        "{}",
+        result.output
+    );
     for forbidden_text in [PIN, "\u{1b}[2J", "\u{202e}", "\u{9b}"] {
         assert!(
             !result.output.contains(forbidden_text),

@@ -41,7 +41,9 @@ impl Site {
             alice.machine.whoami();
             Quorum::create_by_holder(alice, vec![bob], args)
         });
-        gateway.trust_kits(&json!([{"kit": quorums[0].file}, {"kit": quorums[1].file, "fleet": true}]));
+        gateway.trust_kits(
+            &json!([{"kit": quorums[0].file}, {"kit": quorums[1].file, "fleet": true}]),
+        );
         Self {
             gateway,
             quorums,
@@ -68,7 +70,11 @@ impl Site {
 #[track_caller]
 fn assert_says(run: &CommandOutput, expected: &str) {
     let words: Vec<_> = run.stderr.split_whitespace().collect();
-    assert!(words.join(" ").contains(expected), "{expected}: {}", run.stderr);
+    assert!(
+        words.join(" ").contains(expected),
+        "{expected}: {}",
+        run.stderr
+    );
 }
 
 #[test]
@@ -174,7 +180,10 @@ fn fails_for_a_context_that_misses_the_gateway() {
             .kubectl(&["config", "set-cluster", "eu", &flag])
             .expect_ok();
     };
-    set_cluster(format!("--certificate-authority={}", cluster.ca_file().display()));
+    set_cluster(format!(
+        "--certificate-authority={}",
+        cluster.ca_file().display()
+    ));
     assert_says(
         &quorum.run_ceremony(&["drill"]).expect_refused(&[]),
         "was not issued by the CA",
@@ -192,7 +201,8 @@ fn one_wrong_clock_fails_only_its_cluster() {
     let idp = Idp::start(&dir.join("idp"));
     let clock = Clock::new(&dir, 0);
     let eu = start_gateway(&dir, "eu", &idp, DIRS.shared_cluster());
-    let us = IssuerSetup::init(&dir.join("us/issuer"), "us", &idp).for_cluster(DIRS.shared_cluster());
+    let us =
+        IssuerSetup::init(&dir.join("us/issuer"), "us", &idp).for_cluster(DIRS.shared_cluster());
     us.enable_gateway();
     let us = us.serve_with_clock(Some(&clock));
     let quorum = create_fleet(&dir, &idp, &[(&eu, "prod"), (&us, "prod")]);
@@ -246,7 +256,8 @@ fn fails_on_a_machine_that_cannot_hold_a_session() {
     );
     drill(alice, "skipping lost.share");
 
-    bob.machine.configure(|config| config["store"] = "nowhere".into());
+    bob.machine
+        .configure(|config| config["store"] = "nowhere".into());
     let refused = bob
         .run(&["drill"])
         .expect_refused(&["not a valid configuration file"]);

@@ -35,20 +35,25 @@ fn saved_forms_of_a_log_verify_unless_modified() {
         report(&bytes).expect_refused(&["need investigation"]);
     }
 
-    let latin_1: Vec<_> = log.chars().map(|c| u8::try_from(c).expect("Latin-1")).collect();
+    let latin_1: Vec<_> = log
+        .chars()
+        .map(|c| u8::try_from(c).expect("Latin-1"))
+        .collect();
     report(&latin_1).expect_refused(&["saved.jsonl", "UTF-8"]);
 }
 
 #[test]
 fn init_reads_every_key_and_the_ca_in_each_saved_form() {
     let dir = DIRS.dir("init");
-    let [alice, spare] = ["alice", "spare"].map(|name| Participant::new(&dir, name, KeyKind::SshEd25519));
+    let [alice, spare] =
+        ["alice", "spare"].map(|name| Participant::new(&dir, name, KeyKind::SshEd25519));
     let bob = Participant::new(&dir, "bob", KeyKind::X25519).holder_arg();
     let write = |name: &str, bytes: &[u8]| {
         fs::write(alice.file(name), bytes).expect("the home directory is writable")
     };
     let init = format!(
-        "init --threshold=2 --holder=alice=alice.pub --holder={bob} --cluster=prod --server=https://localhost:1 --server-ca=ca.crt"
+        "init --threshold=2 --holder=alice=alice.pub --holder={bob} --cluster=prod \
+         --server=https://localhost:1 --server-ca=ca.crt"
     );
     let init: Vec<_> = init.split(' ').collect();
     let keys = format!(
@@ -67,7 +72,9 @@ fn init_reads_every_key_and_the_ca_in_each_saved_form() {
             .expect_ok()
             .output;
 
-        let mut words = output.split_whitespace().skip_while(|word| *word != "--kit");
+        let mut words = output
+            .split_whitespace()
+            .skip_while(|word| *word != "--kit");
         let kit = fs::read_to_string(alice.file(words.nth(1).expect("the steps name the kit")));
         let kit = Kit::parse(&kit.expect("the kit exists")).expect("the kit is valid");
         assert_eq!(
@@ -75,7 +82,11 @@ fn init_reads_every_key_and_the_ca_in_each_saved_form() {
             [&*alice.recipient, &*spare.recipient],
             "{form}"
         );
-        assert_eq!(kit.server().expect("a server").ca.trim(), ca.trim(), "{form}");
+        assert_eq!(
+            kit.server().expect("a server").ca.trim(),
+            ca.trim(),
+            "{form}"
+        );
     }
 
     for (keys, error) in [

@@ -26,7 +26,8 @@ pub(super) fn start_gateway(dir: &Path, name: &str, idp: &Idp, cluster: &Cluster
     setup.serve()
 }
 
-/// Alice sets up the clusters, each with a value for the label `env`, and creates a fleet kit that she and Bob hold.
+/// Alice sets up the clusters, each with a value for the label `env`, and creates a fleet kit that
+/// she and Bob hold.
 pub(super) fn create_fleet(dir: &Path, idp: &Idp, clusters: &[(&Issuer, &str)]) -> Quorum {
     let (alice, bob) = set_up_holders(dir, idp, clusters);
     Quorum::create_by_holder(alice, vec![bob], &["--fleet", "acme"])
@@ -43,8 +44,12 @@ pub(super) fn set_up_holders(
         KeyKind::X25519,
     );
     let bob = Participant::new(dir, "bob", KeyKind::X25519);
-    let entry = |(issuer, env): &(&Issuer, &str)| fleet_entry(issuer, &[&format!("--label=env={env}")]);
-    write_fleet(&alice.machine, &clusters.iter().map(entry).collect::<Vec<_>>());
+    let entry =
+        |(issuer, env): &(&Issuer, &str)| fleet_entry(issuer, &[&format!("--label=env={env}")]);
+    write_fleet(
+        &alice.machine,
+        &clusters.iter().map(entry).collect::<Vec<_>>(),
+    );
     alice
         .machine
         .gatepass(&["setup", "--fleet", "fleet.yaml", "--yes"])
@@ -65,7 +70,11 @@ fn open_args<'a>(selection: &[&'a str]) -> Vec<&'a str> {
 pub(super) fn assert_row(run: &CommandOutput, context: &str, outcome: &str) {
     let row = run.stderr.rsplit_once(&format!("\n  {context:<12} "));
     let words: Vec<_> = row.unwrap_or_default().1.split_whitespace().collect();
-    assert!(words.join(" ").starts_with(outcome), "{context}: {}", run.stderr);
+    assert!(
+        words.join(" ").starts_with(outcome),
+        "{context}: {}",
+        run.stderr
+    );
 }
 
 fn grants(issuer: &Issuer) -> Vec<Value> {
@@ -75,7 +84,13 @@ fn grants(issuer: &Issuer) -> Vec<Value> {
 }
 
 /// Sends the certificate straight to a server, as an attacker would, and returns kubectl's error.
-fn present(identity: &Identity, url: &str, ca: &str, cluster: &Cluster, dir: &Path) -> Result<(), String> {
+fn present(
+    identity: &Identity,
+    url: &str,
+    ca: &str,
+    cluster: &Cluster,
+    dir: &Path,
+) -> Result<(), String> {
     let kubeconfig = dir.join("certificate.kubeconfig");
     write_kubeconfig(&kubeconfig, url, ca, identity);
     let output = cluster.kubectl(&kubeconfig, &["get", "--raw=/api/v1/secrets"]);
@@ -89,9 +104,12 @@ fn present(identity: &Identity, url: &str, ca: &str, cluster: &Cluster, dir: &Pa
 /// Runs the manual's query for the sessions that have no `break-glass.granted` record.
 fn sessions_without_evidence(issuer: &Issuer) -> String {
     let page = fs::read_to_string(root().join("docs/break-glass.md")).expect("the page exists");
-    let query = page
-        .split("```sh\n")
-        .find_map(|block| block.split("```").next().filter(|block| block.starts_with("jq ")));
+    let query = page.split("```sh\n").find_map(|block| {
+        block
+            .split("```")
+            .next()
+            .filter(|block| block.starts_with("jq "))
+    });
     let mut shell = Command::new("sh");
     let output = shell
         .args(["-c", query.expect("a query")])
@@ -127,7 +145,8 @@ fn one_ceremony_opens_two_of_three_clusters() {
     drop(idp);
 
     // Bob sees the two gateways before he signs.
-    let mut requester = quorum.start_with_share("alice", &["open", "--reason", REASON, "-l", "env=prod"]);
+    let mut requester =
+        quorum.start_with_share("alice", &["open", "--reason", REASON, "-l", "env=prod"]);
     let request = requester.next_message();
     let mut approver = quorum.approve("bob");
     approver.send(&request);
@@ -159,8 +178,11 @@ fn one_ceremony_opens_two_of_three_clusters() {
         assert_eq!(sessions_without_evidence(issuer), "");
     }
 
-    // The third gateway has opted in too. The plugin does not send it the certificate, and it would refuse it.
-    let refused = alice.machine.kubectl(&["--context", "dev", "get", "secrets"]);
+    // The third gateway has opted in too. The plugin does not send it the certificate, and it would
+    // refuse it.
+    let refused = alice
+        .machine
+        .kubectl(&["--context", "dev", "get", "secrets"]);
     assert!(
         !refused.ok
             && !refused.stderr.contains("BREAK-GLASS")
@@ -173,13 +195,26 @@ fn one_ceremony_opens_two_of_three_clusters() {
         .run(&mut alice.machine.get_credential_command_at_gateway(&eu))
         .expect_ok()
         .json();
-    let field = |name: &str| credential["status"][name].as_str().expect("a string").to_owned();
+    let field = |name: &str| {
+        credential["status"][name]
+            .as_str()
+            .expect("a string")
+            .to_owned()
+    };
     let identity = Identity {
         certificate: field("clientCertificateData"),
         key: field("clientKeyData"),
         pin: String::new(),
     };
-    let present_to = |issuer: &Issuer| present(&identity, &issuer.url, &issuer.serving_ca, &eu_cluster, &dir);
+    let present_to = |issuer: &Issuer| {
+        present(
+            &identity,
+            &issuer.url,
+            &issuer.serving_ca,
+            &eu_cluster,
+            &dir,
+        )
+    };
     assert_eq!(present_to(&eu), Ok(()));
     let error = present_to(&dev).expect_err("the certificate does not list this gateway");
     assert!(error.contains("for other clusters"), "{error}");
@@ -193,8 +228,14 @@ fn one_ceremony_opens_two_of_three_clusters() {
 
     // An API server rejects the certificate although it trusts the CA.
     quorum.grant_access_to(&eu_cluster);
-    present(&identity, &eu_cluster.url, &eu_cluster.ca, &eu_cluster, &dir)
-        .expect_err("the API server rejects it");
+    present(
+        &identity,
+        &eu_cluster.url,
+        &eu_cluster.ca,
+        &eu_cluster,
+        &dir,
+    )
+    .expect_err("the API server rejects it");
     until("the API server has logged why", || {
         eu_cluster
             .log()
@@ -224,17 +265,21 @@ fn one_ceremony_opens_two_of_three_clusters() {
         .expect_ok();
     for issuer in [&eu, &us] {
         until("the certificate is revoked", || {
-            present_to(issuer).err().filter(|error| error.contains("revoked"))
+            present_to(issuer)
+                .err()
+                .filter(|error| error.contains("revoked"))
         });
     }
 
-    // A gateway whose API server is down still records the evidence, but `open` does not report access.
+    // A gateway whose API server is down still records the evidence, but `open` does not report
+    // access.
     drop(us_cluster);
     let failed = quorum.run_ceremony(&open_args(&["--context", "us"]));
     assert_row(&failed.expect_refused(&["1 of 1 clusters"]), "us", "FAILS");
     assert_eq!(grants(&us).len(), 3);
 
-    // A requester who withholds the evidence still gets access, and the manual's query finds the session.
+    // A requester who withholds the evidence still gets access, and the manual's query finds the
+    // session.
     let silent = fakes::quorum::Quorum::for_fleet();
     let (identity, id) = certificate_from(&silent, &dev, std::slice::from_ref(&dev.url));
     assert_eq!(
@@ -246,7 +291,8 @@ fn one_ceremony_opens_two_of_three_clusters() {
     });
 }
 
-/// Makes the gateway accept the quorum's kit, and returns a certificate for these issuers with its credential ID.
+/// Makes the gateway accept the quorum's kit, and returns a certificate for these issuers with its
+/// credential ID.
 fn certificate_from(
     quorum: &fakes::quorum::Quorum,
     gateway: &Issuer,
@@ -285,10 +331,12 @@ fn largest_certificate_fits_the_handshake() {
 fn reports_each_cluster_and_opens_the_others() {
     let dir = DIRS.dir("partial");
     let idp = Idp::start(&dir.join("idp"));
-    let [eu, mut us] = ["eu", "us"].map(|name| start_gateway(&dir, name, &idp, DIRS.shared_cluster()));
+    let [eu, mut us] =
+        ["eu", "us"].map(|name| start_gateway(&dir, name, &idp, DIRS.shared_cluster()));
     let quorum = create_fleet(&dir, &idp, &[(&eu, "prod"), (&us, "prod")]);
     let alice = quorum.participant("alice");
-    let get_secrets = |context| alice.kubectl_in_emergency_session(&["--context", context, "get", "secrets"]);
+    let get_secrets =
+        |context| alice.kubectl_in_emergency_session(&["--context", context, "get", "secrets"]);
     alice.run(&["status"]).expect_refused(&[]);
     alice
         .run(&open_args(&["-l", "env=prd"]))
@@ -314,7 +362,9 @@ fn reports_each_cluster_and_opens_the_others() {
 
     // A cluster joins with the same kit.
     opt_in(&us, &quorum);
-    quorum.run_ceremony(&["drill", "--all-contexts"]).expect_ok();
+    quorum
+        .run_ceremony(&["drill", "--all-contexts"])
+        .expect_ok();
 
     // The certificate also covers a cluster that is down, so it works there later.
     us.shut_down();
@@ -327,12 +377,15 @@ fn reports_each_cluster_and_opens_the_others() {
     get_secrets("us");
 
     // A session for fewer clusters does not close the first one.
-    quorum.run_ceremony(&open_args(&["--context", "eu"])).expect_ok();
+    quorum
+        .run_ceremony(&open_args(&["--context", "eu"]))
+        .expect_ok();
     assert_eq!(emergency_sessions(alice).len(), 2);
     get_secrets("us");
     alice.run(&["close"]).expect_ok();
 
-    // The plugin sends the certificate only to the gateways that it lists. Without a selection, that is the current context's.
+    // The plugin sends the certificate only to the gateways that it lists. Without a selection,
+    // that is the current context's.
     alice
         .machine
         .kubectl(&["config", "use-context", "us"])
@@ -342,7 +395,11 @@ fn reports_each_cluster_and_opens_the_others() {
     let unlisted = alice
         .machine
         .kubectl_without_terminal(&["--context", "eu", "get", "secrets"]);
-    assert!(!unlisted.stderr.contains("BREAK-GLASS"), "{}", unlisted.stderr);
+    assert!(
+        !unlisted.stderr.contains("BREAK-GLASS"),
+        "{}",
+        unlisted.stderr
+    );
 }
 
 #[test]
@@ -354,7 +411,8 @@ fn works_through_a_second_load_balancer_with_another_ca() {
     let quorum = create_fleet(&dir, &idp, &[(&eu, "prod")]);
     opt_in(&eu, &quorum);
     let alice = quorum.participant("alice");
-    // The plugin knows the issuer by another CA than the context has for its server, as it does behind a proxy that terminates TLS.
+    // The plugin knows the issuer by another CA than the context has for its server, as it does
+    // behind a proxy that terminates TLS.
     let connect_to = |server: &str, ca: &str| {
         let mut entry = cluster_entry("eu", server, ca, &eu.url, &TestCa::new("proxy").pem());
         entry["cluster"]["tls-server-name"] = "localhost".into();
@@ -381,9 +439,12 @@ fn drill_checks_the_gateways_own_url() {
     let machine = &quorum.participant("alice").machine;
     let kubeconfig = fs::read_to_string(machine.dir.join("kubeconfig")).expect("`setup` wrote it");
     let other_url = eu.direct_url();
-    let edit = |text: String| fs::write(machine.dir.join("kubeconfig"), text).expect("the file is writable");
+    let edit = |text: String| {
+        fs::write(machine.dir.join("kubeconfig"), text).expect("the file is writable")
+    };
 
-    // Another address of the same gateway lists the kit's CA too, but is not the URL that the gateway looks for.
+    // Another address of the same gateway lists the kit's CA too, but is not the URL that the
+    // gateway looks for.
     edit(kubeconfig.replace(&eu.url, &other_url));
     let drill = quorum
         .run_ceremony(&["drill", "--context", "eu"])
@@ -406,8 +467,13 @@ fn drill_checks_the_gateways_own_url() {
             "--tls-server-name=localhost",
         ])
         .expect_ok();
-    quorum.run_ceremony(&open_args(&["--context", "eu"])).expect_ok();
     quorum
-        .participant("alice")
-        .kubectl_in_emergency_session(&["--context", "eu", "get", "secrets"]);
+        .run_ceremony(&open_args(&["--context", "eu"]))
+        .expect_ok();
+    quorum.participant("alice").kubectl_in_emergency_session(&[
+        "--context",
+        "eu",
+        "get",
+        "secrets",
+    ]);
 }

@@ -27,7 +27,8 @@ const SECRETS_PATH: &str = "/api/v1/namespaces/default/secrets";
 fn trust_new_kit(issuer: &Issuer) -> Quorum {
     let quorum = Quorum::new(&issuer.url, None);
     let file_name = format!("{}.kit", quorum.kit.ca_id());
-    fs::write(issuer.dir().join(&file_name), quorum.kit.file_contents()).expect("the directory is writable");
+    fs::write(issuer.dir().join(&file_name), quorum.kit.file_contents())
+        .expect("the directory is writable");
     issuer.trust_kits(&json!([{"kit": file_name}]));
     quorum
 }
@@ -53,7 +54,11 @@ impl Client {
         let evidence = json!(Event::from(&grant)).to_string();
         let certificate = grant.certificate.expect("a certificate");
         Self {
-            http: Http::with_client_cert(&issuer.serving_ca, &certificate.pem, &key.serialize_pem()),
+            http: Http::with_client_cert(
+                &issuer.serving_ca,
+                &certificate.pem,
+                &key.serialize_pem(),
+            ),
             url: issuer.url.clone(),
             credential_id: certificate.credential_id,
             evidence,
@@ -120,7 +125,9 @@ fn audits_every_request_as_the_certificate_user() {
     assert_eq!(user, expected);
     assert_eq!(client.get(SECRETS_PATH, &[]).status, 200);
     assert_eq!(
-        client.get("/api", &[("impersonate-user", "system:admin")]).status,
+        client
+            .get("/api", &[("impersonate-user", "system:admin")])
+            .status,
         403
     );
 
@@ -142,7 +149,10 @@ fn audits_every_request_as_the_certificate_user() {
         assert_eq!(record["authMethod"], "breakGlass");
         assert_eq!(record["credentialId"], client.credential_id);
     }
-    assert_eq!(findings_for(&issuer, &client.credential_id), ["break-glass-used"]);
+    assert_eq!(
+        findings_for(&issuer, &client.credential_id),
+        ["break-glass-used"]
+    );
     let active_session = client.get("/v1/people", &[]).json()["sessions"][0].take();
     assert_eq!(
         (&active_session["by"], &active_session["session"]),
@@ -157,7 +167,9 @@ fn records_only_genuine_evidence_and_only_once() {
     let quorum = trust_new_kit(issuer);
     let [client, other] = [(); 2].map(|()| Client::new(&quorum, issuer));
     let expired = Client::expiring_at(unix_time(), &quorum, issuer);
-    let (user, _) = world.machine_via_gateway("alice").credential_at_gateway(issuer);
+    let (user, _) = world
+        .machine_via_gateway("alice")
+        .credential_at_gateway(issuer);
     assert_eq!(
         client.send_evidence(&client.evidence.replace("a test", "routine")),
         400
@@ -176,8 +188,13 @@ fn records_only_genuine_evidence_and_only_once() {
         assert_eq!(client.send_evidence(&client.evidence), 204);
     }
     let records = issuer.audit();
-    let grants: Vec<_> = records.iter().filter_map(|record| record.get("grant")).collect();
-    let [grant] = grants[..] else { panic!("{grants:?}") };
+    let grants: Vec<_> = records
+        .iter()
+        .filter_map(|record| record.get("grant"))
+        .collect();
+    let [grant] = grants[..] else {
+        panic!("{grants:?}")
+    };
     assert_eq!(grant["credentialId"], client.credential_id);
     assert_eq!(grant["reason"], "a test");
     assert_eq!(grant["holders"], json!(["alice", "bob"]));
@@ -218,7 +235,8 @@ fn a_watch_ends_with_its_certificate() {
         issuer, idp: _idp, ..
     } = World::behind_gateway(&DIRS, "expiry");
     let quorum = trust_new_kit(&issuer);
-    // On a slow machine, a certificate can expire before its watch has started, so retry with longer lifetimes.
+    // On a slow machine, a certificate can expire before its watch has started, so retry with
+    // longer lifetimes.
     let started_watch = [3, 10, 60].into_iter().find_map(|seconds| {
         let not_after = unix_time() + seconds;
         let watch = Client::expiring_at(not_after, &quorum, &issuer).watch();
@@ -260,7 +278,8 @@ fn only_its_credential_id_revokes_a_certificate() {
     let credential_revocation =
         json!({"target": {"credentialId": stolen_client.credential_id}, "reason": "key copied"});
     cluster.revoke("break-glass-credential", &credential_revocation);
-    // The issuer receives revocations in order, so both are in effect once the second one closes the watch.
+    // The issuer receives revocations in order, so both are in effect once the second one closes
+    // the watch.
     wait_until_closed(watch);
     stolen_client.assert_refused(403, "access was revoked: key copied");
     assert_eq!(
@@ -274,7 +293,8 @@ fn only_its_credential_id_revokes_a_certificate() {
 fn audit_sink_failure_does_not_block_requests() {
     let dir = DIRS.dir("full-disk");
     let idp = Idp::start(&dir.join("idp"));
-    let setup = IssuerSetup::init(&dir.join("issuer"), "full-disk", &idp).for_cluster(DIRS.shared_cluster());
+    let setup = IssuerSetup::init(&dir.join("issuer"), "full-disk", &idp)
+        .for_cluster(DIRS.shared_cluster());
     setup.enable_gateway();
     let dev_full = File::options()
         .write(true)
@@ -356,19 +376,27 @@ fn chart_configures_kit_with_its_binding() {
     let binding = objects
         .iter()
         .find(|object| object["subjects"][0]["name"] == "gatepass:break-glass");
-    assert_eq!(binding.expect("a binding")["roleRef"]["name"], "cluster-admin");
+    assert_eq!(
+        binding.expect("a binding")["roleRef"]["name"],
+        "cluster-admin"
+    );
     let config_map = objects
         .iter()
         .find(|object| object["kind"] == "ConfigMap")
         .expect("a ConfigMap");
-    let config = config_map["data"]["issuer.yaml"].as_str().expect("a string");
+    let config = config_map["data"]["issuer.yaml"]
+        .as_str()
+        .expect("a string");
     let config: Value = serde_saphyr::from_str(config).expect("YAML");
     assert_eq!(
-        config_map["data"][config["breakGlass"][0]["kit"].as_str().expect("a file name")],
+        config_map["data"][config["breakGlass"][0]["kit"]
+            .as_str()
+            .expect("a file name")],
         kit
     );
 
-    // An operator may copy a kit from its BEGIN line, without the sentence that says what it is for.
+    // An operator may copy a kit from its BEGIN line, without the sentence that says what it is
+    // for.
     for (name, text) in [
         ("fleet.kit", Quorum::for_fleet().kit.file_contents()),
         ("prod.kit", kit),
@@ -385,7 +413,9 @@ fn chart_configures_kit_with_its_binding() {
 
     // The manual's values for joining a fleet keep the cluster's own kit.
     let page = fs::read_to_string(root().join("docs/break-glass.md")).expect("the page exists");
-    let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("yaml\n"));
+    let mut blocks = page
+        .split("```")
+        .filter_map(|block| block.strip_prefix("yaml\n"));
     let mut values = blocks
         .find(|block| block.contains("fleet: true"))
         .expect("values")
@@ -399,7 +429,11 @@ fn chart_configures_kit_with_its_binding() {
     }
     fs::write(dir.join("values.yaml"), values).expect("the directory is writable");
     let objects = render(&["--values=values.yaml"]).expect("valid values");
-    assert_eq!(objects.matches("BEGIN GATEPASS KIT").count(), 2, "{objects}");
+    assert_eq!(
+        objects.matches("BEGIN GATEPASS KIT").count(),
+        2,
+        "{objects}"
+    );
 
     for (values, expected) in [
         (&[fleet_kit_flag][..], "is for a fleet"),

@@ -20,7 +20,8 @@ static DIRS: TestDirs = TestDirs::new("key_exposure");
 /// Reconstructs the CA's private scalar from all shares. The Gatepass binaries never do this.
 #[expect(
     clippy::disallowed_methods,
-    reason = "the test needs the key in order to search for it; the Gatepass binaries never reconstruct it"
+    reason = "the test needs the key in order to search for it; the Gatepass binaries never \
+              reconstruct it"
 )]
 fn reconstruct_ca_key(shares: &[Share]) -> Vec<u8> {
     let keys: Vec<KeyPackage> = shares.iter().map(|share| share.key().clone()).collect();
@@ -34,14 +35,16 @@ fn reconstruct_ca_key(shares: &[Share]) -> Vec<u8> {
     key.serialize()
 }
 
-/// The encodings in which a scalar could appear in a file or in memory: both byte orders, raw and in every encoding that Gatepass uses.
+/// The encodings in which a scalar could appear in a file or in memory: both byte orders, raw and
+/// in every encoding that Gatepass uses.
 fn encodings(scalar: &[u8]) -> Vec<Vec<u8>> {
     let reversed: Vec<u8> = scalar.iter().rev().copied().collect();
     let mut encodings = vec![scalar.to_vec(), reversed.clone()];
     for bytes in [scalar, &reversed] {
         encodings.push(HEXLOWER.encode(bytes).into_bytes());
         encodings.push(HEXUPPER.encode(bytes).into_bytes());
-        // Inside a longer Base64 string, the scalar can have three alignments. Omit the characters that depend on adjacent bytes.
+        // Inside a longer Base64 string, the scalar can have three alignments. Omit the characters
+        // that depend on adjacent bytes.
         for shift in 0..3 {
             let shifted = [&[0; 2][..shift], bytes].concat();
             let shifted_len = bytes.len() + shift;
@@ -62,7 +65,9 @@ fn list_files(dir: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir).expect("a directory") {
         let path = entry.expect("the directory is readable").path();
-        let file_type = fs::symlink_metadata(&path).expect("the path exists").file_type();
+        let file_type = fs::symlink_metadata(&path)
+            .expect("the path exists")
+            .file_type();
         if file_type.is_dir() {
             files.extend(list_files(&path));
         } else if file_type.is_file() {
@@ -72,7 +77,8 @@ fn list_files(dir: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Returns the files that contain any of `needles`. Also searches each file with its whitespace removed, because ASCII armor wraps lines.
+/// Returns the files that contain any of `needles`. Also searches each file with its whitespace
+/// removed, because ASCII armor wraps lines.
 fn files_containing(files: &[PathBuf], needles: &[Vec<u8>]) -> BTreeSet<PathBuf> {
     let contains_needle = |path: &&PathBuf| {
         let bytes = fs::read(path).expect("the path is readable");
@@ -81,8 +87,9 @@ fn files_containing(files: &[PathBuf], needles: &[Vec<u8>]) -> BTreeSet<PathBuf>
             .copied()
             .filter(|byte| !byte.is_ascii_whitespace())
             .collect();
-        let contains =
-            |bytes: &[u8], needle: &[u8]| bytes.windows(needle.len()).any(|window| window == needle);
+        let contains = |bytes: &[u8], needle: &[u8]| {
+            bytes.windows(needle.len()).any(|window| window == needle)
+        };
         needles
             .iter()
             .any(|needle| contains(&bytes, needle) || contains(&without_whitespace, needle))
@@ -90,9 +97,12 @@ fn files_containing(files: &[PathBuf], needles: &[Vec<u8>]) -> BTreeSet<PathBuf>
     files.iter().filter(contains_needle).cloned().collect()
 }
 
-/// Asserts that the memory of a process contains `shares` but not the key. `label` names the process in failure messages.
+/// Asserts that the memory of a process contains `shares` but not the key. `label` names the
+/// process in failure messages.
 fn assert_key_absent(label: &str, pid: u32, key: &[u8], shares: &[&Share]) {
-    let scalars = shares.iter().map(|share| share.key().signing_share().serialize());
+    let scalars = shares
+        .iter()
+        .map(|share| share.key().signing_share().serialize());
     // Positive control: a scan that finds the shares would also find the key.
     let counts = count_occurrences(pid, &scalars.collect::<Vec<_>>());
     assert!(
@@ -109,26 +119,29 @@ fn assert_key_absent(label: &str, pid: u32, key: &[u8], shares: &[&Share]) {
 #[test]
 fn ca_key_never_appears_in_files_or_memory() {
     let dir = DIRS.dir("scan");
-    // A ceremony forbids other processes to read its memory. Without root, the test can do so only because an offline participant runs
-    // in a user namespace that the test owns.
-    let holders =
-        ["alice", "bob", "carol"].map(|name| Participant::new(&dir, name, KeyKind::X25519).offline());
+    // A ceremony forbids other processes to read its memory. Without root, the test can do so only
+    // because an offline participant runs in a user namespace that the test owns.
+    let holders = ["alice", "bob", "carol"]
+        .map(|name| Participant::new(&dir, name, KeyKind::X25519).offline());
     let quorum = Quorum::with_participants(&dir, holders.into());
     let shares = ["alice", "bob", "carol"].map(|name| decrypt_share(quorum.participant(name)));
     let key = reconstruct_ca_key(&shares);
     let [alice_share, bob_share, carol_share] = &shares;
 
-    // Remote ceremony: each machine has one share. A requester and an approver are scanned while they wait for input.
+    // Remote ceremony: each machine has one share. A requester and an approver are scanned while
+    // they wait for input.
     let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
     let request = requester.next_message();
     assert_key_absent("open", requester.pid(), &key, &[alice_share]);
-    // Carol requests without her share, so that Bob's approval is not the last one and his process waits for round two.
+    // Carol requests without her share, so that Bob's approval is not the last one and his process
+    // waits for round two.
     let mut requester_without_share = quorum.participant("carol").start_piped(&OPEN_ARGS);
     requester_without_share.wait_for("Share file of a holder");
     requester_without_share.send("");
     let (bob, _) = quorum.approve_request("bob", &requester_without_share.next_message());
     assert_key_absent("approve", bob.pid(), &key, &[bob_share]);
-    let other_shares = [alice_share, carol_share].map(|share| share.key().signing_share().serialize());
+    let other_shares =
+        [alice_share, carol_share].map(|share| share.key().signing_share().serialize());
     assert_eq!(
         count_occurrences(bob.pid(), &other_shares),
         [0, 0],
@@ -146,7 +159,12 @@ fn ca_key_never_appears_in_files_or_memory() {
         .collect();
     let mut requester = quorum.participant("alice").start_piped(&open_args);
     requester.wait_for("bob: do you agree");
-    assert_key_absent("local open", requester.pid(), &key, &[alice_share, bob_share]);
+    assert_key_absent(
+        "local open",
+        requester.pid(),
+        &key,
+        &[alice_share, bob_share],
+    );
     requester.send("yes");
     requester.finish().expect_open_without_access();
 

@@ -19,7 +19,10 @@ static DIRS: TestDirs = TestDirs::new("maintenance");
 
 /// The break-glass checks in the output of `doctor`.
 fn doctor_checks(participant: &Participant) -> Vec<Value> {
-    let results = participant.machine.gatepass(&["doctor", "-o", "json"]).json();
+    let results = participant
+        .machine
+        .gatepass(&["doctor", "-o", "json"])
+        .json();
     let results = results.as_array().expect("a list").iter();
     results
         .filter(|result| result["check"] == "break-glass")
@@ -34,7 +37,8 @@ fn drill_verifies_shares_without_granting_access() {
     let cluster = &Cluster::start(&DIRS.dir("drill-cluster"));
     let creator = Participant::new(&dir, "creator", KeyKind::X25519);
     creator.configure_cluster(cluster, "https://localhost:1");
-    let holders = ["alice", "bob", "carol"].map(|name| Participant::new(&dir, name, KeyKind::X25519));
+    let holders =
+        ["alice", "bob", "carol"].map(|name| Participant::new(&dir, name, KeyKind::X25519));
     let quorum = Quorum::create(&creator, holders.into(), &[]);
     let alice = quorum.participant("alice");
     // Alice is an administrator whose kubeconfig does not use the plugin.
@@ -42,7 +46,8 @@ fn drill_verifies_shares_without_granting_access() {
     alice
         .machine
         .write_kubeconfig(&serde_json::from_str(&kubeconfig).expect("JSON"));
-    let untrusted_error = "would not grant access: the API server does not accept the kit's certificates";
+    let untrusted_error =
+        "would not grant access: the API server does not accept the kit's certificates";
     let run_drill = |holder: &str, is_trusted: bool| {
         let mut requester = quorum.start_with_share("alice", &["drill"]);
         let (approver, response) = quorum.approve_request(holder, &requester.next_message());
@@ -74,13 +79,19 @@ fn drill_verifies_shares_without_granting_access() {
     let faults = |participant: &Participant| {
         participant.run(&["status", "-o", "json"]).json()["kits"][0]["faults"].to_string()
     };
-    assert!(faults(alice).contains("a drill yet: carol"), "{}", faults(alice));
+    assert!(
+        faults(alice).contains("a drill yet: carol"),
+        "{}",
+        faults(alice)
+    );
     let mut open = alice.start_in_terminal(&OPEN_ARGS);
     open.wait_for("FAILS: the API server does not accept the kit's certificates");
     open.wait_for("Ask the quorum anyway? [yes/no]");
     open.type_line("no");
     assert!(!open.finish().status.success());
-    alice.run(&["status"]).expect_refused(&["1 of the checks failed"]);
+    alice
+        .run(&["status"])
+        .expect_refused(&["1 of the checks failed"]);
     let ca_pem = alice.run(&["verify", "--ca"]).expect_ok().stdout;
     assert_eq!(ca_pem, quorum.kit().certificate_pem());
     cluster.trust_client_ca(&ca_pem);
@@ -129,9 +140,10 @@ fn emergency_session_is_audited_after_issuer_outage() {
             .to_owned()
     };
     let wait_for_finding = |world: &World, credential_id: &str| {
-        until("the issuer reports a finding for the emergency session", || {
-            (findings_for(&world.issuer, credential_id) == ["break-glass-used"]).then_some(())
-        });
+        until(
+            "the issuer reports a finding for the emergency session",
+            || (findings_for(&world.issuer, credential_id) == ["break-glass-used"]).then_some(()),
+        );
     };
 
     world.issuer.shut_down();
@@ -150,8 +162,9 @@ fn emergency_session_is_audited_after_issuer_outage() {
     alice.run(&["close"]).expect_ok();
     assert_eq!(alice.machine.whoami()["username"], "alice");
 
-    // During a long outage the API server drops its audit events, so `close` uses the certificate once more to cause a finding.
-    // To test that, make the issuer forget the finding that `open` caused, and run no kubectl command in this session.
+    // During a long outage the API server drops its audit events, so `close` uses the certificate
+    // once more to cause a finding. To test that, make the issuer forget the finding that `open`
+    // caused, and run no kubectl command in this session.
     let credential_id = open_session();
     wait_for_finding(&world, &credential_id);
     world.issuer.restart();
@@ -232,6 +245,9 @@ fn reports_fifos_with_hostile_names_safely() {
         .run(&mut get_credential)
         .expect_refused(&[": it is a pipe, a socket or a device, not a regular file"]);
     for output in [status, doctor, refusal.stderr] {
-        assert!(!output.lines().any(|line| line.starts_with("bob: ")), "{output}");
+        assert!(
+            !output.lines().any(|line| line.starts_with("bob: ")),
+            "{output}"
+        );
     }
 }

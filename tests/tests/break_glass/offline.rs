@@ -1,4 +1,5 @@
-//! Break-glass when only the API server is reachable, in a network namespace without external routes.
+//! Break-glass when only the API server is reachable, in a network namespace without external
+//! routes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -27,16 +28,21 @@ static DIRS: TestDirs = TestDirs::new("offline");
 const UNREACHABLE_ISSUER: &str = "https://localhost:1";
 const HOUR: i64 = 3600;
 
-/// Asserts that kubectl authenticates as the user who opened the emergency session, and that every command prints the session's notice.
+/// Asserts that kubectl authenticates as the user who opened the emergency session, and that every
+/// command prints the session's notice.
 fn assert_access(participant: &Participant) {
     let whoami = participant.kubectl_in_emergency_session(&["auth", "whoami", "-o", "json"]);
     let user = &whoami.json()["status"]["userInfo"];
-    assert_eq!(user["username"], format!("break-glass:{}", participant.name));
+    assert_eq!(
+        user["username"],
+        format!("break-glass:{}", participant.name)
+    );
     assert_eq!(
         user["groups"],
         json!(["gatepass:break-glass", "system:authenticated"])
     );
-    let cluster_roles = participant.kubectl_in_emergency_session(&["get", "clusterroles", "-o", "name"]);
+    let cluster_roles =
+        participant.kubectl_in_emergency_session(&["get", "clusterroles", "-o", "name"]);
     assert!(
         cluster_roles
             .stdout
@@ -78,7 +84,11 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     let alice = Participant::on_machine(machine, "alice", KeyKind::X25519);
     alice.configure_cluster(&cluster, UNREACHABLE_ISSUER);
     let holders = vec![
-        Participant::new(&dir, "bob", KeyKind::SshEd25519Locked("correct horse battery")),
+        Participant::new(
+            &dir,
+            "bob",
+            KeyKind::SshEd25519Locked("correct horse battery"),
+        ),
         Participant::new(&dir, "carol", KeyKind::SshRsa),
         Participant::new(&dir, "erin", KeyKind::Passphrase),
     ];
@@ -122,7 +132,9 @@ fn local_quorum_grants_access_until_expiry_or_close() {
         open_result.output
     );
     assert!(
-        open_result.output.contains("kubectl --context=here auth whoami"),
+        open_result
+            .output
+            .contains("kubectl --context=here auth whoami"),
         "{}",
         open_result.output
     );
@@ -130,7 +142,9 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     assert!(contains_private_key(&alice.machine.dir.join("state")));
     let close_result = alice.run(&["close"]).expect_ok();
     assert!(
-        close_result.stderr.contains("is closed, and its key is deleted"),
+        close_result
+            .stderr
+            .contains("is closed, and its key is deleted"),
         "{}",
         close_result.stderr
     );
@@ -152,7 +166,8 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     alice.run_suggested_command(&open_result.output);
     alice.machine.write_kubeconfig(&original_kubeconfig);
 
-    // A second emergency session replaces the first, and the output shows the first session's credential ID.
+    // A second emergency session replaces the first, and the output shows the first session's
+    // credential ID.
     let first_id = emergency_sessions(&alice)[0]["credentialId"].clone();
     let open_result = alice
         .start_in_terminal(&open_args)
@@ -161,7 +176,9 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     let replace_prompt = "to replace it? [yes/no]";
     assert!(
         open_result.output.contains(replace_prompt)
-            && open_result.output.contains(first_id.as_str().expect("a string")),
+            && open_result
+                .output
+                .contains(first_id.as_str().expect("a string")),
         "{}",
         open_result.output
     );
@@ -184,8 +201,8 @@ fn local_quorum_grants_access_until_expiry_or_close() {
         "{}",
         open_result.output
     );
-    // kubectl uses the real clock, so it considers the credential expired and runs the plugin more than once. The session's notice may
-    // therefore repeat, which `assert_access` would reject.
+    // kubectl uses the real clock, so it considers the credential expired and runs the plugin more
+    // than once. The session's notice may therefore repeat, which `assert_access` would reject.
     assert_eq!(alice.machine.whoami()["username"], "break-glass:alice");
 }
 
@@ -236,36 +253,44 @@ fn last_remote_holder_needs_one_round_trip() {
     quorum.grant_access_to(&cluster);
     let (alice, bob) = (quorum.participant("alice"), quorum.participant("bob"));
     alice.configure_cluster(&cluster, UNREACHABLE_ISSUER);
-    // Delete Bob's stored kit. In the first ceremony he needs only the path of his share file, as the runbook says.
-    fs::remove_dir_all(bob.machine.dir.join("config/gatepass/break-glass")).expect("Bob has a stored kit");
+    // Delete Bob's stored kit. In the first ceremony he needs only the path of his share file, as
+    // the runbook says.
+    fs::remove_dir_all(bob.machine.dir.join("config/gatepass/break-glass"))
+        .expect("Bob has a stored kit");
 
     let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
     let request = requester.next_message();
     let (approver, response) = quorum.approve_request("bob", &request);
-    // Bob takes part in no second round: his process exits before Alice's process receives his response.
+    // Bob takes part in no second round: his process exits before Alice's process receives his
+    // response.
     let approve_result = approver.finish().expect_ok();
     requester.send(&response);
     let open_result = requester.finish().expect_ok();
     assert!(
-        open_result.stderr.contains("you are break-glass:alice until "),
+        open_result
+            .stderr
+            .contains("you are break-glass:alice until "),
         "{}",
         open_result.stderr
     );
     for stderr in [&approve_result.stderr, &open_result.stderr] {
         assert!(
             !stderr.contains("[yes/no]"),
-            "no confirmation prompt is expected, because making the request or typing the verification words is the approval: {stderr}"
+            "no confirmation prompt is expected, because making the request or typing the \
+             verification words is the approval: {stderr}"
         );
     }
     assert_access(alice);
     alice.run(&["close"]).expect_ok();
 
-    // In the second ceremony, the plugin reuses the saved share file paths. Alice's OS username also differs from her holder name.
+    // In the second ceremony, the plugin reuses the saved share file paths. Alice's OS username
+    // also differs from her holder name.
     let mut command = alice.command(&[&OPEN_ARGS[..], &["--as", "alice"]].concat());
     command.env("USER", "asmith");
     let mut requester = PipedProcess::start("alice", command);
-    let shown = requester
-        .wait_for("Share file of a holder who is at this machine (press Enter if there are no more):");
+    let shown = requester.wait_for(
+        "Share file of a holder who is at this machine (press Enter if there are no more):",
+    );
     for expected in [
         "55 minutes, until ",
         "Using your share file",
@@ -285,7 +310,9 @@ fn last_remote_holder_needs_one_round_trip() {
     // The exchanged messages contain no secrets.
     let messages = [request, response].map(|text| {
         let body: String = text.lines().filter(|line| !line.starts_with('-')).collect();
-        let bytes = data_encoding::BASE64.decode(body.as_bytes()).expect("base64");
+        let bytes = data_encoding::BASE64
+            .decode(body.as_bytes())
+            .expect("base64");
         format!("{text}{}", String::from_utf8_lossy(&bytes))
     });
     let secrets = [alice, bob].map(|participant| {
@@ -294,7 +321,11 @@ fn last_remote_holder_needs_one_round_trip() {
             data_encoding::HEXLOWER.encode(&scalar),
             data_encoding::BASE64.encode(&scalar),
         ];
-        [&encoded[..], &[participant.key_file_contents().trim().to_owned()]].concat()
+        [
+            &encoded[..],
+            &[participant.key_file_contents().trim().to_owned()],
+        ]
+        .concat()
     });
     let secrets = leaks::fragments(secrets.concat());
     assert_eq!(
@@ -309,7 +340,11 @@ fn last_remote_holder_needs_one_round_trip() {
         2,
         "{report}"
     );
-    assert_eq!(report.matches("; verified: signed by bob").count(), 2, "{report}");
+    assert_eq!(
+        report.matches("; verified: signed by bob").count(),
+        2,
+        "{report}"
+    );
     // A forged log claims that Carol signed.
     let log = fs::read_to_string(log_file(bob)).expect("Bob's log exists");
     let forged_log = alice.file("forged.log");
@@ -318,7 +353,9 @@ fn last_remote_holder_needs_one_round_trip() {
         log.replace(r#""holder":"bob""#, r#""holder":"carol""#),
     )
     .expect("the home directory is writable");
-    let forged_report = alice.run(&["report", &path_arg(&forged_log)]).expect_refused(&[]);
+    let forged_report = alice
+        .run(&["report", &path_arg(&forged_log)])
+        .expect_refused(&[]);
     assert!(
         forged_report.stdout.starts_with("NEEDS INVESTIGATION: "),
         "{}",

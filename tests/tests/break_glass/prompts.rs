@@ -1,4 +1,5 @@
-//! Prompts in a break-glass ceremony: input mistakes are recoverable, and untrusted text cannot mislead a participant.
+//! Prompts in a break-glass ceremony: input mistakes are recoverable, and untrusted text cannot
+//! mislead a participant.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -6,8 +7,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use e2e::break_glass::participant::{KeyKind, Participant};
 use e2e::break_glass::piped_process::PipedProcess;
 use e2e::break_glass::quorum::{
-    OPEN_ARGS, PASSPHRASE, Quorum, SHARE_FILE, YES, emergency_sessions, enter_verification_words, find_file,
-    log_file, path_arg, tamper_with, verification_words,
+    OPEN_ARGS, PASSPHRASE, Quorum, SHARE_FILE, YES, emergency_sessions, enter_verification_words,
+    find_file, log_file, path_arg, tamper_with, verification_words,
 };
 use e2e::client::machine::Machine;
 use e2e::system::clock::Clock;
@@ -33,7 +34,8 @@ fn ceremony_recovers_from_invalid_input() {
     abort(requester);
 
     let mut requester = alice.start_piped(&OPEN_ARGS);
-    let share_prompt = "Share file of a holder who is at this machine (press Enter if there are no more):";
+    let share_prompt =
+        "Share file of a holder who is at this machine (press Enter if there are no more):";
     let enter_key = |process: &mut PipedProcess, participant: &Participant| {
         process.wait_for("private key that decrypts ");
         process.send(&path_arg(&participant.identity_file()));
@@ -119,7 +121,10 @@ fn signs_nothing_after_wrong_words_or_refusal() {
     requester.wait_for("bob: do you agree to sign this with your share? [yes/no]");
     requester.send("no");
     requester.finish().expect_refused(&["a holder declined"]);
-    assert_eq!(emergency_sessions(quorum.participant("alice")), [Value::Null; 0]);
+    assert_eq!(
+        emergency_sessions(quorum.participant("alice")),
+        [Value::Null; 0]
+    );
 }
 
 #[test]
@@ -168,8 +173,9 @@ fn pasted_trailing_text_does_not_answer_prompts() {
         let mut bob = quorum.approve_in_terminal("bob");
         bob.wait_for("Paste the request, from its BEGIN line to its END line.");
         bob.press(&format!("{request}{trailing_text}"));
-        let output =
-            bob.wait_for("Type the six words (four letters of each are enough), or press Enter to decline:");
+        let output = bob.wait_for(
+            "Type the six words (four letters of each are enough), or press Enter to decline:",
+        );
         // An incomplete line is discarded silently.
         assert_eq!(
             output.contains("Ignored input that was entered before the next prompt"),
@@ -184,11 +190,14 @@ fn pasted_trailing_text_does_not_answer_prompts() {
             result.output
         );
     }
-    // If he pastes the verification words at the prompt for them, the text after them is not tried as his passphrase.
+    // If he pastes the verification words at the prompt for them, the text after them is not tried
+    // as his passphrase.
     let mut bob = quorum.approve_in_terminal("bob");
     bob.wait_for("Paste the request, from its BEGIN line to its END line.");
     bob.press(&request);
-    bob.wait_for("Type the six words (four letters of each are enough), or press Enter to decline:");
+    bob.wait_for(
+        "Type the six words (four letters of each are enough), or press Enter to decline:",
+    );
     bob.press(&format!("{words}\nalice: thanks!\n"));
     bob.wait_for("Ignored input that was entered before the next prompt");
     bob.wait_for("passphrase for the share file: ");
@@ -242,7 +251,8 @@ fn unusable_log_does_not_block_ceremony() {
     let quorum = Quorum::new(&DIRS.dir("log"));
     let (alice, bob) = (quorum.participant("alice"), quorum.participant("bob"));
     fs::create_dir_all(log_file(alice)).expect("Alice's directory is writable");
-    fs::create_dir_all(log_file(bob).parent().expect("a directory")).expect("Bob's files are accessible");
+    fs::create_dir_all(log_file(bob).parent().expect("a directory"))
+        .expect("Bob's files are accessible");
     fs::write(log_file(bob), "half a li").expect("Bob's files are accessible");
     let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
     let (approver, response) = quorum.approve_request("bob", &requester.next_message());
@@ -254,7 +264,8 @@ fn unusable_log_does_not_block_ceremony() {
         .expect_refused(&["need investigation"])
         .stdout;
     assert!(
-        report.contains("line 1 of this machine is invalid") && report.contains("verified: signed by bob"),
+        report.contains("line 1 of this machine is invalid")
+            && report.contains("verified: signed by bob"),
         "{report}"
     );
 }
@@ -263,9 +274,11 @@ fn unusable_log_does_not_block_ceremony() {
 fn broken_config_or_store_does_not_lose_signature() {
     let quorum = Quorum::new(&DIRS.dir("broken"));
     let (alice, bob) = (quorum.participant("alice"), quorum.participant("bob"));
-    bob.machine.configure(|config| config["store"] = "paper".into());
+    bob.machine
+        .configure(|config| config["store"] = "paper".into());
     let secrets_dir = alice.machine.dir.join("state/gatepass/secrets");
-    fs::create_dir_all(secrets_dir.parent().expect("a directory")).expect("Alice's directory is writable");
+    fs::create_dir_all(secrets_dir.parent().expect("a directory"))
+        .expect("Alice's directory is writable");
     fs::write(&secrets_dir, "not a directory").expect("Alice's directory is writable");
     let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
     let (approver, response) = quorum.approve_request("bob", &requester.next_message());
@@ -287,7 +300,11 @@ fn aborted_init_leaves_no_files() {
     let quorum = Quorum::new(&dir);
     let ca = path_arg(&quorum.file.with_file_name("server-ca.crt"));
     let creator = Participant::new(&dir, "second", KeyKind::X25519);
-    let holders: Vec<_> = quorum.participants.iter().map(Participant::holder_arg).collect();
+    let holders: Vec<_> = quorum
+        .participants
+        .iter()
+        .map(Participant::holder_arg)
+        .collect();
     let mut init_args = vec![
         "init",
         "--threshold",
@@ -304,7 +321,10 @@ fn aborted_init_leaves_no_files() {
         fs::read_dir(creator.home())
             .expect("the path exists")
             .filter(|file| {
-                let name = file.as_ref().expect("the directory is readable").file_name();
+                let name = file
+                    .as_ref()
+                    .expect("the directory is readable")
+                    .file_name();
                 name.to_string_lossy().starts_with("prod")
             })
             .count()
@@ -320,14 +340,17 @@ fn aborted_init_leaves_no_files() {
         "{output}"
     );
     declined_init.send("no");
-    declined_init.finish().expect_refused(&["a holder declined"]);
+    declined_init
+        .finish()
+        .expect_refused(&["a holder declined"]);
     assert_eq!(count_files(), 0);
     let init_output = creator
         .start_in_terminal(&init_args)
         .answer_prompts(&[YES])
         .expect_ok()
         .output;
-    // The output must warn holders not to keep their shares in storage that depends on single sign-on.
+    // The output must warn holders not to keep their shares in storage that depends on single
+    // sign-on.
     assert!(
         init_output.contains("while your identity provider is down"),
         "{init_output}"
@@ -335,13 +358,24 @@ fn aborted_init_leaves_no_files() {
     assert_eq!(count_files(), 4, "three share files and the kit");
     for holder in ["alice", "bob", "carol"] {
         let share = find_file(&creator, &format!(".{holder}.share"));
-        let mode = share.metadata().expect("the path exists").permissions().mode();
-        assert_eq!(mode & 0o077, 0, "other users can access {}", share.display());
+        let mode = share
+            .metadata()
+            .expect("the path exists")
+            .permissions()
+            .mode();
+        assert_eq!(
+            mode & 0o077,
+            0,
+            "other users can access {}",
+            share.display()
+        );
     }
     // Replacing the CA requires `--rotate`, and the output mentions the old kit.
-    creator
-        .run(&init_args)
-        .expect_refused(&["already has a kit for prod", "--rotate", "break-glass/prod-"]);
+    creator.run(&init_args).expect_refused(&[
+        "already has a kit for prod",
+        "--rotate",
+        "break-glass/prod-",
+    ]);
     init_args.push("--rotate");
     let rotate_output = creator
         .start_in_terminal(&init_args)
@@ -355,14 +389,16 @@ fn aborted_init_leaves_no_files() {
     assert_eq!(count_files(), 8);
 }
 
-/// Reasons that would move the cursor, clear the screen, reverse the text direction or imitate another line of the request.
+/// Reasons that would move the cursor, clear the screen, reverse the text direction or imitate
+/// another line of the request.
 const SPOOFING_REASONS: [&str; 5] = [
     "IdP down\u{1b}[2J\u{1b}[H",
     "IdP \u{202e}nwod",
     "IdP down\r  gives        nothing",
     // In a terminal that is 100 columns wide, the end of this reason looks like a separate line.
     "IdP\u{2003}\u{2003}\u{2003}\u{2003}\u{2003}\u{2003}\u{2003}\u{2003}gives        no access",
-    // This reason also imitates a separate line, with an invisible character (U+034F) that is not whitespace.
+    // This reason also imitates a separate line, with an invisible character (U+034F) that is not
+    // whitespace.
     "IdP down \u{34f} \u{34f} \u{34f} \u{34f} words",
 ];
 
@@ -373,7 +409,9 @@ fn rejects_reason_that_could_spoof_the_terminal() {
     let request = requester.next_message();
     let mut bob = quorum.approve("bob");
     for reason in SPOOFING_REASONS {
-        let result = quorum.participant("alice").run(&["open", "--reason", reason]);
+        let result = quorum
+            .participant("alice")
+            .run(&["open", "--reason", reason]);
         let stderr = result
             .expect_refused(&["a reason must be 1 to 500 bytes on one line"])
             .stderr;
@@ -388,9 +426,9 @@ fn rejects_reason_that_could_spoof_the_terminal() {
 
 /// Asserts that the output contains no control, bidirectional override or invisible characters.
 fn assert_printable(output: &str) {
-    let unprintable = output
-        .chars()
-        .find(|c| (c.is_control() && *c != '\n') || ('\u{202a}'..='\u{202e}').contains(c) || *c == '\u{34f}');
+    let unprintable = output.chars().find(|c| {
+        (c.is_control() && *c != '\n') || ('\u{202a}'..='\u{202e}').contains(c) || *c == '\u{34f}'
+    });
     assert_eq!(unprintable, None, "{output:?}");
 }
 
@@ -418,7 +456,8 @@ fn long_reason_cannot_imitate_another_row() {
                 .all(|line| line.starts_with(&" ".repeat(15))),
             "{rows}"
         );
-        // Every line fits in 80 columns, so terminal wrapping cannot make part of the reason look like a new row.
+        // Every line fits in 80 columns, so terminal wrapping cannot make part of the reason look
+        // like a new row.
         assert!(rows.lines().all(|line| line.len() < 80), "{rows}");
     }
 }

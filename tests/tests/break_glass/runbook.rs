@@ -4,7 +4,9 @@ use std::fs;
 
 use data_encoding::BASE64;
 use e2e::break_glass::participant::{KeyKind, PROMPT, Participant, runbook_commands};
-use e2e::break_glass::quorum::{PASSPHRASE, Quorum, SHARE_FILE, install_kit, path_arg, verification_words};
+use e2e::break_glass::quorum::{
+    PASSPHRASE, Quorum, SHARE_FILE, install_kit, path_arg, verification_words,
+};
 use e2e::kubernetes::cluster::Cluster;
 use e2e::system::terminal::Terminal;
 use e2e::system::test_dirs::TestDirs;
@@ -79,7 +81,9 @@ fn copy_message(terminal: &mut Terminal, kind: &str) -> String {
 fn use_and_close_session(fixture: &Fixture, shell: &mut Terminal) {
     let output = type_command(shell, "kubectl auth whoami");
     assert!(
-        output.contains("BREAK-GLASS: ") && output.contains("break-glass:dave") && !output.contains("rror"),
+        output.contains("BREAK-GLASS: ")
+            && output.contains("break-glass:dave")
+            && !output.contains("rror"),
         "{output}"
     );
     let output = type_command(shell, &fixture.command("close"));
@@ -120,7 +124,8 @@ fn runbook_for_fifteen_holders_fits_one_page() {
 #[test]
 fn runbook_works_with_local_holders() {
     let fixture = Fixture::new("local", DIRS.shared_cluster());
-    // A stolen share file allows offline passphrase guessing, so the scrypt work factor must be 2^18.
+    // A stolen share file allows offline passphrase guessing, so the scrypt work factor must be
+    // 2^18.
     let share = fs::read_to_string(fixture.quorum.participant("bob").file(SHARE_FILE))
         .expect("Bob's files are accessible");
     let (_, armored_body) = share
@@ -139,13 +144,17 @@ fn runbook_works_with_local_holders() {
     shell.type_line(&fixture.command("open"));
     for holder in ["bob", "carol"] {
         shell.wait_for("Share file of a holder who is at this machine");
-        shell.type_line(&path_arg(&fixture.quorum.participant(holder).file(SHARE_FILE)));
+        shell.type_line(&path_arg(
+            &fixture.quorum.participant(holder).file(SHARE_FILE),
+        ));
         if holder == "bob" {
             shell.wait_for("passphrase for the share file");
             shell.type_secret(PASSPHRASE);
         } else {
             shell.wait_for("private key that decrypts");
-            shell.type_line(&path_arg(&fixture.quorum.participant(holder).identity_file()));
+            shell.type_line(&path_arg(
+                &fixture.quorum.participant(holder).identity_file(),
+            ));
             shell.wait_for("Type passphrase for OpenSSH key");
             shell.type_secret(KEY_PASSPHRASE);
         }
@@ -160,7 +169,8 @@ fn runbook_works_with_local_holders() {
     use_and_close_session(&fixture, &mut shell);
     let output = type_command(&mut shell, &fixture.command("report"));
     assert!(
-        output.contains("THE GLASS WAS BROKEN") && output.contains("verified: signed by bob, carol"),
+        output.contains("THE GLASS WAS BROKEN")
+            && output.contains("verified: signed by bob, carol"),
         "{output}"
     );
 }
@@ -183,11 +193,15 @@ fn runbook_works_with_remote_holders() {
         terminal.type_line(&approve);
         terminal.wait_for("Paste the request");
         terminal.press(&request);
-        // The request is shown before any prompt for a secret. The verification words are not shown: they are only read out on a call.
-        let output = terminal
-            .wait_for("Type the six words (four letters of each are enough), or press Enter to decline:");
+        // The request is shown before any prompt for a secret. The verification words are not
+        // shown: they are only read out on a call.
+        let output = terminal.wait_for(
+            "Type the six words (four letters of each are enough), or press Enter to decline:",
+        );
         assert!(
-            output.contains("IdP down, ticket 4711") && output.contains("dave") && !output.contains(&words),
+            output.contains("IdP down, ticket 4711")
+                && output.contains("dave")
+                && !output.contains(&words),
             "{output}"
         );
         terminal.type_line(&words);
@@ -205,7 +219,8 @@ fn runbook_works_with_remote_holders() {
         shell.press(&copy_message(terminal, "ANSWER"));
     }
     let round_two = copy_message(&mut shell, "ROUND TWO");
-    // Erin's response arrives after the quorum is complete. Dave declines to start over with her, and the ceremony continues.
+    // Erin's response arrives after the quorum is complete. Dave declines to start over with her,
+    // and the ceremony continues.
     let (_, late_response) = fixture.quorum.approve_request("erin", &request);
     shell.press(&late_response);
     shell.wait_for("Enough holders have already approved, so erin is not needed.");

@@ -1,4 +1,5 @@
-//! Clients in which the plugin cannot prompt: k9s, which uses the whole screen, and programs such as Lens, which have no terminal.
+//! Clients in which the plugin cannot prompt: k9s, which uses the whole screen, and programs such
+//! as Lens, which have no terminal.
 
 use std::ffi::OsStr;
 use std::io::Write as _;
@@ -14,7 +15,8 @@ use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("k9s");
 
-/// The machine of a user who may run k9s. It has the default `browserWithoutTerminal` setting, so a login can start without a terminal.
+/// The machine of a user who may run k9s. It has the default `browserWithoutTerminal` setting, so a
+/// login can start without a terminal.
 fn user_machine(world: &World, name: &'static str, browser: Browser) -> Machine {
     for object in [
         "clusterrole k9s --verb=get,list,watch --resource=namespaces,pods",
@@ -36,7 +38,8 @@ pub(crate) struct K9s<'a> {
 }
 
 impl<'a> K9s<'a> {
-    /// Starts k9s in the administrator's context, so that it has drawn its screen before it needs a Gatepass credential.
+    /// Starts k9s in the administrator's context, so that it has drawn its screen before it needs a
+    /// Gatepass credential.
     fn start(world: &World, machine: &'a Machine) -> Self {
         let admin_kubeconfig = world.cluster.admin_kubeconfig();
         let kubeconfigs = format!(
@@ -54,7 +57,10 @@ impl<'a> K9s<'a> {
         symlink(paths::k9s(), machine.dir.join("bin/k9s")).expect("k9s is started only once");
         let config = machine.dir.join("config/k9s");
         std::fs::create_dir_all(&config).expect("the test directory is writable");
-        write_atomically(&config.join("config.yaml"), "k9s: {skipLatestRevCheck: true}");
+        write_atomically(
+            &config.join("config.yaml"),
+            "k9s: {skipLatestRevCheck: true}",
+        );
         let mut command = machine.command("k9s");
         command.arg("--splashless").env("KUBECONFIG", kubeconfigs);
         Self {
@@ -63,7 +69,8 @@ impl<'a> K9s<'a> {
         }
     }
 
-    /// Waits until the screen contains all of `fragments`. Intermediate screens are appended to `screens.txt`.
+    /// Waits until the screen contains all of `fragments`. Intermediate screens are appended to
+    /// `screens.txt`.
     pub(crate) fn wait_for_text(&self, fragments: &[&str]) -> String {
         let mut screen_log = open_for_append(&self.machine.dir.join("screens.txt"));
         let mut last_screen = String::new();
@@ -106,7 +113,11 @@ fn k9s_logs_in_again_without_garbling_the_screen() {
     let world = World::with_clock(&DIRS, "expired", -20 * 3600);
     let alice = user_machine(&world, "alice", Browser::Fast);
     alice.get_credential(&world.issuer).expect_ok();
-    world.clock.as_ref().expect("the test has a fake clock").set(0);
+    world
+        .clock
+        .as_ref()
+        .expect("the test has a fake clock")
+        .set(0);
     alice.configure(|config| config["log"] = Value::Null);
     let mut k9s = K9s::start(&world, &alice);
     k9s.type_command("ctx here");
@@ -142,7 +153,10 @@ fn k9s_switches_clusters_without_another_login() {
         cluster: &world.cluster,
         issuer,
     };
-    alice.write_contexts(&[context("here", &world.issuer), context("there", &other_issuer)]);
+    alice.write_contexts(&[
+        context("here", &world.issuer),
+        context("there", &other_issuer),
+    ]);
     let mut k9s = K9s::start(&world, &alice);
     for (name, expected_issued) in [("here", (1, 0)), ("there", (1, 1))] {
         k9s.type_command(&format!("ctx {name}"));
@@ -173,7 +187,10 @@ fn opens_browser_without_terminal_only_on_desktop() {
     let alice = user_machine(&world, "alice", Browser::Fast);
     alice.configure(|config| config["browserCommand"] = Value::Null);
     symlink("browser", alice.dir.join("bin/xdg-open")).expect("the scratch directory is new");
-    let login_hint = ["in a terminal, run: kubectl gatepass login", &world.issuer.url];
+    let login_hint = [
+        "in a terminal, run: kubectl gatepass login",
+        &world.issuer.url,
+    ];
     alice
         .kubectl_without_terminal(&["auth", "whoami"])
         .expect_refused(&login_hint);
@@ -199,7 +216,9 @@ fn abandoned_login_does_not_open_another_tab() {
     }
     clock.set(0);
     let login = alice.start("kubectl", &["gatepass", "login", &world.issuer.url]);
-    let login_url = until("the browser is opened", || alice.opened_urls().get(1).cloned());
+    let login_url = until("the browser is opened", || {
+        alice.opened_urls().get(1).cloned()
+    });
     alice.finish_login(&login_url);
     login.finish(&alice).expect_ok();
     whoami_on_desktop(&alice).expect_ok();

@@ -18,7 +18,8 @@ static DIRS: TestDirs = TestDirs::new("libraries");
 /// Longer than a credential's default lifetime.
 const PAST_EXPIRY_SECONDS: i64 = 660;
 
-/// The `KUBERNETES_EXEC_INFO` that Terraform sets. Terraform uses client-go, but passes no cluster information.
+/// The `KUBERNETES_EXEC_INFO` that Terraform sets. Terraform uses client-go, but passes no cluster
+/// information.
 const TERRAFORM_EXEC_INFO: &str = "{\"kind\":\"ExecCredential\",\"apiVersion\":\"client.authentication.k8s.io/v1\",\"spec\":{\"interactive\":false}}\n";
 
 /// Starts a gateway with a fake clock and this `bearerTokens` setting.
@@ -36,14 +37,19 @@ fn set_clock(world: &mut World, seconds: i64) {
         .as_ref()
         .expect("the test has a fake clock")
         .set(seconds);
-    // Restart the issuer, because after a clock jump it refuses requests until it has refreshed its revocation list.
+    // Restart the issuer, because after a clock jump it refuses requests until it has refreshed its
+    // revocation list.
     world.issuer.restart();
 }
 
-/// The machine of a cluster administrator, without a kubeconfig. All tests share the API server, so `name` must be unique.
+/// The machine of a cluster administrator, without a kubeconfig. All tests share the API server, so
+/// `name` must be unique.
 pub(crate) fn admin_machine(world: &World, name: &str) -> Machine {
-    let binding = format!("create clusterrolebinding {name} --clusterrole=cluster-admin --user={name}");
-    world.cluster.admin_ok(&binding.split(' ').collect::<Vec<_>>());
+    let binding =
+        format!("create clusterrolebinding {name} --clusterrole=cluster-admin --user={name}");
+    world
+        .cluster
+        .admin_ok(&binding.split(' ').collect::<Vec<_>>());
     world.idp.set_user(name, &json!({}));
     let user = world.machine_without_desktop(name);
     fs::remove_file(user.dir.join("kubeconfig")).expect("the harness wrote a kubeconfig");
@@ -52,7 +58,8 @@ pub(crate) fn admin_machine(world: &World, name: &str) -> Machine {
 
 /// Runs `setup`, and logs in with kubectl.
 pub(crate) fn set_up(user: &Machine, issuer: &str) {
-    user.gatepass(&["setup", issuer, "--yes", "--use"]).expect_ok();
+    user.gatepass(&["setup", issuer, "--yes", "--use"])
+        .expect_ok();
     user.whoami();
 }
 
@@ -77,14 +84,15 @@ fn credential_status(output: CommandOutput) -> Value {
 fn library_certificate_works_without_token() {
     let mut world = start_gateway("certificate", "off");
     let user = logged_in_admin(&world, "library-certificate");
-    // The first credential has less than half of its lifetime left. kubectl would still use it, but a library gets a new one.
+    // The first credential has less than half of its lifetime left. kubectl would still use it, but
+    // a library gets a new one.
     set_clock(&mut world, 330);
     let credential = credential_status(user.run(&mut get_credential_command(&world, &user)));
     assert_eq!(world.issuer.issued_count(), 2);
     assert_eq!(credential["token"], Value::Null);
 
-    let [certificate, key] =
-        ["clientCertificateData", "clientKeyData"].map(|name| credential[name].as_str().expect("PEM"));
+    let [certificate, key] = ["clientCertificateData", "clientKeyData"]
+        .map(|name| credential[name].as_str().expect("PEM"));
     // The library's certificate outlasts the first credential.
     set_clock(&mut world, PAST_EXPIRY_SECONDS);
     let http = Http::with_client_cert(&world.issuer.serving_ca, certificate, key);
@@ -101,7 +109,10 @@ fn terraform_keeps_its_certificate_across_renewals() {
     set_clock(&mut world, PAST_EXPIRY_SECONDS);
     let second = credential_status(user.run(&mut command));
     assert!(first["clientCertificateData"].is_string());
-    assert_eq!(first["clientCertificateData"], second["clientCertificateData"]);
+    assert_eq!(
+        first["clientCertificateData"],
+        second["clientCertificateData"]
+    );
     assert_ne!(first["token"], second["token"]);
 }
 
@@ -134,8 +145,13 @@ fn a_login_writes_nothing_to_a_merged_stderr() {
     assert_eq!(user.opened_urls().len(), 1);
 
     set_clock(&mut world, PAST_EXPIRY_SECONDS);
-    let renewal = user.run(&mut get_credential_command(&world, &user)).expect_ok();
-    assert_eq!((renewal.stderr.as_str(), world.issuer.issued_count()), ("", 2));
+    let renewal = user
+        .run(&mut get_credential_command(&world, &user))
+        .expect_ok();
+    assert_eq!(
+        (renewal.stderr.as_str(), world.issuer.issued_count()),
+        ("", 2)
+    );
 }
 
 #[test]
@@ -144,7 +160,9 @@ fn arguments_do_not_make_an_issuer_trusted() {
     let user = Machine::without_desktop(&world.dir.join("alice"), "alice", &world.idp, None);
     user.configure(|config| config["browserWithoutTerminal"] = true.into());
     let mut command = get_credential_command(&world, &user);
-    command.arg("--issuer-ca").arg(world.issuer.serving_ca_file());
+    command
+        .arg("--issuer-ca")
+        .arg(world.issuer.serving_ca_file());
     user.run(&mut command)
         .expect_refused(&["is not trusted on this machine"]);
     assert_eq!(world.issuer.connections(), 0);
@@ -204,13 +222,19 @@ fn python_renews_bearer_token() {
         set_clock(&mut world, renewals * PAST_EXPIRY_SECONDS);
         python.expect_list();
     }
-    assert_eq!((world.issuer.issued_count(), user.opened_urls().len()), (3, 1));
+    assert_eq!(
+        (world.issuer.issued_count(), user.opened_urls().len()),
+        (3, 1)
+    );
 }
 
 #[test]
 #[ignore = "extended: needs client libraries"]
 fn revocation_closes_python_watch() {
-    for (mode, name) in [("off", "revoked-certificate"), ("whenNeeded", "revoked-bearer")] {
+    for (mode, name) in [
+        ("off", "revoked-certificate"),
+        ("whenNeeded", "revoked-bearer"),
+    ] {
         let world = start_gateway(name, mode);
         let user = logged_in_admin(&world, name);
         let mut python = Python.start(&user);
@@ -218,7 +242,9 @@ fn revocation_closes_python_watch() {
         world.cluster.admin_ok(&["create", "configmap", name]);
         python.expect_event(name);
 
-        world.cluster.revoke(name, &json!({"target": {"user": name}}));
+        world
+            .cluster
+            .revoke(name, &json!({"target": {"user": name}}));
         let revoked_at = Instant::now();
         let output = python.finish();
         assert_no_long_delay("the watch is closed", revoked_at.elapsed());

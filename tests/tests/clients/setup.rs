@@ -24,9 +24,12 @@ fn one_setup_command_makes_kubectl_work() {
     // The identity provider has a private CA, which the issuer advertises.
     alice.configure(|config| config["identityProviders"] = json!([]));
     // Compute the CA hash with the command from kubeadm's documentation.
-    let script = "openssl x509 -pubkey -noout -in \"$0\" | openssl pkey -pubin -outform der | sha256sum | cut -d' ' -f1";
+    let script = "openssl x509 -pubkey -noout -in \"$0\" | openssl pkey -pubin -outform der | \
+        sha256sum | cut -d' ' -f1";
     let mut shell = alice.command("sh");
-    shell.args(["-c", script]).arg(world.issuer.serving_ca_file());
+    shell
+        .args(["-c", script])
+        .arg(world.issuer.serving_ca_file());
     let hash = alice.run(&mut shell).expect_ok().stdout;
     let hash_flag = format!("--ca-hash=sha256:{}", hash.trim());
 
@@ -34,15 +37,19 @@ fn one_setup_command_makes_kubectl_work() {
     alice.kubectl(&setup_args).expect_refused(&["--ca-hash"]);
     // Simulate a container image without public CAs.
     let mut without_cas = alice.command("kubectl");
-    without_cas.args(setup_args).env("SSL_CERT_FILE", "/dev/null");
+    without_cas
+        .args(setup_args)
+        .env("SSL_CERT_FILE", "/dev/null");
     alice
         .run(&mut without_cas)
         .expect_refused(&["install the package ca-certificates"]);
-    // Simulate a container with a bind-mounted kubeconfig, which cannot be replaced by renaming another file.
+    // Simulate a container with a bind-mounted kubeconfig, which cannot be replaced by renaming
+    // another file.
     require_namespaces();
     let mut container = alice.command("unshare");
     container.args(["--user", "--map-root-user", "--mount", "sh", "-euc"]);
-    let mount_script = "echo 'current-context: \"\"' >outside; touch \"$KUBECONFIG\"; mount --bind outside \"$KUBECONFIG\"; exec kubectl \"$@\"";
+    let mount_script = "echo 'current-context: \"\"' >outside; touch \"$KUBECONFIG\"; mount --bind \
+        outside \"$KUBECONFIG\"; exec kubectl \"$@\"";
     alice
         .run(
             container
@@ -61,7 +68,9 @@ fn one_setup_command_makes_kubectl_work() {
 fn shared_kubeconfig_works_after_one_prompt() {
     let world = World::with_setup(&DIRS, "shared-kubeconfig", |issuer| {
         issuer.advertise_cluster(DIRS.shared_cluster());
-        issuer.edit(|config| config["cluster"]["download"] = "https://wiki.example.com/gatepass".into());
+        issuer.edit(|config| {
+            config["cluster"]["download"] = "https://wiki.example.com/gatepass".into()
+        });
     });
     let mut print_kubeconfig = Command::new(binary("gatepass-issuer"));
     print_kubeconfig
@@ -74,20 +83,25 @@ fn shared_kubeconfig_works_after_one_prompt() {
 
     let mut kubectl = alice.command("kubectl");
     kubectl.args(["auth", "whoami"]);
-    let result = Terminal::start(&kubectl).answer_prompts(&[("Trust this issuer?", Input::Line("yes"))]);
+    let result =
+        Terminal::start(&kubectl).answer_prompts(&[("Trust this issuer?", Input::Line("yes"))]);
     assert!(result.expect_ok().output.contains("alice"));
     assert_eq!(alice.opened_urls().len(), 1);
 
     alice
         .run(kubectl.env("PATH", "/usr/bin:/bin"))
-        .expect_refused(&["kubectl-gatepass not found", "https://wiki.example.com/gatepass"]);
+        .expect_refused(&[
+            "kubectl-gatepass not found",
+            "https://wiki.example.com/gatepass",
+        ]);
 }
 
 #[test]
 fn migration_from_kubelogin_keeps_old_context() {
     let world = World::new(&DIRS, "migration");
     let alice = Machine::new(&world.dir.join("alice"), "alice", &world.idp);
-    fs::write(alice.dir.join("api.crt"), &world.cluster.ca).expect("the test directory is writable");
+    fs::write(alice.dir.join("api.crt"), &world.cluster.ca)
+        .expect("the test directory is writable");
     let original = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "old",
         "clusters": [{"name": "old", "cluster": {"server": world.cluster.url, "certificate-authority": "api.crt"}}],
@@ -111,7 +125,12 @@ fn migration_from_kubelogin_keeps_old_context() {
     };
     run_setup();
 
-    let kubectl_config = |args: &[&str]| alice.kubectl(&[&["config"], args].concat()).expect_ok().stdout;
+    let kubectl_config = |args: &[&str]| {
+        alice
+            .kubectl(&[&["config"], args].concat())
+            .expect_ok()
+            .stdout
+    };
     assert_eq!(kubectl_config(&["current-context"]).trim(), "old");
     let names = kubectl_config(&["get-contexts", "-o", "name"]);
     let new_context = names
@@ -119,7 +138,10 @@ fn migration_from_kubelogin_keeps_old_context() {
         .find(|name| *name != "old")
         .expect("a second context");
     let user = alice.kubectl(&["--context", new_context, "auth", "whoami", "-o", "json"]);
-    assert_eq!(user.expect_ok().json()["status"]["userInfo"]["username"], "alice");
+    assert_eq!(
+        user.expect_ok().json()["status"]["userInfo"]["username"],
+        "alice"
+    );
     let migrated: Value =
         serde_json::from_str(&kubectl_config(&["view", "--raw", "-o", "json"])).expect("JSON");
     for section in ["clusters", "contexts", "users"] {
@@ -133,7 +155,8 @@ fn migration_from_kubelogin_keeps_old_context() {
 
     // Let kubectl rewrite the file in its own format before `setup` runs again.
     kubectl_config(&["use-context", new_context]);
-    let read_kubeconfig = || fs::read_to_string(alice.dir.join("kubeconfig")).expect("the path exists");
+    let read_kubeconfig =
+        || fs::read_to_string(alice.dir.join("kubeconfig")).expect("the path exists");
     let previous_contents = read_kubeconfig();
     run_setup();
     assert_eq!(
@@ -154,24 +177,36 @@ fn doctor_diagnoses_kubectl_failures() {
     let kubeconfig_check = || {
         let checks = user.gatepass(&["doctor", "-o", "json"]).json();
         let checks = checks.as_array().expect("a list").clone();
-        let mut kubeconfig_checks = checks.into_iter().filter(|check| check["check"] == "kubeconfig");
+        let mut kubeconfig_checks = checks
+            .into_iter()
+            .filter(|check| check["check"] == "kubeconfig");
         let check = kubeconfig_checks.next().expect("a check for the context");
         assert_eq!(kubeconfig_checks.next(), None);
         check
     };
     let assert_check = |check: &Value, state: &str, expected: &str| {
-        let has_text = check["says"].as_str().is_some_and(|text| text.contains(expected));
+        let has_text = check["says"]
+            .as_str()
+            .is_some_and(|text| text.contains(expected));
         assert!(check["state"] == state && has_text, "{check}");
     };
     assert_check(&kubeconfig_check(), "warning", "you are not logged in");
     assert_eq!(user.opened_urls(), [] as [&str; 0]);
     user.whoami();
-    assert_check(&kubeconfig_check(), "warning", "RBAC grants you no permissions");
+    assert_check(
+        &kubeconfig_check(),
+        "warning",
+        "RBAC grants you no permissions",
+    );
     world.cluster.allow_list_pods("diagnosed");
     until("the binding is in effect", || {
         user.kubectl(&["get", "pods"]).ok.then_some(())
     });
-    assert_check(&kubeconfig_check(), "ok", "authenticates you as diagnosed-user");
+    assert_check(
+        &kubeconfig_check(),
+        "ok",
+        "authenticates you as diagnosed-user",
+    );
 
     let mut kubeconfig = user.read_kubeconfig();
     kubeconfig["clusters"][0]["cluster"]["server"] = "https://localhost:1".into();

@@ -1,4 +1,5 @@
-//! `kubectl gatepass ssh`: Alice's local session provides credentials to her shell on a remote host, through a real sshd. Needs root.
+//! `kubectl gatepass ssh`: Alice's local session provides credentials to her shell on a remote
+//! host, through a real sshd. Needs root.
 
 use std::fs;
 use std::path::PathBuf;
@@ -21,7 +22,8 @@ use crate::gateway::renewal::{allow_watches, require_renewal};
 
 static DIRS: TestDirs = TestDirs::new("ssh");
 
-/// Sets up the host with the binaries, SSH keys, and accounts for Alice and Mallory. The host already has a private `/etc`.
+/// Sets up the host with the binaries, SSH keys, and accounts for Alice and Mallory. The host
+/// already has a private `/etc`.
 const HOST_SETUP_SCRIPT: &str = r#"
 account() {
   echo "$1:x:$2:$2::/home/$1:/bin/sh" >>/etc/passwd
@@ -42,7 +44,8 @@ ssh-keygen -q -N '' -t ed25519 -f /etc/ssh/alice
 mount -t tmpfs -o mode=1777 none /tmp
 "#;
 
-/// An SSH host without a network. ssh connects through a pipe, and only root can enter the host from outside.
+/// An SSH host without a network. ssh connects through a pipe, and only root can enter the host
+/// from outside.
 struct Bastion<'a> {
     host: Host,
     client: &'a Machine,
@@ -52,18 +55,21 @@ struct Bastion<'a> {
 }
 
 impl<'a> Bastion<'a> {
-    /// Starts a host with these lines in its `sshd_config`. The SSH client forwards only the port of the kubeconfig's server.
+    /// Starts a host with these lines in its `sshd_config`. The SSH client forwards only the port
+    /// of the kubeconfig's server.
     fn new(dir: &'static str, client: &'a Machine, sshd_config: &str) -> Self {
-        // The kernel has one user keyring per UID, which all hosts share, so each host gets its own UIDs.
+        // The kernel has one user keyring per UID, which all hosts share, so each host gets its own
+        // UIDs.
         static NEXT_UID: AtomicU32 = AtomicU32::new(47_110);
         let alice_uid = NEXT_UID.fetch_add(2, Ordering::Relaxed);
         let [host] = start_hosts(&DIRS.dir(dir), ["bastion"]);
         let etc = host.dir.join("etc");
         let kubeconfig = client.read_kubeconfig();
-        fs::write(etc.join("kubeconfig"), kubeconfig.to_string()).expect("the test directory is writable");
+        fs::write(etc.join("kubeconfig"), kubeconfig.to_string())
+            .expect("the test directory is writable");
         fs::create_dir_all(etc.join("ssh")).expect("the test directory is writable");
-        let base_config =
-            "HostKey /etc/ssh/host\nAuthorizedKeysFile /etc/ssh/alice.pub\nPasswordAuthentication no\n";
+        let base_config = "HostKey /etc/ssh/host\nAuthorizedKeysFile /etc/ssh/alice.pub\n\
+            PasswordAuthentication no\n";
         fs::write(
             etc.join("ssh/sshd_config"),
             format!("{base_config}{sshd_config}\n"),
@@ -88,8 +94,11 @@ impl<'a> Bastion<'a> {
         let port = server.rsplit(':').next().expect("a port");
         let config = client.dir.join("ssh_config");
         let text = format!(
-            "HostName bastion.example.com\nUser alice\nIdentityFile {}\nUserKnownHostsFile {}\nStrictHostKeyChecking accept-new\n\
-             RemoteForward 127.0.0.1:{port} 127.0.0.1:{port}\nProxyCommand {}\n",
+            "HostName bastion.example.com\n\
+             User alice\nIdentityFile {}\n\
+             UserKnownHostsFile {}\nStrictHostKeyChecking accept-new\n\
+             RemoteForward 127.0.0.1:{port} 127.0.0.1:{port}\n\
+             ProxyCommand {}\n",
             etc.join("ssh/alice").display(),
             client.dir.join("known_hosts").display(),
             args.join(" ")
@@ -107,11 +116,16 @@ impl<'a> Bastion<'a> {
     fn ssh(&self, options: &[&str], args: &[&str]) -> Command {
         let mut command = self.client.command("kubectl");
         command.args(["gatepass", "ssh"]).args(options);
-        command.arg("-F").arg(&self.config).arg("bastion").args(args);
+        command
+            .arg("-F")
+            .arg(&self.config)
+            .arg("bastion")
+            .args(args);
         command
     }
 
-    /// Connects for the first time, confirms the prompt, and returns a shell in which kubectl works.
+    /// Connects for the first time, confirms the prompt, and returns a shell in which kubectl
+    /// works.
     fn shell(&self) -> Terminal {
         let mut shell = Terminal::start(&self.ssh(&[], &[]));
         shell.wait_for("[yes/no]");
@@ -130,7 +144,15 @@ impl<'a> Bastion<'a> {
     fn run_as(&self, uid: u32, script: &str) -> CommandOutput {
         let uid = uid.to_string();
         let mut command = Command::new(program("setpriv"));
-        command.args(["--reuid", &uid, "--regid", &uid, "--clear-groups", "env", "-i"]);
+        command.args([
+            "--reuid",
+            &uid,
+            "--regid",
+            &uid,
+            "--clear-groups",
+            "env",
+            "-i",
+        ]);
         command.args([
             "PATH=/usr/local/bin:/usr/bin:/bin",
             "HOME=/tmp/attacker",
@@ -138,7 +160,8 @@ impl<'a> Bastion<'a> {
             "-c",
             script,
         ]);
-        self.client.run(&mut self.host.command(command.current_dir("/")))
+        self.client
+            .run(&mut self.host.command(command.current_dir("/")))
     }
 }
 
@@ -173,14 +196,17 @@ fn reconnected_client_renews_watch_on_host() {
     first.wait_for("I am remote");
     disconnect(first);
     // The host has cached the credential, so it asks the second connection for nothing.
-    let mut watch = Terminal::start(&bastion.ssh(&["--read"], &["kubectl", "get", "configmaps", "--watch"]));
+    let mut watch =
+        Terminal::start(&bastion.ssh(&["--read"], &["kubectl", "get", "configmaps", "--watch"]));
     until("the first token and its grace period have expired", || {
         let issued = world.issuer.audit().into_iter();
         let delegated =
             issued.filter(|record| record["lentTo"].is_string() && record["notAfter"].is_string());
         (delegated.count() > 2).then_some(())
     });
-    world.cluster.admin_ok(&["create", "configmap", "seen-on-host"]);
+    world
+        .cluster
+        .admin_ok(&["create", "configmap", "seen-on-host"]);
     watch.wait_for("seen-on-host");
 }
 
@@ -192,8 +218,8 @@ fn kubectl_on_a_host_works_without_a_login() {
     let bastion = Bastion::new("works-bastion", &alice, "");
 
     let script = format!("{WHOAMI} && {WHOAMI} && exit 7");
-    let result =
-        Terminal::start(&bastion.ssh(&[], &[&script])).answer_prompts(&[("[yes/no]", Input::Line("yes"))]);
+    let result = Terminal::start(&bastion.ssh(&[], &[&script]))
+        .answer_prompts(&[("[yes/no]", Input::Line("yes"))]);
     assert_eq!(
         result.status.code(),
         Some(7),
@@ -206,9 +232,9 @@ fn kubectl_on_a_host_works_without_a_login() {
         result.output
     );
     assert!(
-        result
-            .output
-            .contains("certificates issued to alice@bastion.example.com(bastion): 1 in cluster works;"),
+        result.output.contains(
+            "certificates issued to alice@bastion.example.com(bastion): 1 in cluster works;"
+        ),
         "{}",
         result.output
     );
@@ -227,7 +253,9 @@ fn kubectl_on_a_host_works_without_a_login() {
     let log = fs::read_to_string(alice.dir.join("state/gatepass/ssh.log")).expect("ssh.log exists");
     let id = record["credentialId"].as_str().expect("a string");
     assert!(
-        log.ends_with(&format!(" alice@bastion.example.com(bastion) works alice {id}\n")),
+        log.ends_with(&format!(
+            " alice@bastion.example.com(bastion) works alice {id}\n"
+        )),
         "{log}"
     );
 
@@ -269,21 +297,25 @@ fn remote_logout_deletes_certificate() {
     let world = World::new(&DIRS, "logout");
     let alice = logged_in_client(&world);
     let bastion = Bastion::new("logout-bastion", &alice, "");
-    // The state that `setup` leaves on the host: a trusted issuer that the host has never logged in to.
+    // The state that `setup` leaves on the host: a trusted issuer that the host has never logged in
+    // to.
     let trusted_issuers = fs::read(alice.dir.join("state/gatepass/accepted.json"))
         .expect("the client has a trusted issuers file");
     let mut trusted_issuers: Value = serde_json::from_slice(&trusted_issuers).expect("JSON");
     trusted_issuers["issuers"][0]["shown"] = json!({});
     let state = "/home/alice/.local/state/gatepass";
-    let setup = format!("umask 77; mkdir -p {state}; printf %s '{trusted_issuers}' >{state}/accepted.json");
+    let setup =
+        format!("umask 77; mkdir -p {state}; printf %s '{trusted_issuers}' >{state}/accepted.json");
     bastion.run_as(bastion.alice_uid, &setup).expect_ok();
 
     let script = format!("{WHOAMI} && kubectl-gatepass status && kubectl-gatepass logout");
-    let result =
-        Terminal::start(&bastion.ssh(&[], &[&script])).answer_prompts(&[("[yes/no]", Input::Line("yes"))]);
+    let result = Terminal::start(&bastion.ssh(&[], &[&script]))
+        .answer_prompts(&[("[yes/no]", Input::Line("yes"))]);
     let output = result.expect_ok().output;
     assert!(output.contains("certificate    expires in"), "{output}");
-    let remaining_keys = bastion.run_as(bastion.alice_uid, "keyctl rlist @u").expect_ok();
+    let remaining_keys = bastion
+        .run_as(bastion.alice_uid, "keyctl rlist @u")
+        .expect_ok();
     assert_eq!(remaining_keys.stdout.trim(), "");
 }
 
@@ -294,12 +326,15 @@ fn confirm_requires_approval_on_the_client() {
     let alice = logged_in_client(&world);
     let bastion = Bastion::new("confirm-bastion", &alice, "");
     bastion.connect_once();
-    bastion.run_as(bastion.alice_uid, "keyctl clear @u").expect_ok();
+    bastion
+        .run_as(bastion.alice_uid, "keyctl clear @u")
+        .expect_ok();
     let run_with_askpass = |program| {
         let mut ssh = bastion.ssh(&["--confirm"], &[WHOAMI]);
         alice.run(ssh.env("SSH_ASKPASS", program))
     };
-    run_with_askpass("false").expect_refused(&["from your local machine: you declined the request"]);
+    run_with_askpass("false")
+        .expect_refused(&["from your local machine: you declined the request"]);
     run_with_askpass("true").expect_ok();
     let other_profile_whoami = format!("GATEPASS_PROFILE=other {WHOAMI}");
     alice
@@ -315,9 +350,13 @@ fn ended_session_opens_local_browser_once() {
     let bastion = Bastion::new("browser-bastion", &alice, "");
     bastion.connect_once();
     alice.gatepass(&["logout"]).expect_ok();
-    // Requests from a host open a browser only if none was opened in the last hour, so delete the record of the last login.
-    fs::remove_file(alice.dir.join("state/gatepass/attempts.json")).expect("the login was recorded");
-    bastion.run_as(bastion.alice_uid, "keyctl clear @u").expect_ok();
+    // Requests from a host open a browser only if none was opened in the last hour, so delete the
+    // record of the last login.
+    fs::remove_file(alice.dir.join("state/gatepass/attempts.json"))
+        .expect("the login was recorded");
+    bastion
+        .run_as(bastion.alice_uid, "keyctl clear @u")
+        .expect_ok();
     alice.run(&mut bastion.ssh(&[], &["kubectl __complete get pods ''"]));
     assert_eq!(
         alice.opened_urls().len(),
@@ -331,7 +370,9 @@ fn ended_session_opens_local_browser_once() {
         run.stderr
     );
     alice.gatepass(&["logout"]).expect_ok();
-    bastion.run_as(bastion.alice_uid, "keyctl clear @u").expect_ok();
+    bastion
+        .run_as(bastion.alice_uid, "keyctl clear @u")
+        .expect_ok();
     let expected = [
         "from your local machine: a login is needed",
         "kubectl gatepass login",
@@ -349,10 +390,16 @@ fn ctrl_c_on_host_cancels_pending_request() {
     let alice = logged_in_client(&world);
     let bastion = Bastion::new("cancel-bastion", &alice, "");
     let mut shell = bastion.shell();
-    bastion.run_as(bastion.alice_uid, "keyctl clear @u").expect_ok();
+    bastion
+        .run_as(bastion.alice_uid, "keyctl clear @u")
+        .expect_ok();
     world.issuer.signal("STOP");
-    // Run the plugin directly. With kubectl, the shell prompt would return even if the plugin kept running.
-    let get_credential = format!("kubectl-gatepass get-credential --issuer {}", world.issuer.url);
+    // Run the plugin directly. With kubectl, the shell prompt would return even if the plugin kept
+    // running.
+    let get_credential = format!(
+        "kubectl-gatepass get-credential --issuer {}",
+        world.issuer.url
+    );
     shell.type_line(&get_credential);
     shell.wait_for("waiting for your local machine");
     shell.press("\x03");
@@ -371,14 +418,22 @@ fn remote_root_gains_no_lasting_access() {
     let alice = logged_in_client(&world);
     let bastion = Bastion::new("root-bastion", &alice, "");
     let shell = bastion.shell();
-    let get_credential = format!("kubectl-gatepass get-credential --issuer {}", world.issuer.url);
+    let get_credential = format!(
+        "kubectl-gatepass get-credential --issuer {}",
+        world.issuer.url
+    );
     // While Alice is connected, root can act as her and get a credential.
-    bastion.run_as(bastion.alice_uid, &get_credential).expect_ok();
+    bastion
+        .run_as(bastion.alice_uid, &get_credential)
+        .expect_ok();
     disconnect(shell);
 
     let issued_before = world.issuer.issued_count();
     bastion
-        .run_as(bastion.alice_uid, &format!("HOME=/tmp/later; {get_credential}"))
+        .run_as(
+            bastion.alice_uid,
+            &format!("HOME=/tmp/later; {get_credential}"),
+        )
         .expect_refused(&["is not trusted on this machine"]);
     assert_eq!(world.issuer.issued_count(), issued_before);
     bastion
@@ -438,13 +493,16 @@ fn other_users_cannot_use_or_spoof_the_socket() {
     let bastion = Bastion::new("mallory-bastion", &alice, "");
     let shell = bastion.shell();
     let issued_before = world.issuer.issued_count();
-    let connect_script =
-        "import glob, socket; socket.socket(socket.AF_UNIX).connect(glob.glob('/tmp/gatepass-*')[0])";
+    let connect_script = "import glob, socket; \
+        socket.socket(socket.AF_UNIX).connect(glob.glob('/tmp/gatepass-*')[0])";
     let mallory_uid = bastion.alice_uid + 1;
     bastion
         .run_as(mallory_uid, &format!("python3 -c \"{connect_script}\""))
         .expect_refused(&["PermissionError"]);
-    let get_credential = format!("kubectl-gatepass get-credential --issuer {}", world.issuer.url);
+    let get_credential = format!(
+        "kubectl-gatepass get-credential --issuer {}",
+        world.issuer.url
+    );
     bastion
         .run_as(mallory_uid, &get_credential)
         .expect_refused(&["is not trusted on this machine"]);
@@ -458,17 +516,21 @@ fn other_users_cannot_use_or_spoof_the_socket() {
         "-c",
         "ls ${XDG_RUNTIME_DIR:-/tmp}/gatepass-*/socket",
     ]);
-    alice.run(&mut other_user_ls).expect_refused(&["gatepass-*"]);
+    alice
+        .run(&mut other_user_ls)
+        .expect_refused(&["gatepass-*"]);
 
-    // Run as root, the plugin can open any socket. It must still ignore Mallory's, which could serve a credential for her own account.
+    // Run as root, the plugin can open any socket. It must still ignore Mallory's, which could
+    // serve a credential for her own account.
     let listen = |name: &str, next_statement: &str| {
         let script = format!(
-            "import os, socket; os.umask(0o77); s = socket.socket(socket.AF_UNIX); s.bind('/tmp/gatepass-{name}.sock'); s.listen(); \
-             s.settimeout(3); {next_statement}"
+            "import os, socket; os.umask(0o77); s = socket.socket(socket.AF_UNIX); \
+             s.bind('/tmp/gatepass-{name}.sock'); s.listen(); s.settimeout(3); {next_statement}"
         );
         bastion.run_as(mallory_uid, &format!("python3 -c \"{script}\""))
     };
-    let wait_for_socket = |name: &str| format!("until [ -S /tmp/gatepass-{name}.sock ]; do :; done;");
+    let wait_for_socket =
+        |name: &str| format!("until [ -S /tmp/gatepass-{name}.sock ]; do :; done;");
     std::thread::scope(|scope| {
         scope.spawn(|| listen("m", "s.accept()").expect_refused(&["timed out"]));
         bastion
@@ -477,8 +539,8 @@ fn other_users_cannot_use_or_spoof_the_socket() {
     });
     disconnect(shell);
 
-    // Alice owns the socket but Mallory listens on it, as if Mallory had bound the same path after a disconnect. The plugin must send
-    // nothing to it.
+    // Alice owns the socket but Mallory listens on it, as if Mallory had bound the same path after
+    // a disconnect. The plugin must send nothing to it.
     std::thread::scope(|scope| {
         scope.spawn(|| listen("n", "assert not s.accept()[0].recv(1)").expect_ok());
         let chown = format!(
@@ -488,7 +550,10 @@ fn other_users_cannot_use_or_spoof_the_socket() {
         );
         bastion.run_as(0, &chown).expect_ok();
         bastion
-            .run_as(bastion.alice_uid, &format!("keyctl clear @u; {get_credential}"))
+            .run_as(
+                bastion.alice_uid,
+                &format!("keyctl clear @u; {get_credential}"),
+            )
             .expect_refused(&["is not trusted on this machine"]);
     });
 }
@@ -519,7 +584,9 @@ fn shared_account_keeps_users_apart() {
         .run_as(bastion.alice_uid, &detached_whoami)
         .expect_refused(&["several SSH clients are connected", "outside of tmux"]);
     disconnect(bob_shell);
-    bastion.run_as(bastion.alice_uid, &detached_whoami).expect_ok();
+    bastion
+        .run_as(bastion.alice_uid, &detached_whoami)
+        .expect_ok();
     disconnect(alice_shell);
 }
 
@@ -529,8 +596,8 @@ fn rejects_socket_accessible_to_others() {
     let world = World::new(&DIRS, "open");
     let alice = logged_in_client(&world);
     let bastion = Bastion::new("open-bastion", &alice, "StreamLocalBindMask 0111");
-    let result =
-        Terminal::start(&bastion.ssh(&[], &[WHOAMI])).answer_prompts(&[("[yes/no]", Input::Line("yes"))]);
+    let result = Terminal::start(&bastion.ssh(&[], &[WHOAMI]))
+        .answer_prompts(&[("[yes/no]", Input::Line("yes"))]);
     assert!(
         !result.status.success() && result.output.contains("StreamLocalBindMask"),
         "{}",
@@ -546,7 +613,8 @@ fn rejects_socket_accessible_to_others() {
 #[test]
 #[ignore = "extended: needs root and sshd"]
 fn gateway_keeps_first_certificate_after_renewal() {
-    // Use a dedicated API server, because other tests run `init` against the shared one, which removes the gateway's permissions there.
+    // Use a dedicated API server, because other tests run `init` against the shared one, which
+    // removes the gateway's permissions there.
     let world = World::with_webhooks(&DIRS, "gateway", IssuerSetup::enable_gateway);
     let alice = world.machine_via_gateway("alice");
     assert_eq!(alice.whoami()["username"], "alice");
@@ -566,17 +634,28 @@ fn gateway_keeps_first_certificate_after_renewal() {
         ["certificate", "firstCertificate", "key", "pass"].map(|name| cached[name].clone())
     };
     let [first_certificate, pinned_before, key, token] = cached_after(WHOAMI);
-    let [renewed_certificate, pinned_after, renewed_key, renewed_token] = cached_after(&whoami_near_expiry);
-    assert!(pinned_before.is_null() && renewed_certificate != first_certificate && renewed_token != token);
+    let [
+        renewed_certificate,
+        pinned_after,
+        renewed_key,
+        renewed_token,
+    ] = cached_after(&whoami_near_expiry);
+    assert!(
+        pinned_before.is_null()
+            && renewed_certificate != first_certificate
+            && renewed_token != token
+    );
     assert_eq!(
         (pinned_after, renewed_key),
         (first_certificate, key),
         "kubectl keeps presenting the first certificate"
     );
-    // Credentials cached on the host must not be shared between full-access and read-only connections.
+    // Credentials cached on the host must not be shared between full-access and read-only
+    // connections.
     let script = format!("{WHOAMI}; kubectl get secrets");
     let read_only_output = alice.run(&mut bastion.ssh(&["--read"], &[&script]));
-    let is_delegated = |run: &CommandOutput| run.stderr.contains("this access was lent to alice@bastion");
+    let is_delegated =
+        |run: &CommandOutput| run.stderr.contains("this access was lent to alice@bastion");
     assert!(
         read_only_output.stdout.contains("I am alice") && is_delegated(&read_only_output),
         "{read_only_output:?}"
@@ -599,7 +678,9 @@ fn read_access_does_not_survive_logout() {
     shell.wait_for("[yes/no]");
     shell.type_line("yes");
     let mut expect_output = |expected: &str| {
-        bastion.run_as(bastion.alice_uid, "keyctl clear @u").expect_ok();
+        bastion
+            .run_as(bastion.alice_uid, "keyctl clear @u")
+            .expect_ok();
         shell.type_line(&format!("{WHOAMI}; echo"));
         shell.wait_for(expected);
     };
@@ -618,8 +699,10 @@ fn read_access_does_not_survive_logout() {
     );
 
     alice.gatepass(&["logout"]).expect_ok();
-    // Delete the record of the logout, so that a new login is prevented only because the connection is tied to the old session.
-    fs::remove_file(alice.dir.join("state/gatepass/attempts.json")).expect("the logout was recorded");
+    // Delete the record of the logout, so that a new login is prevented only because the connection
+    // is tied to the old session.
+    fs::remove_file(alice.dir.join("state/gatepass/attempts.json"))
+        .expect("the logout was recorded");
     expect_output("you are not logged in");
     assert_eq!(alice.opened_urls().len(), 1);
     alice.gatepass(&["login"]).expect_ok();

@@ -25,7 +25,10 @@ fn assert_works(machine: &Machine, program: &mut Command, expected: &str) {
         without_terminal.stdout
     );
     machine.forget_credential();
-    let output = Terminal::start(program).answer_prompts(&[]).expect_ok().output;
+    let output = Terminal::start(program)
+        .answer_prompts(&[])
+        .expect_ok()
+        .output;
     assert!(output.contains(expected), "{output}");
 }
 
@@ -35,7 +38,9 @@ fn non_kubectl_tools_authenticate() {
     let world = World::behind_gateway(&DIRS, "programs");
     world.idp.set_user("alice", &json!({"groups": ["clients"]}));
     let binding = "create clusterrolebinding clients --clusterrole=cluster-admin --group=clients";
-    world.cluster.admin_ok(&binding.split(' ').collect::<Vec<_>>());
+    world
+        .cluster
+        .admin_ok(&binding.split(' ').collect::<Vec<_>>());
     let alice = world.machine_via_gateway("alice");
     alice.whoami();
 
@@ -44,7 +49,8 @@ fn non_kubectl_tools_authenticate() {
         alice.command("env").arg(node_program("helm")).arg("list"),
         "NAMESPACE",
     );
-    // Terraform does not tell the plugin whether it connects to the gateway or to the API server, so the credential must work for both.
+    // Terraform does not tell the plugin whether it connects to the gateway or to the API server,
+    // so the credential must work for both.
     let provider_file = alice.dir.join("provider.json");
     for (host, ca) in [
         (&world.issuer.url, &world.issuer.serving_ca),
@@ -66,7 +72,8 @@ fn non_kubectl_tools_authenticate() {
     }
 }
 
-/// Gets a new certificate with `changes` applied to the kubeconfig's cluster entry, and returns the targets that the proxy saw.
+/// Gets a new certificate with `changes` applied to the kubeconfig's cluster entry, and returns the
+/// targets that the proxy saw.
 fn proxy_targets(
     proxy: &Proxy,
     world: &World,
@@ -81,7 +88,9 @@ fn proxy_targets(
     alice.write_kubeconfig(&kubeconfig(vec![entry]));
     alice.forget_credential();
     let mut kubectl = alice.command("kubectl");
-    kubectl.args(["auth", "whoami"]).envs(variables.iter().copied());
+    kubectl
+        .args(["auth", "whoami"])
+        .envs(variables.iter().copied());
     let output = alice.run(&mut kubectl).expect_ok().stdout;
     assert!(output.contains("alice"), "{output}");
     proxy.take_targets()
@@ -97,19 +106,36 @@ fn reaches_issuer_by_the_same_route_as_kubectl() {
     });
     let alice = world.machine("alice");
     alice.configure(|config| config["browserWithoutTerminal"] = Value::Null);
-    let (proxy, forwarder) = (Proxy::start(), LoadBalancer::start(world.issuer.direct_port()));
-    let [http_proxy, socks_proxy] = ["http", "socks5"].map(|scheme| format!("{scheme}://{}", proxy.address));
+    let (proxy, forwarder) = (
+        Proxy::start(),
+        LoadBalancer::start(world.issuer.direct_port()),
+    );
+    let [http_proxy, socks_proxy] =
+        ["http", "socks5"].map(|scheme| format!("{scheme}://{}", proxy.address));
     let expected = [world.issuer.url.replace("https://", "")];
     let no_changes = json!({});
 
-    // The first command logs in. The identity provider is on localhost and must not be reached through the kubeconfig's proxy.
+    // The first command logs in. The identity provider is on localhost and must not be reached
+    // through the kubeconfig's proxy.
     assert_eq!(
-        proxy_targets(&proxy, &world, &alice, &[], &json!({"proxy-url": http_proxy})),
+        proxy_targets(
+            &proxy,
+            &world,
+            &alice,
+            &[],
+            &json!({"proxy-url": http_proxy})
+        ),
         expected
     );
     assert_eq!(alice.opened_urls().len(), 1);
     assert_eq!(
-        proxy_targets(&proxy, &world, &alice, &[], &json!({"proxy-url": socks_proxy})),
+        proxy_targets(
+            &proxy,
+            &world,
+            &alice,
+            &[],
+            &json!({"proxy-url": socks_proxy})
+        ),
         expected
     );
     assert_eq!(
@@ -135,7 +161,13 @@ fn reaches_issuer_by_the_same_route_as_kubectl() {
     let tunnel = json!({"server": format!("https://127.0.0.1:{}", forwarder.port), "tls-server-name": PROXY_ONLY_HOST});
     let connections_before = forwarder.connections();
     assert_eq!(
-        proxy_targets(&proxy, &world, &alice, &[("HTTPS_PROXY", &http_proxy)], &tunnel),
+        proxy_targets(
+            &proxy,
+            &world,
+            &alice,
+            &[("HTTPS_PROXY", &http_proxy)],
+            &tunnel
+        ),
         [""; 0]
     );
     assert!(

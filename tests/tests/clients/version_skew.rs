@@ -47,7 +47,8 @@ fn old_plugin_works_with_new_issuer() {
     user.whoami();
     let setup_hint = format!("kubectl gatepass setup {}", world.issuer.url);
     assert!(user.gatepass(&["doctor"]).stdout.contains(&setup_hint));
-    user.gatepass(&["setup", &world.issuer.url, "--yes"]).expect_ok();
+    user.gatepass(&["setup", &world.issuer.url, "--yes"])
+        .expect_ok();
     // The Python client works with the credential that the old plugin cached.
     Python.start(&user).expect_list();
     assert!(!user.gatepass(&["doctor"]).stdout.contains(&setup_hint));
@@ -61,7 +62,10 @@ fn old_plugin_works_with_new_issuer() {
 #[test]
 #[ignore = "extended: needs git history and client libraries"]
 fn old_kubeconfig_survives_rolling_upgrade() {
-    for (release, name) in [(FIRST_RELEASE, "skew-first"), (PREVIOUS_RELEASE, "skew-previous")] {
+    for (release, name) in [
+        (FIRST_RELEASE, "skew-first"),
+        (PREVIOUS_RELEASE, "skew-previous"),
+    ] {
         let mut world = World::behind_gateway(&DIRS, name);
         let user = admin_machine(&world, name);
         let assert_clients_work = || {
@@ -73,7 +77,8 @@ fn old_kubeconfig_survives_rolling_upgrade() {
         set_up(&user, &world.issuer.url);
         assert_clients_work();
 
-        // The new replica accepts the credential that the old replica issued, and then issues a new credential.
+        // The new replica accepts the credential that the old replica issued, and then issues a new
+        // credential.
         drop(old_replica);
         world.issuer.start_again();
         assert_clients_work();
@@ -101,7 +106,8 @@ fn new_kubeconfig_works_with_old_replicas() {
         world.issuer.shut_down();
         user.whoami();
         assert_eq!(old_replica.issued_count(), 0);
-        // An old replica does not advertise `certificateAlone`, so the library gets both the certificate and the gateway token.
+        // An old replica does not advertise `certificateAlone`, so the library gets both the
+        // certificate and the gateway token.
         user.gatepass(&["login"]).expect_ok();
         Node.start(&user).expect_list();
     }

@@ -26,12 +26,14 @@ fn session_works_from_login_to_logout() {
     alice.switch_to_windows();
     assert_eq!(alice.whoami()["username"], "alice");
     let (logged_in_at, refreshes_before) = (unix_time(), world.idp.stats().refreshes());
-    // Wait ten extra seconds, because on a busy machine the plugin's estimate of the issuer's clock can be off by several seconds.
+    // Wait ten extra seconds, because on a busy machine the plugin's estimate of the issuer's clock
+    // can be off by several seconds.
     until("the ID token has expired", || {
         (unix_time() > logged_in_at + 12).then_some(())
     });
 
-    // Add a second CA for the API server. Alice's cached credential is tied to the old CA bundle, so she needs a new one.
+    // Add a second CA for the API server. Alice's cached credential is tied to the old CA bundle,
+    // so she needs a new one.
     let mut kubeconfig = alice.read_kubeconfig();
     let ca_bundle = format!("{}{}", world.cluster.ca, TestCa::new("next").pem());
     kubeconfig["clusters"][0]["cluster"]["certificate-authority-data"] = base64(&ca_bundle).into();
@@ -45,7 +47,11 @@ fn session_works_from_login_to_logout() {
     for _ in 0..2 {
         let output = alice.kubectl_without_terminal(&["get", "pods"]);
         let stderr = output.expect_refused(&["kubectl gatepass login"]).stderr;
-        assert_eq!(stderr.matches("kubectl gatepass login").count(), 1, "{stderr}");
+        assert_eq!(
+            stderr.matches("kubectl gatepass login").count(),
+            1,
+            "{stderr}"
+        );
     }
 }
 
@@ -58,8 +64,15 @@ fn kubectl_does_not_wait_for_background_renewal() {
     let alice = world.machine_via_gateway("alice");
     alice.switch_to_windows();
     assert_eq!(alice.whoami()["username"], "alice");
-    let is_running = || alice.gatepass(&["status"]).stdout.contains("in the background");
-    until("the process outlives kubectl", || is_running().then_some(()));
+    let is_running = || {
+        alice
+            .gatepass(&["status"])
+            .stdout
+            .contains("in the background")
+    };
+    until("the process outlives kubectl", || {
+        is_running().then_some(())
+    });
     alice.gatepass(&["logout"]).expect_ok();
     until("the process exits", || (!is_running()).then_some(()));
 }
@@ -125,8 +138,12 @@ fn sudo_runs_command_with_role() {
     });
     let alice = world.machine_via_gateway("alice");
     alice.switch_to_windows();
-    alice.kubectl(&["get", "secrets"]).expect_refused(&["Forbidden"]);
     alice
-        .gatepass(&["sudo", "--reason", "INC-42", "--", "kubectl", "get", "secrets"])
+        .kubectl(&["get", "secrets"])
+        .expect_refused(&["Forbidden"]);
+    alice
+        .gatepass(&[
+            "sudo", "--reason", "INC-42", "--", "kubectl", "get", "secrets",
+        ])
         .expect_ok();
 }

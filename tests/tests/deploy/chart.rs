@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("chart");
 
-/// Runs a Helm command for the release `gatepass` in the namespace `chart`, and returns its standard output.
+/// Runs a Helm command for the release `gatepass` in the namespace `chart`, and returns its
+/// standard output.
 fn helm(kubeconfig: &Path, command: &str, args: &str) -> String {
     let output = Command::new(node_program("helm"))
         .args([command, "gatepass", "deploy/chart", "--namespace=chart"])
@@ -27,7 +28,11 @@ fn helm(kubeconfig: &Path, command: &str, args: &str) -> String {
         .current_dir(root())
         .output()
         .expect("helm runs");
-    assert!(output.status.success(), "{args}: {}", combined_output(&output));
+    assert!(
+        output.status.success(),
+        "{args}: {}",
+        combined_output(&output)
+    );
     String::from_utf8(output.stdout).expect("text")
 }
 
@@ -39,8 +44,8 @@ fn render(kind: &str, args: &str) -> Value {
     found.unwrap_or_default()
 }
 
-/// Whether a ClusterRole grants constrained impersonation. Panics unless it grants either constrained or unconstrained impersonation,
-/// but not both.
+/// Whether a ClusterRole grants constrained impersonation. Panics unless it grants either
+/// constrained or unconstrained impersonation, but not both.
 fn is_constrained(role: &Value) -> bool {
     let rules = role["rules"].as_array().expect("rules");
     let has_verb = |verb: &str| rules.iter().any(|rule| rule["verbs"] == json!([verb]));
@@ -68,7 +73,10 @@ impl Fixture {
         let dir = DIRS.dir(name);
         let cluster = Cluster::start_with(&dir.join("cluster"), flags);
         let version = cluster.admin_ok(&["get", "--raw=/version"]);
-        assert!(version.contains("\"v1.36."), "needs Kubernetes 1.36: {version}");
+        assert!(
+            version.contains("\"v1.36."),
+            "needs Kubernetes 1.36: {version}"
+        );
         cluster.allow_list_pods("dev");
         let idp = Idp::start(&dir.join("idp"));
         Self { idp, cluster, dir }
@@ -114,7 +122,8 @@ impl Fixture {
     }
 }
 
-/// Waits until `check --online` prints a line with all of these fragments. RBAC changes take effect after a moment.
+/// Waits until `check --online` prints a line with all of these fragments. RBAC changes take effect
+/// after a moment.
 fn wait_for_check_line(setup: &IssuerSetup, fragments: &[&str]) {
     until(&format!("check reports {fragments:?}"), || {
         let mut check = Command::new(binary("gatepass-issuer"));
@@ -147,7 +156,10 @@ fn gateway_is_constrained_on_1_36() {
         (fixture.install(""), "chart:gatepass"),
         (fixture.init(), "gatepass-issuer"),
     ] {
-        assert!(is_constrained(&cluster_role(&fixture.cluster, role)), "{role}");
+        assert!(
+            is_constrained(&cluster_role(&fixture.cluster, role)),
+            "{role}"
+        );
         wait_for_check_line(&setup, &["ok       gateway"]);
         fixture.assert_user_access(setup);
     }
@@ -156,7 +168,10 @@ fn gateway_is_constrained_on_1_36() {
 #[test]
 #[ignore = "extended: needs Helm and Kubernetes 1.36"]
 fn check_suggests_override_if_feature_gate_is_off() {
-    let fixture = Fixture::new("gate-off", &["--feature-gates=ConstrainedImpersonation=false"]);
+    let fixture = Fixture::new(
+        "gate-off",
+        &["--feature-gates=ConstrainedImpersonation=false"],
+    );
     let (chart_setup, init_setup) = (fixture.install(""), fixture.init());
     let admin_kubeconfig = fixture.cluster.admin_kubeconfig();
     let (helm_value, init_flag) = (
@@ -175,7 +190,10 @@ fn check_suggests_override_if_feature_gate_is_off() {
     let output = output.expect("gatepass-issuer runs");
     assert!(output.status.success(), "{}", combined_output(&output));
     for setup in [chart_setup, init_setup] {
-        wait_for_check_line(&setup, &["WARNING  gateway", "ConstrainedImpersonation is off"]);
+        wait_for_check_line(
+            &setup,
+            &["WARNING  gateway", "ConstrainedImpersonation is off"],
+        );
         fixture.assert_user_access(setup);
     }
 }
@@ -185,7 +203,10 @@ fn check_suggests_override_if_feature_gate_is_off() {
 fn template_selects_impersonation_mode() {
     let api_versions_flag =
         |name| format!("--api-versions=admissionregistration.k8s.io/v1/{name}AdmissionPolicy");
-    let (validating_api, mutating_api) = (api_versions_flag("Validating"), api_versions_flag("Mutating"));
+    let (validating_api, mutating_api) = (
+        api_versions_flag("Validating"),
+        api_versions_flag("Mutating"),
+    );
     for (args, expected) in [
         ("--kube-version=1.36.1-gke.1".to_owned(), true),
         ("--kube-version=1.35.0".to_owned(), false),
@@ -204,14 +225,21 @@ fn template_selects_impersonation_mode() {
             false,
         ),
     ] {
-        assert_eq!(is_constrained(&render("ClusterRole", &args)), expected, "{args}");
+        assert_eq!(
+            is_constrained(&render("ClusterRole", &args)),
+            expected,
+            "{args}"
+        );
     }
 }
 
 #[test]
 #[ignore = "extended: needs Helm"]
 fn network_policy_reaches_nodes_under_cilium() {
-    let policy = render("NetworkPolicy", "--set=idp.proxy=http://proxy.example.com:80");
+    let policy = render(
+        "NetworkPolicy",
+        "--set=idp.proxy=http://proxy.example.com:80",
+    );
     let rules = policy["spec"]["egress"].as_array().expect("rules");
     let allows_any_peer = |port: u16| {
         let port = json!({"port": port, "protocol": "TCP"});
@@ -220,9 +248,13 @@ fn network_policy_reaches_nodes_under_cilium() {
             .find(|rule| rule["ports"].as_array().expect("ports").contains(&port));
         rule.expect("a rule for the port")["to"].is_null()
     };
-    // API servers and ingress controllers often use a node's address, which under Cilium only a rule without `to` allows.
+    // API servers and ingress controllers often use a node's address, which under Cilium only a
+    // rule without `to` allows.
     assert_eq!([443, 6443, 8443].map(allows_any_peer), [true; 3]);
-    assert!(!allows_any_peer(80), "cloud metadata services stay unreachable");
+    assert!(
+        !allows_any_peer(80),
+        "cloud metadata services stay unreachable"
+    );
 
     // The EKS Pod Identity agent listens on port 80 of the node, so it needs a CiliumNetworkPolicy.
     let (aws, cilium) = (
@@ -230,10 +262,13 @@ fn network_policy_reaches_nodes_under_cilium() {
         "--api-versions=cilium.io/v2/CiliumNetworkPolicy",
     );
     let policy = render("CiliumNetworkPolicy", &format!("{aws} {cilium}"));
-    let agent_rule =
-        json!({"toEntities": ["host"], "toPorts": [{"ports": [{"port": "80", "protocol": "TCP"}]}]});
+    let agent_rule = json!({"toEntities": ["host"], "toPorts": [{"ports": [{"port": "80", "protocol": "TCP"}]}]});
     assert_eq!(policy["spec"]["egress"], json!([agent_rule]));
-    for args in [aws, cilium, &format!("{aws} {cilium} --set=signer.aws.role=arn")] {
+    for args in [
+        aws,
+        cilium,
+        &format!("{aws} {cilium} --set=signer.aws.role=arn"),
+    ] {
         assert!(render("CiliumNetworkPolicy", args).is_null(), "{args}");
     }
 }
@@ -242,8 +277,14 @@ fn network_policy_reaches_nodes_under_cilium() {
 #[ignore = "extended: needs Helm"]
 fn pods_opt_out_of_istio_and_eks_injection() {
     let deployment = render("Deployment", "--set=web.enabled=true,tls.secret=tls");
-    let (selector, pod) = (&deployment["spec"]["selector"], &deployment["spec"]["template"]);
-    assert_eq!(pod["metadata"]["labels"]["sidecar.istio.io/inject"], "false");
+    let (selector, pod) = (
+        &deployment["spec"]["selector"],
+        &deployment["spec"]["template"],
+    );
+    assert_eq!(
+        pod["metadata"]["labels"]["sidecar.istio.io/inject"],
+        "false"
+    );
     assert!(
         !selector.to_string().contains("istio"),
         "the label must not be in the selector, which is immutable"
@@ -280,8 +321,7 @@ fn sidecar_probes_the_configured_key() {
         combined_output(&output)
     );
 
-    let agent =
-        "--set=signer.agent.image=i,signer.agent.module=m,signer.agent.pinSecret=p,signer.agent.key=SHA256:k";
+    let agent = "--set=signer.agent.image=i,signer.agent.module=m,signer.agent.pinSecret=p,signer.agent.key=SHA256:k";
     let deployment = render("Deployment", agent);
     let variables = deployment["spec"]["template"]["spec"]["initContainers"][0]["env"].as_array();
     let expected = json!({"name": "SIGNING_KEY", "value": "SHA256:k"});
@@ -305,7 +345,8 @@ fn template_requires_renewal() {
 #[test]
 #[ignore = "extended: needs Helm"]
 fn template_omits_disabled_bearer_tokens() {
-    // Older replicas reject the `bearerTokens` key, so the chart omits it when it is off. Helm reads `off` in a values file as `false`.
+    // Older replicas reject the `bearerTokens` key, so the chart omits it when it is off. Helm
+    // reads `off` in a values file as `false`.
     for (mode, expected) in [
         ("off", json!({})),
         ("false", json!({})),

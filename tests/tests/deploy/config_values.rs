@@ -1,4 +1,5 @@
-//! The chart's values that become the issuer's configuration: each one takes effect, is rejected, or causes a warning.
+//! The chart's values that become the issuer's configuration: each one takes effect, is rejected,
+//! or causes a warning.
 
 use std::fs;
 use std::process::Command;
@@ -29,7 +30,9 @@ fn warnings(values: &Value) -> Vec<String> {
     );
     let text = combined_output(&output);
     assert!(output.status.success(), "{values}: {text}");
-    let warnings = text.lines().filter_map(|line| line.strip_prefix("WARNING: "));
+    let warnings = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("WARNING: "));
     warnings.map(str::to_owned).collect()
 }
 
@@ -66,7 +69,12 @@ fn extra_providers_follow_the_first() {
     }
     let mut whois = Command::new(binary("gatepass-issuer"));
     whois.args(["whois", "--config=issuer.yaml", "claims.json"]);
-    let report = combined_output(&whois.current_dir(dir).output().expect("gatepass-issuer runs"));
+    let report = combined_output(
+        &whois
+            .current_dir(dir)
+            .output()
+            .expect("gatepass-issuer runs"),
+    );
     assert!(report.contains("github:example/shop"), "{report}");
 }
 
@@ -95,7 +103,10 @@ fn extra_provider_gets_its_port_and_permissions() {
 #[test]
 #[ignore = "extended: needs Helm"]
 fn partial_provider_names_the_values_to_use() {
-    for jwt in [json!([{"maxTokenAge": "1m"}]), json!([null, ci_providers()[0]])] {
+    for jwt in [
+        json!([{"maxTokenAge": "1m"}]),
+        json!([null, ci_providers()[0]]),
+    ] {
         let values = json!({"config": {"authentication": {"jwt": jwt}}});
         expect_rejected(
             &values,
@@ -224,8 +235,11 @@ fn values_of_f24d16de_render_the_same_objects() {
             let rendered = Rendered::try_new(&checkout.join("deploy/chart"), &values, &[]);
             let mut objects = rendered.expect("valid values").0;
             // The Secrets for the keys and their Role have changed since, whatever the values.
-            let holds_keys =
-                |object: &Value| object["metadata"]["name"].to_string().contains("gatepass-keys");
+            let holds_keys = |object: &Value| {
+                object["metadata"]["name"]
+                    .to_string()
+                    .contains("gatepass-keys")
+            };
             objects.retain(|object| !holds_keys(object) && object["kind"] != "Role");
             objects.iter_mut().for_each(remove_direct_mode_additions);
             objects
@@ -234,7 +248,8 @@ fn values_of_f24d16de_render_the_same_objects() {
     }
 }
 
-/// Direct mode has since gained the permission to probe its webhook, and keeps the webhooks' Service.
+/// Direct mode has since gained the permission to probe its webhook, and keeps the webhooks'
+/// Service.
 fn remove_direct_mode_additions(object: &mut Value) {
     if let Some(Value::Array(rules)) = object.get_mut("rules") {
         rules.retain(|rule| rule["resources"] != json!(["subjectaccessreviews"]));

@@ -28,7 +28,10 @@ fn assert_output(program: &str, fragments: &[&str]) -> String {
 #[test]
 fn demo_logs_in_then_revokes_access() {
     let (announced_store, reported_store) = match Store::best() {
-        Store::SecretService => ("in a private Secret Service", "stored in the Secret Service"),
+        Store::SecretService => (
+            "in a private Secret Service",
+            "stored in the Secret Service",
+        ),
         Store::KernelKeyring => ("in the kernel keyring", "stored in the kernel keyring"),
         Store::Memory => ("in memory", "stored in memory"),
         Store::File => ("in a temporary file", "stored in the file store"),
@@ -59,7 +62,9 @@ fn demo_logs_in_then_revokes_access() {
     let started = unix_time();
     let output = assert_output(env!("CARGO_BIN_EXE_demo"), &fragments);
     let field = |name| {
-        let value = output.lines().find_map(|line| line.trim().strip_prefix(name));
+        let value = output
+            .lines()
+            .find_map(|line| line.trim().strip_prefix(name));
         value.expect("the demo shows the certificate").trim()
     };
 
@@ -71,7 +76,10 @@ fn demo_logs_in_then_revokes_access() {
 
     let not_after = OffsetDateTime::parse(field("valid until"), &Rfc3339);
     let ten_minutes_earlier = not_after.expect("an ISO 8601 time").unix_timestamp() - 600;
-    assert!((started..=unix_time()).contains(&ten_minutes_earlier), "{output}");
+    assert!(
+        (started..=unix_time()).contains(&ten_minutes_earlier),
+        "{output}"
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
-//! Follows the direct mode documentation verbatim on separate hosts, from a cluster that kubeadm has set up through a break-glass ceremony
-//! to removal. Needs root. `helm.rs` covers the quick start, and the issuer as a Deployment.
+//! Follows the direct mode documentation verbatim on separate hosts, from a cluster that kubeadm
+//! has set up through a break-glass ceremony to removal. Needs root. `helm.rs` covers the quick
+//! start, and the issuer as a Deployment.
 
 mod control_plane;
 
@@ -9,6 +10,7 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::Command;
 
+use control_plane::ControlPlane;
 use e2e::break_glass::quorum::YES;
 use e2e::client::machine::Machine;
 use e2e::idp::{Idp, Provider};
@@ -21,18 +23,21 @@ use e2e::system::test_dirs::TestDirs;
 use serde_json::Value;
 
 use super::manual::block_with;
-use control_plane::ControlPlane;
 
 const PAGE: &str = "docs/direct-mode.md";
 /// The arguments with which Alice and Bob sign on Alice's laptop.
-const SHARES: &str = "--as alice --share *.alice.share --identity alice --share *.bob.share --identity bob";
+const SHARES: &str =
+    "--as alice --share *.alice.share --identity alice --share *.bob.share --identity bob";
 
 static DIRS: TestDirs = TestDirs::new("direct_mode");
 
-/// The fenced code blocks in the section `heading` of a document. The first line of each is its language, such as `sh`.
+/// The fenced code blocks in the section `heading` of a document. The first line of each is its
+/// language, such as `sh`.
 pub(super) fn section_blocks(document: &str, heading: &str) -> Vec<String> {
     let text = fs::read_to_string(root().join(document)).expect("the path exists");
-    let (_, section) = text.split_once(&format!("\n## {heading}\n")).expect(heading);
+    let (_, section) = text
+        .split_once(&format!("\n## {heading}\n"))
+        .expect(heading);
     let section = section.split("\n## ").next().expect("a first section");
     section
         .split("\n```")
@@ -77,14 +82,18 @@ impl<'a> UserHost<'a> {
         self.host.command(&shell)
     }
 
-    /// Gives the host a clone of the repository in which `make release` has run, and stubs for the commands that need a real machine.
+    /// Gives the host a clone of the repository in which `make release` has run, and stubs for the
+    /// commands that need a real machine.
     fn prepare_for_issuer(&self) {
         let home = self.host.dir.join("home");
         fs::create_dir_all(home.join("target/dist")).expect("the test directory is writable");
         for (target, link) in [
             (root().join("deploy"), "deploy"),
             (binary("gatepass-issuer"), "target/dist/gatepass-issuer"),
-            ("/usr/local/bin/gatepass-issuer".into(), "../bin/gatepass-issuer"),
+            (
+                "/usr/local/bin/gatepass-issuer".into(),
+                "../bin/gatepass-issuer",
+            ),
         ] {
             symlink(target, home.join(link)).expect("the test directory is writable");
         }
@@ -98,10 +107,14 @@ impl<'a> UserHost<'a> {
         );
     }
 
-    /// Runs the installed unit's command as its user and without capabilities, and waits until the issuer accepts connections.
+    /// Runs the installed unit's command as its user and without capabilities, and waits until the
+    /// issuer accepts connections.
     fn start_service(&self) -> ManagedProcess {
-        let unit = fs::read_to_string(self.host.path("/etc/systemd/system/gatepass-issuer.service"))
-            .expect("the unit is installed");
+        let unit = fs::read_to_string(
+            self.host
+                .path("/etc/systemd/system/gatepass-issuer.service"),
+        )
+        .expect("the unit is installed");
         let setting = |prefix| {
             unit.lines()
                 .find_map(|line| line.strip_prefix(prefix))
@@ -109,7 +122,8 @@ impl<'a> UserHost<'a> {
         };
         let user = setting("User=");
         let command = format!(
-            "cd / && test $(id -u {user}) != 0 && exec setpriv --reuid={user} --regid={user} --clear-groups --no-new-privs --bounding-set=-all {}",
+            "cd / && test $(id -u {user}) != 0 && exec setpriv --reuid={user} --regid={user} \
+             --clear-groups --no-new-privs --bounding-set=-all {}",
             setting("ExecStart=")
         );
         let log = self.host.dir.join("issuer.log");
@@ -120,16 +134,24 @@ impl<'a> UserHost<'a> {
             None,
             StopSignal::Term,
         );
-        let mut connect = self.shell("exec bash -c 'exec 3<>/dev/tcp/localhost/8443' 2>/dev/null", None);
+        let mut connect = self.shell(
+            "exec bash -c 'exec 3<>/dev/tcp/localhost/8443' 2>/dev/null",
+            None,
+        );
         until("the issuer listens (see issuer.log)", || {
-            connect.status().expect("nsenter runs").success().then_some(())
+            connect
+                .status()
+                .expect("nsenter runs")
+                .success()
+                .then_some(())
         });
         process
     }
 
     /// Each user and finding that the issuer on this host has reported.
     fn findings(&self) -> BTreeSet<String> {
-        let log = fs::read_to_string(self.host.dir.join("issuer.log")).expect("the issuer has started");
+        let log =
+            fs::read_to_string(self.host.dir.join("issuer.log")).expect("the issuer has started");
         let records = log
             .lines()
             .filter_map(|line| serde_json::from_str::<Value>(line).ok());
@@ -151,7 +173,8 @@ impl<'a> UserHost<'a> {
     }
 }
 
-/// All hosts, and a transcript of the commands and their output, which is also written to a file for inspection.
+/// All hosts, and a transcript of the commands and their output, which is also written to a file
+/// for inspection.
 struct Walkthrough<'a> {
     issuer: UserHost<'a>,
     alice: UserHost<'a>,
@@ -163,7 +186,8 @@ struct Walkthrough<'a> {
 }
 
 impl Walkthrough<'_> {
-    /// Runs each code block of a section on the host that its opening comment names. Returns their output.
+    /// Runs each code block of a section on the host that its opening comment names. Returns their
+    /// output.
     fn run_section(&mut self, document: &str, heading: &str) -> String {
         let blocks = section_blocks(document, heading);
         let commands = blocks.iter().filter(|block| !block.starts_with("yaml"));
@@ -174,13 +198,16 @@ impl Walkthrough<'_> {
         let text = block.strip_prefix("sh\n").expect("a shell block");
         let (user_host, kubeconfig) = match text.lines().next().expect("a line") {
             "# with Helm" => return String::new(),
-            "# on the issuer's machine" | "# on the issuer's machine, as root" => (&self.issuer, None),
+            "# on the issuer's machine" | "# on the issuer's machine, as root" => {
+                (&self.issuer, None)
+            }
             "# on one control plane node" | "# on each control plane node" => {
                 return self.control_plane.run_block(text);
             }
             // The command in revocation.md names no host, and is run by an administrator.
             first_line
-                if first_line == "# as a cluster administrator" || first_line.starts_with("kubectl ") =>
+                if first_line == "# as a cluster administrator"
+                    || first_line.starts_with("kubectl ") =>
             {
                 (&self.issuer, Some("admin.kubeconfig"))
             }
@@ -204,10 +231,18 @@ impl Walkthrough<'_> {
         let text = text.replace("prod-1a2b3c4d", kit.unwrap_or_default());
 
         if text.contains("break-glass drill") {
-            // The API server reloads its CAs in the background, and then publishes them: the cluster's, Gatepass's and the kit's.
-            let get_cas = "kubectl -n kube-system get configmap extension-apiserver-authentication -o 'jsonpath={.data.client-ca-file}'";
+            // The API server reloads its CAs in the background, and then publishes them: the
+            // cluster's, Gatepass's and the kit's.
+            let get_cas = "kubectl -n kube-system get configmap extension-apiserver-authentication \
+                -o 'jsonpath={.data.client-ca-file}'";
             until("the API server trusts the kit", || {
-                (self.control_plane.run_block(get_cas).matches("BEGIN").count() == 3).then_some(())
+                (self
+                    .control_plane
+                    .run_block(get_cas)
+                    .matches("BEGIN")
+                    .count()
+                    == 3)
+                    .then_some(())
             });
         }
         let text = text.replace("break-glass drill", &format!("break-glass drill {SHARES}"));
@@ -215,7 +250,8 @@ impl Walkthrough<'_> {
         if text.contains("systemctl enable --now") && result.status.success() {
             self.issuer_process = Some(self.issuer.start_service());
         }
-        self.transcript.push_str(&format!("\n{text}\n{}", result.output));
+        self.transcript
+            .push_str(&format!("\n{text}\n{}", result.output));
         fs::write(&self.transcript_file, &self.transcript).expect("the test directory is writable");
         result.expect_ok().output
     }
@@ -257,10 +293,15 @@ fn documented_steps_work_from_install_to_removal() {
         .expect_ok();
     // The hosts have no SSH server.
     let node_root = api_server.path("").display().to_string();
-    let scp = format!(r#"exec bash -c 'to=${{!#}}; cp "${{@:1:$#-1}}" "{node_root}${{to#*:}}"' scp "$@""#);
+    let scp = format!(
+        r#"exec bash -c 'to=${{!#}}; cp "${{@:1:$#-1}}" "{node_root}${{to#*:}}"' scp "$@""#
+    );
     issuer.install_command("scp", &scp);
     alice.install_command("scp", &scp);
-    issuer.install_command("ssh", &format!(r#"exec /usr/sbin/chroot {node_root} sh -c "$2""#));
+    issuer.install_command(
+        "ssh",
+        &format!(r#"exec /usr/sbin/chroot {node_root} sh -c "$2""#),
+    );
     let mut walkthrough = Walkthrough {
         issuer,
         alice,
@@ -293,7 +334,8 @@ fn documented_steps_work_from_install_to_removal() {
 
     let output = walkthrough.run_section("docs/quick-start.md", "Onboard users");
     assert!(output.contains(no_pods), "{output}");
-    let whoami = "kubectl auth whoami -o 'jsonpath={.status.userInfo.username} {.status.userInfo.groups[0]}'";
+    let whoami = "kubectl auth whoami -o 'jsonpath={.status.userInfo.username} \
+        {.status.userInfo.groups[0]}'";
     assert_eq!(
         walkthrough.alice.run_block(whoami, None).expect_ok().output,
         "alice dev"
@@ -311,13 +353,19 @@ fn documented_steps_work_from_install_to_removal() {
 
     // The API server sends audit events in order, so the last kubeconfig's findings come last.
     walkthrough.control_plane.run_block(
-        "for name in controller-manager scheduler kubelet admin super-admin; do kubectl --kubeconfig /etc/kubernetes/$name.conf auth whoami; done",
+        "for name in controller-manager scheduler kubelet admin super-admin; do kubectl \
+         --kubeconfig /etc/kubernetes/$name.conf auth whoami; done",
     );
-    let expected = ["kubernetes-admin", "kubernetes-super-admin"]
-        .map(|user| ["foreign-certificate", "unexpected-group"].map(|finding| format!("{user} {finding}")));
+    let expected = ["kubernetes-admin", "kubernetes-super-admin"].map(|user| {
+        ["foreign-certificate", "unexpected-group"].map(|finding| format!("{user} {finding}"))
+    });
     let expected: BTreeSet<_> = expected.concat().into_iter().collect();
     until("the issuer reports kubeadm's administrators", || {
-        walkthrough.issuer.findings().is_superset(&expected).then_some(())
+        walkthrough
+            .issuer
+            .findings()
+            .is_superset(&expected)
+            .then_some(())
     });
     assert_eq!(
         walkthrough.issuer.findings(),
@@ -336,7 +384,11 @@ fn documented_steps_work_from_install_to_removal() {
         kubectl create namespace repaired
         kubectl gatepass break-glass close"
     );
-    let output = walkthrough.alice.run_block(&emergency, None).expect_ok().output;
+    let output = walkthrough
+        .alice
+        .run_block(&emergency, None)
+        .expect_ok()
+        .output;
     assert!(output.contains("as break-glass:alice"), "{output}");
 
     walkthrough.control_plane.remove_gatepass();

@@ -25,7 +25,10 @@ const GROUPS: [&str; 2] = [
 fn values() -> Value {
     let text = code_blocks(PAGE, "yaml")[0]
         .replace("{{.nameNormalized}}", "prod-eu")
-        .replace(r#"{{index .metadata.annotations "nlb-cidr"}}"#, "10.0.0.0/26")
+        .replace(
+            r#"{{index .metadata.annotations "nlb-cidr"}}"#,
+            "10.0.0.0/26",
+        )
         .replace(
             r#"{{index .metadata.annotations "nlb-subnets"}}"#,
             "subnet-a,subnet-b",
@@ -36,7 +39,8 @@ fn values() -> Value {
     set["spec"]["template"]["spec"]["source"]["helm"]["valuesObject"].take()
 }
 
-/// Maps the claims of a v2.0 ID token, plus `more_claims`, and returns the output of `whois` with single spaces.
+/// Maps the claims of a v2.0 ID token, plus `more_claims`, and returns the output of `whois` with
+/// single spaces.
 fn whois(dir: &Path, values: &Value, more_claims: &Value) -> Result<String, String> {
     let mut claims = json!({
         "ver": "2.0", "iss": format!("https://login.microsoftonline.com/{TENANT}/v2.0"), "aud": "APPLICATION-ID", "tid": TENANT,
@@ -53,7 +57,10 @@ fn whois(dir: &Path, values: &Value, more_claims: &Value) -> Result<String, Stri
     }
     let mut command = Command::new(binary("gatepass-issuer"));
     command.args(["whois", "--config=issuer.yaml", "claims.json"]);
-    let output = command.current_dir(dir).output().expect("gatepass-issuer runs");
+    let output = command
+        .current_dir(dir)
+        .output()
+        .expect("gatepass-issuer runs");
     let text = combined_output(&output)
         .split_whitespace()
         .collect::<Vec<_>>()
@@ -102,11 +109,16 @@ fn values_map_entra_tokens() {
     let dir = DIRS.dir("claims");
     let map = |claims: Value| whois(&dir, &values(), &claims);
     let [first, second] = GROUPS;
-    let expected = format!("username alice@example.com groups entra:{first}, entra:{second} uid {OBJECT_ID}");
+    let expected =
+        format!("username alice@example.com groups entra:{first}, entra:{second} uid {OBJECT_ID}");
     assert_eq!(map(json!({"groups": GROUPS})), Ok(expected));
 
-    let renamed = map(json!({"preferred_username": "alice.b@example.com", "sub": "other"})).expect("a login");
-    assert!(renamed.contains(&format!("groups uid {OBJECT_ID}")), "{renamed}");
+    let renamed =
+        map(json!({"preferred_username": "alice.b@example.com", "sub": "other"})).expect("a login");
+    assert!(
+        renamed.contains(&format!("groups uid {OBJECT_ID}")),
+        "{renamed}"
+    );
     let too_many_groups = map(json!({"_claim_names": {"groups": "src1"}})).expect("a login");
     assert!(
         too_many_groups.contains("Groups assigned to the application"),
@@ -124,11 +136,15 @@ fn documented_group_filter_handles_entra_tokens() {
     let filter = blocks
         .find(|block| block.contains("groupsExpression"))
         .expect("an example");
-    let filter: Value = serde_saphyr::from_str(&filter.replace("GROUP-1", GROUPS[0])).expect("YAML");
+    let filter: Value =
+        serde_saphyr::from_str(&filter.replace("GROUP-1", GROUPS[0])).expect("YAML");
     let mut values = values();
     values["idp"]["groupsExpression"] = filter["idp"]["groupsExpression"].clone();
     for (claims, expected) in [
-        (json!({"groups": GROUPS}), format!("groups {} uid", GROUPS[0])),
+        (
+            json!({"groups": GROUPS}),
+            format!("groups {} uid", GROUPS[0]),
+        ),
         (json!({}), "groups uid".to_owned()),
     ] {
         let report = whois(&dir, &values, &claims).expect("a login");

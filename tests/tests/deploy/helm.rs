@@ -49,14 +49,22 @@ pub(crate) fn prepare(namespace: &'static str, port: u16) -> Release<'static> {
 }
 
 /// Installs the chart in its own namespace, and returns the release and its notes.
-pub(crate) fn install(namespace: &'static str, port: u16, extra_args: &str) -> (Release<'static>, String) {
+pub(crate) fn install(
+    namespace: &'static str,
+    port: u16,
+    extra_args: &str,
+) -> (Release<'static>, String) {
     let release = prepare(namespace, port);
     let notes = release.helm("install", extra_args);
     (release, notes)
 }
 
 /// A user who has run the setup command that `check` prints.
-pub(crate) fn set_up_user(release: &Release<'_>, name: &'static str, check_output: &str) -> Machine {
+pub(crate) fn set_up_user(
+    release: &Release<'_>,
+    name: &'static str,
+    check_output: &str,
+) -> Machine {
     // The node opens the port a moment after the pods are ready.
     until("the port is open", || {
         TcpStream::connect((node_address(), release.port)).ok()
@@ -105,23 +113,34 @@ fn quick_start_gives_users_access() {
     assert_eq!(groups(&user), ["dev", "ops", "system:authenticated"]);
 
     let [grant_access] = &documented_commands("docs/quick-start.md", "Grant access to a namespace");
-    let [create_admin_role, _] = &documented_commands("docs/direct-mode.md", "Elevated access without sudo");
+    let [create_admin_role, _] =
+        &documented_commands("docs/direct-mode.md", "Elevated access without sudo");
     let [lend] = &documented_commands("docs/lend.md", "Run a program");
     assert!(release.shell(grant_access).ends_with("yes\n"));
     release.shell(create_admin_role);
     let get_secrets = ["get", "secrets", "--namespace=kube-system"];
     alice.kubectl(&get_secrets).expect_refused(&["forbidden"]);
     alice
-        .kubectl(&[&["--as=admin", "--as-group=acting-admins"], &get_secrets[..]].concat())
+        .kubectl(
+            &[
+                &["--as=admin", "--as-group=acting-admins"],
+                &get_secrets[..],
+            ]
+            .concat(),
+        )
         .expect_ok();
 
     let lend: Vec<_> = lend.split_whitespace().skip(2).collect();
     alice.gatepass(&lend).expect_ok();
-    // Even if the gateway let a delegated credential write, the API server would reject the request.
-    let delegated_write = "kubectl create configmap x --dry-run=server --as=x --as-group=system:masters --as-user-extra=gatepass.dev/lent=x 2>&1 || true";
+    // Even if the gateway let a delegated credential write, the API server would reject the
+    // request.
+    let delegated_write = "kubectl create configmap x --dry-run=server --as=x \
+        --as-group=system:masters --as-user-extra=gatepass.dev/lent=x 2>&1 || true";
     until("the admission policy takes effect", || {
         let output = release.shell(delegated_write);
-        output.contains("this access was lent for reading").then_some(())
+        output
+            .contains("this access was lent for reading")
+            .then_some(())
     });
 
     // Fifty clients keep working while both replicas are replaced, as in an upgrade.
@@ -139,7 +158,11 @@ fn quick_start_gives_users_access() {
 fn second_release_installs_with_kubectl_apply() {
     let (first, _) = install("first", 30_442, "--wait");
     let second = prepare("second", 30_443);
-    let file = DIRS.dir("second").join("rendered.yaml").display().to_string();
+    let file = DIRS
+        .dir("second")
+        .join("rendered.yaml")
+        .display()
+        .to_string();
     let tls_ca = TestCa::new("Example Corporation");
     let certificate = tls_ca.server();
     let secret = json!({
@@ -148,9 +171,11 @@ fn second_release_installs_with_kubectl_apply() {
     });
     second.node.apply(&secret);
     // Use the settings for Kubernetes before 1.36, and an existing TLS certificate.
-    let values = "constrainedImpersonation=false,service.sessionAffinity=None,tls.secret=company-tls,\
-                  config.listen.tls.authority=/run/tls/ca.crt";
-    second.helm("template", &format!("--include-crds --set {values} >{file}"));
+    let values = "constrainedImpersonation=false,service.sessionAffinity=None,tls.secret=company-tls,config.listen.tls.authority=/run/tls/ca.crt";
+    second.helm(
+        "template",
+        &format!("--include-crds --set {values} >{file}"),
+    );
     let apply = || {
         let output = second.kubectl(&format!("apply --server-side -f {file}"));
         let is_applied = |line: &str| line.ends_with(" serverside-applied");
@@ -163,10 +188,14 @@ fn second_release_installs_with_kubectl_apply() {
     let generations = apply();
     second.kubectl("rollout status deployment/gatepass --timeout=60s");
     assert_eq!(apply(), generations, "the second apply changed something");
-    let check_command = "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
+    let check_command =
+        "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
     let bob = set_up_user(&second, "bob", &second.kubectl(check_command));
     assert_eq!(bob.whoami()["username"], "bob");
-    assert_eq!(second.get("service gatepass")["spec"]["sessionAffinity"], "None");
+    assert_eq!(
+        second.get("service gatepass")["spec"]["sessionAffinity"],
+        "None"
+    );
     assert_ne!(first.keys(), second.keys());
 }
 
@@ -203,7 +232,10 @@ fn rejects_invalid_values() {
             "idp.scopes={profile}",
             "'/idp/scopes': no items match contains schema",
         ),
-        ("idp.parameters.nonce=x", "value must be one of 'access_type'"),
+        (
+            "idp.parameters.nonce=x",
+            "value must be one of 'access_type'",
+        ),
         (
             "url=https://h,idp.issuer=https://i,idp.clientId=c,config.certificate.ttl=24h",
             "it must be from 1m to 1h",
@@ -222,7 +254,10 @@ fn rejects_invalid_values() {
         );
     }
     let rendered = release.helm("template", "--set url=https://Gatepass.Example.com:443/");
-    assert!(rendered.contains("id: gatepass.example.com\n"), "{rendered}");
+    assert!(
+        rendered.contains("id: gatepass.example.com\n"),
+        "{rendered}"
+    );
 }
 
 #[test]
@@ -275,9 +310,13 @@ fn direct_mode_notes_configure_revocation_webhook() {
     fs::write(&ca, &release.node.ca).expect("the test directory is writable");
     let commands = commands.replace("/etc/kubernetes/pki/ca.crt", &ca.display().to_string());
     release.shell(&commands);
-    let read =
-        |name: &str| fs::read_to_string(dir.join(name)).expect("the commands in the notes write this file");
-    assert_eq!(read("client-ca.crt").matches("BEGIN CERTIFICATE").count(), 2);
+    let read = |name: &str| {
+        fs::read_to_string(dir.join(name)).expect("the commands in the notes write this file")
+    };
+    assert_eq!(
+        read("client-ca.crt").matches("BEGIN CERTIFICATE").count(),
+        2
+    );
     assert!(read("authorization.yaml").contains("\nkind: AuthorizationConfiguration\n"));
     assert!(read("audit-policy.yaml").contains("\nkind: Policy\n"));
 
@@ -285,7 +324,10 @@ fn direct_mode_notes_configure_revocation_webhook() {
     fs::copy(&ca, dir.join("gatepass-kit.crt")).expect("the test directory is writable");
     fs::write(dir.join("authorization.yaml"), "edited").expect("the test directory is writable");
     release.shell(&commands);
-    assert_eq!(read("client-ca.crt").matches("BEGIN CERTIFICATE").count(), 3);
+    assert_eq!(
+        read("client-ca.crt").matches("BEGIN CERTIFICATE").count(),
+        3
+    );
     assert_eq!(read("authorization.yaml"), "edited");
 
     // The files stay valid after a reinstall.
@@ -300,13 +342,26 @@ fn direct_mode_notes_configure_revocation_webhook() {
     let (port, kubeconfig) = (free_port(), read("authorize.kubeconfig"));
     assert!(kubeconfig.contains(&format!("server: https://{address}/")));
     let kubeconfig = kubeconfig.replace(&address, &format!("localhost:{port}"));
-    fs::write(dir.join("authorize.kubeconfig"), kubeconfig).expect("the test directory is writable");
+    fs::write(dir.join("authorize.kubeconfig"), kubeconfig)
+        .expect("the test directory is writable");
     let mut forward = Command::new(control_plane("kubectl"));
-    forward.arg("--kubeconfig").arg(release.node.admin_kubeconfig());
-    forward.args(["--namespace=direct", "port-forward", "service/gatepass-webhooks"]);
+    forward
+        .arg("--kubeconfig")
+        .arg(release.node.admin_kubeconfig());
+    forward.args([
+        "--namespace=direct",
+        "port-forward",
+        "service/gatepass-webhooks",
+    ]);
     forward.arg(format!("{port}:443"));
     let log = dir.join("port-forward.log");
-    let _forward = ManagedProcess::spawn("kubectl port-forward", &forward, &log, None, StopSignal::Kill);
+    let _forward = ManagedProcess::spawn(
+        "kubectl port-forward",
+        &forward,
+        &log,
+        None,
+        StopSignal::Kill,
+    );
     until("the port is forwarded", || {
         TcpStream::connect(("localhost", port)).ok()
     });
@@ -337,8 +392,9 @@ fn service_account_has_least_privilege() {
             "kubectl {server} {account} --namespace=kube-public get pods {impersonation_flags}"
         )))
     };
-    let allowed_flags = "--as=alice --as-uid=7 --as-group=readers --as-user-extra=authentication.kubernetes.io/credential-id=x \
-                  --as-user-extra=gatepass.dev/session=x --as-user-extra=gatepass.dev/impersonator=x";
+    let allowed_flags = "--as=alice --as-uid=7 --as-group=readers \
+        --as-user-extra=authentication.kubernetes.io/credential-id=x \
+        --as-user-extra=gatepass.dev/session=x --as-user-extra=gatepass.dev/impersonator=x";
     assert_eq!(
         get_pods(allowed_flags),
         "No resources found in kube-public namespace.\n"
@@ -355,7 +411,8 @@ fn service_account_has_least_privilege() {
         assert!(output.contains("Forbidden"), "{denied_flags}: {output}");
     }
 
-    // Apart from impersonation and the defaults of all service accounts, the issuer's account has only the permissions listed below.
+    // Apart from impersonation and the defaults of all service accounts, the issuer's account has
+    // only the permissions listed below.
     let permissions = |account: &str| -> Vec<String> {
         let list = release.kubectl(&format!(
             "auth can-i --list --no-headers --as=system:serviceaccount:{account}"
@@ -365,7 +422,10 @@ fn service_account_has_least_privilege() {
             .map(|line| line.split_ascii_whitespace().collect::<Vec<_>>().join(" "))
             .collect()
     };
-    let (baseline, mut granted) = (permissions("default:nobody"), permissions("account:gatepass"));
+    let (baseline, mut granted) = (
+        permissions("default:nobody"),
+        permissions("account:gatepass"),
+    );
     granted.retain(|line| !baseline.contains(line));
     granted.sort();
     let expected = [
@@ -397,7 +457,8 @@ fn pods_are_confined() {
     let host_ip = host_address();
     let proxy = TcpListener::bind((&host_ip[..], 0)).expect("a free port");
     let address = proxy.local_addr().expect("the listener is bound");
-    // The proxy never responds, so the issuer cannot reach the identity provider and does not become ready.
+    // The proxy never responds, so the issuer cannot reach the identity provider and does not
+    // become ready.
     let proxy_flags = format!("--set idp.proxy=http://{address} --wait --timeout=10s");
     let values = release.values();
     let output = release.try_shell(&format!(
@@ -416,8 +477,8 @@ fn pods_are_confined() {
         "the identity provider is reached through the proxy"
     );
     let pod = release.get("deployment gatepass")["spec"]["template"].take();
-    // After the preStop pause, the issuer waits up to `limits.shutdownTimeout` (30 s by default) for requests to finish, and as long again
-    // for their audit records to be written.
+    // After the preStop pause, the issuer waits up to `limits.shutdownTimeout` (30 s by default)
+    // for requests to finish, and as long again for their audit records to be written.
     let pause = pod["spec"]["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"].as_u64();
     let grace = pod["spec"]["terminationGracePeriodSeconds"].as_u64();
     assert!(grace > pause.map(|pause| pause + 30 + 30));
@@ -443,8 +504,11 @@ fn pods_are_confined() {
     release.shell("kubectl run deploy-bystander --image=busybox:1");
     release.kubectl("wait --for=condition=Ready pod/attacker --timeout=60s");
     release.shell("kubectl wait --for=condition=Ready pod/deploy-bystander --timeout=60s");
-    let exec_in_attacker =
-        |command: &str| release.try_shell(&format!("kubectl --namespace pods exec attacker -- {command}"));
+    let exec_in_attacker = |command: &str| {
+        release.try_shell(&format!(
+            "kubectl --namespace pods exec attacker -- {command}"
+        ))
+    };
     let exec_in_bystander =
         |command: &str| release.try_shell(&format!("kubectl exec deploy-bystander -- {command}"));
     // The node's packet filter lags slightly behind every pod change.
@@ -499,10 +563,17 @@ fn pods_are_confined() {
         443,
         "the API server is reachable by name",
     );
-    release.kubectl("wait pods --selector pod-template-hash '--for=jsonpath={.status.podIP}' --timeout=60s");
-    let issuer_ip =
-        release.kubectl("get pods --selector pod-template-hash -o 'jsonpath={.items[0].status.podIP}'");
-    assert_reachable(&exec_in_bystander, &issuer_ip, 8443, "the issuer is reachable");
+    release.kubectl(
+        "wait pods --selector pod-template-hash '--for=jsonpath={.status.podIP}' --timeout=60s",
+    );
+    let issuer_ip = release
+        .kubectl("get pods --selector pod-template-hash -o 'jsonpath={.items[0].status.podIP}'");
+    assert_reachable(
+        &exec_in_bystander,
+        &issuer_ip,
+        8443,
+        "the issuer is reachable",
+    );
     assert_reachable(
         &exec_in_attacker,
         &issuer_ip,
@@ -519,12 +590,17 @@ fn pods_are_confined() {
 
     let output = combined_output(&exec_in_attacker("touch /bin/new"));
     assert!(output.contains("Read-only file system"), "{output}");
-    let output =
-        combined_output(&release.try_shell("kubectl --namespace pods run unconfined --image=busybox:1"));
-    assert!(output.contains("violates PodSecurity \"restricted:"), "{output}");
+    let output = combined_output(
+        &release.try_shell("kubectl --namespace pods run unconfined --image=busybox:1"),
+    );
+    assert!(
+        output.contains("violates PodSecurity \"restricted:"),
+        "{output}"
+    );
 }
 
-/// Policies that imitate OpenShift: they give each pod a UID and an `fsGroup` from the namespace's range, and reject other UIDs.
+/// Policies that imitate OpenShift: they give each pod a UID and an `fsGroup` from the namespace's
+/// range, and reject other UIDs.
 fn openshift_policies() -> [Value; 4] {
     let policy = |kind: &str, spec: Value| {
         let api_version = "admissionregistration.k8s.io/v1";
@@ -541,7 +617,8 @@ fn openshift_policies() -> [Value; 4] {
         ]
     };
     let pod_creation = json!({"resourceRules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}]});
-    let assign_ids = "Object{spec: Object.spec{securityContext: Object.spec.securityContext{runAsUser: 1000650000, fsGroup: 1000650000}}}";
+    let assign_ids = "Object{spec: Object.spec{securityContext: \
+        Object.spec.securityContext{runAsUser: 1000650000, fsGroup: 1000650000}}}";
     let mutating = policy(
         "MutatingAdmissionPolicy",
         json!({
@@ -568,7 +645,11 @@ fn pods_use_ids_assigned_by_openshift() {
     for object in openshift_policies() {
         release.node.apply(&object);
     }
-    let manifest_file = DIRS.dir("openshift").join("rendered.yaml").display().to_string();
+    let manifest_file = DIRS
+        .dir("openshift")
+        .join("rendered.yaml")
+        .display()
+        .to_string();
     let apply = |extra_args: &str| {
         release.helm(
             "template",
@@ -605,7 +686,6 @@ fn break_glass_manifest_binds_cluster_admin() {
     let output = cluster.admin_ok(&["get", "-k", &directory, "-o", "json"]);
     let binding: Value = serde_json::from_str(&output).expect("kubectl prints JSON");
     assert_eq!(binding["roleRef"]["name"], "cluster-admin");
-    let group =
-        json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "gatepass:break-glass"});
+    let group = json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "gatepass:break-glass"});
     assert_eq!(binding["subjects"], json!([group]));
 }

@@ -49,7 +49,8 @@ pub(super) fn shell(cluster: &Cluster, helm: &Path, dir: &Path, commands: &str) 
     let mut bash = Command::new("bash");
     bash.args(["-euo", "pipefail", "-c", &format!("{PRELUDE}{commands}")]);
     bash.current_dir(dir).env("HOME", dir).env("TMPDIR", dir);
-    bash.env("HELM", helm).env("KUBECTL", control_plane("kubectl"));
+    bash.env("HELM", helm)
+        .env("KUBECTL", control_plane("kubectl"));
     bash.env("KUBECONFIG", cluster.admin_kubeconfig())
         .env("ROOT", root());
     let output = bash.output().expect("bash runs");
@@ -94,11 +95,15 @@ fn published_chart_installs_and_upgrades() {
         run(&block_with("docs/upgrades.md", "oci://"));
         run(&format!("kubectl get {CRDS}"));
         let deployment = run("kubectl --namespace gatepass get deployment gatepass -o yaml");
-        assert!(deployment.contains(digest.expect("a digest")), "{deployment}");
+        assert!(
+            deployment.contains(digest.expect("a digest")),
+            "{deployment}"
+        );
 
         // Helm 3 prints the files without a separator.
-        let crds =
-            run(r#"helm show crds "$ROOT/deploy/chart" | kubectl create --dry-run=client -o name -f -"#);
+        let crds = run(
+            r#"helm show crds "$ROOT/deploy/chart" | kubectl create --dry-run=client -o name -f -"#,
+        );
         assert_eq!(crds.lines().count(), 2, "{crds}");
         run("helm uninstall gatepass --namespace gatepass");
     }
@@ -110,17 +115,21 @@ fn source_chart_installs_upgrades_and_rolls_back() {
     let dir = DIRS.dir("source");
     let cluster = Cluster::start(&dir.join("cluster"));
     symlink(root().join("deploy"), dir.join("deploy")).expect("the test directory is new");
-    let [save_values, upgrade, roll_back] =
-        ["helm get values", "deploy/chart", "helm rollback"].map(|text| block_with("docs/upgrades.md", text));
+    let [save_values, upgrade, roll_back] = ["helm get values", "deploy/chart", "helm rollback"]
+        .map(|text| block_with("docs/upgrades.md", text));
 
     for helm in helm_versions() {
         let run = |commands: &str| shell(&cluster, &helm, &dir, commands);
-        let installed = || run("kubectl --namespace gatepass get deployment,configmap gatepass -o yaml");
+        let installed =
+            || run("kubectl --namespace gatepass get deployment,configmap gatepass -o yaml");
         write_quick_start_values(&dir);
         let install = block_with("docs/quick-start.md", "helm install");
-        run(&format!("{install} --set 'breakGlass[0].kit=BEGIN GATEPASS KIT'"));
+        run(&format!(
+            "{install} --set 'breakGlass[0].kit=BEGIN GATEPASS KIT'"
+        ));
 
-        // A value that was set with a flag survives, and one that is removed from the file does not.
+        // A value that was set with a flag survives, and one that is removed from the file does
+        // not.
         run(&save_values);
         for signer in [
             "vault: {url: 'https://vault', key: k, version: 1, role: r}",

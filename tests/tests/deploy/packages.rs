@@ -90,7 +90,13 @@ fn release_packages_install() {
     let dir = DIRS.dir("release");
     let log = dir.join("server.log");
     let mut server = Command::new("python3");
-    server.args(["-um", "http.server", "--bind=127.0.0.1", "--directory=site", "0"]);
+    server.args([
+        "-um",
+        "http.server",
+        "--bind=127.0.0.1",
+        "--directory=site",
+        "0",
+    ]);
     server.current_dir(&dir);
     let _server = ManagedProcess::spawn("http.server", &server, &log, None, StopSignal::Kill);
     let address = until("the server has an address", || {
@@ -105,10 +111,13 @@ fn release_packages_install() {
         dir.display()
     );
     let mut bash = Command::new("bash");
-    bash.args(["-euxo", "pipefail", "-c", SCRIPT]).current_dir(&dir);
+    bash.args(["-euxo", "pipefail", "-c", SCRIPT])
+        .current_dir(&dir);
     bash.env("PATH", path).env("REPOSITORY", address);
-    bash.env("ROOT", root()).env("VERSION", env!("CARGO_PKG_VERSION"));
-    bash.env("PLUGIN", binary("kubectl-gatepass")).env("KREW", krew());
+    bash.env("ROOT", root())
+        .env("VERSION", env!("CARGO_PKG_VERSION"));
+    bash.env("PLUGIN", binary("kubectl-gatepass"))
+        .env("KREW", krew());
     let output = bash.output().expect("bash runs");
     assert!(output.status.success(), "{}", combined_output(&output));
 }
@@ -119,7 +128,8 @@ fn notices_cover_crates_and_c_libraries() {
     let dir = DIRS.dir("notices");
     let sbom = dir.join("kubectl-gatepass.cdx.json");
     fs::write(dir.join("kubectl-gatepass"), "").expect("the test directory is writable");
-    fs::write(&sbom, r#"{"components": [{"name": "rustls"}]}"#).expect("the test directory is writable");
+    fs::write(&sbom, r#"{"components": [{"name": "rustls"}]}"#)
+        .expect("the test directory is writable");
 
     // A second run must not add anything twice.
     for _ in 0..2 {
@@ -129,14 +139,23 @@ fn notices_cover_crates_and_c_libraries() {
         assert!(output.status.success(), "{}", combined_output(&output));
     }
 
-    let notices = fs::read_to_string(dir.join("THIRD-PARTY-NOTICES.txt")).expect("the notices exist");
-    for text in ["\nrustls ", "GNU LESSER GENERAL PUBLIC", "Academic Free License"] {
+    let notices =
+        fs::read_to_string(dir.join("THIRD-PARTY-NOTICES.txt")).expect("the notices exist");
+    for text in [
+        "\nrustls ",
+        "GNU LESSER GENERAL PUBLIC",
+        "Academic Free License",
+    ] {
         assert!(notices.contains(text), "{text} is missing");
     }
     assert!(!notices.contains("\nproptest "), "only tests use proptest");
 
-    let sbom: Value = serde_json::from_slice(&fs::read(sbom).expect("the SBOM exists")).expect("JSON");
+    let sbom: Value =
+        serde_json::from_slice(&fs::read(sbom).expect("the SBOM exists")).expect("JSON");
     let components = sbom["components"].as_array().expect("a list");
-    let names: Vec<_> = components.iter().map(|component| &component["name"]).collect();
+    let names: Vec<_> = components
+        .iter()
+        .map(|component| &component["name"])
+        .collect();
     assert_eq!(names, ["rustls", "rust-std", "glibc", "dbus"]);
 }

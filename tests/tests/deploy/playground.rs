@@ -1,4 +1,5 @@
-//! `make playground`, with the binaries of this build: the commands that it prints work, and Ctrl-C stops all its processes.
+//! `make playground`, with the binaries of this build: the commands that it prints work, and Ctrl-C
+//! stops all its processes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +18,8 @@ use e2e::system::test_dirs::TestDirs;
 // The playground itself uses the directory name `playground`.
 static DIRS: TestDirs = TestDirs::new("playground_test");
 
-/// The process names of the playground's servers. `node` is Node.js, which runs the identity provider.
+/// The process names of the playground's servers. `node` is Node.js, which runs the identity
+/// provider.
 const SERVERS: [&str; 4] = ["etcd", "kube-apiserver", "node", "gatepass-issuer"];
 
 /// A playground running in its own terminal.
@@ -74,7 +76,10 @@ impl Playground {
 
     /// The commands that the playground tells the user to run.
     fn commands(&self) -> Vec<String> {
-        let ready = self.transcript.iter().position(|line| line.starts_with("Ready."));
+        let ready = self
+            .transcript
+            .iter()
+            .position(|line| line.starts_with("Ready."));
         let later_lines = &self.transcript[ready.expect("the playground is ready")..];
         later_lines
             .iter()
@@ -94,7 +99,10 @@ impl Playground {
                 .filter(|process| process.parent_pid == parent)
             {
                 parents.push(process.pid);
-                descendants.insert((process.pid, process.start_time.clone()), process.name.clone());
+                descendants.insert(
+                    (process.pid, process.start_time.clone()),
+                    process.name.clone(),
+                );
             }
         }
         descendants
@@ -149,11 +157,17 @@ fn run_in_terminal(machine: &Machine, lines: &[String], display: Option<&str>) -
         .output
 }
 
-/// Installs a fake Chromium that logs its arguments and submits the login form with these credentials. Returns the log's path.
+/// Installs a fake Chromium that logs its arguments and submits the login form with these
+/// credentials. Returns the log's path.
 fn install_fake_chromium(machine: &Machine, user: &str, password: &str, ca: &Path) -> PathBuf {
-    let (path, log) = (machine.dir.join("bin/chromium"), machine.dir.join("chromium.log"));
+    let (path, log) = (
+        machine.dir.join("bin/chromium"),
+        machine.dir.join("chromium.log"),
+    );
     let script = format!(
-        "#!/bin/sh\nprintf '%s\\n' \"$@\" >'{}'\nfor url; do :; done\nexec python3 '{}' --user {user} --password {password} --ca '{}' \"$url\"\n",
+        "#!/bin/sh\nprintf '%s\\n' \"$@\" >'{}'\n\
+         for url; do :; done\nexec python3 '{}' --user {user} --password {password} --ca '{}' \
+         \"$url\"\n",
         log.display(),
         asset("idp/browser-http.py").display(),
         ca.display(),
@@ -165,7 +179,8 @@ fn install_fake_chromium(machine: &Machine, user: &str, password: &str, ca: &Pat
 #[test]
 #[ignore = "extended: needs Chromium"]
 fn printed_commands_work_until_ctrl_c() {
-    // The `Machine` only provides the user's environment. The playground starts its own identity provider.
+    // The `Machine` only provides the user's environment. The playground starts its own identity
+    // provider.
     let machine = Machine::without_idp(&DIRS.dir("user"), None, None);
     let mut playground = Playground::start(&machine);
     playground.read_until("Ctrl-C here");
@@ -178,7 +193,9 @@ fn printed_commands_work_until_ctrl_c() {
     let ca = root().join("target/e2e/playground/world/idp/ca.crt");
     let log = install_fake_chromium(&machine, user, password, &ca);
     let output = run_in_terminal(&machine, &commands, Some(":7"));
-    let username = output.lines().find_map(|line| line.strip_prefix("Username "));
+    let username = output
+        .lines()
+        .find_map(|line| line.strip_prefix("Username "));
     assert_eq!(username.map(str::trim), Some(user), "{output}");
     assert!(
         output.contains("No resources found in default namespace."),
@@ -190,7 +207,8 @@ fn printed_commands_work_until_ctrl_c() {
         "{arguments}"
     );
 
-    // Repeat without a display, and replace the final logout with the administrator's revoke command.
+    // Repeat without a display, and replace the final logout with the administrator's revoke
+    // command.
     let revoke_command = playground.transcript.iter().map(|line| line.trim());
     let revoke_command = revoke_command
         .filter(|line| line.starts_with("KUBECONFIG="))
@@ -206,14 +224,21 @@ fn printed_commands_work_until_ctrl_c() {
     let descendants = playground.descendants();
     for name in SERVERS {
         assert!(
-            descendants.values().any(|program| program.starts_with(name)),
+            descendants
+                .values()
+                .any(|program| program.starts_with(name)),
             "{name} is not running: {descendants:?}"
         );
     }
     let terminal = playground.script.stdin.as_mut().expect("a pipe");
-    terminal.write_all(b"\x03").expect("the terminal accepts input");
+    terminal
+        .write_all(b"\x03")
+        .expect("the terminal accepts input");
     let status = until("the playground exits", || {
-        playground.script.try_wait().expect("a child can be waited for")
+        playground
+            .script
+            .try_wait()
+            .expect("a child can be waited for")
     });
     playground.read_until("Nothing is left running.");
     assert!(status.success(), "{status}: {:#?}", playground.transcript);
@@ -227,7 +252,10 @@ fn printed_commands_work_until_ctrl_c() {
         .into_iter()
         .filter(|name| SERVERS.iter().any(|server| name.starts_with(server)))
         .collect();
-    assert!(running_servers.is_empty(), "still running: {running_servers:?}");
+    assert!(
+        running_servers.is_empty(),
+        "still running: {running_servers:?}"
+    );
     // The shells that supervise the processes may take a moment longer to exit.
     until("all processes have exited", || {
         survivors().is_empty().then_some(())

@@ -84,7 +84,8 @@ fn accepts_only_recipients_that_the_issuer_supports() {
         assert!(output.status.success(), "{}", combined_output(&output));
         String::from_utf8(output.stdout).expect("text")
     };
-    let values = |keys: &[String]| json!({"recording": {"storage": "gs://shells", "recipients": keys}});
+    let values =
+        |keys: &[String]| json!({"recording": {"storage": "gs://shells", "recipients": keys}});
     let supported = [
         RECIPIENT.to_owned(),
         ssh_key("-t ed25519"),
@@ -103,7 +104,10 @@ fn accepts_only_recipients_that_the_issuer_supports() {
         ssh_key("-t ecdsa"),
         "AGE-SECRET-KEY-1".to_owned(),
     ] {
-        expect_rejected(&values(&[supported[0].clone(), key]), "recording.recipients[1]");
+        expect_rejected(
+            &values(&[supported[0].clone(), key]),
+            "recording.recipients[1]",
+        );
     }
 }
 
@@ -130,16 +134,22 @@ fn network_policy_allows_only_the_storage_in_use() {
             json!({"storage": "s3://shells?endpoint=https://s3-fips.us-east-1.amazonaws.com"}),
             [false, true, true, false],
         ),
-        (json!({"storage": "s3://shells"}), [false, true, true, false]),
-        (json!({"storage": "gs://shells"}), [false, true, false, true]),
+        (
+            json!({"storage": "s3://shells"}),
+            [false, true, true, false],
+        ),
+        (
+            json!({"storage": "gs://shells"}),
+            [false, true, false, true],
+        ),
         (
             json!({"storage": "gs://shells", "credentialsSecret": "key"}),
             [false; 4],
         ),
         (json!({"existingClaim": "shells"}), [false; 4]),
     ] {
-        let egress =
-            Rendered::new(&chart_values(recording)).get("NetworkPolicy")["spec"]["egress"].to_string();
+        let egress = Rendered::new(&chart_values(recording)).get("NetworkPolicy")["spec"]["egress"]
+            .to_string();
         assert_eq!(
             rule_fragments.map(|fragment| egress.contains(fragment)),
             expected,

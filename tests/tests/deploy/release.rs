@@ -24,7 +24,9 @@ const CHECK_COMMAND: &str =
 fn extract_chart(commit: &str, dir: &Path) -> PathBuf {
     let script = r#"git -c safe.directory="$PWD" archive "$0" deploy/chart | tar -xC "$1""#;
     let mut extract = Command::new("bash");
-    extract.args(["-o", "pipefail", "-c", script, commit]).arg(dir);
+    extract
+        .args(["-o", "pipefail", "-c", script, commit])
+        .arg(dir);
     let output = extract.current_dir(root()).output().expect("bash runs");
     assert!(output.status.success(), "{}", combined_output(&output));
     dir.join("deploy/chart")
@@ -71,14 +73,17 @@ fn upgrade_from_previous_chart_has_no_downtime() {
         .node
         .load_issuer_as(old_image, &old_issuer, &release.idp.ca_file);
     let old_values = format!("--values {old_chart}/values.yaml {}", release.values());
-    // Install the current CRDs, because the old chart's CRDs would affect the other tests on the shared node.
+    // Install the current CRDs, because the old chart's CRDs would affect the other tests on the
+    // shared node.
     release.shell("kubectl apply --server-side --force-conflicts -f deploy/chart/crds");
     release.shell(&format!(
-        "helm install gatepass {old_chart} --namespace upgrade --wait --skip-crds {old_values} --set image={old_image}"
+        "helm install gatepass {old_chart} --namespace upgrade --wait --skip-crds {old_values} \
+         --set image={old_image}"
     ));
     release.kubectl("create clusterrolebinding upgrade-users --clusterrole=view --user=uma");
     release.idp.set_user("uma", &json!({"groups": []}));
-    // The previous release's `check` prints a different line before the setup command, so substitute the one that `set_up_user` expects.
+    // The previous release's `check` prints a different line before the setup command, so
+    // substitute the one that `set_up_user` expects.
     let check_output = release.kubectl(CHECK_COMMAND);
     let setup_command = &check_output[check_output
         .find("kubectl gatepass setup")
@@ -102,7 +107,10 @@ fn upgrade_from_previous_chart_has_no_downtime() {
         release.wait_for_pods(2);
         let pods = release.get("pods --selector helm.sh/chart");
         for replica in 0..2 {
-            assert_eq!(pods["items"][replica]["spec"]["containers"][0]["image"], image);
+            assert_eq!(
+                pods["items"][replica]["spec"]["containers"][0]["image"],
+                image
+            );
         }
     }
     clients.expect_no_failure();
@@ -115,7 +123,8 @@ pub(super) fn start_registry(mut server: Command, dir: &Path, port: u16) -> Mana
     let config = json!({
         "version": "0.1", "http": {"addr": format!("127.0.0.1:{port}")}, "storage": {"filesystem": {"rootdirectory": dir.join("registry")}},
     });
-    fs::write(dir.join("registry.yaml"), config.to_string()).expect("the test directory is writable");
+    fs::write(dir.join("registry.yaml"), config.to_string())
+        .expect("the test directory is writable");
     server.arg("serve").arg(dir.join("registry.yaml"));
     let log = dir.join("registry.log");
     let process = ManagedProcess::spawn("the registry", &server, &log, None, StopSignal::Kill);
@@ -128,7 +137,8 @@ pub(super) fn start_registry(mut server: Command, dir: &Path, port: u16) -> Mana
     process
 }
 
-/// Publishes the issuer of this build and a placeholder for the other architecture, then copies the image index out of the registry.
+/// Publishes the issuer of this build and a placeholder for the other architecture, then copies the
+/// image index out of the registry.
 const PUBLISH_SCRIPT: &str = r#"
   mkdir -p built/linux-{amd64,arm64}
   echo placeholder | tee built/linux-{amd64,arm64}/{gatepass-issuer,THIRD-PARTY-NOTICES.txt} >/dev/null
@@ -152,7 +162,8 @@ fn published_chart_installs_its_image() {
     let version = env!("CARGO_PKG_VERSION");
     let run = |script: &str| {
         let mut bash = release.node.command_in_network(Path::new("bash"));
-        bash.args(["-euo", "pipefail", "-c", script]).current_dir(&dir);
+        bash.args(["-euo", "pipefail", "-c", script])
+            .current_dir(&dir);
         bash.envs(release.environment()).env("ROOT", root());
         bash.env("HELM", node_program("helm"))
             .env("ISSUER", binary("gatepass-issuer"))
@@ -200,16 +211,23 @@ fn published_chart_installs_its_image() {
         "oci://{} --version {version} --plain-http",
         output_value("chart=")
     );
-    let values = release.values().replace(&format!("image={ISSUER_IMAGE},"), "");
+    let values = release
+        .values()
+        .replace(&format!("image={ISSUER_IMAGE},"), "");
     let notes = run(&format!(
         "helm install gatepass {chart} --namespace published --wait --values values.yaml {values}"
     ));
     assert!(notes.contains(output_value("chart-digest=")), "{notes}");
 
-    let image_id = release.get("pods")["items"][0]["status"]["containerStatuses"][0]["imageID"].take();
+    let image_id =
+        release.get("pods")["items"][0]["status"]["containerStatuses"][0]["imageID"].take();
     assert_eq!(
         image_id,
-        format!("{}@{}", output_value("image="), output_value("image-digest="))
+        format!(
+            "{}@{}",
+            output_value("image="),
+            output_value("image-digest=")
+        )
     );
     release.idp.set_user("paula", &json!({"groups": []}));
     let paula = set_up_user(&release, "paula", &release.kubectl(CHECK_COMMAND));

@@ -21,7 +21,8 @@ use super::manual::block_with;
 
 static DIRS: TestDirs = TestDirs::new("rotation");
 
-const CHECK: &str = "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
+const CHECK: &str =
+    "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
 
 fn entry(keys: &Value, name: &str) -> String {
     let bytes = BASE64.decode(keys[name].as_str().unwrap_or_default().as_bytes());
@@ -41,14 +42,16 @@ fn patch_keys(release: &Release<'_>, patch: &Value) {
 /// Moves the start of the overlap into the past, instead of waiting for `session.maxAge`.
 fn skip_overlap(release: &Release<'_>) {
     let mut rotation = rotation(&release.keys());
-    rotation["since"] = (rotation["since"].as_i64().expect("the step is `overlap`") - 13 * 3600).into();
+    rotation["since"] =
+        (rotation["since"].as_i64().expect("the step is `overlap`") - 13 * 3600).into();
     patch_keys(
         release,
         &json!({"stringData": {"rotation.json": rotation.to_string()}}),
     );
 }
 
-/// A user who sends requests with kubectl, and with a client that presents only the current certificate.
+/// A user who sends requests with kubectl, and with a client that presents only the current
+/// certificate.
 struct Clients {
     machine: Machine,
     url: String,
@@ -110,11 +113,11 @@ impl Clients {
 #[test]
 #[ignore = "extended: needs a node and Helm"]
 fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
-    let values =
-        "config.certificate.ttl=1m,sudo[0].role=debug,sudo[0].for={rotators},sudo[0].clusterRole=view";
+    let values = "config.certificate.ttl=1m,sudo[0].role=debug,sudo[0].for={rotators},sudo[0].clusterRole=view";
     let (release, _) = install("rotation", 30_480, &format!("--wait --set '{values}'"));
     let pods = release.get("pods")["items"].take();
-    let [survivor, victim] = [0, 1].map(|index| pods[index]["metadata"]["name"].as_str().expect("a name"));
+    let [survivor, victim] =
+        [0, 1].map(|index| pods[index]["metadata"]["name"].as_str().expect("a name"));
     let select_survivor = |value: &str| {
         release.kubectl(&format!(
             r#"patch service gatepass --patch '{{"spec": {{"selector": {{"survivor": {value}}}}}}}'"#
@@ -132,7 +135,9 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
     let check = format!("kubectl --namespace rotation {CHECK}");
     let rotate = block_with("docs/keys.md", "gatepass-issuer rotate");
 
-    release.idp.set_user("rosa", &json!({"groups": ["rotators"]}));
+    release
+        .idp
+        .set_user("rosa", &json!({"groups": ["rotators"]}));
     release.kubectl("create rolebinding rosa --clusterrole=view --user=rosa");
     let old_keys = release.keys();
     let clients = Clients {
@@ -161,7 +166,9 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
     assert!(!is_ok && output.contains(victim), "{output}");
     clients.work_until("only the frozen replica is missing", || {
         let secret = release.get("secret gatepass-keys");
-        secret["metadata"]["annotations"].to_string().contains(survivor)
+        secret["metadata"]["annotations"]
+            .to_string()
+            .contains(survivor)
     });
     assert_eq!(release.keys()["marker.key"], old_keys["marker.key"]);
     release.node.signal_pod(&pods[1], "KILL");
@@ -170,7 +177,8 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
             "get --raw /api/v1/namespaces/rotation/pods/{survivor}:8081/proxy/metrics"
         ))
     };
-    // Wait for the replica rather than the Secret, because `check` also reports what the replica has loaded.
+    // Wait for the replica rather than the Secret, because `check` also reports what the replica
+    // has loaded.
     clients.work_until("the restarted replica lets the rotation continue", || {
         metrics().contains("gatepass_key_rotation_step{step=\"overlap\"} 1\n")
     });
@@ -191,12 +199,16 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
         .split_once("client certificate CA names\n")
         .expect(&handshake);
     assert_eq!(
-        ca_names.lines().take_while(|line| line.starts_with("CN")).count(),
+        ca_names
+            .lines()
+            .take_while(|line| line.starts_with("CN"))
+            .count(),
         2,
         "{handshake}"
     );
 
-    // From here on, both replicas serve. When the overlap ends, every live credential is from the new keys.
+    // From here on, both replicas serve. When the overlap ends, every live credential is from the
+    // new keys.
     select_survivor("null");
     rosa.forget_credential();
     let mut second_watch = clients.watch();
@@ -204,7 +216,10 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
     clients.work_until("the old keys are removed", || step() == "idle");
     first_watch.finish();
     expect_event(&mut second_watch, "idle");
-    let requests = rosa.gatepass(&["requests", "-o", "json"]).expect_ok().json();
+    let requests = rosa
+        .gatepass(&["requests", "-o", "json"])
+        .expect_ok()
+        .json();
     assert_eq!(requests[0]["reason"], "INC-42", "{requests}");
 
     let stolen = clients.certificate_client();
@@ -230,7 +245,10 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
         "{output}"
     );
     let keys = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "gatepass-keys"}, "data": release.keys()});
-    release.shell(&format!("echo '{keys}' | kubectl --namespace rotation apply --server-side --field-manager=secret-operator -f -"));
+    release.shell(&format!(
+        "echo '{keys}' | kubectl --namespace rotation apply --server-side \
+        --field-manager=secret-operator -f -"
+    ));
     let (is_ok, output) = in_survivor(&format!("{rotate} --emergency"));
     assert!(
         !is_ok && output.contains("\"secret-operator\" writes the keys"),
@@ -239,7 +257,8 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
     let (is_ok, output) = in_survivor(&block_with("docs/reference/keys.md", "managedFields"));
     assert!(is_ok, "{output}");
     // Without its own record, Helm 4 refuses to change the Secret's labels in the next upgrade.
-    let managers = release.kubectl("get secret gatepass-keys -o jsonpath={..manager} --show-managed-fields");
+    let managers =
+        release.kubectl("get secret gatepass-keys -o jsonpath={..manager} --show-managed-fields");
     assert!(managers.contains("helm"), "{managers}");
     let (is_ok, output) = in_survivor(&rotate);
     assert!(
@@ -254,9 +273,11 @@ fn dropped_keys_never_return() {
     let release = prepare("dropped", 30_482);
     let dir = DIRS.dir("dropped");
     let old_issuer = released("f24d16de", "gatepass-issuer");
-    release
-        .node
-        .load_issuer_as("gatepass-issuer:f24d16de", &old_issuer, &release.idp.ca_file);
+    release.node.load_issuer_as(
+        "gatepass-issuer:f24d16de",
+        &old_issuer,
+        &release.idp.ca_file,
+    );
     let values = "--wait --set preStopSeconds=1";
     release.shell(&format!(
         "git archive f24d16de deploy/chart | tar -xC '{0}'
@@ -268,9 +289,10 @@ fn dropped_keys_never_return() {
         let commands = commands.replace("--namespace gatepass", "--namespace dropped");
         release.shell(&format!("cd '{}'\n{commands}", dir.display()))
     };
-    let back_up = "kubectl --namespace gatepass get secret gatepass-keys -o json | jq '{data}' >keys.json";
-    let restore =
-        "kubectl --namespace gatepass patch secret gatepass-keys --type merge --patch-file keys.json";
+    let back_up =
+        "kubectl --namespace gatepass get secret gatepass-keys -o json | jq '{data}' >keys.json";
+    let restore = "kubectl --namespace gatepass patch secret gatepass-keys --type merge \
+        --patch-file keys.json";
     let rotate = block_with("docs/keys.md", "gatepass-issuer rotate");
     release.idp.set_user("dora", &json!({"groups": []}));
     let clients = Clients {
@@ -294,7 +316,10 @@ fn dropped_keys_never_return() {
     let reject_stolen_until = |description: &str, condition: &dyn Fn() -> bool| {
         until(description, || {
             let is_done = condition();
-            assert!(!clients.succeeds_with(&stolen), "the stolen certificate works");
+            assert!(
+                !clients.succeeds_with(&stolen),
+                "the stolen certificate works"
+            );
             is_done.then_some(())
         });
     };
@@ -302,7 +327,13 @@ fn dropped_keys_never_return() {
         dora.forget_credential();
         dora.kubectl_without_terminal(&["get", "--raw=/api"]).ok
     };
-    let are_both_ready = || release.kubectl("get pods --no-headers").matches(" 1/1 ").count() == 2;
+    let are_both_ready = || {
+        release
+            .kubectl("get pods --no-headers")
+            .matches(" 1/1 ")
+            .count()
+            == 2
+    };
 
     // Restart one replica after the other.
     for pod in release.kubectl("get pods -o name").lines() {
@@ -313,14 +344,17 @@ fn dropped_keys_never_return() {
         reject_stolen_until("the user gets in", &gets_in);
     }
     reject_stolen_until("`check` names the writer", &|| {
-        release.kubectl(CHECK).contains(r#"written by "kubectl-patch""#)
+        release
+            .kubectl(CHECK)
+            .contains(r#"written by "kubectl-patch""#)
     });
 
     // Restart both together, and lose the last good set meanwhile.
     assert_eq!(release.get("secret gatepass-keys-last-good")["data"], keys);
     release.kubectl("scale deployment gatepass --replicas=0");
     release.wait_for_pods(0);
-    release.kubectl(r#"patch secret gatepass-keys-last-good --type=merge --patch '{"data": null}'"#);
+    release
+        .kubectl(r#"patch secret gatepass-keys-last-good --type=merge --patch '{"data": null}'"#);
     run(restore);
     release.kubectl("scale deployment gatepass --replicas=2");
     reject_stolen_until("both replicas are ready", &are_both_ready);
@@ -358,24 +392,37 @@ fn dropped_keys_never_return() {
 fn scheduled_rotation_can_be_rolled_back_at_any_step() {
     let (release, dir) = (prepare("schedule", 30_481), DIRS.dir("schedule"));
     let old_issuer = released("7dd4154d", "gatepass-issuer");
-    release
-        .node
-        .load_issuer_as("gatepass-issuer:7dd4154d", &old_issuer, &release.idp.ca_file);
+    release.node.load_issuer_as(
+        "gatepass-issuer:7dd4154d",
+        &old_issuer,
+        &release.idp.ca_file,
+    );
     let values = "--wait --set replicas=1,preStopSeconds=1";
-    release.helm("install", &format!("{values},image=gatepass-issuer:7dd4154d"));
+    release.helm(
+        "install",
+        &format!("{values},image=gatepass-issuer:7dd4154d"),
+    );
     let sam = set_up_user(&release, "sam", &release.kubectl(CHECK));
     // By default, rcgen's certificates are valid from 1975.
-    let (mut parameters, key) = (CertificateParams::default(), KeyPair::generate().expect("a key"));
+    let (mut parameters, key) = (
+        CertificateParams::default(),
+        KeyPair::generate().expect("a key"),
+    );
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let old_ca = parameters.self_signed(&key).expect("a certificate").pem();
     patch_keys(
         &release,
         &json!({"stringData": {"ca.crt": old_ca, "ca.key": key.serialize_pem()}}),
     );
-    release.idp.set_user("sam", &json!({"groups": ["schedule"]}));
+    release
+        .idp
+        .set_user("sam", &json!({"groups": ["schedule"]}));
     sam.whoami();
 
-    let (mut watch, log) = (Command::new(node_program("kubectl")), dir.join("secret.log"));
+    let (mut watch, log) = (
+        Command::new(node_program("kubectl")),
+        dir.join("secret.log"),
+    );
     watch.envs(release.environment());
     watch.args([
         "--namespace=schedule",
@@ -394,7 +441,11 @@ fn scheduled_rotation_can_be_rolled_back_at_any_step() {
         let with_step = |keys| Some((rotation(&keys)["step"].as_str()?.to_owned(), keys));
         versions.filter_map(with_step).collect()
     };
-    let wait_for_step = |step: &str| until(&format!("the step is {step}"), || keys_by_step().remove(step));
+    let wait_for_step = |step: &str| {
+        until(&format!("the step is {step}"), || {
+            keys_by_step().remove(step)
+        })
+    };
     release.helm("upgrade", &format!("{values},keyRotation.interval=30d"));
     let overlap = wait_for_step("overlap");
     // Argo CD applies the rendered chart in either way.
@@ -408,7 +459,10 @@ fn scheduled_rotation_can_be_rolled_back_at_any_step() {
     skip_overlap(&release);
     let idle = wait_for_step("idle");
     let output = release.kubectl(&format!("{CHECK} --online || true"));
-    assert!(output.contains("key rotation: nothing delays it"), "{output}");
+    assert!(
+        output.contains("key rotation: nothing delays it"),
+        "{output}"
+    );
     let keys_by_step = keys_by_step();
 
     release.shell("helm rollback gatepass 1 --namespace schedule --wait");
@@ -421,12 +475,15 @@ fn scheduled_rotation_can_be_rolled_back_at_any_step() {
             patch.display()
         ));
         release.kubectl("delete pods --all --now");
-        until(&format!("the earlier release serves at the step {step}"), || {
-            sam.forget_credential();
-            sam.kubectl_without_terminal(&["get", "--raw=/api"])
-                .ok
-                .then_some(())
-        });
+        until(
+            &format!("the earlier release serves at the step {step}"),
+            || {
+                sam.forget_credential();
+                sam.kubectl_without_terminal(&["get", "--raw=/api"])
+                    .ok
+                    .then_some(())
+            },
+        );
     }
     release.shell("helm rollback gatepass 2 --namespace schedule --wait");
     release.wait_for_pods(1);

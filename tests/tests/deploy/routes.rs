@@ -1,4 +1,5 @@
-//! The chart's Ingress and routes: invalid values, the rendered objects, and routing through a real Traefik.
+//! The chart's Ingress and routes: invalid values, the rendered objects, and routing through a real
+//! Traefik.
 
 use std::path::Path;
 
@@ -50,7 +51,10 @@ fn rejects_routes_that_cannot_work() {
     };
     let break_glass_service = |annotations: &Value| json!({"breakGlassService": {"enabled": true, "loadBalancerSourceRanges": ["192.0.2.0/24"], "annotations": annotations}});
     for (values, expected) in [
-        (json!({"httpRoute": route}), "terminatingProxy.trustedProxies"),
+        (
+            json!({"httpRoute": route}),
+            "terminatingProxy.trustedProxies",
+        ),
         (
             json!({"ingress": ingress("nginx", false)}),
             "terminatingProxy.trustedProxies",
@@ -114,10 +118,15 @@ fn rejects_routes_that_cannot_work() {
             "paste the certificate itself",
         ),
         (
-            with_terminating_proxy(json!({"terminatingProxy": {"publicCA": ca.pem() + &ca.server().key}})),
+            with_terminating_proxy(
+                json!({"terminatingProxy": {"publicCA": ca.pem() + &ca.server().key}}),
+            ),
             "private key",
         ),
-        (with_terminating_proxy(json!({"tls": {"ca": ca.pem()}})), "tls.ca"),
+        (
+            with_terminating_proxy(json!({"tls": {"ca": ca.pem()}})),
+            "tls.ca",
+        ),
         (
             with_terminating_proxy(json!({"ingress": ingress("internal", false)})),
             "ingress.controller",
@@ -132,13 +141,22 @@ fn rejects_routes_that_cannot_work() {
         ),
         (with_secret("nginx", true), "tls.secret"),
         (json!({"ingress": ingress("alb", true)}), "NLB"),
-        (json!({"tlsRoute": {"enabled": true}}), "tlsRoute.parentRefs"),
-        (json!({"tlsRoute": route, "url": "https://192.0.2.1"}), "DNS name"),
+        (
+            json!({"tlsRoute": {"enabled": true}}),
+            "tlsRoute.parentRefs",
+        ),
+        (
+            json!({"tlsRoute": route, "url": "https://192.0.2.1"}),
+            "DNS name",
+        ),
         (
             json!({"openshiftRoute": {"enabled": true}, "url": "https://[2001:db8::1]"}),
             "DNS name",
         ),
-        (json!({"proxyProtocol": {"trustedProxies": ["::/0"]}}), "::/0"),
+        (
+            json!({"proxyProtocol": {"trustedProxies": ["::/0"]}}),
+            "::/0",
+        ),
         (
             json!({"proxyProtocol": {"trustedProxies": ["traefik"]}}),
             "/proxyProtocol/trustedProxies",
@@ -171,7 +189,10 @@ fn passthrough_with_terminating_proxy_needs_proxy_protocol() {
         json!({"ingress": ingress("nginx", true)}),
         json!({"ingress": ingress("traefik", true), "tlsRoute": gateway_route()}),
     ] {
-        expect_rejected(&with_proxy_protocol(route_without_header), "X-Forwarded-For");
+        expect_rejected(
+            &with_proxy_protocol(route_without_header),
+            "X-Forwarded-For",
+        );
     }
 }
 
@@ -214,19 +235,23 @@ fn ingress_annotations_match_controller() {
             json!({"backend-protocol": "HTTPS", "target-type": "ip", "load-balancer-attributes": "idle_timeout.timeout_seconds=4000"}),
         ),
     ] {
-        let actual = annotations(&with_terminating_proxy(json!({"ingress": ingress(class, false)})));
+        let actual = annotations(&with_terminating_proxy(
+            json!({"ingress": ingress(class, false)}),
+        ));
         for (key, value) in expected.as_object().expect("a map") {
             assert_eq!(&actual[format!("{prefix}/{key}")], value, "{class}: {key}");
         }
     }
 
-    let mut values =
-        json!({"ingress": ingress("haproxy", true), "proxyProtocol": {"trustedProxies": [POD_NETWORK]}});
-    values["ingress"]["annotations"] = json!({"haproxy.org/timeout-server": null, "team": "platform"});
+    let mut values = json!({"ingress": ingress("haproxy", true), "proxyProtocol": {"trustedProxies": [POD_NETWORK]}});
+    values["ingress"]["annotations"] =
+        json!({"haproxy.org/timeout-server": null, "team": "platform"});
     let expected = json!({"haproxy.org/ssl-passthrough": "true", "haproxy.org/send-proxy-protocol": "proxy-v2", "team": "platform"});
     assert_eq!(annotations(&values), expected);
 
-    let alb = Rendered::new(&with_terminating_proxy(json!({"ingress": ingress("alb", false)})));
+    let alb = Rendered::new(&with_terminating_proxy(
+        json!({"ingress": ingress("alb", false)}),
+    ));
     assert_eq!(
         alb.pod()["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"],
         180
@@ -238,12 +263,18 @@ fn ingress_annotations_match_controller() {
 #[test]
 #[ignore = "extended: needs Helm"]
 fn only_terminating_routes_allow_tls_1_2() {
-    let min_version = |values: Value| Rendered::new(&values).config()["listen"]["tls"]["minVersion"].take();
+    let min_version =
+        |values: Value| Rendered::new(&values).config()["listen"]["tls"]["minVersion"].take();
     assert_eq!(
-        min_version(with_terminating_proxy(json!({"httpRoute": gateway_route()}))),
+        min_version(with_terminating_proxy(
+            json!({"httpRoute": gateway_route()})
+        )),
         "1.2"
     );
-    assert_eq!(min_version(json!({"tlsRoute": gateway_route()})), Value::Null);
+    assert_eq!(
+        min_version(json!({"tlsRoute": gateway_route()})),
+        Value::Null
+    );
 }
 
 #[test]
@@ -255,7 +286,8 @@ fn break_glass_service_changes_nothing_else() {
         .into_iter()
         .find(|block| block.contains("breakGlassService:"));
     let example = example.expect("an example");
-    let example: Value = serde_saphyr::from_str(example.split("```").next().expect("a block")).expect("YAML");
+    let example: Value =
+        serde_saphyr::from_str(example.split("```").next().expect("a block")).expect("YAML");
     let settings = &example["breakGlassService"];
     values["breakGlassService"] = settings.clone();
     let mut added = Rendered::new(&values).0;
@@ -332,7 +364,8 @@ fn public_and_backend_cas_are_separate() {
 fn routes_use_served_api_version() {
     let flags = ["--api-versions=gateway.networking.k8s.io/v1alpha2/TLSRoute"];
     let values = json!({"tlsRoute": gateway_route(), "openshiftRoute": {"enabled": true}});
-    let rendered = Rendered::try_new(&root().join("deploy/chart"), &values, &flags).expect("valid values");
+    let rendered =
+        Rendered::try_new(&root().join("deploy/chart"), &values, &flags).expect("valid values");
     assert_eq!(
         rendered.get("TLSRoute")["apiVersion"],
         "gateway.networking.k8s.io/v1alpha2"
@@ -350,7 +383,13 @@ fn chart_accepts_documented_examples() {
     let mut examples = code_blocks("docs/exposing-the-gateway.md", "yaml");
     examples.extend(code_blocks("docs/reference/proxies.md", "yaml"));
     examples.retain(|block| block.starts_with("# values.yaml"));
-    let routes = ["TLSRoute", "IngressRouteTCP", "Ingress", "HTTPRoute", "Ingress"];
+    let routes = [
+        "TLSRoute",
+        "IngressRouteTCP",
+        "Ingress",
+        "HTTPRoute",
+        "Ingress",
+    ];
     let kinds = [&["Service"][..], &routes, &["Service"]].concat();
     assert_eq!(examples.len(), kinds.len());
     for (example, kind) in examples.iter().zip(kinds) {
@@ -362,7 +401,8 @@ fn chart_accepts_documented_examples() {
 /// Traefik's port on the node.
 const TRAEFIK_PORT: u16 = 9443;
 
-/// Starts Traefik in the node's network, where it can reach pods, with these Traefik providers enabled.
+/// Starts Traefik in the node's network, where it can reach pods, with these Traefik providers
+/// enabled.
 fn start_traefik(release: &Release<'_>, dir: &Path, providers: &[&str]) -> ManagedProcess {
     let mut command = release.node.command_in_network(&traefik());
     command.env("KUBECONFIG", release.node.admin_kubeconfig());
@@ -400,15 +440,17 @@ fn expose(release: &Release<'_>, dir: &Path, values: &Value, mut listener: Value
     let (file, idp) = (file.display(), &release.idp.issuer);
     release.shell(&format!(
         "helm upgrade --install gatepass deploy/chart --namespace routes --wait --values {file} \
-         --set image={ISSUER_IMAGE},replicas=1,idp.issuer={idp},idp.clientId=gatepass,idp.parameters.prompt=consent"
+         --set \
+         image={ISSUER_IMAGE},replicas=1,idp.issuer={idp},idp.clientId=gatepass,idp.parameters.prompt=consent"
     ));
     release.wait_for_pods(1);
 }
 
 /// Logs a new user in through Traefik, and checks the client address in their audit record.
 fn expect_access(release: &Release<'_>, name: &'static str, address: &str) {
-    let check_output =
-        release.kubectl("exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml");
+    let check_output = release.kubectl(
+        "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml",
+    );
     let setup: Vec<_> = setup_command(&check_output)
         .split(' ')
         .skip(1)
@@ -433,7 +475,8 @@ fn expect_access(release: &Release<'_>, name: &'static str, address: &str) {
 fn traefik_serves_each_kind_of_route() {
     let (release, dir) = (prepare("routes", 30_472), DIRS.dir("traefik"));
     release.shell(&format!(
-        "kubectl apply --server-side -f {0}/ && kubectl wait --for=condition=Established --timeout=180s -f {0}/",
+        "kubectl apply --server-side -f {0}/ && kubectl wait --for=condition=Established \
+         --timeout=180s -f {0}/",
         crds().display()
     ));
     let ca = TestCa::new("Example Corporation");
@@ -455,8 +498,10 @@ fn traefik_serves_each_kind_of_route() {
             .expect("an address"),
     );
     let url = format!("https://localhost:{}", link.port);
-    let (ingress_providers, gateway_providers) =
-        (["kubernetesIngress", "kubernetesCRD"], ["kubernetesGateway"]);
+    let (ingress_providers, gateway_providers) = (
+        ["kubernetesIngress", "kubernetesCRD"],
+        ["kubernetesGateway"],
+    );
     let expect_route = |providers: &[&str], user, address: &str| {
         let _traefik = start_traefik(&release, &dir, providers);
         expect_access(&release, user, address);

@@ -1,4 +1,5 @@
-//! Installs the packages of a release on several Linux systems, and uses them there as an unprivileged user.
+//! Installs the packages of a release on several Linux systems, and uses them there as an
+//! unprivileged user.
 
 use std::fs;
 
@@ -17,7 +18,8 @@ use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("userlands");
 
-/// The shortest lifetime of a certificate. The test waits for it, because libfaketime cannot change the clock of a static program.
+/// The shortest lifetime of a certificate. The test waits for it, because libfaketime cannot change
+/// the clock of a static program.
 const TTL_SECONDS: i64 = 60;
 const CONFIG_FILE: &str = ".config/gatepass/config.yaml";
 const KEY_PASSPHRASE: &str = "correct horse battery";
@@ -37,7 +39,11 @@ fn deb_works_on_debian_12() {
 #[test]
 #[ignore = "extended: needs root and static binaries"]
 fn archive_works_on_debian_13_desktop() {
-    check_main_job("debian-13-archive", System::Debian13Desktop, Package::Archive);
+    check_main_job(
+        "debian-13-archive",
+        System::Debian13Desktop,
+        Package::Archive,
+    );
 }
 
 #[test]
@@ -63,7 +69,8 @@ fn user_lookup_loads_no_module() {
     );
     // Without `HOME`, expanding `~` looks up the user.
     userland.write(CONFIG_FILE, "browserCommand: [~/browser]");
-    let script = "export XDG_CONFIG_HOME=$HOME/.config XDG_STATE_HOME=$HOME/state; unset HOME; exec kubectl-gatepass status";
+    let script = "export XDG_CONFIG_HOME=$HOME/.config XDG_STATE_HOME=$HOME/state; unset HOME; \
+        exec kubectl-gatepass status";
     let result = Terminal::start(&userland.command(&["sh", "-c", script])).finish();
     assert!(result.output.contains("not logged in"), "{result:?}");
 }
@@ -87,7 +94,11 @@ fn check_main_job(name: &'static str, system: System, package: Package) {
     assert_eq!(logins, 1);
     let status = run("kubectl gatepass status");
     let is_desktop = matches!(system, System::Debian13Desktop);
-    assert_eq!(status.contains("the Secret Service"), is_desktop, "{status}");
+    assert_eq!(
+        status.contains("the Secret Service"),
+        is_desktop,
+        "{status}"
+    );
 
     check_break_glass_approval(&world, &userland);
 
@@ -110,9 +121,11 @@ fn by_host_name(text: &str) -> String {
     text.replace("//localhost:", &format!("//{API_SERVER_HOST}:"))
 }
 
-/// Replaces the test build's issuer with the released one, which runs in `userland` and must look up the API server's name.
+/// Replaces the test build's issuer with the released one, which runs in `userland` and must look
+/// up the API server's name.
 fn switch_to_released_issuer(world: &mut World, userland: &Userland) -> Replica {
-    let kubeconfig = fs::read_to_string(world.cluster.issuer_kubeconfig()).expect("`init` wrote the file");
+    let kubeconfig =
+        fs::read_to_string(world.cluster.issuer_kubeconfig()).expect("`init` wrote the file");
     assert_ne!(by_host_name(&kubeconfig), kubeconfig);
     let kubeconfig_file = world.dir.join("issuer.kubeconfig");
     write_secret(&kubeconfig_file, &by_host_name(&kubeconfig));
@@ -127,7 +140,8 @@ fn switch_to_released_issuer(world: &mut World, userland: &Userland) -> Replica 
     released
 }
 
-/// Runs a command line that must succeed, and completes any login that it starts. Returns the output.
+/// Runs a command line that must succeed, and completes any login that it starts. Returns the
+/// output.
 fn run_with_browser(userland: &Userland, browser: &Machine, line: &str) -> String {
     let mut terminal = Terminal::start(&userland.command(&["sh", "-c", line]));
     until(&format!("`{line}` exits"), || {
@@ -140,7 +154,8 @@ fn run_with_browser(userland: &Userland, browser: &Machine, line: &str) -> Strin
     terminal.finish().expect_ok().output
 }
 
-/// Has the user of `userland` approve a request with a share that is encrypted to a passphrase-protected SSH key.
+/// Has the user of `userland` approve a request with a share that is encrypted to a
+/// passphrase-protected SSH key.
 fn check_break_glass_approval(world: &World, userland: &Userland) {
     let dir = world.dir.join("break-glass");
     let holders = vec![
@@ -169,7 +184,9 @@ fn check_break_glass_approval(world: &World, userland: &Userland) {
     approver.wait_for("Type passphrase for OpenSSH key");
     approver.type_secret(KEY_PASSPHRASE);
     let output = approver.finish().expect_ok().output;
-    let response_start = output.find("-----BEGIN GATEPASS ANSWER").expect("a response");
+    let response_start = output
+        .find("-----BEGIN GATEPASS ANSWER")
+        .expect("a response");
     requester.send(&output[response_start..]);
     requester.finish().expect_open_without_access();
 }

@@ -13,14 +13,16 @@ use serde_json::{Value, json};
 pub(super) struct Rendered(pub(super) Vec<Value>);
 
 impl Rendered {
-    /// Renders the release `gatepass` in the namespace `chart`. `values` are added to the required ones.
+    /// Renders the release `gatepass` in the namespace `chart`. `values` are added to the required
+    /// ones.
     pub(super) fn try_new(chart: &Path, values: &Value, flags: &[&str]) -> Result<Self, String> {
         Self::try_named("gatepass", chart, values, flags)
     }
 
     /// Renders with Helm 3 and Helm 4, and asserts that they agree.
     fn try_named(name: &str, chart: &Path, values: &Value, flags: &[&str]) -> Result<Self, String> {
-        let [helm3, helm4] = helm_versions().map(|helm| Self::with_helm(&helm, name, chart, values, flags));
+        let [helm3, helm4] =
+            helm_versions().map(|helm| Self::with_helm(&helm, name, chart, values, flags));
         assert_eq!(helm3.as_ref().ok(), helm4.as_ref().ok(), "{values}");
         helm4
     }
@@ -77,7 +79,8 @@ impl Rendered {
     }
 }
 
-/// Runs a Helm command without a cluster, in the namespace `chart`. `values` are added to the required ones.
+/// Runs a Helm command without a cluster, in the namespace `chart`. `values` are added to the
+/// required ones.
 pub(super) fn run_helm(
     helm: &Path,
     command: &[&str],
@@ -92,7 +95,8 @@ pub(super) fn run_helm(
     let mut helm = Command::new(helm);
     helm.args(command).arg(chart).arg("--namespace=chart");
     for (name, values) in [("required", &required), ("more", values)] {
-        fs::write(dir.path().join(name), values.to_string()).expect("the test directory is writable");
+        fs::write(dir.path().join(name), values.to_string())
+            .expect("the test directory is writable");
         helm.arg("--values").arg(dir.path().join(name));
     }
     helm.args(flags).output().expect("helm runs")
@@ -130,7 +134,12 @@ fn workload_values_reach_the_pod() {
     });
     let rendered = Rendered::new(&values);
     let (pod, deployment) = (rendered.pod(), &rendered.get("Deployment")["spec"]);
-    for key in ["nodeSelector", "tolerations", "affinity", "priorityClassName"] {
+    for key in [
+        "nodeSelector",
+        "tolerations",
+        "affinity",
+        "priorityClassName",
+    ] {
         assert_eq!(pod[key], values[key], "{key}");
     }
     let mut spread = values["topologySpreadConstraints"].clone();
@@ -142,7 +151,10 @@ fn workload_values_reach_the_pod() {
         issuer["resources"]["limits"],
         json!({"cpu": "2", "memory": "1Gi"})
     );
-    assert_eq!(pod["initContainers"][0]["resources"], values["web"]["resources"]);
+    assert_eq!(
+        pod["initContainers"][0]["resources"],
+        values["web"]["resources"]
+    );
     for (list, key) in [
         (&issuer["env"], "extraEnv"),
         (&issuer["volumeMounts"], "extraVolumeMounts"),
@@ -153,9 +165,15 @@ fn workload_values_reach_the_pod() {
     }
     let annotations = &deployment["template"]["metadata"]["annotations"];
     assert_eq!(annotations["port"], "8081");
-    assert_eq!(annotations["eks.amazonaws.com/skip-containers"], "headlamp,other");
+    assert_eq!(
+        annotations["eks.amazonaws.com/skip-containers"],
+        "headlamp,other"
+    );
     let account = &rendered.get("ServiceAccount")["metadata"];
-    assert_eq!(account["annotations"], values["serviceAccount"]["annotations"]);
+    assert_eq!(
+        account["annotations"],
+        values["serviceAccount"]["annotations"]
+    );
     for key in ["loadBalancerClass", "loadBalancerSourceRanges"] {
         assert_eq!(rendered.get("Service")["spec"][key], values["service"][key]);
         let ignored = json!({"service": {"type": "NodePort", key: values["service"][key]}});
@@ -178,8 +196,9 @@ fn uid_claim_is_optional() {
 #[test]
 #[ignore = "extended: needs Helm"]
 fn configuration_keeps_strings_that_resemble_other_types() {
-    let strings = "83e4721 -1E400 1.5e999 1e3 0123 089 0x1f 0x+1 0xffffffffffffffffff 0o17 0b11 1_000 1:20 1. .5 .inf .nan inf \
-                   123456789012345678901234567890 2027-01-31 2027-01-31T09:00:00Z y N no oFF tRue yEs null nUll ~ = a\"on";
+    let strings = "83e4721 -1E400 1.5e999 1e3 0123 089 0x1f 0x+1 0xffffffffffffffffff 0o17 0b11 \
+        1_000 1:20 1. .5 .inf .nan inf 123456789012345678901234567890 2027-01-31 \
+        2027-01-31T09:00:00Z y N no oFF tRue yEs null nUll ~ = a\"on";
     let groups: Vec<_> = strings.split(' ').collect();
     let sudo = json!([{"role": "83e4721", "for": groups}]);
     let config = Rendered::new(&json!({"name": "1e400", "sudo": sudo})).config();
@@ -212,7 +231,12 @@ fn names_that_resemble_other_types_stay_strings() {
         "tlsRoute": route, "openshiftRoute": {"enabled": true},
     });
     for values in [terminating, passthrough] {
-        let rendered = Rendered::try_named("no", &root().join("deploy/chart"), &values, &["--namespace=no"]);
+        let rendered = Rendered::try_named(
+            "no",
+            &root().join("deploy/chart"),
+            &values,
+            &["--namespace=no"],
+        );
         for object in rendered.expect("valid values").0 {
             assert!(!has_boolean_name(&object), "{object}");
         }
@@ -251,8 +275,8 @@ fn objects_carry_namespace_and_labels() {
     let pod = &deployment["template"];
     for object in rendered.0.iter().chain([pod]) {
         let (kind, metadata) = (object["kind"].as_str(), &object["metadata"]);
-        let is_namespaced =
-            kind.is_some_and(|kind| !kind.starts_with("Cluster") && !kind.starts_with("Validating"));
+        let is_namespaced = kind
+            .is_some_and(|kind| !kind.starts_with("Cluster") && !kind.starts_with("Validating"));
         assert_eq!(
             metadata["namespace"].as_str(),
             is_namespaced.then_some("chart"),
@@ -261,7 +285,10 @@ fn objects_carry_namespace_and_labels() {
         for (label, value) in [
             ("app.kubernetes.io/managed-by", "Helm"),
             ("app.kubernetes.io/version", env!("CARGO_PKG_VERSION")),
-            ("helm.sh/chart", concat!("gatepass-", env!("CARGO_PKG_VERSION"))),
+            (
+                "helm.sh/chart",
+                concat!("gatepass-", env!("CARGO_PKG_VERSION")),
+            ),
             ("company", "example"),
             ("team", "platform"),
         ] {
@@ -270,7 +297,8 @@ fn objects_carry_namespace_and_labels() {
     }
     assert_eq!(pod["metadata"]["labels"]["cost"], "1234567");
 
-    let selector = json!({"app.kubernetes.io/name": "gatepass", "app.kubernetes.io/instance": "gatepass"});
+    let selector =
+        json!({"app.kubernetes.io/name": "gatepass", "app.kubernetes.io/instance": "gatepass"});
     assert_eq!(deployment["selector"]["matchLabels"], selector);
     assert_eq!(rendered.get("Service")["spec"]["selector"], selector);
     expect_rejected(
@@ -282,7 +310,10 @@ fn objects_carry_namespace_and_labels() {
 #[test]
 #[ignore = "extended: needs Helm"]
 fn image_accepts_string_or_map() {
-    let (version, digest) = (env!("CARGO_PKG_VERSION"), format!("sha256:{}", "a".repeat(64)));
+    let (version, digest) = (
+        env!("CARGO_PKG_VERSION"),
+        format!("sha256:{}", "a".repeat(64)),
+    );
     for (image, expected) in [
         (json!(""), format!("gatepass-issuer:{version}")),
         (
@@ -293,7 +324,10 @@ fn image_accepts_string_or_map() {
             json!({"repository": "example.com/issuer"}),
             format!("example.com/issuer:{version}"),
         ),
-        (json!({"tag": 20_270_131}), "gatepass-issuer:20270131".into()),
+        (
+            json!({"tag": 20_270_131}),
+            "gatepass-issuer:20270131".into(),
+        ),
         (
             json!({"tag": "1.0", "digest": digest}),
             format!("gatepass-issuer:1.0@{digest}"),
@@ -317,13 +351,17 @@ fn network_policy_can_be_narrowed_or_disabled() {
     assert!(render_policy(json!({"enabled": false})).is_null());
 
     let office = json!([{"ipBlock": {"cidr": "192.0.2.0/24"}}]);
-    let [https, webhooks] = ["https", "webhooks"].map(|port| json!([{"port": port, "protocol": "TCP"}]));
-    let (ingress, egress) = (json!({"from": office, "ports": https}), json!({"to": office}));
+    let [https, webhooks] =
+        ["https", "webhooks"].map(|port| json!([{"port": port, "protocol": "TCP"}]));
+    let (ingress, egress) = (
+        json!({"from": office, "ports": https}),
+        json!({"to": office}),
+    );
     let narrowed_policy = render_policy(json!({"ingress": [ingress], "egress": [egress]}));
     let replicas = json!([{"podSelector": narrowed_policy["podSelector"]}]);
     let from_replicas = json!({"from": replicas, "ports": https});
-    // In direct mode, the chart adds a rule for the webhooks. If the API server could not reach them, revocations would silently have no
-    // effect.
+    // In direct mode, the chart adds a rule for the webhooks. If the API server could not reach
+    // them, revocations would silently have no effect.
     assert_eq!(
         narrowed_policy["ingress"],
         json!([ingress, from_replicas, {"ports": webhooks}])
@@ -357,7 +395,8 @@ fn pods_outlast_deregistration_of_aws_ip_targets() {
     }
 }
 
-/// Argo CD renders the chart for every comparison, without access to the cluster, so the output must be deterministic.
+/// Argo CD renders the chart for every comparison, without access to the cluster, so the output
+/// must be deterministic.
 #[test]
 #[ignore = "extended: needs Helm"]
 fn argo_cd_example_renders_no_generated_data() {
@@ -365,15 +404,22 @@ fn argo_cd_example_renders_no_generated_data() {
         serde_saphyr::from_str(&code_blocks("docs/helm-chart.md", "yaml")[1]).expect("YAML");
     let values = &application["spec"]["source"]["helm"]["valuesObject"];
     let render = || {
-        Rendered::try_new(&root().join("deploy/chart"), values, &["--include-crds"]).expect("valid values")
+        Rendered::try_new(&root().join("deploy/chart"), values, &["--include-crds"])
+            .expect("valid values")
     };
     let rendered = render();
     assert_eq!(rendered, render());
     assert!(rendered.get("Secret")["data"].is_null());
     for object in &rendered.0 {
-        if object["kind"] == "CustomResourceDefinition" || object["metadata"]["name"] == "gatepass-keys" {
+        if object["kind"] == "CustomResourceDefinition"
+            || object["metadata"]["name"] == "gatepass-keys"
+        {
             let options = &object["metadata"]["annotations"]["argocd.argoproj.io/sync-options"];
-            assert_eq!(options, "Prune=false,Delete=false", "{}", object["metadata"]);
+            assert_eq!(
+                options, "Prune=false,Delete=false",
+                "{}",
+                object["metadata"]
+            );
         }
     }
 
@@ -388,7 +434,12 @@ fn argo_cd_example_renders_no_generated_data() {
 #[test]
 #[ignore = "extended: needs Helm"]
 fn key_rotation_needs_the_gateway_and_a_key_in_the_secret() {
-    let lists_pods = |values: &Value| Rendered::new(values).get("Role").to_string().contains("pods");
+    let lists_pods = |values: &Value| {
+        Rendered::new(values)
+            .get("Role")
+            .to_string()
+            .contains("pods")
+    };
     assert!(lists_pods(&json!({})));
     for mut values in [
         json!({"apiServer": "https://api.example.com"}),

@@ -17,16 +17,23 @@ static DIRS: TestDirs = TestDirs::new("gateway_audit");
 fn documented_queries_find_requests_and_revokers() {
     let world = World::with_webhooks(&DIRS, "queries", IssuerSetup::enable_gateway);
     let binding = "create clusterrolebinding alice --clusterrole=cluster-admin --user=alice";
-    world.cluster.admin_ok(&binding.split(' ').collect::<Vec<_>>());
+    world
+        .cluster
+        .admin_ok(&binding.split(' ').collect::<Vec<_>>());
     let alice = world.machine_via_gateway("alice");
     alice.whoami();
     alice
         .gatepass(&["revoke", "--user", "mallory", "--reason", "a test"])
         .expect_ok();
-    alice.gatepass(&["unrevoke", "--user", "mallory"]).expect_ok();
-    // Also send an upgrade request (`exec`), because the gateway sets its audit ID. The API server sets the ID of all other requests.
+    alice
+        .gatepass(&["unrevoke", "--user", "mallory"])
+        .expect_ok();
+    // Also send an upgrade request (`exec`), because the gateway sets its audit ID. The API server
+    // sets the ID of all other requests.
     for command in ["create serviceaccount default", "run web --image=busybox:1"] {
-        world.cluster.admin_ok(&command.split(' ').collect::<Vec<_>>());
+        world
+            .cluster
+            .admin_ok(&command.split(' ').collect::<Vec<_>>());
     }
     alice
         .kubectl(&["exec", "web", "--", "true"])
@@ -35,7 +42,8 @@ fn documented_queries_find_requests_and_revokers() {
     let run_query = |keyword: &str, id: &str| -> Vec<Value> {
         let events = world.cluster.audit_events();
         let lines: String = events.iter().map(|event| format!("{event}\n")).collect();
-        fs::write(world.issuer.dir().join("kube-audit.jsonl"), lines).expect("the directory is writable");
+        fs::write(world.issuer.dir().join("kube-audit.jsonl"), lines)
+            .expect("the directory is writable");
         let script = code_blocks("docs/monitoring.md", "sh")
             .into_iter()
             .find(|block| block.contains(keyword));
@@ -43,12 +51,20 @@ fn documented_queries_find_requests_and_revokers() {
         shell
             .args(["-euc", &script.expect(keyword)])
             .env("REQUEST_ID", id);
-        let out = shell.current_dir(world.issuer.dir()).output().expect("sh runs");
-        assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+        let out = shell
+            .current_dir(world.issuer.dir())
+            .output()
+            .expect("sh runs");
+        assert!(
+            out.status.success(),
+            "{}",
+            String::from_utf8_lossy(&out.stderr)
+        );
         let values = serde_json::Deserializer::from_slice(&out.stdout).into_iter();
         values.collect::<Result<_, _>>().expect("jq prints JSON")
     };
-    // Look up two requests by audit ID: the failed `exec`, and the creation of the revocation. Neither has the status 200.
+    // Look up two requests by audit ID: the failed `exec`, and the creation of the revocation.
+    // Neither has the status 200.
     for suffix in ["/exec", "/revocations"] {
         let record = until("the gateway has audited the request", || {
             let mut records = world.issuer.audit().into_iter();
@@ -73,6 +89,9 @@ fn documented_queries_find_requests_and_revokers() {
         .collect();
     assert_eq!(
         changes,
-        [json!(["create", "alice", true]), json!(["delete", "alice", true])]
+        [
+            json!(["create", "alice", true]),
+            json!(["delete", "alice", true])
+        ]
     );
 }

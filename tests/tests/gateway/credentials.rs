@@ -24,7 +24,10 @@ fn certificate_alone_authenticates_until_it_is_revoked() {
     let reviews = format!("{url}/apis/authentication.k8s.io/v1/selfsubjectreviews");
     let headers = [("content-type", "application/json")];
     let response = http.send("POST", &reviews, &headers, review.to_string().into());
-    assert_eq!(response.expect("a response").json()["status"]["userInfo"], user);
+    assert_eq!(
+        response.expect("a response").json()["status"]["userInfo"],
+        user
+    );
 
     let _runtime_guard = runtime().enter();
     let watch = http.open(&format!("{url}{PODS}?watch=true"), &[]);
@@ -35,11 +38,16 @@ fn certificate_alone_authenticates_until_it_is_revoked() {
     until("the watch is closed", || {
         (open_requests(&world.issuer.metrics()) == 0).then_some(())
     });
-    // An empty cache makes kubectl fail during discovery. It hides the body of a 401 there, so the reason must come from the gateway's
-    // `Warning` header.
+    // An empty cache makes kubectl fail during discovery. It hides the body of a 401 there, so the
+    // reason must come from the gateway's `Warning` header.
     let cache = format!("--cache-dir={}", alice.dir.join("empty-cache").display());
-    let stderr = alice.kubectl_without_terminal(&["get", "pods", &cache]).stderr;
-    assert!(stderr.contains("access was revoked: laptop stolen"), "{stderr}");
+    let stderr = alice
+        .kubectl_without_terminal(&["get", "pods", &cache])
+        .stderr;
+    assert!(
+        stderr.contains("access was revoked: laptop stolen"),
+        "{stderr}"
+    );
     assert_ne!(
         alice.whoami()["extra"],
         user["extra"],
@@ -62,7 +70,10 @@ fn piped_manifest_issues_no_certificate() {
         .run(piper.command("sh").args(["-c", &script]))
         .expect_ok()
         .stderr;
-    assert!(stderr.contains("checked whether the cluster rejects"), "{stderr}");
+    assert!(
+        stderr.contains("checked whether the cluster rejects"),
+        "{stderr}"
+    );
 
     let records = world.issuer.audit().into_iter();
     let issued = records.filter(|record| record["event"] == "certificate.issued");
@@ -79,14 +90,22 @@ fn rejected_command_of_revoked_session_starts_no_login() {
     let spec = json!({"target": {"session": status[0]["credential"]["session"]}, "reason": "left"});
     world.cluster.revoke("no-recovery", &spec);
     until("the gateway rejects the credential", || {
-        let response = http.send("GET", &format!("{}{PODS}", world.issuer.url), &[], Vec::new());
+        let response = http.send(
+            "GET",
+            &format!("{}{PODS}", world.issuer.url),
+            &[],
+            Vec::new(),
+        );
         (response.ok()?.status == 401).then_some(())
     });
     let cache = format!("--cache-dir={}", alice.dir.join("empty-cache").display());
     alice
         .kubectl(&["get", "pods", &cache])
         .expect_refused(&["revoked: left"]);
-    assert_eq!((alice.opened_urls().len(), world.issuer.issued_count()), (1, 1));
+    assert_eq!(
+        (alice.opened_urls().len(), world.issuer.issued_count()),
+        (1, 1)
+    );
 }
 
 #[test]
@@ -96,7 +115,8 @@ fn running_client_recovers_after_new_login() {
     let alice = world.machine_via_gateway("alice");
     alice.whoami();
     let (old_client, token) = alice.credential_at_gateway(&world.issuer);
-    // Like k9s, `kubectl proxy` caches its credential until the credential expires or a request gets a 401.
+    // Like k9s, `kubectl proxy` caches its credential until the credential expires or a request
+    // gets a 401.
     let port = free_port();
     let _proxy = alice.start_kubectl(&["proxy", &format!("--port={port}")]);
     let lists_pods = || {
@@ -123,7 +143,9 @@ fn service_account_token_is_directed_to_the_api_server() {
     world
         .cluster
         .admin_ok(&["create", "serviceaccount", "argocd-manager"]);
-    let token = world.cluster.admin_ok(&["create", "token", "argocd-manager"]);
+    let token = world
+        .cluster
+        .admin_ok(&["create", "token", "argocd-manager"]);
     let mut kubeconfig = alice.read_kubeconfig();
     kubeconfig["users"][0]["user"] = json!({"token": token.trim()});
     alice.write_kubeconfig(&kubeconfig);

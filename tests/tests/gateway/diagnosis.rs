@@ -1,4 +1,5 @@
-//! What `setup`, kubectl, `doctor`, `check --online` and `break-glass drill` report about real proxies, and whether their advice works.
+//! What `setup`, kubectl, `doctor`, `check --online` and `break-glass drill` report about real
+//! proxies, and whether their advice works.
 
 use std::net::TcpStream;
 use std::path::Path;
@@ -26,8 +27,9 @@ static DIRS: TestDirs = TestDirs::new("diagnosis");
 /// Asserts that one line has this prefix and contains all of these fragments.
 #[track_caller]
 fn assert_line(output: &str, prefix: &str, fragments: &[&str]) {
-    let matches =
-        |line: &str| line.starts_with(prefix) && fragments.iter().all(|fragment| line.contains(fragment));
+    let matches = |line: &str| {
+        line.starts_with(prefix) && fragments.iter().all(|fragment| line.contains(fragment))
+    };
     assert!(
         output.lines().any(matches),
         "no {prefix:?} with {fragments:?} in:\n{output}"
@@ -42,7 +44,8 @@ fn check_online(world: &World) -> String {
     combined_output(&check.output().expect("gatepass-issuer runs"))
 }
 
-/// Gives a user this many groups with names as long as Entra ID's group IDs, and returns their machine.
+/// Gives a user this many groups with names as long as Entra ID's group IDs, and returns their
+/// machine.
 fn user_with_groups(world: &World, name: &str, count: usize) -> Machine {
     let machine = admin_machine(world, name);
     let groups: Vec<_> = (0..count).map(|number| format!("{number:036}")).collect();
@@ -50,12 +53,17 @@ fn user_with_groups(world: &World, name: &str, count: usize) -> Machine {
     machine
 }
 
-/// Starts mitmproxy, which creates its CA in `dir`, and returns it with its URL. It reaches the issuer through `upstream`, because the
-/// issuer's host name does not resolve.
+/// Starts mitmproxy, which creates its CA in `dir`, and returns it with its URL. It reaches the
+/// issuer through `upstream`, because the issuer's host name does not resolve.
 fn start_mitmproxy(dir: &Path, upstream: &Proxy, issuer_ca: &Path) -> (ManagedProcess, String) {
     let port = free_port();
     let mut command = Command::new(program("mitmdump"));
-    command.args(["--listen-host", "127.0.0.1", "--listen-port", &port.to_string()]);
+    command.args([
+        "--listen-host",
+        "127.0.0.1",
+        "--listen-port",
+        &port.to_string(),
+    ]);
     command.args(["--mode", &format!("upstream:http://{}", upstream.address)]);
     command.args(["--set", &format!("confdir={}", dir.display())]);
     command.args([
@@ -84,7 +92,8 @@ fn tls_inspection_needs_an_explicit_ca_and_bearer_tokens() {
         issuer.edit(|config| config["cluster"]["url"] = url.into());
     });
     let tunnel = Proxy::start();
-    let (_mitmproxy, mitmproxy_url) = start_mitmproxy(&world.dir, &tunnel, &world.issuer.serving_ca_file());
+    let (_mitmproxy, mitmproxy_url) =
+        start_mitmproxy(&world.dir, &tunnel, &world.issuer.serving_ca_file());
     let proxy_ca = world.dir.join("mitmproxy-ca-cert.pem");
     let alice = admin_machine(&world, "inspected");
     let kubectl_via = |proxy: &str, line: &str| -> CommandOutput {
@@ -95,9 +104,14 @@ fn tls_inspection_needs_an_explicit_ca_and_bearer_tokens() {
     let via_tunnel = |line: &str| kubectl_via(&tunnel.address, line);
     let setup = world.issuer.setup_command().replace("kubectl ", "") + " --yes --use";
     let login = format!("gatepass login {}", world.issuer.url);
-    let advice = ["\"mitmproxy\"", "exempt this host", "proxyCertificateAuthority"];
+    let advice = [
+        "\"mitmproxy\"",
+        "exempt this host",
+        "proxyCertificateAuthority",
+    ];
 
-    // The plugin rejects the proxy's CA during the first `setup` and after the issuer is pinned, even if the system trusts that CA.
+    // The plugin rejects the proxy's CA during the first `setup` and after the issuer is pinned,
+    // even if the system trusts that CA.
     via_mitmproxy(&setup).expect_refused(&advice);
     assert!(!alice.dir.join("kubeconfig").exists());
     via_tunnel(&setup).expect_ok();
@@ -118,10 +132,13 @@ fn tls_inspection_needs_an_explicit_ca_and_bearer_tokens() {
     let bearer_token_advice = ["\"mitmproxy\"", "gateway.bearerTokens: always", "exemption"];
     let warning = via_mitmproxy(&setup).expect_ok().stderr;
     assert!(
-        bearer_token_advice.iter().all(|word| warning.contains(word)),
+        bearer_token_advice
+            .iter()
+            .all(|word| warning.contains(word)),
         "{warning}"
     );
-    via_mitmproxy("get pods").expect_refused(&["gateway.bearerTokens: always", "kubectl gatepass doctor"]);
+    via_mitmproxy("get pods")
+        .expect_refused(&["gateway.bearerTokens: always", "kubectl gatepass doctor"]);
     let doctor = via_mitmproxy("gatepass doctor").expect_refused(&[]).stdout;
     assert_line(&doctor, "FAILED   gateway", &bearer_token_advice);
 
@@ -141,7 +158,8 @@ fn tls_inspection_needs_an_explicit_ca_and_bearer_tokens() {
     // `setup --fleet` also adds the proxy's CA to its kubeconfig entries.
     let (fleet, kubeconfig) = (alice.dir.join("fleet.yaml"), alice.dir.join("kubeconfig"));
     let hash = setup.split(' ').find(|word| word.starts_with("sha256:"));
-    let clusters = json!({"clusters": [{"name": "listed", "url": world.issuer.url, "caHash": hash}]});
+    let clusters =
+        json!({"clusters": [{"name": "listed", "url": world.issuer.url, "caHash": hash}]});
     write_atomically(&fleet, &clusters.to_string());
     std::fs::remove_file(&kubeconfig).expect("`setup` wrote the kubeconfig");
     via_mitmproxy(&format!("gatepass setup --fleet {} --yes", fleet.display())).expect_ok();
@@ -160,10 +178,13 @@ fn tls_inspection_needs_an_explicit_ca_and_bearer_tokens() {
 fn proxy_ca_is_trusted_for_the_identity_provider() {
     let world = World::behind_gateway(&DIRS, "provider");
     let alice = world.machine_via_gateway("alice");
-    // Simulate TLS inspection by configuring a different CA than the one that the identity provider uses.
+    // Simulate TLS inspection by configuring a different CA than the one that the identity provider
+    // uses.
     let wrong_ca = alice.dir.join("expected.crt");
     write_atomically(&wrong_ca, &TestCa::new("expected").pem());
-    alice.configure(|config| config["identityProviders"][0]["certificateAuthority"] = json!(wrong_ca));
+    alice.configure(|config| {
+        config["identityProviders"][0]["certificateAuthority"] = json!(wrong_ca)
+    });
     let whoami = alice.kubectl(&["auth", "whoami"]);
     whoami.expect_refused(&["proxyCertificateAuthority"]);
     alice.configure(|config| config["proxyCertificateAuthority"] = json!(world.idp.ca_file));
@@ -194,7 +215,8 @@ fn diagnoses_misconfigured_nginx() {
     );
     assert_line(&report, "FAILED   proxy", &upgrade_advice);
 
-    // The estimate of 130 groups is close: 125 groups fit. HTTP/2 compresses headers, so kubectl fails only well above the limit.
+    // The estimate of 130 groups is close: 125 groups fit. HTTP/2 compresses headers, so kubectl
+    // fails only well above the limit.
     let alice = user_with_groups(&world, "few-groups", 125);
     run_setup(&alice, &world.issuer.setup_command());
     let doctor = alice.gatepass(&["doctor"]).expect_refused(&[]).stdout;
@@ -203,8 +225,14 @@ fn diagnoses_misconfigured_nginx() {
     let bob = user_with_groups(&world, "many-groups", 250);
     let setup = world.issuer.setup_command() + " --yes --use";
     let setup: Vec<_> = setup.split(' ').skip(1).collect();
-    assert!(bob.kubectl(&setup).expect_ok().stderr.contains(upgrade_advice[1]));
-    bob.kubectl(&["auth", "whoami"]).expect_refused(&limit_advice);
+    assert!(
+        bob.kubectl(&setup)
+            .expect_ok()
+            .stderr
+            .contains(upgrade_advice[1])
+    );
+    bob.kubectl(&["auth", "whoami"])
+        .expect_refused(&limit_advice);
     assert_line(
         &bob.gatepass(&["doctor"]).stdout,
         "FAILED   gateway",
@@ -213,10 +241,10 @@ fn diagnoses_misconfigured_nginx() {
 
     let carol = admin_machine(&world, "operator");
     run_setup(&carol, &world.issuer.setup_command());
-    let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "no-upgrade"}});
+    let account =
+        json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "no-upgrade"}});
     world.cluster.apply(&account);
-    let spec =
-        json!({"serviceAccountName": "no-upgrade", "containers": [{"name": "main", "image": "busybox:1"}]});
+    let spec = json!({"serviceAccountName": "no-upgrade", "containers": [{"name": "main", "image": "busybox:1"}]});
     world
         .cluster
         .apply(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "no-upgrade"}, "spec": spec}));
@@ -233,10 +261,11 @@ fn diagnoses_misconfigured_nginx() {
     let drill = quorum.run_ceremony(&["drill"]);
     drill.expect_refused(&["break-glass needs TLS passthrough"]);
 
-    // Remove 127.0.0.1 from the trusted proxies, so that a break-glass client can bypass the proxy and connect to the issuer's own port.
-    world
-        .issuer
-        .edit(|config| config["listen"]["terminatingProxy"]["trustedProxies"] = json!(["192.0.2.1"]));
+    // Remove 127.0.0.1 from the trusted proxies, so that a break-glass client can bypass the proxy
+    // and connect to the issuer's own port.
+    world.issuer.edit(|config| {
+        config["listen"]["terminatingProxy"]["trustedProxies"] = json!(["192.0.2.1"])
+    });
     world.issuer.restart();
     assert_line(&check_online(&world), "WARNING  proxy", &["trustedProxies"]);
     let (server, ca) = (
@@ -261,9 +290,17 @@ fn diagnoses_misconfigured_nginx() {
     let kubeconfig = responder.file("break-glass.kubeconfig");
     write_atomically(
         &kubeconfig,
-        &responder.run(&["verify", "--kubeconfig"]).expect_ok().stdout,
+        &responder
+            .run(&["verify", "--kubeconfig"])
+            .expect_ok()
+            .stdout,
     );
-    responder.kubectl_in_emergency_session(&["--kubeconfig", &path_arg(&kubeconfig), "auth", "whoami"]);
+    responder.kubectl_in_emergency_session(&[
+        "--kubeconfig",
+        &path_arg(&kubeconfig),
+        "auth",
+        "whoami",
+    ]);
 
     // `check` fails if the configuration does not declare the proxy.
     world

@@ -1,5 +1,5 @@
-//! The gateway behind proxies: client addresses, separate CAs, and users who share a proxy's connections. `pods/proxies.rs` runs
-//! kubectl's commands through each proxy.
+//! The gateway behind proxies: client addresses, separate CAs, and users who share a proxy's
+//! connections. `pods/proxies.rs` runs kubectl's commands through each proxy.
 
 use std::fs;
 use std::time::Instant;
@@ -50,7 +50,10 @@ fn bearer_token(world: &World, name: &str) -> String {
 /// Waits for the audit record of a request to `path`, and returns its client's IP address.
 pub(crate) fn audited_address(issuer: &e2e::issuer::Issuer, path: &str) -> String {
     let record = until("the request is audited", || {
-        issuer.audit().into_iter().find(|record| record["path"] == path)
+        issuer
+            .audit()
+            .into_iter()
+            .find(|record| record["path"] == path)
     });
     let remote = record["remote"].as_str().expect("an address");
     remote.rsplit_once(':').expect("a port").0.to_owned()
@@ -64,8 +67,9 @@ fn trusted_proxy_can_forward_addresses_but_not_use_certificates() {
         .identity_at_gateway(&world.issuer);
     let ca = world.issuer.serving_ca.clone();
     let mtls_client = Http::with_client_cert(&ca, &identity.certificate, &identity.key);
-    // Restarts the issuer with `address` as its only trusted proxy. Returns the status of a request with a client certificate, and the
-    // audited address of a request with a forged `X-Forwarded-For` header.
+    // Restarts the issuer with `address` as its only trusted proxy. Returns the status of a request
+    // with a client certificate, and the audited address of a request with a forged
+    // `X-Forwarded-For` header.
     let mut probe_with_trusted_proxy = |address: &str| {
         world.issuer.edit(|config| {
             config["gateway"]["bearerTokens"] = "always".into();
@@ -89,7 +93,10 @@ fn trusted_proxy_can_forward_addresses_but_not_use_certificates() {
                 .into_iter()
                 .find(|record| record["requestId"] == id)
         });
-        (status, record["remote"].as_str().expect("an address").to_owned())
+        (
+            status,
+            record["remote"].as_str().expect("an address").to_owned(),
+        )
     };
     assert_eq!(
         probe_with_trusted_proxy("127.0.0.1"),
@@ -102,7 +109,8 @@ fn trusted_proxy_can_forward_addresses_but_not_use_certificates() {
         "127.0.0.1"
     );
 
-    // 127.0.0.1 is no longer trusted, so a PROXY header from it fails the TLS handshake, and the log names the setting.
+    // 127.0.0.1 is no longer trusted, so a PROXY header from it fails the TLS handshake, and the
+    // log names the setting.
     let records = world.issuer.audit();
     runtime().block_on(async {
         let mut stream = TcpStream::connect(("127.0.0.1", world.issuer.direct_port()))
@@ -112,10 +120,19 @@ fn trusted_proxy_can_forward_addresses_but_not_use_certificates() {
             .write_all(b"PROXY TCP4 203.0.113.66 192.0.2.1 1 443\r\n")
             .await
             .expect("the connection is open");
-        assert_eq!(stream.read_u8().await.expect("a response"), 21, "a TLS alert");
+        assert_eq!(
+            stream.read_u8().await.expect("a response"),
+            21,
+            "a TLS alert"
+        );
     });
     assert_eq!(world.issuer.audit(), records);
-    assert!(world.issuer.log().contains("listen.proxyProtocol.trustedProxies"));
+    assert!(
+        world
+            .issuer
+            .log()
+            .contains("listen.proxyProtocol.trustedProxies")
+    );
 }
 
 /// Reads a watch until `text` appears. Returns `false` if the watch ends first.
@@ -124,8 +141,10 @@ fn read_until(watch: &mut Response, text: &str) -> bool {
     while !received.contains(text) {
         // The text may span two chunks.
         received.drain(..received.len().saturating_sub(text.len()));
-        let chunk = runtime().block_on(async { tokio::time::timeout(HANG_TIMEOUT, watch.chunk()).await });
-        let Ok(Some(chunk)) = chunk.expect("the watch sends data or closes before the timeout") else {
+        let chunk =
+            runtime().block_on(async { tokio::time::timeout(HANG_TIMEOUT, watch.chunk()).await });
+        let Ok(Some(chunk)) = chunk.expect("the watch sends data or closes before the timeout")
+        else {
             return false;
         };
         received += &String::from_utf8_lossy(&chunk);
@@ -145,16 +164,30 @@ fn connections_to(port: u16) -> usize {
         .count()
 }
 
-/// Two users alternate on the proxy's connections. Then one user stops reading a watch and is revoked, while the other keeps watching.
-fn assert_revocation_spares_other_user(name: &'static str, proxy: IngressConfig<'_>, is_multiplexed: bool) {
+/// Two users alternate on the proxy's connections. Then one user stops reading a watch and is
+/// revoked, while the other keeps watching.
+fn assert_revocation_spares_other_user(
+    name: &'static str,
+    proxy: IngressConfig<'_>,
+    is_multiplexed: bool,
+) {
     let _runtime_guard = runtime().enter();
     let (world, ingress) = World::behind_ingress(&DIRS, name, proxy);
-    let (url, http) = (format!("https://localhost:{}", ingress.port), &world.issuer.http);
+    let (url, http) = (
+        format!("https://localhost:{}", ingress.port),
+        &world.issuer.http,
+    );
     let users = ["revoked", "other"].map(|role| format!("{name}-{role}"));
     let tokens = users.each_ref().map(|user| bearer_token(&world, user));
-    let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}).to_string();
+    let review =
+        json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}).to_string();
     let whoami = |headers: &[(&str, &str)]| {
-        let response = http.send("POST", &format!("{url}{REVIEWS}"), headers, review.clone().into());
+        let response = http.send(
+            "POST",
+            &format!("{url}{REVIEWS}"),
+            headers,
+            review.clone().into(),
+        );
         response.expect("a response").json()["status"]["userInfo"]["username"].clone()
     };
     for (user, token) in users.iter().zip(&tokens).cycle().take(10) {
@@ -175,15 +208,21 @@ fn assert_revocation_spares_other_user(name: &'static str, proxy: IngressConfig<
         assert_eq!(response.expect("a response").status, 200);
     };
     world.cluster.admin_ok(&["create", "configmap", name]);
-    let watch_url =
-        format!("{url}{CONFIG_MAPS}?watch=true&resourceVersion=0&fieldSelector=metadata.name={name}");
+    let watch_url = format!(
+        "{url}{CONFIG_MAPS}?watch=true&resourceVersion=0&fieldSelector=metadata.name={name}"
+    );
     let [mut unread_watch, mut other_watch] = tokens
         .each_ref()
         .map(|token| http.open(&watch_url, &[("authorization", token)]));
     let connections = connections_to(world.issuer.direct_port());
-    assert_eq!(connections == 1, is_multiplexed, "{connections} connections");
-    // The large events fill the buffers between the gateway and the unread watch, unless the kernel has enlarged them. On a multiplexed
-    // connection, HAProxy would then stop reading for both users, so send small events there. The issuer's unit tests cover full buffers.
+    assert_eq!(
+        connections == 1,
+        is_multiplexed,
+        "{connections} connections"
+    );
+    // The large events fill the buffers between the gateway and the unread watch, unless the kernel
+    // has enlarged them. On a multiplexed connection, HAProxy would then stop reading for both
+    // users, so send small events there. The issuer's unit tests cover full buffers.
     let size = if is_multiplexed { 100 } else { 1_000_000 };
     for number in 0..16 {
         update(format!("{} event-{number}.", "x".repeat(size)));
@@ -191,7 +230,9 @@ fn assert_revocation_spares_other_user(name: &'static str, proxy: IngressConfig<
     }
     assert_eq!(open_requests(&world.issuer.metrics()), 2);
 
-    world.cluster.revoke(name, &json!({"target": {"user": users[0]}}));
+    world
+        .cluster
+        .revoke(name, &json!({"target": {"user": users[0]}}));
     let revoked_at = Instant::now();
     until("one watch is closed", || {
         (open_requests(&world.issuer.metrics()) == 1).then_some(())
@@ -205,7 +246,8 @@ fn assert_revocation_spares_other_user(name: &'static str, proxy: IngressConfig<
     assert!(!read_until(&mut unread_watch, "after the revocation"));
     assert!(whoami(&[JSON, ("authorization", &tokens[0])]).is_null());
 
-    // The proxy either appends the real address to the forged `X-Forwarded-For` header or replaces the header.
+    // The proxy either appends the real address to the forged `X-Forwarded-For` header or replaces
+    // the header.
     let headers = [("authorization", &*tokens[1]), FORGED_XFF];
     let deleted = http.send(
         "DELETE",
@@ -214,7 +256,10 @@ fn assert_revocation_spares_other_user(name: &'static str, proxy: IngressConfig<
         Vec::new(),
     );
     assert_eq!(deleted.expect("a response").status, 200);
-    assert_eq!(audited_address(&world.issuer, &path), CLIENT_ADDRESS.to_string());
+    assert_eq!(
+        audited_address(&world.issuer, &path),
+        CLIENT_ADDRESS.to_string()
+    );
 }
 
 #[test]
@@ -235,7 +280,11 @@ fn revocation_spares_others_in_a_connection_pool() {
         ("nginx", Product::Nginx),
         ("haproxy", Product::Haproxy),
     ] {
-        assert_revocation_spares_other_user(name, IngressConfig::new(product, Mode::Terminate), false);
+        assert_revocation_spares_other_user(
+            name,
+            IngressConfig::new(product, Mode::Terminate),
+            false,
+        );
     }
 }
 
@@ -264,8 +313,11 @@ fn plugin_commands_work_behind_terminating_proxy() {
         config["listen"]["replicas"] = json!(addresses);
     });
     world.issuer.restart();
-    let binding = "create clusterrolebinding behind-proxy --clusterrole=cluster-admin --group=gatepass:sudo:behind-proxy";
-    world.cluster.admin_ok(&binding.split(' ').collect::<Vec<_>>());
+    let binding = "create clusterrolebinding behind-proxy --clusterrole=cluster-admin \
+        --group=gatepass:sudo:behind-proxy";
+    world
+        .cluster
+        .admin_ok(&binding.split(' ').collect::<Vec<_>>());
     world.cluster.allow_list_pods("dev");
     let alice = world.machine_without_desktop("alice");
     fs::remove_file(alice.dir.join("kubeconfig")).expect("the harness wrote a kubeconfig");
@@ -275,7 +327,8 @@ fn plugin_commands_work_behind_terminating_proxy() {
     run("create configmap behind-proxy").expect_refused(&["forbidden"]);
     run("gatepass sudo --reason INC-42 -- kubectl create configmap behind-proxy").expect_ok();
     run("gatepass lend --read --namespace default -- kubectl get pods").expect_ok();
-    run("gatepass lend --read --namespace default -- kubectl get secrets").expect_refused(&["Forbidden"]);
+    run("gatepass lend --read --namespace default -- kubectl get secrets")
+        .expect_refused(&["Forbidden"]);
     let operator = admin_machine(&world, "proxy-operator");
     run_setup(&operator, &world.issuer.setup_command());
     let who = operator.gatepass(&["who"]);
@@ -290,10 +343,11 @@ fn plugin_commands_work_behind_terminating_proxy() {
     );
     alice.gatepass(&["logout"]).expect_ok();
 
-    // Simulate a proxy with a publicly trusted certificate: stop advertising its CA, and add that CA to the system's trust store.
-    world
-        .issuer
-        .edit(|config| config["listen"]["terminatingProxy"] = json!({"trustedProxies": ["127.0.0.1"]}));
+    // Simulate a proxy with a publicly trusted certificate: stop advertising its CA, and add that
+    // CA to the system's trust store.
+    world.issuer.edit(|config| {
+        config["listen"]["terminatingProxy"] = json!({"trustedProxies": ["127.0.0.1"]})
+    });
     world.issuer.restart();
     world.issuer.wait_for_public_url();
     let system_cas = world.issuer.serving_ca_file();
@@ -305,7 +359,14 @@ fn plugin_commands_work_behind_terminating_proxy() {
                 .env("SSL_CERT_FILE", &system_cas),
         )
     };
-    run(&["gatepass", "setup", &world.issuer.url, "--system-ca", "--yes"]).expect_ok();
+    run(&[
+        "gatepass",
+        "setup",
+        &world.issuer.url,
+        "--system-ca",
+        "--yes",
+    ])
+    .expect_ok();
     operator.forget_credential();
     run(&["get", "pods"]).expect_ok();
     let cluster = run(&["config", "view", "--output=jsonpath={.clusters}"])

@@ -1,4 +1,5 @@
-//! The background process of `gateway.streams.requireRenewal`, and offboarding at a real Keycloak. `pods/renewal.rs` has shells and replicas.
+//! The background process of `gateway.streams.requireRenewal`, and offboarding at a real Keycloak.
+//! `pods/renewal.rs` has shells and replicas.
 
 use std::fs;
 use std::process::Command;
@@ -20,7 +21,8 @@ use crate::login::headless::approve_device;
 
 static DIRS: TestDirs = TestDirs::new("stream_renewal");
 
-/// The documented bound for [`require_renewal`]: `maxTokenAge` + `certificate.ttl` + `renewalGrace`, in seconds.
+/// The documented bound for [`require_renewal`]: `maxTokenAge` + `certificate.ttl` +
+/// `renewalGrace`, in seconds.
 pub(crate) const BOUND: u64 = 60 + 60 + 30;
 
 /// Requires renewals, with the shortest lifetimes.
@@ -53,7 +55,9 @@ fn kill(pid: u64) {
         .args(["-c", &format!("kill -KILL {pid}")])
         .status();
     assert!(status.expect("sh runs").success());
-    until("the process has exited", || (!is_running(pid)).then_some(()));
+    until("the process has exited", || {
+        (!is_running(pid)).then_some(())
+    });
 }
 
 /// Kills all of the user's background processes, of which there must be at least one.
@@ -66,10 +70,12 @@ pub(crate) fn kill_background_processes(user: &Machine) {
     }
 }
 
-/// Waits until the gateway has closed one of the user's requests, and returns the reason. Fails if that happens more than [`BOUND`] after
-/// `since`.
+/// Waits until the gateway has closed one of the user's requests, and returns the reason. Fails if
+/// that happens more than [`BOUND`] after `since`.
 pub(crate) fn close_reason(issuer: &Issuer, user: &str, since: i64) -> Value {
-    let limit = (since + BOUND.cast_signed() - unix_time()).max(0).unsigned_abs();
+    let limit = (since + BOUND.cast_signed() - unix_time())
+        .max(0)
+        .unsigned_abs();
     within(
         Duration::from_secs(limit),
         &format!("{user}'s request is closed"),
@@ -82,8 +88,9 @@ pub(crate) fn close_reason(issuer: &Issuer, user: &str, since: i64) -> Value {
 }
 
 pub(crate) fn allow_watches(cluster: &e2e::kubernetes::cluster::Cluster, user: &str) {
-    let binding =
-        format!("create clusterrolebinding renewal-{user} --clusterrole=cluster-admin --user={user}");
+    let binding = format!(
+        "create clusterrolebinding renewal-{user} --clusterrole=cluster-admin --user={user}"
+    );
     cluster.admin_ok(&binding.split(' ').collect::<Vec<_>>());
 }
 
@@ -116,10 +123,19 @@ fn background_process_runs_from_login_to_logout() {
     );
 
     kill(first);
-    assert!(wanda.gatepass(&["doctor"]).stdout.contains("open is not running"));
+    assert!(
+        wanda
+            .gatepass(&["doctor"])
+            .stdout
+            .contains("open is not running")
+    );
     wanda.whoami();
     assert_ne!(background_process(&wanda), first);
-    assert_eq!(world.issuer.issued_count(), 1, "the cached credential was enough");
+    assert_eq!(
+        world.issuer.issued_count(),
+        1,
+        "the cached credential was enough"
+    );
 
     let _watch = wanda.start_kubectl(&WATCH);
     until("the watch is open", || {
@@ -153,7 +169,8 @@ fn background_process_outlives_the_terminal() {
     let alice = world.machine_via_gateway("alice");
     alice.whoami();
     kill(background_process(&alice));
-    // The plugin leads the terminal's session, so its exit sends SIGHUP to every process that has not left its process group yet.
+    // The plugin leads the terminal's session, so its exit sends SIGHUP to every process that has
+    // not left its process group yet.
     alice
         .start(
             "kubectl-gatepass",
@@ -213,7 +230,8 @@ fn older_process_renews_beside_broken_newer_one() {
     let config_home = olga.dir.join("other-config");
     let config = config_home.join("gatepass/config.yaml");
     fs::create_dir_all(config_home.join("gatepass")).expect("the test directory is writable");
-    fs::copy(olga.dir.join("config/gatepass/config.yaml"), &config).expect("the configuration exists");
+    fs::copy(olga.dir.join("config/gatepass/config.yaml"), &config)
+        .expect("the configuration exists");
     let mut kubectl = olga.command("kubectl");
     olga.run(
         kubectl
@@ -268,7 +286,12 @@ fn reports_nothing_once_requirement_is_off() {
     });
     world.issuer.edit(|config| config["gateway"] = json!({}));
     world.issuer.start_again();
-    assert!(!alice.gatepass(&["doctor"]).stdout.contains("shells and watches"));
+    assert!(
+        !alice
+            .gatepass(&["doctor"])
+            .stdout
+            .contains("shells and watches")
+    );
     alice.forget_credential();
     alice.whoami();
     assert!(renewal_status(&alice).is_null());
@@ -279,7 +302,12 @@ fn starts_no_process_unless_required() {
     let world = World::behind_gateway(&DIRS, "off");
     let alice = world.machine_via_gateway("alice");
     alice.whoami();
-    assert!(!alice.gatepass(&["doctor"]).stdout.contains("shells and watches"));
+    assert!(
+        !alice
+            .gatepass(&["doctor"])
+            .stdout
+            .contains("shells and watches")
+    );
     assert!(renewal_status(&alice).is_null());
 }
 
@@ -323,7 +351,10 @@ fn keycloak_offboarding_closes_watches() {
     keycloak.disable("kc-disabled");
     keycloak.remove_from_group("kc-demoted");
     let since = unix_time();
-    assert_eq!(close_reason(&issuer, "kc-demoted", since), "permissions-changed");
+    assert_eq!(
+        close_reason(&issuer, "kc-demoted", since),
+        "permissions-changed"
+    );
     assert_eq!(close_reason(&issuer, "kc-disabled", since), "not-renewed");
     let doctor = users[1].gatepass(&["doctor"]).stdout;
     assert!(

@@ -17,19 +17,29 @@ static DIRS: TestDirs = TestDirs::new("requests");
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
 /// Starts watches at an otherwise idle gateway, and waits until each is open.
-fn start_watches(machine: &Machine, count: usize, open_count: impl Fn() -> usize) -> Vec<RunningCommand> {
-    // Earlier requests may still be closing, so wait for the gauge to reach zero before counting the watches.
+fn start_watches(
+    machine: &Machine,
+    count: usize,
+    open_count: impl Fn() -> usize,
+) -> Vec<RunningCommand> {
+    // Earlier requests may still be closing, so wait for the gauge to reach zero before counting
+    // the watches.
     until("the gateway is idle", || (open_count() == 0).then_some(()));
     let watches = (0..count)
         .map(|_| machine.start_kubectl(&["get", "pods", "--watch"]))
         .collect();
-    until("the watches are open", || (open_count() == count).then_some(()));
+    until("the watches are open", || {
+        (open_count() == count).then_some(())
+    });
     watches
 }
 
 /// The session ID of a logged-in user.
 fn session_id(machine: &Machine) -> String {
-    let status = machine.gatepass(&["status", "-o", "json"]).expect_ok().json();
+    let status = machine
+        .gatepass(&["status", "-o", "json"])
+        .expect_ok()
+        .json();
     status[0]["credential"]["session"]
         .as_str()
         .expect("a session")
@@ -56,14 +66,16 @@ fn revocation_or_logout_closes_watches_on_all_replicas() {
         (&user["username"], groups(&user)),
         (&json!("alice"), vec!["dev", "ops", "system:authenticated"])
     );
-    // Connections go to the replicas round-robin, but kubectl opens several, so all watches may land on one replica.
+    // Connections go to the replicas round-robin, but kubectl opens several, so all watches may
+    // land on one replica.
     let each_replica_has_watch =
         || open_requests(&replica.metrics()) > 0 && open_requests(&world.issuer.metrics()) > 0;
     let mut watches = Vec::new();
     for _ in 0..5 {
         if !each_replica_has_watch() {
             watches.extend((0..4).map(|_| alice.start_kubectl(&["get", "pods", "--watch"])));
-            // The gauge also counts kubectl's discovery and list requests, so wait until it equals the number of watches.
+            // The gauge also counts kubectl's discovery and list requests, so wait until it equals
+            // the number of watches.
             until("the watches are open", || {
                 (open_count() == watches.len()).then_some(())
             });
@@ -90,7 +102,11 @@ fn revocation_or_logout_closes_watches_on_all_replicas() {
 #[test]
 fn closed_watch_says_why_and_an_informer_resumes() {
     let world = World::behind_gateway(&DIRS, "closed-watch");
-    let admin = |command: &str| world.cluster.admin_ok(&command.split(' ').collect::<Vec<_>>());
+    let admin = |command: &str| {
+        world
+            .cluster
+            .admin_ok(&command.split(' ').collect::<Vec<_>>())
+    };
     admin("create configmap closed-watch");
     admin("create role closed-watch --verb=get,list,watch --resource=configmaps");
     admin("create rolebinding closed-watch --role=closed-watch --user=wanda");
@@ -118,7 +134,8 @@ fn closed_watch_says_why_and_an_informer_resumes() {
         (count("gateway.opened") >= 2).then_some(())
     });
 
-    let spec = json!({"target": {"user": "wanda"}, "blockIssuance": true, "reason": "laptop stolen"});
+    let spec =
+        json!({"target": {"user": "wanda"}, "blockIssuance": true, "reason": "laptop stolen"});
     world.cluster.revoke("closed-watch", &spec);
     let output = watch.finish(&wanda);
     assert!(
@@ -144,7 +161,8 @@ fn headers_cannot_spoof_identity() {
         "{}/apis/authentication.k8s.io/v1/selfsubjectreviews",
         world.issuer.url
     );
-    let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}).to_string();
+    let review =
+        json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}).to_string();
     let whoami = |header: (&str, &str)| {
         let headers = [
             ("authorization", &token[..]),
@@ -159,7 +177,10 @@ fn headers_cannot_spoof_identity() {
     assert_eq!(baseline.as_ref().expect("a user")["username"], "alice");
     for header in [
         ("connection", "impersonate-user"),
-        ("connection", "impersonate-group, impersonate-uid, authorization"),
+        (
+            "connection",
+            "impersonate-group, impersonate-uid, authorization",
+        ),
         ("x-remote-user", "system:admin"),
         ("x-remote-group", "system:masters"),
         ("x-forwarded-for", "192.0.2.1"),
@@ -187,8 +208,8 @@ fn headers_cannot_spoof_identity() {
         );
     }
 
-    // This API server also calls the issuer's webhook. Neither the webhook nor the gateway may deny a login made after the
-    // revocation's `loggedInBefore`.
+    // This API server also calls the issuer's webhook. Neither the webhook nor the gateway may deny
+    // a login made after the revocation's `loggedInBefore`.
     world.cluster.revoke(
         "alice",
         &json!({"target": {"user": "alice"}, "loggedInBefore": "2020-01-01T00:00:00Z"}),
@@ -200,7 +221,14 @@ fn headers_cannot_spoof_identity() {
 fn authorized_impersonation_records_both_users() {
     let world = World::behind_gateway(&DIRS, "as");
     let alice = world.machine_via_gateway("alice");
-    let whoami = ["auth", "whoami", "-o", "json", "--as=carol", "--as-group=ops"];
+    let whoami = [
+        "auth",
+        "whoami",
+        "-o",
+        "json",
+        "--as=carol",
+        "--as-group=ops",
+    ];
     alice
         .kubectl(&["get", "pods", "--as=carol"])
         .expect_refused(&["User \"alice\" cannot impersonate resource \"users\""]);
@@ -228,7 +256,8 @@ fn authorized_impersonation_records_both_users() {
         (&json!("carol"), vec!["ops", "system:authenticated"])
     );
     assert_eq!(user["extra"]["gatepass.dev/impersonator"], json!(["alice"]));
-    // Impersonating a service account works only for `can-i`, and for the discovery with which kubectl first resolves `deployments`.
+    // Impersonating a service account works only for `can-i`, and for the discovery with which
+    // kubectl first resolves `deployments`.
     let as_builder = "--as=system:serviceaccount:default:builder";
     let role = [
         "create",
@@ -292,7 +321,8 @@ fn large_lists_or_slow_clients_block_no_one() {
     let (http, token) = alice.credential_at_gateway(&world.issuer);
     let admin = &world.cluster.administrator;
     let direct_client = Http::with_client_cert(&world.cluster.ca, &admin.certificate, &admin.key);
-    // Pin both clients' reads to one resource version, so that writes in between cannot make the responses differ.
+    // Pin both clients' reads to one resource version, so that writes in between cannot make the
+    // responses differ.
     let first_page = direct_client.send(
         "GET",
         &format!("{}{PODS}?limit=1", world.cluster.url),
@@ -315,7 +345,11 @@ fn large_lists_or_slow_clients_block_no_one() {
             assert_eq!(response.status, 200);
             response.body
         };
-        let via_gateway = get(&http, &world.issuer.url, &[("authorization", &token[..]), accept]);
+        let via_gateway = get(
+            &http,
+            &world.issuer.url,
+            &[("authorization", &token[..]), accept],
+        );
         assert!(
             via_gateway == get(&direct_client, &world.cluster.url, &[accept]),
             "{accept:?}: {} bytes",
@@ -329,13 +363,19 @@ fn large_lists_or_slow_clients_block_no_one() {
     }
 
     let _runtime_guard = runtime().enter();
-    // Open more watches than one connection to the API server can carry, and a few responses that are never read.
+    // Open more watches than one connection to the API server can carry, and a few responses that
+    // are never read.
     let (url, headers) = (
         format!("{}{PODS}", world.issuer.url),
         [("authorization", &token[..])],
     );
     let _watches: Vec<_> = (0..150)
-        .map(|_| http.open(&format!("{url}?watch=true&resourceVersion={version}"), &headers))
+        .map(|_| {
+            http.open(
+                &format!("{url}?watch=true&resourceVersion={version}"),
+                &headers,
+            )
+        })
         .collect();
     let _unread: Vec<_> = (0..10).map(|_| http.open(&url, &headers)).collect();
     assert!(open_requests(&world.issuer.metrics()) >= 160);
@@ -415,14 +455,23 @@ fn stale_revocation_list_blocks_new_requests() {
         format!("{}{PODS}", world.issuer.url),
         [("authorization", &*token)],
     );
-    let responds_with =
-        |status| (http.send("GET", &pods_url, &headers, Vec::new()).ok()?.status == status).then_some(());
+    let responds_with = |status| {
+        (http
+            .send("GET", &pods_url, &headers, Vec::new())
+            .ok()?
+            .status
+            == status)
+            .then_some(())
+    };
     let set_issuer_verbs = |verbs: &[&str]| {
         let patch = json!([{"op": "replace", "path": "/rules/0/verbs", "value": verbs}]);
         let patch = format!("--patch={patch}");
-        world
-            .cluster
-            .admin_ok(&["patch", "clusterrole/gatepass-issuer", "--type=json", &patch]);
+        world.cluster.admin_ok(&[
+            "patch",
+            "clusterrole/gatepass-issuer",
+            "--type=json",
+            &patch,
+        ]);
     };
     let _runtime_guard = runtime().enter();
     let _watch = http.open(&format!("{pods_url}?watch=true"), &headers);
@@ -434,7 +483,8 @@ fn stale_revocation_list_blocks_new_requests() {
     let age: f64 = metric(&metrics, "gatepass_revocation_view_age_seconds");
     assert!(
         age < 30.0,
-        "new requests must be refused before the revocation list is stale enough to close open requests, but its age is {age} s"
+        "new requests must be refused before the revocation list is stale enough to close open \
+         requests, but its age is {age} s"
     );
     assert_eq!(open_requests(&metrics), 1, "the watch stays open");
 
@@ -461,9 +511,9 @@ fn reports_apiserver_outage_and_recovers() {
     );
     world.cluster.signal("CONT");
     until("kubectl works again", || get_pods().ok.then_some(()));
-    world
-        .cluster
-        .without_api_server(|| drop(get_pods().expect_refused(&["the API server is not responding"])));
+    world.cluster.without_api_server(|| {
+        drop(get_pods().expect_refused(&["the API server is not responding"]))
+    });
     until("kubectl works again", || get_pods().ok.then_some(()));
     let (http, token) = alice.credential_at_gateway(&world.issuer);
     let _runtime_guard = runtime().enter();
@@ -479,6 +529,9 @@ fn reports_apiserver_outage_and_recovers() {
     ];
     world.cluster.admin_ok(&delete_account);
     until("the issuer's token is rejected", || {
-        get_pods().stderr.contains("the issuer's own ").then_some(())
+        get_pods()
+            .stderr
+            .contains("the issuer's own ")
+            .then_some(())
     });
 }

@@ -1,4 +1,5 @@
-//! Watches and bursts of reads share the gateway's connections to the API server, under various API server limits.
+//! Watches and bursts of reads share the gateway's connections to the API server, under various API
+//! server limits.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -33,9 +34,12 @@ impl Watcher {
             "create role watcher --verb=get,watch --resource=configmaps",
             "create rolebinding watcher --role=watcher --user=alice",
         ] {
-            world.cluster.admin_ok(&command.split(' ').collect::<Vec<_>>());
+            world
+                .cluster
+                .admin_ok(&command.split(' ').collect::<Vec<_>>());
         }
-        // `allow_list_pods` waits for its own binding. Bindings take effect in order, so the binding above is then in effect too.
+        // `allow_list_pods` waits for its own binding. Bindings take effect in order, so the
+        // binding above is then in effect too.
         world.cluster.allow_list_pods("dev");
         let (http, token) = world
             .machine_via_gateway("alice")
@@ -45,7 +49,10 @@ impl Watcher {
 
     /// Sends `count` requests concurrently, as an IDE does.
     fn send_reads(&self, count: usize, url_suffix: &str) -> Vec<Response> {
-        let url = format!("{}{CONFIG_MAPS}{url_suffix}", self.world.issuer.direct_url());
+        let url = format!(
+            "{}{CONFIG_MAPS}{url_suffix}",
+            self.world.issuer.direct_url()
+        );
         let open = || self.http.open(&url, &[("authorization", &self.token)]);
         std::thread::scope(|scope| {
             let threads: Vec<_> = (0..count).map(|_| scope.spawn(open)).collect();
@@ -63,7 +70,9 @@ impl Watcher {
     }
 
     fn assert_each_sees_change(&self, watches: &mut [Response]) {
-        self.world.cluster.admin_ok(&["create", "configmap", "zzz-new"]);
+        self.world
+            .cluster
+            .admin_ok(&["create", "configmap", "zzz-new"]);
         for watch in watches {
             read_until(watch, "zzz-new");
         }
@@ -77,10 +86,14 @@ fn read_until(watch: &mut Response, name: &str) -> usize {
     let mut search_start = 0;
     while !received[search_start..].contains(name) {
         search_start = received.len().saturating_sub(name.len());
-        let chunk =
-            runtime().block_on(async { tokio::time::timeout(Duration::from_secs(60), watch.chunk()).await });
+        let chunk = runtime()
+            .block_on(async { tokio::time::timeout(Duration::from_secs(60), watch.chunk()).await });
         let chunk = chunk.expect("the watch is not blocked");
-        received += &String::from_utf8_lossy(&chunk.expect("a complete body").expect("the watch stays open"));
+        received += &String::from_utf8_lossy(
+            &chunk
+                .expect("a complete body")
+                .expect("the watch stays open"),
+        );
     }
     received.len()
 }
@@ -96,8 +109,13 @@ fn five_hundred_watches_share_five_connections() {
         .restart_with_env(&[("TOKIO_WORKER_THREADS", "1")]);
     let (cluster, issuer) = (&alice.world.cluster, &alice.world.issuer);
     let before = cluster.connections();
-    let open_500_watches = || (0..10).flat_map(|_| alice.open_watches(50)).collect::<Vec<_>>();
-    // Open and close a first set. If closed watches kept their slots, the second set would need five more connections.
+    let open_500_watches = || {
+        (0..10)
+            .flat_map(|_| alice.open_watches(50))
+            .collect::<Vec<_>>()
+    };
+    // Open and close a first set. If closed watches kept their slots, the second set would need
+    // five more connections.
     drop(open_500_watches());
     until("all watches are closed", || {
         (open_requests(&issuer.metrics()) == 0).then_some(())
@@ -115,13 +133,15 @@ fn burst_of_slow_reads_shares_connections() {
     // API Priority and Fairness could make the API server reject some of the requests.
     let alice = Watcher::with_api_server_flags("burst", &["--enable-priority-and-fairness=false"]);
     let before = alice.world.cluster.connections();
-    // These reads are slow, because the API server waits three seconds for a resource version that it does not have yet. See
-    // `blockTimeout` in k8s.io/apiserver's watch_cache.go.
+    // These reads are slow, because the API server waits three seconds for a resource version that
+    // it does not have yet. See `blockTimeout` in k8s.io/apiserver's watch_cache.go.
     let responses = alice.send_reads(300, "/any?resourceVersion=999999999");
     let new_connections = alice.world.cluster.connections().saturating_sub(before);
     assert!(new_connections < 150, "{new_connections}");
     for response in responses {
-        let status = runtime().block_on(response.text()).expect("a complete body");
+        let status = runtime()
+            .block_on(response.text())
+            .expect("a complete body");
         assert!(status.contains("Too large resource version"), "{status}");
     }
 }
@@ -138,7 +158,8 @@ fn unread_watches_do_not_block_others() {
         &cluster.administrator.key,
     );
     for number in 0..16 {
-        let config_map = json!({"metadata": {"name": format!("large-{number}")}, "data": {"text": text}});
+        let config_map =
+            json!({"metadata": {"name": format!("large-{number}")}, "data": {"text": text}});
         let url = format!("{}{CONFIG_MAPS}", cluster.url);
         let created = admin.send(
             "POST",
@@ -159,15 +180,19 @@ fn unread_watches_do_not_block_others() {
 #[test]
 fn watches_survive_stream_limit_with_goaway() {
     let _runtime_guard = runtime().enter();
-    // The API server responds to one request in fifty with GOAWAY, while other watches are open on that connection.
-    let flags = &["--http2-max-streams-per-connection=20", "--goaway-chance=0.02"];
+    // The API server responds to one request in fifty with GOAWAY, while other watches are open on
+    // that connection.
+    let flags = &[
+        "--http2-max-streams-per-connection=20",
+        "--goaway-chance=0.02",
+    ];
     let alice = Watcher::with_api_server_flags("goaway", flags);
     let mut watches: Vec<_> = (0..30).flat_map(|_| alice.open_watches(10)).collect();
     alice.assert_each_sees_change(&mut watches);
 }
 
-/// Encodes an HTTP/2 connection preface and one request whose headers span several frames. Client libraries would refuse to send the
-/// test's invalid headers.
+/// Encodes an HTTP/2 connection preface and one request whose headers span several frames. Client
+/// libraries would refuse to send the test's invalid headers.
 fn uncompressed_http2(headers: &[(&str, &[u8])]) -> Vec<u8> {
     const HEADERS: u8 = 1;
     const SETTINGS: u8 = 4;
@@ -203,7 +228,11 @@ fn uncompressed_http2(headers: &[(&str, &[u8])]) -> Vec<u8> {
     let parts: Vec<_> = fields.chunks(16 * 1024).collect();
     bytes.extend(frame(HEADERS, END_STREAM, 1, parts[0]));
     for (number, part) in parts.iter().enumerate().skip(1) {
-        let flags = if number + 1 == parts.len() { END_HEADERS } else { 0 };
+        let flags = if number + 1 == parts.len() {
+            END_HEADERS
+        } else {
+            0
+        };
         bytes.extend(frame(CONTINUATION, flags, 1, part));
     }
     bytes
@@ -216,7 +245,10 @@ fn malformed_request_does_not_close_other_watches() {
     let mut watches = alice.open_watches(1);
 
     let issuer = &alice.world.issuer;
-    let (identity, token) = alice.world.machine_via_gateway("bob").identity_at_gateway(issuer);
+    let (identity, token) = alice
+        .world
+        .machine_via_gateway("bob")
+        .identity_at_gateway(issuer);
     let mut tls = client_config(&issuer.serving_ca, Some(&identity));
     tls.alpn_protocols = vec![b"h2".to_vec()];
     let tls = ClientConnection::new(Arc::new(tls), "localhost".try_into().expect("a name"));
@@ -227,12 +259,14 @@ fn malformed_request_does_not_close_other_watches() {
         (":scheme", b"https"),
         (":authority", b"localhost"),
         (":path", b"/version?watch=true"),
-        // The gateway's HTTP/2 library accepts this header name, but the API server's does not. If another header frame follows, the
-        // API server closes the connection.
+        // The gateway's HTTP/2 library accepts this header name, but the API server's does not. If
+        // another header frame follows, the API server closes the connection.
         ("a\"b", b""),
-        // The gateway's header compression expands this value to 270 KB, which needs more than one frame.
+        // The gateway's header compression expands this value to 270 KB, which needs more than one
+        // frame.
         ("long", &[0xf9; 77_000]),
-        // This header must be last, because the gateway removes it and moves the last header into its place.
+        // This header must be last, because the gateway removes it and moves the last header into
+        // its place.
         ("authorization", token.as_bytes()),
     ]);
     bobs_stream
@@ -252,5 +286,8 @@ fn warns_once_when_apiserver_lacks_http2() {
     let alice = Watcher::with_api_server_flags("http1", &["--disable-http2-serving"]);
     alice.assert_each_sees_change(&mut alice.open_watches(3));
     let log = alice.world.issuer.log();
-    assert_eq!(log.matches("each watch needs its own connection").count(), 1);
+    assert_eq!(
+        log.matches("each watch needs its own connection").count(),
+        1
+    );
 }

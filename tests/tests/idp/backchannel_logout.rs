@@ -1,4 +1,5 @@
-//! Back-channel logout: a real identity provider sends its logout token to the issuer, which revokes the session.
+//! Back-channel logout: a real identity provider sends its logout token to the issuer, which
+//! revokes the session.
 
 use e2e::idp::{CLIENT_ID, Idp};
 use e2e::issuer::Issuer;
@@ -11,8 +12,8 @@ use gatepass_api::{Code, path};
 use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("backchannel_logout");
-/// The initial clock offset, in seconds. A login up to a minute after a logout is treated as preceding it, so the test starts in the past
-/// and later advances the clock.
+/// The initial clock offset, in seconds. A login up to a minute after a logout is treated as
+/// preceding it, so the test starts in the past and later advances the clock.
 const START_OFFSET: i64 = -100;
 
 fn login(idp: &Idp, user: &str, offset: i64) -> ManualLogin {
@@ -35,7 +36,10 @@ fn provider_logout_revokes_session() {
         "backchannelUri": format!("{}{}", issuer.url, path::BACKCHANNEL_LOGOUT),
         "backchannelCa": issuer.serving_ca,
     }));
-    let (alice, bob) = (login(idp, "alice", START_OFFSET), login(idp, "bob", START_OFFSET));
+    let (alice, bob) = (
+        login(idp, "alice", START_OFFSET),
+        login(idp, "bob", START_OFFSET),
+    );
     renew(&alice, issuer, START_OFFSET).expect_issued();
 
     idp.back_channel_logout("alice", CLIENT_ID);
@@ -43,7 +47,10 @@ fn provider_logout_revokes_session() {
     let refused = renew(&alice, issuer, START_OFFSET);
     refused.expect_refused(&Code::Revoked);
     let detail = refused.body["detail"].as_str().expect("a detail");
-    assert!(detail.contains("logged out at the identity provider"), "{detail}");
+    assert!(
+        detail.contains("logged out at the identity provider"),
+        "{detail}"
+    );
     assert!(refused.body["loginAfter"].is_string(), "{}", refused.body);
     renew(&bob, issuer, START_OFFSET).expect_issued();
     // A login within the leeway for clock skew is treated as preceding the logout.
@@ -62,9 +69,12 @@ fn provider_logout_revokes_session() {
     let logout_requests = idp.back_channel_logouts();
     let headers = [("content-type", "application/x-www-form-urlencoded")];
     let url = format!("{}{}", issuer.url, path::BACKCHANNEL_LOGOUT);
-    let response = issuer
-        .http
-        .send("POST", &url, &headers, logout_requests[0].clone().into_bytes());
+    let response = issuer.http.send(
+        "POST",
+        &url,
+        &headers,
+        logout_requests[0].clone().into_bytes(),
+    );
     assert_eq!(response.expect("the issuer responds").status, 200);
     renew(&login(idp, "alice", 0), issuer, 0).expect_issued();
     let jsonpath = "--output=jsonpath={.items[*].spec.target.subject.issuer}";

@@ -1,4 +1,5 @@
-//! Error messages for unusable claims, and parity of claim mappings between the issuer and the API server.
+//! Error messages for unusable claims, and parity of claim mappings between the issuer and the API
+//! server.
 
 use e2e::client::machine::groups;
 use e2e::idp::ci_platform::CiPlatform;
@@ -31,7 +32,10 @@ fn rejects_system_group_but_drops_invalid_group() {
     world
         .idp
         .set_user("bob", &json!({"groups": ["dev", "Platform Team "]}));
-    let run = world.machine("bob").get_credential(&world.issuer).expect_ok();
+    let run = world
+        .machine("bob")
+        .get_credential(&world.issuer)
+        .expect_ok();
     let warning = "your group \"Platform Team \" is ignored";
     assert!(run.stderr.contains(warning), "{run:?}");
     assert_eq!(world.issuer.audit()[1]["groups"], json!(["dev"]));
@@ -44,7 +48,8 @@ fn reports_missing_username_claim() {
     world.idp.set(&json!({"tamper": change}));
     let messages = [
         "the cluster does not accept the ID token's claims",
-        "no claim `preferred_username`, which is mapped to the username: configure the identity provider to include it in ID tokens",
+        "no claim `preferred_username`, which is mapped to the username: configure the identity \
+         provider to include it in ID tokens",
         "next: send this message to your platform team",
     ];
     world
@@ -71,7 +76,8 @@ enum Outcome {
 fn jwt_entries() -> [(&'static str, Value); 6] {
     let sub = json!({"claim": "sub", "prefix": "plain:"});
     let documented_entries = parse_yaml(&documented_yaml("claimValidationRules"));
-    // Copy only these two fields from the documented entry, because its other fields are specific to the issuer.
+    // Copy only these two fields from the documented entry, because its other fields are specific
+    // to the issuer.
     let documented_entry = |index: usize| {
         let entry = &documented_entries[index];
         json!({"claimMappings": entry["claimMappings"], "claimValidationRules": entry["claimValidationRules"]})
@@ -124,10 +130,22 @@ fn cases() -> Vec<(&'static str, Value, Outcome)> {
         ("plain", json!({"groups": []}), Same("plain:job", &[])),
         ("plain", json!({"groups": ["a", 7]}), rule_failed()),
         ("plain", json!({"groups": {"a": true}}), rule_failed()),
-        ("plain", json!({"groups": ["a", "", "b "]}), FewerGroups(&["g:a"])),
-        ("plain", json!({"aud": ["gatepass"]}), Same("plain:job", &[])),
+        (
+            "plain",
+            json!({"groups": ["a", "", "b "]}),
+            FewerGroups(&["g:a"]),
+        ),
+        (
+            "plain",
+            json!({"aud": ["gatepass"]}),
+            Same("plain:job", &[]),
+        ),
         ("plain", json!({"aud": "second"}), Same("plain:job", &[])),
-        ("plain", json!({"aud": "other"}), BothReject(Code::WrongAudience)),
+        (
+            "plain",
+            json!({"aud": "other"}),
+            BothReject(Code::WrongAudience),
+        ),
         ("plain", json!({"aud": []}), BothReject(Code::WrongAudience)),
         (
             "plain",
@@ -139,7 +157,11 @@ fn cases() -> Vec<(&'static str, Value, Outcome)> {
             json!({"aud": ["other", "gatepass"], "azp": "gatepass"}),
             Same("plain:job", &[]),
         ),
-        ("plain", json!({"exp": now - 60}), BothReject(Code::TokenExpired)),
+        (
+            "plain",
+            json!({"exp": now - 60}),
+            BothReject(Code::TokenExpired),
+        ),
         (
             "plain",
             json!({"nbf": now + 300}),
@@ -186,7 +208,11 @@ fn cases() -> Vec<(&'static str, Value, Outcome)> {
         ("rules", json!({"protected": "false"}), rule_failed()),
         ("empty", json!({}), rule_failed()),
         ("empty", json!({"environment": ""}), Same("empty:job", &[])),
-        ("empty", json!({"environment": null}), Same("empty:job", &[])),
+        (
+            "empty",
+            json!({"environment": null}),
+            Same("empty:job", &[]),
+        ),
         ("empty", json!({"environment": "production"}), rule_failed()),
         ("empty", json!({"environment": false}), rule_failed()),
         (
@@ -215,7 +241,8 @@ fn cases() -> Vec<(&'static str, Value, Outcome)> {
 #[test]
 fn claim_mappings_match_apiserver() {
     let dir = DIRS.dir("parity");
-    let platforms = jwt_entries().map(|(name, entry)| (name, CiPlatform::start(&dir.join(name)), entry));
+    let platforms =
+        jwt_entries().map(|(name, entry)| (name, CiPlatform::start(&dir.join(name)), entry));
     let jwt: Vec<Value> = platforms
         .iter()
         .map(|(_, platform, entry)| {
@@ -262,8 +289,9 @@ fn claim_mappings_match_apiserver() {
         let from_issuer = login.request(&issuer).send(&login.keys.key, &issuer);
         match expected {
             Outcome::Same(username, expected) => {
-                let from_api_server = from_api_server
-                    .unwrap_or_else(|| panic!("{entry_name} {changes}: the API server rejected the token"));
+                let from_api_server = from_api_server.unwrap_or_else(|| {
+                    panic!("{entry_name} {changes}: the API server rejected the token")
+                });
                 let issued = from_issuer.expect_issued();
                 assert_eq!(
                     (&from_api_server["username"], &issued["username"]),
@@ -277,8 +305,9 @@ fn claim_mappings_match_apiserver() {
                 assert_eq!(issued["groups"], json!(expected), "{changes}");
             }
             Outcome::FewerGroups(expected) => {
-                let from_api_server = from_api_server
-                    .unwrap_or_else(|| panic!("{entry_name} {changes}: the API server rejected the token"));
+                let from_api_server = from_api_server.unwrap_or_else(|| {
+                    panic!("{entry_name} {changes}: the API server rejected the token")
+                });
                 assert!(
                     groups(&from_api_server).len() > expected.len() + 1,
                     "{from_api_server}"

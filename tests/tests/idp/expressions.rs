@@ -1,4 +1,5 @@
-//! CEL expressions in an AuthenticationConfiguration: the issuer maps users as a real API server does with the same file.
+//! CEL expressions in an AuthenticationConfiguration: the issuer maps users as a real API server
+//! does with the same file.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -19,7 +20,8 @@ use crate::idp::pipelines::merge;
 
 static DIRS: TestDirs = TestDirs::new("expressions");
 
-/// Username expressions, based on the structured authentication documentation of Kubernetes, OpenShift, AKS and Talos.
+/// Username expressions, based on the structured authentication documentation of Kubernetes,
+/// OpenShift, AKS and Talos.
 const USERNAMES: [&str; 22] = [
     "claims.sub",
     "claims.username + ':external-user'",
@@ -35,14 +37,16 @@ const USERNAMES: [&str; 22] = [
     "claims.sub.matches('^[a-z]+$') ? claims.sub : 'other:' + claims.sub",
     "string(claims.id)",
     "string(int(claims.id))",
-    "'%s:%s'.format([claims.email.find('^[^@]+'), claims.sub.split(':', 2)[0].replace('a', 'b', 1)])",
+    "'%s:%s'.format([claims.email.find('^[^@]+'), claims.sub.split(':', 2)[0].replace('a', 'b', \
+     1)])",
     "'in:' + claims.groups.join('+')",
     "claims.?upn.hasValue() ? claims.?upn.value() : claims.sub",
     "claims.email_verified == true ? claims.email : claims.sub",
     "dyn(claims.amr).exists(a, a == 'mfa') ? 'strong:' + claims.sub : claims.sub",
     "claims.sub.upperAscii().trim()",
     "claims.?org.?name.orValue('none') + ':' + claims.sub",
-    "claims.hd == 'example.com' && claims.level >= 2 ? 'staff:' + claims.sub : 'guest:' + claims.sub",
+    "claims.hd == 'example.com' && claims.level >= 2 ? 'staff:' + claims.sub : 'guest:' + \
+     claims.sub",
 ];
 
 const GROUPS: [&str; 21] = [
@@ -66,7 +70,8 @@ const GROUPS: [&str; 21] = [
     "claims.hd == 'example.com' ? 'staff' : ''",
     "[claims.role, claims.tenant]",
     "'ops' in claims.groups ? ['admins'] : ['users']",
-    "dyn(claims.groups).filter(g, g in {'dev': 'x', 'ops': 'y'}).map(g, {'dev': 'developers', 'ops': 'operators'}[g])",
+    "dyn(claims.groups).filter(g, g in {'dev': 'x', 'ops': 'y'}).map(g, {'dev': 'developers', \
+     'ops': 'operators'}[g])",
 ];
 
 /// Expressions for `claimValidationRules`.
@@ -76,7 +81,8 @@ const RULES: [&str; 16] = [
     "claims.?email_verified.orValue(true) == true",
     "has(claims.email) && claims.email.endsWith('@example.com')",
     "claims.level > 1",
-    "bool(claims.email_verified) && double(claims.level) * 3.0 / 2.0 > 2.0 && int(claims.level) % 2 == 0",
+    "bool(claims.email_verified) && double(claims.level) * 3.0 / 2.0 > 2.0 && int(claims.level) % \
+     2 == 0",
     "sets.contains(claims.groups, ['dev', 'ops'])",
     "sets.equivalent(claims.groups, ['ops', 'dev'])",
     "sets.intersects(claims.groups, ['dev', 'admins'])",
@@ -127,10 +133,12 @@ fn base_claims() -> Value {
 
 /// Entries of `jwt`, each with one expression under test.
 fn jwt_entries() -> Vec<Value> {
-    let with_username = |username: &str| json!({"claimMappings": {"username": {"expression": username}}});
-    // The API server rejects an email address as the username unless an expression refers to `email_verified`. This rule refers to it,
-    // but always passes.
-    let email_verified_rule = json!([{"expression": "claims.?email_verified.orValue(true) == true || true"}]);
+    let with_username =
+        |username: &str| json!({"claimMappings": {"username": {"expression": username}}});
+    // The API server rejects an email address as the username unless an expression refers to
+    // `email_verified`. This rule refers to it, but always passes.
+    let email_verified_rule =
+        json!([{"expression": "claims.?email_verified.orValue(true) == true || true"}]);
     let usernames = USERNAMES.map(|username| {
         merge(
             with_username(username),
@@ -204,7 +212,8 @@ fn expression_results_match_apiserver() {
         .another_with_jwt_auth(&dir.join("api-server"), &json!(jwt));
     let api_server_user = |token: &str| -> MappedUser {
         let user = api_server.authenticate_token(token)?;
-        // The issuer drops groups with leading or trailing whitespace, so leave them out of the comparison.
+        // The issuer drops groups with leading or trailing whitespace, so leave them out of the
+        // comparison.
         let groups = groups(&user)
             .into_iter()
             .filter(|group| *group != "system:authenticated" && group.trim() == *group);
@@ -244,7 +253,8 @@ fn expression_results_match_apiserver() {
                 rejected_by_both += usize::from(from_issuer.is_none());
                 continue;
             }
-            // The results may differ in only one way: the issuer rejects a name that it never puts in a certificate.
+            // The results may differ in only one way: the issuer rejects a name that it never puts
+            // in a certificate.
             let is_forbidden = stderr.contains("reserved prefix `system:`")
                 || stderr.contains("contains an invisible character");
             assert!(
@@ -255,7 +265,8 @@ fn expression_results_match_apiserver() {
         }
     }
     println!(
-        "{accepted_by_both} tokens accepted by both, {rejected_by_both} rejected by both, {rejected_by_issuer} rejected only by the issuer"
+        "{accepted_by_both} tokens accepted by both, {rejected_by_both} rejected by both, \
+         {rejected_by_issuer} rejected only by the issuer"
     );
     assert!(
         accepted_by_both > 200 && rejected_by_both > 100,
@@ -276,7 +287,8 @@ fn reload_with_invalid_expression_keeps_old_rules() {
     };
     let set_groups_expression = |expression: &str| {
         let change = |config: &mut Value| {
-            config["authentication"]["jwt"][0]["claimMappings"]["groups"] = json!({"expression": expression});
+            config["authentication"]["jwt"][0]["claimMappings"]["groups"] =
+                json!({"expression": expression});
         };
         world.issuer.edit(change);
         world.issuer.send_sighup();
@@ -286,7 +298,8 @@ fn reload_with_invalid_expression_keeps_old_rules() {
         (groups() == json!(["idp:dev", "idp:ops"])).then_some(())
     });
     set_groups_expression("dyn(claims.groups).mapp(g, g)");
-    let expected = "authentication.jwt[0].claimMappings.groups.expression: \\\"dyn(claims.groups).mapp(g, g)\\\" is not a valid expression here";
+    let expected = "authentication.jwt[0].claimMappings.groups.expression: \
+        \\\"dyn(claims.groups).mapp(g, g)\\\" is not a valid expression here";
     until("the error is logged", || {
         world.issuer.log().contains(expected).then_some(())
     });
@@ -298,7 +311,8 @@ fn expensive_expression_fails_without_blocking_others() {
     let world = World::with_setup(&DIRS, "expensive", |setup| {
         setup.edit(|config| {
             let quadratic = "dyn(claims.groups).filter(a, dyn(claims.groups).all(b, a != b + 'x'))";
-            config["authentication"]["jwt"][0]["claimMappings"]["groups"] = json!({"expression": quadratic});
+            config["authentication"]["jwt"][0]["claimMappings"]["groups"] =
+                json!({"expression": quadratic});
         });
     });
     let groups: Vec<_> = (0..2000).map(|number| format!("group-{number}")).collect();
@@ -307,11 +321,18 @@ fn expensive_expression_fails_without_blocking_others() {
         ManualLogin::new(&world.idp, "alice"),
         ManualLogin::new(&world.idp, "bob"),
     );
-    let exchange = |login: &ManualLogin| login.request(&world.issuer).send(&login.keys.key, &world.issuer);
+    let exchange = |login: &ManualLogin| {
+        login
+            .request(&world.issuer)
+            .send(&login.keys.key, &world.issuer)
+    };
     std::thread::scope(|scope| {
         scope.spawn(|| (0..5).for_each(|_| exchange(&bob).expect_refused(&Code::ClaimRuleFailed)));
         for _ in 0..20 {
-            assert_eq!(exchange(&alice).expect_issued()["groups"], json!(["dev", "ops"]));
+            assert_eq!(
+                exchange(&alice).expect_issued()["groups"],
+                json!(["dev", "ops"])
+            );
         }
     });
     assert!(
@@ -359,7 +380,9 @@ fn interactive_whois_shows_each_rule_result() {
             .output();
         assert!(browser.expect("the browser runs").status.success());
         let mut remaining_stderr = String::new();
-        stderr.read_to_string(&mut remaining_stderr).expect("a string");
+        stderr
+            .read_to_string(&mut remaining_stderr)
+            .expect("a string");
         let output = whois.wait_with_output().expect("the process exits");
         (
             output.status.success(),
@@ -404,7 +427,10 @@ fn gateway_forwards_extra_attributes() {
         String::from_utf8(check.output().expect("the program runs").stdout).expect("UTF-8")
     };
     let report = check();
-    assert!(report.contains("FAILED   extra example.com/mail"), "{report}");
+    assert!(
+        report.contains("FAILED   extra example.com/mail"),
+        "{report}"
+    );
     // The chart adds this rule to the issuer's role.
     let rule = json!({
         "apiGroups": ["authentication.k8s.io"], "resources": ["userextras/example.com/mail"],
@@ -421,8 +447,13 @@ fn gateway_forwards_extra_attributes() {
     ];
     world.cluster.admin_ok(&patch_role);
     until("the issuer may impersonate the extra attribute", || {
-        check().contains("ok       extra example.com/mail").then_some(())
+        check()
+            .contains("ok       extra example.com/mail")
+            .then_some(())
     });
     let alice = world.machine_via_gateway("alice").whoami();
-    assert_eq!(alice["extra"]["example.com/mail"], json!(["alice@example.test"]));
+    assert_eq!(
+        alice["extra"]["example.com/mail"],
+        json!(["alice@example.test"])
+    );
 }

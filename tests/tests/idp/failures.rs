@@ -1,5 +1,5 @@
-//! Identity provider failures: each one is reported promptly with a specific message, keeps the session where possible, and opens no
-//! unnecessary browser windows.
+//! Identity provider failures: each one is reported promptly with a specific message, keeps the
+//! session where possible, and opens no unnecessary browser windows.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 static DIRS: TestDirs = TestDirs::new("failures");
 const HOUR: i64 = 3600;
 
-/// Well above the plugin's timeouts of 15 s for a connection and 20 s for a response, but low enough to detect a hang.
+/// Well above the plugin's timeouts of 15 s for a connection and 20 s for a response, but low
+/// enough to detect a hang.
 const DEADLINE: Duration = Duration::from_secs(45);
 
 /// Returns a test environment in which Alice logged in `seconds` ago, and her machine.
@@ -51,8 +52,14 @@ fn message_count(run: &CommandOutput) -> usize {
         .count()
 }
 
-/// Asserts that the plugin returns a credential, and that it has launched the browser this many times in total.
-fn assert_gets_credential(alice: &Machine, issuer: &Issuer, browser_launches: usize, message: &str) {
+/// Asserts that the plugin returns a credential, and that it has launched the browser this many
+/// times in total.
+fn assert_gets_credential(
+    alice: &Machine,
+    issuer: &Issuer,
+    browser_launches: usize,
+    message: &str,
+) {
     alice.get_credential(issuer).expect_ok();
     assert_eq!(alice.opened_urls().len(), browser_launches, "{message}");
 }
@@ -62,11 +69,15 @@ fn frozen_provider_is_reported_once_per_command() {
     let (world, alice) = logged_in_seconds_ago("frozen", HOUR);
     set_clock(&world, 0);
     world.idp.freeze();
-    // client-go runs the plugin five times for this command, but only the first run waits for the timeout.
+    // client-go runs the plugin five times for this command, but only the first run waits for the
+    // timeout.
     let pods = within_deadline(|| alice.kubectl(&["get", "pods"]));
     world.idp.thaw();
-    pods.clone()
-        .expect_refused(&[&world.idp.issuer, "the request timed out", "next: try again"]);
+    pods.clone().expect_refused(&[
+        &world.idp.issuer,
+        "the request timed out",
+        "next: try again",
+    ]);
     assert_eq!(
         message_count(&pods),
         1,
@@ -188,7 +199,12 @@ fn only_permanent_errors_discard_refresh_token() {
         );
     }
     set_token_failure(json!(null));
-    assert_gets_credential(&alice, &world.issuer, 1, "the session survives every failure");
+    assert_gets_credential(
+        &alice,
+        &world.issuer,
+        1,
+        "the session survives every failure",
+    );
 
     let mut browser_launches = 1;
     for (status, body) in [
@@ -216,8 +232,10 @@ fn only_permanent_errors_discard_refresh_token() {
             "{status} {body}: one login"
         );
         assert!(
-            run.stderr.contains("at the identity provider has ended") && !run.stderr.contains('\u{1b}'),
-            "{status} {body}: the reason for the login is printed, with control characters escaped: {}",
+            run.stderr.contains("at the identity provider has ended")
+                && !run.stderr.contains('\u{1b}'),
+            "{status} {body}: the reason for the login is printed, with control characters \
+             escaped: {}",
             run.stderr
         );
     }
@@ -229,11 +247,13 @@ fn rejected_refresh_token_is_not_reused() {
     world.idp.revoke("alice");
     set_clock(&world, 0);
     for _ in 0..3 {
-        let run = alice.kubectl_without_terminal(&["get", "pods"]).expect_refused(&[
-            "at the identity provider has ended",
-            "run: kubectl gatepass login",
-            &world.issuer.url,
-        ]);
+        let run = alice
+            .kubectl_without_terminal(&["get", "pods"])
+            .expect_refused(&[
+                "at the identity provider has ended",
+                "run: kubectl gatepass login",
+                &world.issuer.url,
+            ]);
         assert_eq!(message_count(&run), 1, "{}", run.stderr);
     }
     assert_eq!(
@@ -249,12 +269,18 @@ fn login_recovers_after_invalid_response() {
     let world = World::new(&DIRS, "login");
     let alice = world.machine("alice");
     let discovery = "/.well-known/openid-configuration";
-    let html = json!({"status": 200, "headers": {"content-type": "text/html"}, "body": "<h1>hello</h1>"});
+    let html =
+        json!({"status": 200, "headers": {"content-type": "text/html"}, "body": "<h1>hello</h1>"});
     let location = json!({"location": format!("{}{discovery}", world.idp.issuer)});
     let oauth_error = |error| json!({"status": 400, "body": json!({"error": error}).to_string()});
     for (path, response, expected, browser_launches) in [
         (discovery, json!(500), "returned 500", 0),
-        (discovery, html.clone(), "its discovery document is invalid", 0),
+        (
+            discovery,
+            html.clone(),
+            "its discovery document is invalid",
+            0,
+        ),
         (
             discovery,
             json!({"status": 302, "headers": location, "body": ""}),
@@ -325,7 +351,10 @@ fn rejects_metadata_with_wrong_issuer_or_http() {
     let alice = world.machine("alice");
     let http_url = world.idp.issuer.replace("https", "http");
     for (patch, expected) in [
-        (json!({"issuer": "https://evil.example"}), "unexpected issuer"),
+        (
+            json!({"issuer": "https://evil.example"}),
+            "unexpected issuer",
+        ),
         (
             json!({"token_endpoint": format!("{http_url}/token")}),
             "not https",
@@ -377,9 +406,16 @@ fn login_of_disabled_account_times_out() {
 fn denied_login_opens_browser_only_once() {
     let world = World::new(&DIRS, "refused");
     let alice = world.machine_with("alice", Browser::Denying);
-    let pods = alice.kubectl(&["get", "pods"]).expect_refused(&["access_denied"]);
+    let pods = alice
+        .kubectl(&["get", "pods"])
+        .expect_refused(&["access_denied"]);
     assert_eq!(alice.opened_urls().len(), 1);
-    assert_eq!(pods.stderr.matches("access_denied").count(), 1, "{}", pods.stderr);
+    assert_eq!(
+        pods.stderr.matches("access_denied").count(),
+        1,
+        "{}",
+        pods.stderr
+    );
     assert_eq!(
         pods.stderr.matches("log in to cluster").count(),
         1,
@@ -397,13 +433,15 @@ fn denied_login_opens_browser_only_once() {
 #[test]
 fn warns_once_if_refresh_returns_no_id_token() {
     let world = World::with_clock(&DIRS, "no-id-token", -HOUR);
-    world
-        .idp
-        .set(&json!({"ttl": {"IdToken": 720}, "patch": {"token refresh_token": {"id_token": null}}}));
+    world.idp.set(
+        &json!({"ttl": {"IdToken": 720}, "patch": {"token refresh_token": {"id_token": null}}}),
+    );
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
-    let warning_count = |run: &CommandOutput| run.stderr.matches("so you must log in each time").count();
-    // Past 80% of the maximum token age and 85% of the certificate's lifetime, a refresh is due. It returns no ID token.
+    let warning_count =
+        |run: &CommandOutput| run.stderr.matches("so you must log in each time").count();
+    // Past 80% of the maximum token age and 85% of the certificate's lifetime, a refresh is due. It
+    // returns no ID token.
     set_clock(&world, -HOUR + 515);
     let first = alice.get_credential(&world.issuer).expect_ok();
     assert_eq!(
@@ -412,8 +450,8 @@ fn warns_once_if_refresh_returns_no_id_token() {
         "{}",
         first.stderr
     );
-    // The ID token is now too old for the issuer, but the certificate is valid until the token expires in half a minute. No login starts
-    // while a valid credential exists.
+    // The ID token is now too old for the issuer, but the certificate is valid until the token
+    // expires in half a minute. No login starts while a valid credential exists.
     set_clock(&world, -HOUR + 692);
     let second = alice.get_credential(&world.issuer).expect_ok();
     assert_eq!(
@@ -427,15 +465,22 @@ fn warns_once_if_refresh_returns_no_id_token() {
         "{}",
         second.stderr
     );
-    assert_eq!((world.idp.stats().refreshes(), alice.opened_urls().len()), (1, 1));
-    // The background process may be the one that refreshes, so these commands and the next login also show the advice.
+    assert_eq!(
+        (world.idp.stats().refreshes(), alice.opened_urls().len()),
+        (1, 1)
+    );
+    // The background process may be the one that refreshes, so these commands and the next login
+    // also show the advice.
     set_clock(&world, 0);
     for command in ["status", "doctor"] {
         let stdout = alice.gatepass(&[command]).stdout;
         assert!(stdout.contains("enable ID tokens on refresh"), "{stdout}");
     }
     let next_login = alice.get_credential(&world.issuer).expect_ok();
-    assert_eq!((warning_count(&next_login), alice.opened_urls().len()), (1, 2));
+    assert_eq!(
+        (warning_count(&next_login), alice.opened_urls().len()),
+        (1, 2)
+    );
 }
 
 /// Some providers, such as Dex, revoke an account's earlier refresh tokens at each login.
@@ -446,7 +491,8 @@ fn single_grant_provider_causes_no_login_loop() {
     let second_machine = world.machine_named("alice-two", "alice");
     second_machine.get_credential(&world.issuer).expect_ok();
     set_clock(&world, -2 * HOUR);
-    // The first machine's refresh token is invalid. Its new login invalidates the second machine's token.
+    // The first machine's refresh token is invalid. Its new login invalidates the second machine's
+    // token.
     assert_gets_credential(
         &first_machine,
         &world.issuer,

@@ -1,4 +1,5 @@
-//! The basic session flow with NanoIDP, which behaves differently from the other tests' identity provider. See `tests/idp/second-idp.py`.
+//! The basic session flow with NanoIDP, which behaves differently from the other tests' identity
+//! provider. See `tests/idp/second-idp.py`.
 
 use e2e::client::machine::{Browser, Context, Machine, groups};
 use e2e::idp::NanoIdp;
@@ -25,7 +26,13 @@ fn works_with_provider_that_drops_nonce() {
     });
     DIRS.shared_cluster().trust_client_ca(&setup.client_ca());
     let issuer = setup.serve_with_clock(Some(&clock));
-    let alice = Machine::with_browser(&dir.join("alice"), "alice", &idp, Browser::Fast, Some(&clock));
+    let alice = Machine::with_browser(
+        &dir.join("alice"),
+        "alice",
+        &idp,
+        Browser::Fast,
+        Some(&clock),
+    );
     alice.trust_issuer(&issuer);
     alice.write_contexts(&[Context {
         name: "here",
@@ -38,7 +45,8 @@ fn works_with_provider_that_drops_nonce() {
     let before = alice.stored_sessions();
     assert_eq!(before.len(), 1, "{before:?}");
 
-    // Refreshed ID tokens lack the nonce, so the plugin also sends the login's original ID token, at both the first and second refresh.
+    // Refreshed ID tokens lack the nonce, so the plugin also sends the login's original ID token,
+    // at both the first and second refresh.
     clock.set(-1800);
     alice.get_credential(&issuer).expect_ok();
     clock.set(0);

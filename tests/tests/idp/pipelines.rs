@@ -1,5 +1,5 @@
-//! Runs the jobs in `docs/ci.md`: on mocks of GitHub and GitLab, and as a CronJob of another cluster. Stolen tokens, other organizations
-//! and forks are rejected.
+//! Runs the jobs in `docs/ci.md`: on mocks of GitHub and GitLab, and as a CronJob of another
+//! cluster. Stolen tokens, other organizations and forks are rejected.
 
 use std::sync::OnceLock;
 
@@ -64,8 +64,8 @@ pub(super) fn gitlab_claims() -> Value {
     })
 }
 
-/// A service account token from `east`, the other cluster in the documentation. The target cluster plays that role, to avoid starting a
-/// second one.
+/// A service account token from `east`, the other cluster in the documentation. The target cluster
+/// plays that role, to avoid starting a second one.
 fn service_account_token(name: &str, audience: &str) -> String {
     let args = [
         "--namespace=jobs",
@@ -107,8 +107,8 @@ impl Fixture {
         jwt[0]["issuer"]["certificateAuthority"] = json!(github.provider.ca);
         jwt[1]["issuer"]["certificateAuthority"] = json!(gitlab.provider.ca);
         jwt[2]["issuer"]["certificateAuthority"] = json!(east.ca);
-        let discovery = "create clusterrolebinding discovery --clusterrole=system:service-account-issuer-discovery \
-                         --group=system:unauthenticated";
+        let discovery = "create clusterrolebinding discovery \
+            --clusterrole=system:service-account-issuer-discovery --group=system:unauthenticated";
         east.admin_ok(&discovery.split_ascii_whitespace().collect::<Vec<_>>());
         east.admin_ok(&["create", "namespace", "jobs"]);
         for name in ["report", "other"] {
@@ -150,7 +150,8 @@ impl Fixture {
         lines.replace(&example, &self.issuer.setup_command())
     }
 
-    /// Requests a certificate with this token and the key of `session`, whether or not the token is bound to that key.
+    /// Requests a certificate with this token and the key of `session`, whether or not the token is
+    /// bound to that key.
     fn send(&self, token: String, session: fakes::ClientSession) -> IssuerResponse {
         let login = ManualLogin {
             keys: session,
@@ -164,7 +165,10 @@ impl Fixture {
     /// Sends a GitHub token together with the key that it is bound to.
     fn send_bound(&self, claims: &Value) -> IssuerResponse {
         let session = new_session();
-        self.send(self.github.token(&self.bound_audience(&session), claims), session)
+        self.send(
+            self.github.token(&self.bound_audience(&session), claims),
+            session,
+        )
     }
 
     fn bound_audience(&self, session: &fakes::ClientSession) -> String {
@@ -210,8 +214,16 @@ fn documented_github_job_works() {
     // Without `permissions`, GitHub sets no variables.
     run(&runner, &script, &[]).expect_refused(&["this job has no ID token", "id-token: write"]);
     let output = run(&runner, &script, &variables).expect_ok();
-    assert!(output.stdout.contains("github:example/shop"), "{}", output.stdout);
-    assert!(output.stderr.contains("No resources found"), "{}", output.stderr);
+    assert!(
+        output.stdout.contains("github:example/shop"),
+        "{}",
+        output.stdout
+    );
+    assert!(
+        output.stderr.contains("No resources found"),
+        "{}",
+        output.stderr
+    );
     assert!(fixture.has_issued("github:example/shop", true));
 
     let whoami = run(&runner, WHOAMI, &variables).expect_ok();
@@ -230,7 +242,10 @@ fn documented_github_job_works() {
     let trace = run(&runner, "kubectl get pods -v=10", &variables)
         .expect_ok()
         .stderr;
-    assert!(trace.contains("received a response from the issuer"), "{trace}");
+    assert!(
+        trace.contains("received a response from the issuer"),
+        "{trace}"
+    );
     // Every JWT starts with `eyJ`.
     assert!(
         !trace.contains(REQUEST_TOKEN) && !trace.contains("eyJ"),
@@ -258,7 +273,11 @@ fn documented_gitlab_job_works_with_unbound_token() {
     assert_eq!(token["aud"], EXAMPLE_URL);
     let token = fixture.gitlab.token(&fixture.issuer.url, &gitlab_claims());
     let output = run(&fixture.runner("gitlab-job"), &script, &[(name, token)]).expect_ok();
-    assert!(output.stdout.contains("gitlab:example/shop"), "{}", output.stdout);
+    assert!(
+        output.stdout.contains("gitlab:example/shop"),
+        "{}",
+        output.stdout
+    );
     assert!(fixture.has_issued("gitlab:example/shop", false));
 }
 
@@ -407,8 +426,10 @@ fn rejects_untrusted_or_expired_job_tokens() {
         assert!(!detail.contains("stranger"), "{detail}");
     }
     // Another repository in the organization is accepted, but under its own username.
-    let other_repository =
-        fixture.send_bound(&merge(github_claims(), &json!({"repository": "example/other"})));
+    let other_repository = fixture.send_bound(&merge(
+        github_claims(),
+        &json!({"repository": "example/other"}),
+    ));
     assert_eq!(
         other_repository.expect_issued()["username"],
         "github:example/other"
@@ -446,7 +467,8 @@ fn rejected_job_does_not_leak_tokens() {
         "next: check the job's claims",
     ]);
     assert!(!refused.stderr.contains(&token));
-    // The plugin must not send a token that is meant for another audience, because the issuer could replay it there.
+    // The plugin must not send a token that is meant for another audience, because the issuer could
+    // replay it there.
     let other_audience = fixture
         .gitlab
         .token("https://other.example.com", &gitlab_claims());
@@ -455,12 +477,17 @@ fn rejected_job_does_not_leak_tokens() {
     let refused = run(&runner, WHOAMI, &[("GATEPASS_ID_TOKEN", "s3cr3t".into())]);
     assert!(!refused.expect_refused(&["JWT"]).stderr.contains("s3cr3t"));
 
-    // A malicious kubeconfig must not redirect GitHub's request token to another host. The listener only counts connections.
+    // A malicious kubeconfig must not redirect GitHub's request token to another host. The listener
+    // only counts connections.
     let attacker = LoadBalancer::start(1);
     let mut kubeconfig = parse_yaml(
-        &std::fs::read_to_string(runner.dir.join("kubeconfig")).expect("`setup` wrote the kubeconfig"),
+        &std::fs::read_to_string(runner.dir.join("kubeconfig"))
+            .expect("`setup` wrote the kubeconfig"),
     );
-    let url = format!("https://127.0.0.1:{}/idtoken?api-version=2.0", attacker.port);
+    let url = format!(
+        "https://127.0.0.1:{}/idtoken?api-version=2.0",
+        attacker.port
+    );
     kubeconfig["users"][0]["user"]["exec"]["env"] =
         json!([{"name": "ACTIONS_ID_TOKEN_REQUEST_URL", "value": url}]);
     runner.write_kubeconfig(&kubeconfig);

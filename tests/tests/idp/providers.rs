@@ -31,7 +31,13 @@ fn login(machine: &Machine, issuer: &Issuer) -> String {
 }
 
 /// Starts an issuer that is configured as the documentation recommends for this provider.
-fn start_issuer(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock: &Clock) -> Issuer {
+fn start_issuer(
+    profile: &Value,
+    dir: &Path,
+    idp: &Idp,
+    cluster: &Cluster,
+    clock: &Clock,
+) -> Issuer {
     let setup = IssuerSetup::init_with_clock(dir, "day", idp, Some(clock)).for_cluster(cluster);
     setup.edit(|config| {
         let mappings = &mut config["authentication"]["jwt"][0]["claimMappings"];
@@ -53,7 +59,8 @@ fn start_issuer(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock
                 "username": {"expression": "claims.email"},
                 "groups": {"expression": "claims.hd == 'example.test' ? ['staff'] : []"},
             });
-            provider["claimValidationRules"] = json!([{"expression": "claims.email_verified == true"}]);
+            provider["claimValidationRules"] =
+                json!([{"expression": "claims.email_verified == true"}]);
             let client = client_config(config);
             client["publicClientSecret"] = secret.clone();
             client["parameters"] = json!({"access_type": "offline", "prompt": "consent"});
@@ -73,8 +80,15 @@ fn start_issuer(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock
     setup.serve_with_clock(Some(clock))
 }
 
-/// Simulates a working day. Returns the user's groups at five points in time, and the number of certificates and logins.
-fn simulate_day(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock: &Clock) -> String {
+/// Simulates a working day. Returns the user's groups at five points in time, and the number of
+/// certificates and logins.
+fn simulate_day(
+    profile: &Value,
+    dir: &Path,
+    idp: &Idp,
+    cluster: &Cluster,
+    clock: &Clock,
+) -> String {
     let set_clock_minutes = |minutes: i64| clock.set(-10 * HOUR + minutes * 60);
     set_clock_minutes(0);
     let issuer = start_issuer(profile, &dir.join("issuer"), idp, cluster, clock);
@@ -112,8 +126,11 @@ fn simulate_day(profile: &Value, dir: &Path, idp: &Idp, cluster: &Cluster, clock
 #[test]
 fn session_lasts_a_day_at_every_provider() {
     let dir = DIRS.dir("day");
-    fs::write(dir.join("hosts"), format!("127.0.0.1 localhost {ENTRA_HOST}\n"))
-        .expect("the test directory is writable");
+    fs::write(
+        dir.join("hosts"),
+        format!("127.0.0.1 localhost {ENTRA_HOST}\n"),
+    )
+    .expect("the test directory is writable");
     if !run_isolated(&dir) {
         return;
     }
@@ -182,7 +199,9 @@ fn uses_redirect_port_advertised_by_issuer() {
 #[test]
 fn rejected_scopes_error_names_config_key() {
     let world = World::new(&DIRS, "scopes");
-    world.idp.set(&json!({"scopes": "openid offline_access profile"}));
+    world
+        .idp
+        .set(&json!({"scopes": "openid offline_access profile"}));
     world
         .machine("alice")
         .get_credential(&world.issuer)
@@ -210,7 +229,10 @@ fn login_with_fewer_scopes_keeps_groups_at_other_cluster() {
         ),
         (3, "a login to the other cluster keeps the `groups` scope"),
     ] {
-        assert_eq!(groups(&alice.whoami()), ["dev", "ops", "system:authenticated"]);
+        assert_eq!(
+            groups(&alice.whoami()),
+            ["dev", "ops", "system:authenticated"]
+        );
         assert_eq!(alice.opened_urls().len(), browser_launches, "{message}");
         login(&alice, &other_issuer);
     }

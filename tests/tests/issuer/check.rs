@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("check");
 
-/// Runs `check --online` on a changed copy of the configuration in `dir`. Returns whether it passed, and its output.
+/// Runs `check --online` on a changed copy of the configuration in `dir`. Returns whether it
+/// passed, and its output.
 fn check(dir: &Path, change: impl FnOnce(&mut Value)) -> (bool, String) {
     let text = fs::read_to_string(dir.join("issuer.yaml")).expect("the file was written");
     let mut config = serde_saphyr::from_str(&text).expect("the configuration is YAML");
@@ -21,7 +22,10 @@ fn check(dir: &Path, change: impl FnOnce(&mut Value)) -> (bool, String) {
     let file = dir.join("checked.yaml");
     fs::write(&file, config.to_string()).expect("the test directory is writable");
     let mut command = Command::new(binary("gatepass-issuer"));
-    let output = command.args(["check", "--online", "--config"]).arg(file).output();
+    let output = command
+        .args(["check", "--online", "--config"])
+        .arg(file)
+        .output();
     let output = output.expect("gatepass-issuer runs");
     (
         output.status.success(),
@@ -56,7 +60,8 @@ fn assert_line(output: &str, prefix: &str, phrases: &[&str]) {
 #[test]
 fn online_check_reports_failures_with_fixes() {
     let world = World::with_webhooks(&DIRS, "online", |_| {});
-    let api_server = json!({"url": world.cluster.url, "certificateAuthority": world.cluster.ca_file()});
+    let api_server =
+        json!({"url": world.cluster.url, "certificateAuthority": world.cluster.ca_file()});
     world
         .issuer
         .edit(|config| config["cluster"]["apiServer"] = api_server);
@@ -94,7 +99,9 @@ fn online_check_reports_failures_with_fixes() {
         &["invalid_scope", "authentication.jwt[0].clients[0].scopes"],
     );
 
-    world.idp.set(&json!({"scopes": null, "redirectPort": 8000}));
+    world
+        .idp
+        .set(&json!({"scopes": null, "redirectPort": 8000}));
     let (ok, output) = check(dir, |_| {});
     assert!(!ok);
     assert_line(
@@ -139,5 +146,9 @@ fn warns_of_unconstrained_impersonation() {
     let output = check_as_gateway(dir, world.cluster.issuer_kubeconfig());
     assert_line(&output, "ok       gateway", &[]);
     let output = check_as_gateway(dir, &world.cluster.admin_kubeconfig());
-    assert_line(&output, "WARNING  gateway", &["system:masters", "helm rollback"]);
+    assert_line(
+        &output,
+        "WARNING  gateway",
+        &["system:masters", "helm rollback"],
+    );
 }

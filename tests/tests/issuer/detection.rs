@@ -42,7 +42,8 @@ fn detects_suspicious_certificates_at_first_use() {
             &[],
             &[foreign, bad_user],
         ),
-        // An audit policy that excluded requests from these system groups would miss the next two certificates.
+        // An audit policy that excluded requests from these system groups would miss the next two
+        // certificates.
         ("alice", &["system:serviceaccounts"], &[foreign, bad_group]),
         ("alice", &["system:nodes"], &[foreign, bad_group]),
         ("system:kube-scheduler", &["system:masters"], &[bad_group]),
@@ -115,7 +116,12 @@ fn detects_suspicious_certificates_at_first_use() {
     // No finding is duplicated.
     let mut finding_keys: Vec<_> = records
         .iter()
-        .map(|record| (record["finding"].to_string(), record["credential_id"].to_string()))
+        .map(|record| {
+            (
+                record["finding"].to_string(),
+                record["credential_id"].to_string(),
+            )
+        })
         .collect();
     let count = finding_keys.len();
     finding_keys.sort_unstable();
@@ -154,8 +160,13 @@ fn webhooks_accept_only_apiserver_clients() {
     for (path, body) in [("/v1/audit", &events), ("/v1/authorize", &review)] {
         let send = |http: &Http| {
             let json = [("content-type", "application/json")];
-            http.send("POST", &format!("{url}{path}"), &json, body.to_string().into())
-                .map(|response| response.status)
+            http.send(
+                "POST",
+                &format!("{url}{path}"),
+                &json,
+                body.to_string().into(),
+            )
+            .map(|response| response.status)
         };
         let with_identity =
             |identity: &Identity| Http::with_client_cert(&ca, &identity.certificate, &identity.key);
@@ -175,7 +186,8 @@ fn webhooks_accept_only_apiserver_clients() {
     assert_eq!(tls_alert(None), Some(AlertDescription::CertificateRequired));
 }
 
-/// An attacker with the serving key must not be able to impersonate the webhook, because a forged response could allow any request.
+/// An attacker with the serving key must not be able to impersonate the webhook, because a forged
+/// response could allow any request.
 #[test]
 fn serving_key_cannot_impersonate_webhook() {
     let mut interceptor = None;
@@ -187,7 +199,10 @@ fn serving_key_cannot_impersonate_webhook() {
         interceptor.expect("the server listens").url(),
         path::CLUSTER
     );
-    assert!(world.issuer.http.responds_ok(&url), "users trust the interceptor");
+    assert!(
+        world.issuer.http.responds_ok(&url),
+        "users trust the interceptor"
+    );
     let api_server = Http::trusting(&world.issuer.webhooks_ca());
     let refused = api_server
         .send("GET", &url, &[], Vec::new())

@@ -18,7 +18,8 @@ fn audit_event_count(issuer: &Issuer) -> u64 {
     let line = metrics
         .lines()
         .find_map(|line| line.strip_prefix("gatepass_audit_events_total "));
-    line.and_then(|count| count.parse().ok()).expect("a counter")
+    line.and_then(|count| count.parse().ok())
+        .expect("a counter")
 }
 
 /// Starts the real kube-controller-manager, with a certificate like the one kubeadm issues.
@@ -34,13 +35,21 @@ fn start_controller_manager(world: &World) -> ManagedProcess {
         ))
         .args(["--leader-elect=true", "--secure-port=0"]);
     let log = world.dir.join("kube-controller-manager.log");
-    ManagedProcess::spawn("kube-controller-manager", &command, &log, None, StopSignal::Kill)
+    ManagedProcess::spawn(
+        "kube-controller-manager",
+        &command,
+        &log,
+        None,
+        StopSignal::Kill,
+    )
 }
 
 /// Two minutes, unless `GATEPASS_TRAFFIC_SECONDS` is set.
 fn traffic_duration() -> Duration {
     let seconds = env_var("GATEPASS_TRAFFIC_SECONDS").map(|text| {
-        let text = text.into_string().expect("GATEPASS_TRAFFIC_SECONDS is a number");
+        let text = text
+            .into_string()
+            .expect("GATEPASS_TRAFFIC_SECONDS is a number");
         text.parse().expect("GATEPASS_TRAFFIC_SECONDS is a number")
     });
     Duration::from_secs(seconds.unwrap_or(120))
@@ -53,8 +62,9 @@ fn ordinary_traffic_causes_no_findings() {
     let (cluster, issuer) = (&world.cluster, &world.issuer);
     cluster.allow_list_pods("dev");
     let alice = CertClient::from_machine(&world.machine("alice"), issuer, cluster);
-    let client_for =
-        |name: &str, groups: &[&str]| CertClient::new(cluster.issue_certificate(name, groups), cluster);
+    let client_for = |name: &str, groups: &[&str]| {
+        CertClient::new(cluster.issue_certificate(name, groups), cluster)
+    };
     let requests = [
         (alice, "/api/v1/namespaces/default/pods"),
         (client_for("system:kube-scheduler", &[]), "/api/v1/pods"),
@@ -80,8 +90,8 @@ fn ordinary_traffic_causes_no_findings() {
             (start.elapsed() >= traffic_duration()).then_some(())
         },
     );
-    let log =
-        std::fs::read_to_string(world.dir.join("kube-controller-manager.log")).expect("the log file exists");
+    let log = std::fs::read_to_string(world.dir.join("kube-controller-manager.log"))
+        .expect("the log file exists");
     assert!(
         log.contains("Started controller")
             || log.contains("Starting controller")
@@ -89,7 +99,8 @@ fn ordinary_traffic_causes_no_findings() {
         "the controllers did not start: {log}"
     );
     drop(controllers);
-    // End with a request that must cause findings. Once they appear, the issuer has processed all earlier audit events.
+    // End with a request that must cause findings. Once they appear, the issuer has processed all
+    // earlier audit events.
     let mallory = client_for("mallory", &["dev"]);
     mallory.list_pods();
     let id = credential_id(&mallory.identity);

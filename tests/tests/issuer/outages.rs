@@ -1,4 +1,5 @@
-//! Issuer outages, restarts and a blocked audit sink cause no incorrect responses and no lost sessions.
+//! Issuer outages, restarts and a blocked audit sink cause no incorrect responses and no lost
+//! sessions.
 
 use std::io::{Read as _, Write as _, pipe};
 use std::sync::{Arc, Mutex};
@@ -75,7 +76,8 @@ impl UserPool {
         Self { world, machines }
     }
 
-    /// Runs five rounds, an hour apart, in which all users renew at once while `restart` is called up to `max_restarts` times.
+    /// Runs five rounds, an hour apart, in which all users renew at once while `restart` is called
+    /// up to `max_restarts` times.
     fn renew_during_restarts(&mut self, max_restarts: usize, mut restart: impl FnMut(&mut Issuer)) {
         for round in 1..=5 {
             let clock = self.world.clock.as_ref().expect("a clock");
@@ -110,7 +112,11 @@ impl UserPool {
                 }
             });
         }
-        assert_eq!(self.world.idp.stats().logins(), 10, "no user logged in again");
+        assert_eq!(
+            self.world.idp.stats().logins(),
+            10,
+            "no user logged in again"
+        );
     }
 }
 
@@ -173,7 +179,10 @@ fn issues_nothing_while_audit_sink_is_blocked() {
         .for_cluster(DIRS.shared_cluster());
     let (mut reader, mut writer) = pipe().expect("a pipe");
     let issuer = setup.serve_into(
-        writer.try_clone().expect("a handle can be duplicated").into(),
+        writer
+            .try_clone()
+            .expect("a handle can be duplicated")
+            .into(),
         Some(&clock),
     );
     let alice = Machine::without_desktop(&dir.join("alice"), "alice", &idp, Some(&clock));
@@ -182,7 +191,9 @@ fn issues_nothing_while_audit_sink_is_blocked() {
     let mut record = Vec::new();
     while record.last() != Some(&b'\n') {
         let mut byte = [0];
-        reader.read_exact(&mut byte).expect("the record of the login");
+        reader
+            .read_exact(&mut byte)
+            .expect("the record of the login");
         record.push(byte[0]);
     }
 
@@ -221,7 +232,10 @@ fn issues_nothing_while_audit_sink_is_blocked() {
         .expect("PEM");
     let der = CertificateDer::from_pem_slice(certificate.as_bytes()).expect("a certificate");
     let id = HEXLOWER.encode(digest(&SHA256, &der).as_ref());
-    let lines = audit_output.lock().expect("the mutex is not poisoned").clone();
+    let lines = audit_output
+        .lock()
+        .expect("the mutex is not poisoned")
+        .clone();
     let lines = String::from_utf8(lines).expect("text");
     assert!(
         lines
@@ -235,7 +249,8 @@ fn issues_nothing_while_audit_sink_is_blocked() {
 fn blocked_audit_sink_does_not_prevent_shutdown() {
     let dir = DIRS.dir("stuck");
     let idp = Idp::start(&dir.join("idp"));
-    let setup = IssuerSetup::init(&dir.join("issuer"), "stuck", &idp).for_cluster(DIRS.shared_cluster());
+    let setup =
+        IssuerSetup::init(&dir.join("issuer"), "stuck", &idp).for_cluster(DIRS.shared_cluster());
     setup.edit(|config| config["limits"]["shutdownTimeout"] = "1s".into());
     let (_idle_reader, mut writer) = pipe().expect("a pipe");
     writer

@@ -30,7 +30,8 @@ fn replace_file(dir: &Path, name: &str, text: &str) {
     std::fs::write(&temporary, text).expect("the test directory is writable");
     std::fs::set_permissions(&temporary, std::fs::Permissions::from_mode(0o600))
         .expect("the test owns the file");
-    std::fs::rename(&temporary, dir.join(name)).expect("a file can be renamed within its directory");
+    std::fs::rename(&temporary, dir.join(name))
+        .expect("a file can be renamed within its directory");
 }
 
 fn is_config_refused(issuer: &Issuer) -> bool {
@@ -60,8 +61,8 @@ fn reload(issuer: &Issuer, change: impl FnOnce(&mut Value)) {
     });
 }
 
-/// Runs `change` while certificates are requested continuously, over both reused and new connections. Asserts that every request succeeds,
-/// and returns their number.
+/// Runs `change` while certificates are requested continuously, over both reused and new
+/// connections. Asserts that every request succeeds, and returns their number.
 fn under_load(issuer: &Issuer, login: &ManualLogin, change: impl FnOnce()) -> usize {
     let request_count = AtomicUsize::new(0);
     std::thread::scope(|scope| {
@@ -70,7 +71,8 @@ fn under_load(issuer: &Issuer, login: &ManualLogin, change: impl FnOnce()) -> us
             let (stop_sender, stop_receiver) = channel::<()>();
             let request_count = &request_count;
             scope.spawn(move || {
-                while stop_receiver.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout)
+                while stop_receiver.recv_timeout(Duration::from_millis(20))
+                    == Err(RecvTimeoutError::Timeout)
                 {
                     let (proof, body) = login.request(issuer).signed(&login.keys.key);
                     let new_client = use_new_connection.then(|| Http::trusting(&issuer.serving_ca));
@@ -138,7 +140,8 @@ fn is_signed_by(machine: &Machine, issuer: &Issuer, ca: &Path) -> bool {
     let credential = machine.get_credential(issuer).expect_ok().json();
     let certificate = credential["status"]["clientCertificateData"].as_str();
     let file = machine.dir.join("printed.crt");
-    std::fs::write(&file, certificate.expect("a certificate")).expect("the test directory is writable");
+    std::fs::write(&file, certificate.expect("a certificate"))
+        .expect("the test directory is writable");
     let verify = Command::new(program("openssl"))
         .args(["verify", "-purpose", "sslclient", "-CAfile"])
         .args([ca, &file])
@@ -158,26 +161,39 @@ fn rotates_ca_without_restart() {
     std::fs::copy(world.issuer.dir().join("ca.crt"), &old_ca).expect("init wrote ca.crt");
     assert!(is_signed_by(&alice, &world.issuer, &old_ca));
 
-    // Follow the documented order: the API server trusts the new CA before the issuer signs with it.
+    // Follow the documented order: the API server trusts the new CA before the issuer signs with
+    // it.
     let new_setup = IssuerSetup::init(&world.dir.join("next"), "ca-rotation", &world.idp);
     world.cluster.trust_client_ca(&new_setup.client_ca());
     let login = ManualLogin::new(&world.idp, "alice");
     under_load(&world.issuer, &login, || {
         for name in ["ca.crt", "ca.key"] {
-            let text = std::fs::read_to_string(new_setup.dir.join(name)).expect("`init` wrote the file");
+            let text =
+                std::fs::read_to_string(new_setup.dir.join(name)).expect("`init` wrote the file");
             replace_file(world.issuer.dir(), name, &text);
         }
         reload(&world.issuer, |_| {});
     });
     assert_eq!(bob.whoami()["username"], "bob");
-    assert!(is_signed_by(&bob, &world.issuer, &new_setup.dir.join("ca.crt")));
+    assert!(is_signed_by(
+        &bob,
+        &world.issuer,
+        &new_setup.dir.join("ca.crt")
+    ));
     assert!(!is_signed_by(&bob, &world.issuer, &old_ca));
     assert_eq!(alice.whoami()["username"], "alice");
     assert!(
         is_signed_by(&alice, &world.issuer, &old_ca),
         "Alice keeps her cached certificate"
     );
-    assert_eq!(world.issuer.log().matches(r#""message":"listening""#).count(), 1);
+    assert_eq!(
+        world
+            .issuer
+            .log()
+            .matches(r#""message":"listening""#)
+            .count(),
+        1
+    );
 }
 
 #[test]
@@ -210,7 +226,9 @@ fn invalid_config_is_reported_but_not_applied() {
 
 #[test]
 fn reload_changes_providers_but_keeps_cached_keys() {
-    let World { idp, issuer, dir, .. } = World::new(&DIRS, "providers");
+    let World {
+        idp, issuer, dir, ..
+    } = World::new(&DIRS, "providers");
     let other_idp = Idp::start(&dir.join("other"));
     let (alice, other_alice) = (
         ManualLogin::new(&idp, "alice"),
@@ -221,7 +239,9 @@ fn reload_changes_providers_but_keeps_cached_keys() {
     exchange(&other_alice).expect_refused(&Code::UnknownIdp);
 
     reload(&issuer, |config| {
-        let providers = config["authentication"]["jwt"].as_array_mut().expect("a list");
+        let providers = config["authentication"]["jwt"]
+            .as_array_mut()
+            .expect("a list");
         let mut new_provider = providers[0].clone();
         new_provider["issuer"]["url"] = json!(other_idp.issuer);
         new_provider["issuer"]["certificateAuthority"] = json!(other_idp.ca);
@@ -234,7 +254,10 @@ fn reload_changes_providers_but_keeps_cached_keys() {
     // The existing provider's cached keys still work while it is unreachable.
     idp.set(&json!({"fail": {"*": "reset"}}));
     assert_eq!(exchange(&alice).expect_issued()["username"], "first:alice");
-    assert_eq!(exchange(&other_alice).expect_issued()["username"], "other:alice");
+    assert_eq!(
+        exchange(&other_alice).expect_issued()["username"],
+        "other:alice"
+    );
 
     reload(&issuer, |config| {
         config["authentication"]["jwt"]
@@ -246,8 +269,14 @@ fn reload_changes_providers_but_keeps_cached_keys() {
     exchange(&alice).expect_issued();
 }
 
-/// Computes the session marker's tag as the protocol specifies: an HMAC over length-prefixed fields.
-fn session_marker_tag(key: &str, issued: &Value, cluster_id: &str, marker_parts: &[&str]) -> String {
+/// Computes the session marker's tag as the protocol specifies: an HMAC over length-prefixed
+/// fields.
+fn session_marker_tag(
+    key: &str,
+    issued: &Value,
+    cluster_id: &str,
+    marker_parts: &[&str],
+) -> String {
     let key = BASE64.decode(key.trim().as_bytes()).expect("base64");
     let text = |name: &str| issued[name].as_str().expect("a string");
     let mut fields = vec![
@@ -257,7 +286,11 @@ fn session_marker_tag(key: &str, issued: &Value, cluster_id: &str, marker_parts:
         text("session"),
     ];
     fields.extend(&marker_parts[3..5]);
-    let mut groups: Vec<_> = issued["groups"].as_array().expect("a list").iter().collect();
+    let mut groups: Vec<_> = issued["groups"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .collect();
     groups.sort_by_key(|group| group.as_str());
     fields.extend(groups.iter().map(|group| group.as_str().expect("a string")));
     let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, &key));
@@ -269,12 +302,15 @@ fn session_marker_tag(key: &str, issued: &Value, cluster_id: &str, marker_parts:
         );
         context.update(field.as_bytes());
     }
-    BASE32_NOPAD.encode(&context.sign().as_ref()[..16]).to_lowercase()
+    BASE32_NOPAD
+        .encode(&context.sign().as_ref()[..16])
+        .to_lowercase()
 }
 
 fn session_marker(issued: &Value, dir: &Path) -> String {
     let file = dir.join("marked.crt");
-    std::fs::write(&file, issued["certificate"].as_str().expect("PEM")).expect("the directory is writable");
+    std::fs::write(&file, issued["certificate"].as_str().expect("PEM"))
+        .expect("the directory is writable");
     let out = Command::new(program("openssl"))
         .args([
             "x509",
@@ -296,9 +332,12 @@ fn session_marker(issued: &Value, dir: &Path) -> String {
 
 #[test]
 fn rotates_marker_key_as_documented() {
-    let World { idp, issuer, dir, .. } = World::new(&DIRS, "marker");
+    let World {
+        idp, issuer, dir, ..
+    } = World::new(&DIRS, "marker");
     let login = ManualLogin::new(&idp, "alice");
-    let old_key = std::fs::read_to_string(issuer.dir().join("marker.key")).expect("`init` wrote the file");
+    let old_key =
+        std::fs::read_to_string(issuer.dir().join("marker.key")).expect("`init` wrote the file");
     let new_key = BASE64.encode(digest::digest(&digest::SHA256, old_key.as_bytes()).as_ref());
     replace_file(issuer.dir(), "marker-2.key", &new_key);
     let is_signed_with = |key: &str| {

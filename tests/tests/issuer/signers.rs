@@ -38,7 +38,8 @@ fn world_with_signer(name: &'static str, service: &dyn KeyService) -> World {
         for file in ["ca.crt", "ca.key"] {
             std::fs::remove_file(setup.dir.join(file)).expect("`init` wrote the file");
         }
-        // Retry if the command times out, because moto, the AWS mock, is slow while it loads its code during the first requests.
+        // Retry if the command times out, because moto, the AWS mock, is slow while it loads its
+        // code during the first requests.
         let ca_pem = until("`ca` prints a certificate", || {
             let out = issuer_command(&["ca"], &setup.dir)
                 .output()
@@ -54,8 +55,9 @@ fn world_with_signer(name: &'static str, service: &dyn KeyService) -> World {
     })
 }
 
-/// Asserts that certificates signed by `service` work at the API server and the gateway. Then injects each fault into the service.
-/// Existing credentials must keep working, and issuance must recover afterwards.
+/// Asserts that certificates signed by `service` work at the API server and the gateway. Then
+/// injects each fault into the service. Existing credentials must keep working, and issuance must
+/// recover afterwards.
 fn assert_recovers_from_faults(world: &World, service: &dyn KeyService, service_name: &str) {
     world.cluster.allow_list_pods("dev");
     let (alice, bob) = (world.machine_via_gateway("alice"), world.machine("bob"));
@@ -73,7 +75,8 @@ fn assert_recovers_from_faults(world: &World, service: &dyn KeyService, service_
     for fault in [Fault::Slow, Fault::Down, Fault::Refusing] {
         service.set_fault(fault, true);
         bob.forget_credential();
-        bob.get_credential(&world.issuer).expect_refused(&[&failure]);
+        bob.get_credential(&world.issuer)
+            .expect_refused(&[&failure]);
         assert!(check().contains(&failure), "{fault:?}");
         alice.kubectl(&["get", "pods"]).expect_ok();
         assert_eq!(world.issuer.readiness().status, 200);
@@ -100,13 +103,19 @@ fn hsm_signer_recovers_from_faults() {
 #[test]
 #[ignore = "extended: needs external signers"]
 fn openbao_signer_recovers_but_rejects_other_key() {
-    let vault = Vault::start(&DIRS.dir("vault"), LOCALHOST, DIRS.shared_cluster(), "with-vault");
+    let vault = Vault::start(
+        &DIRS.dir("vault"),
+        LOCALHOST,
+        DIRS.shared_cluster(),
+        "with-vault",
+    );
     let world = world_with_signer("with-vault", &vault);
     assert_recovers_from_faults(&world, &vault, "Vault");
     let alice = world.machine_named("later", "alice");
     // The issuer must keep signing after Vault rotates the key and revokes the issuer's token.
     vault.shell(
-        "vault write -f transit/keys/gatepass/rotate; vault lease revoke -sync -prefix auth/kubernetes",
+        "vault write -f transit/keys/gatepass/rotate; vault lease revoke -sync -prefix \
+         auth/kubernetes",
     );
     assert_eq!(alice.whoami()["username"], "alice");
 
@@ -137,7 +146,12 @@ fn openbao_signer_recovers_but_rejects_other_key() {
 #[test]
 #[ignore = "extended: needs external signers"]
 fn aws_kms_signer_works_with_each_credential_source() {
-    let aws = Aws::start(&DIRS.dir("aws"), LOCALHOST, DIRS.shared_cluster(), "with-aws");
+    let aws = Aws::start(
+        &DIRS.dir("aws"),
+        LOCALHOST,
+        DIRS.shared_cluster(),
+        "with-aws",
+    );
     let world = world_with_signer("with-aws", &aws);
     assert_recovers_from_faults(&world, &aws, "AWS KMS");
 
@@ -152,8 +166,8 @@ fn aws_kms_signer_works_with_each_credential_source() {
         assert!(output.contains(expected), "{output}");
     };
     let credentials = &aws.account["credentials"];
-    let [id, secret, token] =
-        ["AccessKeyId", "SecretAccessKey", "Token"].map(|name| credentials[name].as_str().expect("a string"));
+    let [id, secret, token] = ["AccessKeyId", "SecretAccessKey", "Token"]
+        .map(|name| credentials[name].as_str().expect("a string"));
     for (secret, expected) in [
         (secret, "AWS KMS returned a valid signature"),
         ("wrong", "SignatureDoesNotMatch"),
@@ -224,9 +238,14 @@ fn signers_handle_concurrent_requests() {
                 .expect_issued();
         }
     };
-    for World { issuer, idp, dir, .. } in worlds {
+    for World {
+        issuer, idp, dir, ..
+    } in worlds
+    {
         let (login, start) = (ManualLogin::new(&idp, "alice"), Instant::now());
-        std::thread::scope(|scope| (0..8).for_each(|_| drop(scope.spawn(|| send_requests(&login, &issuer)))));
+        std::thread::scope(|scope| {
+            (0..8).for_each(|_| drop(scope.spawn(|| send_requests(&login, &issuer))))
+        });
         println!(
             "{}: {:.0} certificates a second",
             dir.display(),

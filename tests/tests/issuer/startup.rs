@@ -1,4 +1,5 @@
-//! Issuer startup, including with a slow or unavailable identity provider, and the service account and files that `init` creates.
+//! Issuer startup, including with a slow or unavailable identity provider, and the service account
+//! and files that `init` creates.
 
 use std::cell::Cell;
 use std::fs;
@@ -25,7 +26,9 @@ fn exchange(login: &ManualLogin, issuer: &Issuer) -> IssuerResponse {
 
 #[test]
 fn starts_while_provider_is_down() {
-    let World { idp, mut issuer, .. } = World::new(&DIRS, "down");
+    let World {
+        idp, mut issuer, ..
+    } = World::new(&DIRS, "down");
     let alice = ManualLogin::new(&idp, "alice");
     idp.set(&json!({"fail": {"*": 503}}));
     issuer.restart();
@@ -38,14 +41,22 @@ fn starts_while_provider_is_down() {
 
 #[test]
 fn advertises_groups_scope_despite_slow_provider() {
-    let World { idp, mut issuer, .. } = World::new(&DIRS, "slow");
+    let World {
+        idp, mut issuer, ..
+    } = World::new(&DIRS, "slow");
     idp.set(&json!({"latencyMs": {"*": 500}}));
     issuer.restart();
-    let response = issuer
-        .http
-        .send("GET", &format!("{}/v1/cluster", issuer.url), &[], Vec::new());
+    let response = issuer.http.send(
+        "GET",
+        &format!("{}/v1/cluster", issuer.url),
+        &[],
+        Vec::new(),
+    );
     let scopes = response.expect("a response").json()["identityProviders"][0]["scopes"].take();
-    assert_eq!(scopes, json!(["openid", "offline_access", "profile", "groups"]));
+    assert_eq!(
+        scopes,
+        json!(["openid", "offline_access", "profile", "groups"])
+    );
 }
 
 #[test]
@@ -82,7 +93,10 @@ fn x509_v1_identity() -> Identity {
     let file = tempfile::NamedTempFile::new().expect("a temporary file");
     fs::write(&file, &key).expect("the file is writable");
     let path = file.path().to_str().expect("a path");
-    let request = openssl(&["req", "-new", "-key", path, "-subj", "/CN=administrator"], "");
+    let request = openssl(
+        &["req", "-new", "-key", path, "-subj", "/CN=administrator"],
+        "",
+    );
     Identity {
         certificate: openssl(&["x509", "-req", "-signkey", path], &request),
         key,
@@ -151,13 +165,18 @@ fn init_creates_least_privilege_account_and_copies_no_client_ca() {
         let kubeconfig = dir.join(name).join("issuer.kubeconfig");
         let is_allowed = |args: &[&str]| cluster.kubectl(&kubeconfig, args).status.success();
         assert!(is_allowed(&["get", "revocations"]), "{name}");
-        assert!(!is_allowed(&["get", "secrets", "--all-namespaces"]), "{name}");
+        assert!(
+            !is_allowed(&["get", "secrets", "--all-namespaces"]),
+            "{name}"
+        );
     }
     // Running `init` for direct mode does not remove the gateway's permissions.
     let gateway_kubeconfig = dir.join("gateway/issuer.kubeconfig");
     let whoami = cluster.kubectl(&gateway_kubeconfig, &["auth", "whoami", "--as=alice"]);
     assert!(whoami.status.success(), "{whoami:?}");
-    let read = |name: &str| fs::read_to_string(dir.join("first").join(name)).expect("`init` wrote the file");
+    let read = |name: &str| {
+        fs::read_to_string(dir.join("first").join(name)).expect("`init` wrote the file")
+    };
     let server = format!(
         "apiServer: {{url: {:?}, certificateAuthority: api-server-ca.crt}}",
         cluster.url
@@ -169,8 +188,10 @@ fn init_creates_least_privilege_account_and_copies_no_client_ca() {
         authorization.contains("cacheAuthorizedRequests"),
         "Kubernetes 1.34 and later support `cacheAuthorizedRequests`"
     );
-    // `init` does not copy the cluster's client CAs from their ConfigMap, because anyone who can write to it could add a CA.
+    // `init` does not copy the cluster's client CAs from their ConfigMap, because anyone who can
+    // write to it could add a CA.
     assert_eq!(read("apiserver/gatepass-ca.crt"), read("ca.crt"));
-    // `init` writes no `client-ca.crt`. A bundle without the cluster's own CA would lock out the cluster's components.
+    // `init` writes no `client-ca.crt`. A bundle without the cluster's own CA would lock out the
+    // cluster's components.
     assert!(!dir.join("first/apiserver/client-ca.crt").exists());
 }

@@ -126,7 +126,8 @@ impl Installation {
         self.run(&upgrade_commands());
     }
 
-    /// Waits until only two ready pods are left and `check --online` passes, and returns its output.
+    /// Waits until only two ready pods are left and `check --online` passes, and returns its
+    /// output.
     pub(super) fn check(&self) -> String {
         until("the rollout has finished", || {
             let pods = self.run("kubectl --namespace gatepass get pods --no-headers");
@@ -168,15 +169,17 @@ impl Installation {
 
     pub(super) fn hold_ceremony(&self, command: &str) {
         let kit = &self.kit;
-        let shares =
-            format!("--share {kit}.alice.share --identity alice --share {kit}.bob.share --identity bob");
+        let shares = format!(
+            "--share {kit}.alice.share --identity alice --share {kit}.bob.share --identity bob"
+        );
         in_terminal(
             &self.operator,
             &format!("kubectl gatepass break-glass {command} --kit {kit}.kit --as bob {shares}"),
         );
     }
 
-    /// Runs a step of a manual rotation, in a new shell, and waits until both replicas have loaded it.
+    /// Runs a step of a manual rotation, in a new shell, and waits until both replicas have loaded
+    /// it.
     pub(super) fn install_keys(&self, step: &str) -> String {
         let pods = self.run("kubectl --namespace gatepass get pods -o name");
         let reloads = |pod: &str| {
@@ -200,12 +203,19 @@ impl Installation {
         eprintln!("checking the installation after: {after}");
         let output = self.check();
         let (_, kit_id) = self.kit.rsplit_once('-').expect("the name ends with an ID");
-        assert!(output.contains(kit_id) && !output.contains("WARNING"), "{output}");
+        assert!(
+            output.contains(kit_id) && !output.contains("WARNING"),
+            "{output}"
+        );
 
         // A cached credential would hide that the plugin cannot get a new one.
         self.entitled_user.forget_credential();
         self.entitled_user.kubectl(&["get", "pods"]).expect_ok();
-        assert_eq!(self.entitled_user.opened_urls().len(), 1, "the session survives");
+        assert_eq!(
+            self.entitled_user.opened_urls().len(),
+            1,
+            "the session survives"
+        );
 
         self.blocked_user
             .gatepass(&["login"])
@@ -215,7 +225,9 @@ impl Installation {
         self.operator
             .kubectl_without_terminal(&["get", "secrets"])
             .expect_ok();
-        self.operator.gatepass(&["break-glass", "close"]).expect_ok();
+        self.operator
+            .gatepass(&["break-glass", "close"])
+            .expect_ok();
     }
 }
 

@@ -10,8 +10,8 @@ use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("browser");
 
-/// Returns Chromium's report on the last page that it loaded. Asserts that the report lists no problems, such as layout overflow or
-/// failed requests.
+/// Returns Chromium's report on the last page that it loaded. Asserts that the report lists no
+/// problems, such as layout overflow or failed requests.
 fn page_report(machine: &Machine) -> String {
     let report = until("the browser has written its report", || {
         let report = fs::read_to_string(machine.dir.join("browser.out")).ok()?;
@@ -40,7 +40,8 @@ fn landing_page_shows_setup_command_without_hash() {
     );
     // The SPKI pin that makes Chromium trust the issuer's certificate.
     let pin = world.dir.join("pin");
-    let script = "openssl x509 -pubkey -noout -in \"$0\" | openssl pkey -pubin -outform der | openssl dgst -sha256 -binary | base64 >\"$1\"";
+    let script = "openssl x509 -pubkey -noout -in \"$0\" | openssl pkey -pubin -outform der | \
+        openssl dgst -sha256 -binary | base64 >\"$1\"";
     let mut shell = alice.command("sh");
     shell
         .args(["-c", script])
@@ -65,7 +66,8 @@ fn landing_page_shows_setup_command_without_hash() {
         "{page}"
     );
     // With a private CA, the page must not show the command, which would contain the CA's hash.
-    // Start this replica only now, because the load balancer could otherwise have sent the first request to it.
+    // Start this replica only now, because the load balancer could otherwise have sent the first
+    // request to it.
     let private_ca_replica = world.issuer.replica_with("private", |config| {
         config["listen"]["tls"]["authority"] = "serving-ca.crt".into();
     });

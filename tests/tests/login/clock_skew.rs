@@ -1,5 +1,5 @@
-//! Clients whose clock is wrong or jumps. Only the plugin sees the fake time. Everything else uses the real time, including
-//! kubectl, because Go programs ignore the fake clock.
+//! Clients whose clock is wrong or jumps. Only the plugin sees the fake time. Everything else uses
+//! the real time, including kubectl, because Go programs ignore the fake clock.
 
 use e2e::client::machine::{Browser, Machine};
 use e2e::net::pki::Identity;
@@ -13,8 +13,9 @@ use serde_json::{Value, json};
 static DIRS: TestDirs = TestDirs::new("clock_skew");
 const TEN_MINUTES: i64 = 600;
 
-/// Starts an issuer and an identity provider that use the real time. Their certificates are an hour old, so that a client whose clock is
-/// behind accepts them. The provider's cookies last longer than usual, so that a browser whose clock is ahead keeps them.
+/// Starts an issuer and an identity provider that use the real time. Their certificates are an hour
+/// old, so that a client whose clock is behind accepts them. The provider's cookies last longer
+/// than usual, so that a browser whose clock is ahead keeps them.
 fn start_world(name: &'static str) -> World {
     let world = World::with_clock(&DIRS, name, -3600);
     world.clock.as_ref().expect("a fake clock is set up").set(0);
@@ -38,8 +39,9 @@ fn skewed_machine(world: &World, browser: Browser, offset: i64) -> (Machine, Clo
     (alice, clock)
 }
 
-/// Runs the plugin as kubectl does, and returns the certificate and stderr. Asserts that the credential expires in the near future
-/// according to the client's clock, which is off by `offset` seconds.
+/// Runs the plugin as kubectl does, and returns the certificate and stderr. Asserts that the
+/// credential expires in the near future according to the client's clock, which is off by `offset`
+/// seconds.
 fn get_checked_credential(world: &World, alice: &Machine, offset: i64) -> (Value, String) {
     let before = unix_time() + offset;
     let run = alice.get_credential(&world.issuer).expect_ok();
@@ -57,8 +59,9 @@ fn get_checked_credential(world: &World, alice: &Machine, offset: i64) -> (Value
     (status["clientCertificateData"].clone(), run.stderr)
 }
 
-/// Presents Alice's certificate to the API server. Her own kubectl is unsuitable: by its real clock the credential may have expired, so it
-/// would run the plugin again and again, as it otherwise does only after a 401.
+/// Presents Alice's certificate to the API server. Her own kubectl is unsuitable: by its real clock
+/// the credential may have expired, so it would run the plugin again and again, as it otherwise
+/// does only after a 401.
 fn assert_is_accepted(world: &World, alice: &Machine) {
     let status = &alice.get_credential(&world.issuer).expect_ok().json()["status"];
     let pem = |name: &str| status[name].as_str().expect("PEM").to_owned();
@@ -67,7 +70,12 @@ fn assert_is_accepted(world: &World, alice: &Machine) {
         key: pem("clientKeyData"),
         pin: String::new(),
     });
-    let whoami = ["auth", "whoami", "-o", "jsonpath={.status.userInfo.username}"];
+    let whoami = [
+        "auth",
+        "whoami",
+        "-o",
+        "jsonpath={.status.userInfo.username}",
+    ];
     let output = world.cluster.kubectl(&kubeconfig, &whoami);
     assert_eq!(output.stdout, b"alice", "{output:?}");
 }
@@ -117,7 +125,8 @@ fn assert_works_with_skew(name: &'static str, offset: i64, direction: &str) {
 fn reports_skew(stderr: &str, direction: &str) -> bool {
     (TEN_MINUTES - 5..=TEN_MINUTES + 5).any(|seconds| {
         stderr.contains(&format!(
-            "this machine's clock is {seconds} s {direction} the issuer's; check this machine's time synchronization"
+            "this machine's clock is {seconds} s {direction} the issuer's; check this machine's \
+             time synchronization"
         ))
     })
 }
@@ -139,7 +148,8 @@ fn clock_jump_never_revives_expired_credential() {
     let mut previous = get_checked_credential(&world, &alice, 0).0;
     for offset in [TEN_MINUTES, 0, -TEN_MINUTES, TEN_MINUTES, -TEN_MINUTES, 0] {
         clock.set(offset);
-        // After a clock jump, the plugin cannot tell whether the cached credential is valid, so it gets a new one.
+        // After a clock jump, the plugin cannot tell whether the cached credential is valid, so it
+        // gets a new one.
         let (current, _) = get_checked_credential(&world, &alice, offset);
         assert_ne!(current, previous, "{offset}");
         previous = current;
@@ -164,7 +174,10 @@ fn recovers_after_clock_stood_still() {
     // This command gets a 401, after which kubectl runs the plugin again.
     alice.kubectl(&["auth", "whoami"]);
     assert_eq!(alice.whoami()["username"], "alice");
-    assert_eq!((alice.opened_urls().len(), world.issuer.issued_count()), (1, 2));
+    assert_eq!(
+        (alice.opened_urls().len(), world.issuer.issued_count()),
+        (1, 2)
+    );
 }
 
 #[test]

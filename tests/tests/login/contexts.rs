@@ -59,7 +59,10 @@ fn context_cannot_make_issuer_trusted() {
 fn who_in_direct_mode_names_the_cause() {
     let world = World::new(&DIRS, "who");
     let alice = world.machine_without_desktop("alice");
-    let as_administrator = format!("--kubeconfig={}", world.cluster.admin_kubeconfig().display());
+    let as_administrator = format!(
+        "--kubeconfig={}",
+        world.cluster.admin_kubeconfig().display()
+    );
 
     for flag in ["--context=here", &as_administrator] {
         alice

@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("first_login");
 
-/// Computes an ID as the issuer does: the first 16 bytes of the SHA-256 hash of the length-prefixed fields, in Base32.
+/// Computes an ID as the issuer does: the first 16 bytes of the SHA-256 hash of the length-prefixed
+/// fields, in Base32.
 fn hashed_id(fields: &[&str]) -> String {
     let mut bytes = Vec::new();
     for field in fields {
@@ -27,7 +28,8 @@ fn hashed_id(fields: &[&str]) -> String {
         .to_lowercase()
 }
 
-/// The output of `openssl x509 -outform der | sha256sum` for the certificate that the plugin prints.
+/// The output of `openssl x509 -outform der | sha256sum` for the certificate that the plugin
+/// prints.
 fn credential_id_by_openssl(machine: &Machine, issuer: &Issuer) -> String {
     let credential = machine.get_credential(issuer).expect_ok().json();
     let certificate = credential["status"]["clientCertificateData"]
@@ -107,7 +109,10 @@ fn stored_session_renews_until_logout() {
 
     alice.forget_credential();
     assert_ne!(alice.whoami()["extra"], first["extra"]);
-    assert_eq!((alice.opened_urls().len(), world.issuer.issued_count()), (1, 2));
+    assert_eq!(
+        (alice.opened_urls().len(), world.issuer.issued_count()),
+        (1, 2)
+    );
 
     alice.gatepass(&["logout"]).expect_ok();
     alice
@@ -121,7 +126,8 @@ fn rbac_applies_to_mapped_groups() {
     world
         .idp
         .set_user("alice", &json!({"groups": ["dev", "pod-readers"]}));
-    // Keep Bob out of the group `dev`, because other tests allow that group to list pods in the shared cluster.
+    // Keep Bob out of the group `dev`, because other tests allow that group to list pods in the
+    // shared cluster.
     world.idp.set_user("bob", &json!({"groups": ["guests"]}));
     world.cluster.allow_list_pods("pod-readers");
     let (alice, bob) = (world.machine("alice"), world.machine("bob"));

@@ -46,21 +46,27 @@ fn line_after(terminal: &mut Terminal, expected: &str) -> String {
     }
 }
 
-/// Logs in with a browser on another device, and returns the redirect URL. That browser cannot reach the plugin's loopback port.
+/// Logs in with a browser on another device, and returns the redirect URL. That browser cannot
+/// reach the plugin's loopback port.
 fn log_in_on_other_device(machine: &Machine, login_url: &str) -> String {
     let mut browser_command = machine.command("simulated-user");
     machine
         .run(browser_command.args(["--no-deliver", login_url]))
         .expect_ok();
-    let report = fs::read_to_string(machine.dir.join("browser.out")).expect("the browser wrote its report");
-    let last_page: Value = serde_json::from_str(report.lines().last().expect("a line")).expect("JSON");
+    let report =
+        fs::read_to_string(machine.dir.join("browser.out")).expect("the browser wrote its report");
+    let last_page: Value =
+        serde_json::from_str(report.lines().last().expect("a line")).expect("JSON");
     last_page["final"].as_str().expect("a URL").to_owned()
 }
 
 #[test]
 fn accepts_only_redirect_url_of_own_login() {
     let world = World::new(&DIRS, "paste");
-    let (alice, bob) = (headless_machine(&world, "alice"), headless_machine(&world, "bob"));
+    let (alice, bob) = (
+        headless_machine(&world, "alice"),
+        headless_machine(&world, "bob"),
+    );
     let mut bobs_login = start_login(&world, &bob);
     let bobs_url = log_in_on_other_device(&bob, &line_after(&mut bobs_login, URL_PROMPT));
     let mut login = start_login(&world, &alice);
@@ -68,7 +74,10 @@ fn accepts_only_redirect_url_of_own_login() {
     for (pasted, problem) in [
         ("yes", "not the redirect URL of this login"),
         (&bobs_url, "belongs to another login"),
-        (&own_url.replace("state=", "state=x"), "belongs to another login"),
+        (
+            &own_url.replace("state=", "state=x"),
+            "belongs to another login",
+        ),
     ] {
         login.type_line(pasted);
         login.wait_for(problem);
@@ -94,7 +103,11 @@ fn accepts_only_redirect_url_of_own_login() {
 /// Starts a login in a shell that survives Ctrl-C and then prints the terminal's modes.
 fn start_login_then_stty(world: &World, machine: &Machine) -> Terminal {
     let script = r#"trap : INT; kubectl-gatepass login "$0"; echo "exit code $?"; stty -a"#;
-    Terminal::start(machine.command("sh").args(["-c", script, &world.issuer.url]))
+    Terminal::start(
+        machine
+            .command("sh")
+            .args(["-c", script, &world.issuer.url]),
+    )
 }
 
 #[track_caller]
@@ -159,7 +172,10 @@ fn shell_completion_never_starts_login() {
     let world = World::new(&DIRS, "completion");
     let alice = headless_machine(&world, "alice");
     alice.configure(|config| config["browserWithoutTerminal"] = Value::Null);
-    let browser = format!("/nonexistent %s:{}", alice.dir.join("bin/browser").display());
+    let browser = format!(
+        "/nonexistent %s:{}",
+        alice.dir.join("bin/browser").display()
+    );
     let without_terminal = |args: &[&str]| {
         let mut kubectl = alice.command("kubectl");
         alice.run(kubectl.args(args).env("BROWSER", &browser))
@@ -192,7 +208,9 @@ fn pasted_trailing_lines_do_not_reach_shell() {
     shell.wait_for(PROMPT);
     shell.type_line(&format!("kubectl-gatepass login {}", world.issuer.url));
     let redirect_url = log_in_on_other_device(&alice, &line_after(&mut shell, URL_PROMPT));
-    let commands: String = (0..9).map(|number| format!("touch stolen-{number}\n")).collect();
+    let commands: String = (0..9)
+        .map(|number| format!("touch stolen-{number}\n"))
+        .collect();
     shell.press(&format!("{redirect_url}\n{commands}"));
     shell.wait_for("logged in as alice");
     shell.wait_for(PROMPT);
@@ -242,13 +260,18 @@ fn world_with_device_flow(name: &'static str) -> World {
     world
 }
 
-/// Starts a device flow login and enters the user code in a browser. `user_options` are options for the simulated user.
+/// Starts a device flow login and enters the user code in a browser. `user_options` are options for
+/// the simulated user.
 fn enter_user_code(world: &World, machine: &Machine, user_options: &[&str]) -> Terminal {
     approve_device(start_login(world, machine), machine, user_options)
 }
 
 /// Enters the user code that a running `login` shows.
-pub(crate) fn approve_device(mut login: Terminal, machine: &Machine, user_options: &[&str]) -> Terminal {
+pub(crate) fn approve_device(
+    mut login: Terminal,
+    machine: &Machine,
+    user_options: &[&str],
+) -> Terminal {
     let (login_url, code) = (
         line_after(&mut login, "  open "),
         line_after(&mut login, "  and type "),
@@ -272,7 +295,10 @@ fn device_flow_creates_renewable_session() {
         .idp
         .set(&json!({"fail": {"/token": slow_down}, "failTimes": {"/token": 1}}));
     let alice = headless_machine(&world, "alice");
-    let output = enter_user_code(&world, &alice, &[]).finish().expect_ok().output;
+    let output = enter_user_code(&world, &alice, &[])
+        .finish()
+        .expect_ok()
+        .output;
     assert!(
         output.contains("logged in as alice") && output.contains('█'),
         "{output}"
@@ -306,13 +332,16 @@ fn device_flow_rejects_denied_or_unsafe_login() {
         "{}",
         refused.output
     );
-    // `verification_uri_complete` must be checked too, because the QR code sends the user's phone to it.
+    // `verification_uri_complete` must be checked too, because the QR code sends the user's phone
+    // to it.
     let complete_uri = "Log in: https://other.example.com/device?user_code=X";
     for patch in [
         json!({"verification_uri": "https://other.example.com/device"}),
         json!({"verification_uri_complete": complete_uri}),
     ] {
-        world.idp.set(&json!({"patch": {"device_authorization": patch}}));
+        world
+            .idp
+            .set(&json!({"patch": {"device_authorization": patch}}));
         let rejected = start_login(&world, &alice).finish();
         assert!(
             rejected.output.contains("not an https URL on its own host")
@@ -352,7 +381,9 @@ fn device_flow_reports_timeout_or_invalid_scope() {
     let expected = "the login timed out after 2 s";
     assert!(timed_out.output.contains(expected), "{}", timed_out.output);
 
-    world.idp.set(&json!({"scopes": "openid offline_access profile"}));
+    world
+        .idp
+        .set(&json!({"scopes": "openid offline_access profile"}));
     let refused = start_login(&world, &alice).finish();
     for expected in [
         "refused the scopes openid offline_access profile groups: invalid_scope",

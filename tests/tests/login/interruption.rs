@@ -1,4 +1,5 @@
-//! The plugin can be interrupted with Ctrl-C or SIGKILL at any point, and the next command still works.
+//! The plugin can be interrupted with Ctrl-C or SIGKILL at any point, and the next command still
+//! works.
 
 use std::fs;
 use std::process::{Child, Command, Stdio};
@@ -12,12 +13,14 @@ use e2e::world::World;
 use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("interruption");
-/// The time that a command has to exit after Ctrl-C, or to complete after an interrupted one. It is shorter than the 45 s timeout of the
-/// refresh lock, so a command that waits for that timeout fails the test.
+/// The time that a command has to exit after Ctrl-C, or to complete after an interrupted one. It is
+/// shorter than the 45 s timeout of the refresh lock, so a command that waits for that timeout
+/// fails the test.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 const WHOAMI: [&str; 2] = ["auth", "whoami"];
 
-/// Presses Ctrl-C, and asserts that the command exits because of the signal and not because of a timeout.
+/// Presses Ctrl-C, and asserts that the command exits because of the signal and not because of a
+/// timeout.
 fn interrupt(machine: &Machine, mut command: RunningCommand) {
     assert!(
         command.exit_status().is_none(),
@@ -38,7 +41,8 @@ fn interrupt(machine: &Machine, mut command: RunningCommand) {
 /// The IDs of the plugin's processes on this machine.
 fn plugin_pids(machine: &Machine) -> Vec<String> {
     let home = format!("HOME={}\0", machine.dir.join("home").display());
-    let read = |process: &str, file: &str| fs::read(format!("/proc/{process}/{file}")).unwrap_or_default();
+    let read =
+        |process: &str, file: &str| fs::read(format!("/proc/{process}/{file}")).unwrap_or_default();
     let processes = fs::read_dir("/proc").expect("/proc is mounted").flatten();
     processes
         .filter_map(|entry| entry.file_name().into_string().ok())
@@ -48,11 +52,14 @@ fn plugin_pids(machine: &Machine) -> Vec<String> {
         .collect()
 }
 
-/// Waits until a plugin process has a thread with this name. The plugin runs each blocking call in a named thread.
+/// Waits until a plugin process has a thread with this name. The plugin runs each blocking call in
+/// a named thread.
 fn wait_for_thread(machine: &Machine, name: &str) {
     until(&format!("the plugin has a thread named {name}"), || {
         plugin_pids(machine).iter().find_map(|process| {
-            let threads = fs::read_dir(format!("/proc/{process}/task")).ok()?.flatten();
+            let threads = fs::read_dir(format!("/proc/{process}/task"))
+                .ok()?
+                .flatten();
             threads
                 .filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok())
                 .find(|comm| comm.trim() == name)
@@ -64,7 +71,11 @@ fn wait_for_thread(machine: &Machine, name: &str) {
 fn assert_next_command_works(machine: &Machine, browser_launches: usize) {
     let started_at = Instant::now();
     assert_eq!(machine.whoami()["username"], "alice");
-    assert!(started_at.elapsed() < TIME_LIMIT, "{:?}", started_at.elapsed());
+    assert!(
+        started_at.elapsed() < TIME_LIMIT,
+        "{:?}",
+        started_at.elapsed()
+    );
     assert_eq!(machine.opened_urls().len(), browser_launches);
 }
 
@@ -82,7 +93,10 @@ fn ctrl_c_cancels_wait_for_browser_or_other_login() {
     wait_for_browser_launches(1);
     let second = alice.start_kubectl(&WHOAMI);
     until("the second kubectl waits for the first login", || {
-        second.stderr().contains("waiting for the login").then_some(())
+        second
+            .stderr()
+            .contains("waiting for the login")
+            .then_some(())
     });
     let status = {
         let mut second = second;
@@ -99,7 +113,8 @@ fn ctrl_c_cancels_wait_for_browser_or_other_login() {
     );
     interrupt(&alice, first);
 
-    // The lock was released, so both explicit and implicit logins start immediately and can complete.
+    // The lock was released, so both explicit and implicit logins start immediately and can
+    // complete.
     let explicit_login = alice.start("kubectl-gatepass", &["login", &world.issuer.url]);
     wait_for_browser_launches(2);
     interrupt(&alice, explicit_login);
@@ -132,7 +147,10 @@ fn browser_survives_ctrl_c() {
     let world = World::new(&DIRS, "own-browser");
     let alice = world.machine_with("alice", Browser::Idle);
     let pid_file = alice.dir.join("browser.pid");
-    let script = format!("#!/bin/sh\necho $$ >'{}'\nexec sleep 60\n", pid_file.display());
+    let script = format!(
+        "#!/bin/sh\necho $$ >'{}'\nexec sleep 60\n",
+        pid_file.display()
+    );
     fs::write(alice.dir.join("bin/browser"), script).expect("the test owns the file");
     let kubectl = alice.start_kubectl(&WHOAMI);
     let pid = until("the browser is opened", || {
@@ -141,7 +159,8 @@ fn browser_survives_ctrl_c() {
             .filter(|pid| pid.ends_with('\n'))
     });
     interrupt(&alice, kubectl);
-    // Check the command line, because a killed browser could still be listed in /proc as a zombie, with an empty command line.
+    // Check the command line, because a killed browser could still be listed in /proc as a zombie,
+    // with an empty command line.
     let browser = fs::read(format!("/proc/{}/cmdline", pid.trim())).unwrap_or_default();
     assert_eq!(String::from_utf8_lossy(&browser), "sleep\x0060\0");
     alice.run(alice.command("kill").arg(pid.trim())).expect_ok();
@@ -161,7 +180,8 @@ fn ctrl_c_cancels_request_to_hanging_provider() {
         interrupt(&alice, kubectl);
         world.idp.set(&json!({"fail": {}}));
     }
-    // The first attempt opened no browser. The second received an authorization code but never redeemed it.
+    // The first attempt opened no browser. The second received an authorization code but never
+    // redeemed it.
     assert_next_command_works(&alice, 2);
 }
 
@@ -170,7 +190,11 @@ fn ctrl_c_cancels_hanging_refresh_and_lock_wait() {
     let world = World::with_clock(&DIRS, "hung-refresh", -3600);
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
-    world.clock.as_ref().expect("the test has a fake clock").set(0);
+    world
+        .clock
+        .as_ref()
+        .expect("the test has a fake clock")
+        .set(0);
     world.idp.set(&json!({"fail": {"/token": "hang"}}));
     let before = world.idp.stats().requests("/token");
     let mut first = alice.start_kubectl(&WHOAMI);
@@ -264,7 +288,10 @@ fn ctrl_c_at_trust_prompt_pins_nothing() {
     let start_until_prompt = || {
         let kubectl = alice.start_kubectl(&WHOAMI);
         until("the prompt is shown", || {
-            kubectl.stderr().contains("Trust this issuer?").then_some(())
+            kubectl
+                .stderr()
+                .contains("Trust this issuer?")
+                .then_some(())
         });
         kubectl
     };
@@ -289,8 +316,8 @@ fn kill(mut child: Child) {
     child.wait().expect("waitpid succeeds");
 }
 
-/// Kills the plugin at evenly spaced points of a renewal, which refreshes the ID token, requests a certificate and stores both.
-/// Returns the number of browser launches.
+/// Kills the plugin at evenly spaced points of a renewal, which refreshes the ID token, requests a
+/// certificate and stores both. Returns the number of browser launches.
 fn kill_during_renewals(name: &'static str, store: &str, rotate_refresh_tokens: bool) -> usize {
     const KILLS: u32 = 12;
     let world = World::with_clock(&DIRS, name, -6 * 3600);
@@ -299,7 +326,8 @@ fn kill_during_renewals(name: &'static str, store: &str, rotate_refresh_tokens: 
     let alice = world.machine("alice");
     alice.configure(|config| config["store"] = json!(store));
     alice.get_credential(&world.issuer).expect_ok();
-    // Each step expires both the credential and the ID token, so a renewal needs a token refresh and a certificate request.
+    // Each step expires both the credential and the ID token, so a renewal needs a token refresh
+    // and a certificate request.
     let mut offset = -6 * 3600;
     let mut make_renewal_due = || {
         offset += 700;
@@ -353,8 +381,8 @@ fn sigkill_during_renewal_keeps_session() {
     }
 }
 
-/// A provider that rotates refresh tokens treats reuse of the old one as theft. If the plugin is killed before it stores the new
-/// token, the session is lost and the next command logs in again.
+/// A provider that rotates refresh tokens treats reuse of the old one as theft. If the plugin is
+/// killed before it stores the new token, the session is lost and the next command logs in again.
 #[test]
 fn sigkill_during_token_rotation_costs_at_most_one_login() {
     let browser_launches = kill_during_renewals("killed-rotating", "keyring", true);
@@ -415,6 +443,7 @@ fn next_command_works_after_sigkill_during_login() {
         .wait()
         .expect("the browser exits when its connection closes");
     world.issuer.signal("CONT");
-    // The third login stored its session before the plugin was killed, so the next command needs no login.
+    // The third login stored its session before the plugin was killed, so the next command needs no
+    // login.
     assert_next_command_works(&alice, 3);
 }

@@ -1,4 +1,5 @@
-//! The plugin pins a trusted issuer's identity, and keeps that pin until the user explicitly replaces it.
+//! The plugin pins a trusted issuer's identity, and keeps that pin until the user explicitly
+//! replaces it.
 
 use e2e::client::machine::Machine;
 use e2e::idp::Idp;
@@ -21,7 +22,9 @@ struct Fixture {
 impl Fixture {
     /// An issuer that Alice has pinned by running `login` with its URL.
     fn new(name: &'static str) -> Self {
-        let World { idp, issuer, dir, .. } = World::new(&DIRS, name);
+        let World {
+            idp, issuer, dir, ..
+        } = World::new(&DIRS, name);
         let alice = Machine::new(&dir.join("alice"), "alice", &idp);
         login(&alice, &issuer, &[]).expect_ok();
         Self { idp, issuer, alice }
@@ -33,7 +36,11 @@ impl Fixture {
     }
 }
 
-fn login(alice: &Machine, issuer: &Issuer, extra_args: &[&str]) -> e2e::client::machine::CommandOutput {
+fn login(
+    alice: &Machine,
+    issuer: &Issuer,
+    extra_args: &[&str],
+) -> e2e::client::machine::CommandOutput {
     let ca = issuer.serving_ca_file().display().to_string();
     alice.gatepass(&[&["login", &issuer.url, "--issuer-ca", &ca], extra_args].concat())
 }
@@ -70,7 +77,8 @@ fn changed_cluster_id_requires_interactive_setup() {
         .run(&mut unattended_setup)
         .expect_refused(&["another-cluster"]);
     assert_eq!(fixture.pins(), pinned);
-    let finished = Terminal::start(&setup).answer_prompts(&[("Trust this issuer", Input::Line("yes"))]);
+    let finished =
+        Terminal::start(&setup).answer_prompts(&[("Trust this issuer", Input::Line("yes"))]);
     assert!(finished.expect_ok().output.contains("WARNING"));
     assert_eq!(fixture.pins()["issuers"][0]["clusterId"], "another-cluster");
 }
@@ -88,17 +96,31 @@ fn reports_changed_scopes_once() {
         let doctor = fixture.alice.gatepass(&["doctor"]).stdout;
         let is_reported =
             doctor.contains("did not request: email; next: log in again: kubectl gatepass login");
-        assert_eq!(is_reported, scopes.to_string().contains("email"), "{doctor}");
+        assert_eq!(
+            is_reported,
+            scopes.to_string().contains("email"),
+            "{doctor}"
+        );
         let first = login(&fixture.alice, &fixture.issuer, &[]).expect_ok();
-        assert!(first.stderr.contains("scopes have changed"), "{}", first.stderr);
+        assert!(
+            first.stderr.contains("scopes have changed"),
+            "{}",
+            first.stderr
+        );
         let second = login(&fixture.alice, &fixture.issuer, &[]).expect_ok();
         assert!(
             !second.stderr.contains("scopes have changed"),
             "{}",
             second.stderr
         );
-        let login_url =
-            Url::parse(&fixture.alice.opened_urls().pop().expect("a browser was opened")).expect("a URL");
+        let login_url = Url::parse(
+            &fixture
+                .alice
+                .opened_urls()
+                .pop()
+                .expect("a browser was opened"),
+        )
+        .expect("a URL");
         let requested = login_url
             .query_pairs()
             .find(|(name, _)| name == "scope")
@@ -119,7 +141,10 @@ fn moved_issuer_requires_replaces_flag() {
         login(&fixture.alice, &moved, extra_args).expect_refused(&["--replaces"]);
     }
     login(&fixture.alice, &moved, &["--replaces", &fixture.issuer.url]).expect_ok();
-    let issuers = fixture.pins()["issuers"].as_array().cloned().expect("a list");
+    let issuers = fixture.pins()["issuers"]
+        .as_array()
+        .cloned()
+        .expect("a list");
     assert_eq!(issuers.len(), 1);
     assert_eq!(issuers[0]["url"], moved.url);
 }

@@ -35,7 +35,10 @@ fn concurrent_cold_starts_share_one_login() {
     let world = World::new(&DIRS, "cold");
     let alice = world.machine("alice");
     assert_one_credential(&run_fifty_whoami(&alice));
-    assert_eq!((alice.opened_urls().len(), world.idp.stats().logins()), (1, 1));
+    assert_eq!(
+        (alice.opened_urls().len(), world.idp.stats().logins()),
+        (1, 1)
+    );
     assert_eq!(
         (world.idp.stats().refreshes(), world.issuer.issued_count()),
         (0, 1)
@@ -62,11 +65,15 @@ fn concurrent_renewals_share_one_refresh() {
         cluster: &world.cluster,
         issuer: &world.issuer,
     }];
-    contexts.extend(other_clusters.iter().map(|(name, cluster, issuer)| Context {
-        name,
-        cluster,
-        issuer,
-    }));
+    contexts.extend(
+        other_clusters
+            .iter()
+            .map(|(name, cluster, issuer)| Context {
+                name,
+                cluster,
+                issuer,
+            }),
+    );
     let alice = world.machine("alice");
     for (_, _, issuer) in &other_clusters {
         alice.trust_issuer(issuer);
@@ -77,7 +84,11 @@ fn concurrent_renewals_share_one_refresh() {
         assert_eq!(context.issuer.issued_count(), 1);
     }
 
-    world.clock.as_ref().expect("the test has a fake clock").set(0);
+    world
+        .clock
+        .as_ref()
+        .expect("the test has a fake clock")
+        .set(0);
     // The delay lets all fifty processes start before the first token refresh completes.
     world.idp.set(&json!({"latencyMs": {"/token": 3000}}));
     let context_flags: Vec<_> = contexts
@@ -95,11 +106,19 @@ fn concurrent_renewals_share_one_refresh() {
         .map(|kubectl| kubectl.finish(&alice).expect_ok())
         .collect();
     for index in 0..contexts.len() {
-        let context_runs: Vec<_> = runs.iter().skip(index).step_by(contexts.len()).cloned().collect();
+        let context_runs: Vec<_> = runs
+            .iter()
+            .skip(index)
+            .step_by(contexts.len())
+            .cloned()
+            .collect();
         assert_eq!(context_runs.len(), 10);
         assert_one_credential(&context_runs);
     }
-    assert_eq!((alice.opened_urls().len(), world.idp.stats().logins()), (1, 1));
+    assert_eq!(
+        (alice.opened_urls().len(), world.idp.stats().logins()),
+        (1, 1)
+    );
     assert_eq!(
         world.idp.stats().refreshes(),
         1,
@@ -109,9 +128,13 @@ fn concurrent_renewals_share_one_refresh() {
         .iter()
         .map(|context| context.issuer.issued_count())
         .collect();
-    assert_eq!(issued_counts, [2; 5], "each issuer issued one new certificate");
+    assert_eq!(
+        issued_counts, [2; 5],
+        "each issuer issued one new certificate"
+    );
 
-    // The provider rotates refresh tokens, so this refresh succeeds only if the plugin stored the latest token and never reused an old one.
+    // The provider rotates refresh tokens, so this refresh succeeds only if the plugin stored the
+    // latest token and never reused an old one.
     let session = alice.stored_sessions().remove(0);
     let token = session["refreshToken"].as_str().expect("a refresh token");
     assert!(refresh(&world.idp, token)["id_token"].is_string());
@@ -148,5 +171,8 @@ fn concurrent_renewals_share_one_card_prompt() {
             .finish(&alice)
             .expect_refused(&["the request was not confirmed"]);
     }
-    assert_eq!((card.sign_request_count(), alice.opened_urls().len()), (2, 1));
+    assert_eq!(
+        (card.sign_request_count(), alice.opened_urls().len()),
+        (2, 1)
+    );
 }

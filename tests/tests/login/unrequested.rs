@@ -22,8 +22,13 @@ fn version_probe_leaves_login_to_the_command() {
     alice
         .run(probe.env_remove("KUBERLR_RESOLVING_VERSION"))
         .expect_ok();
-    alice.run(probe.env("KUBERLR_RESOLVING_VERSION", "1")).expect_ok();
-    assert_eq!((alice.opened_urls().len(), world.issuer.issued_count()), (1, 1));
+    alice
+        .run(probe.env("KUBERLR_RESOLVING_VERSION", "1"))
+        .expect_ok();
+    assert_eq!(
+        (alice.opened_urls().len(), world.issuer.issued_count()),
+        (1, 1)
+    );
 }
 
 #[test]
@@ -35,7 +40,11 @@ fn refreshed_session_does_not_count_towards_tab_limit() {
     alice.trust_issuer(&other_issuer);
     alice.configure(|config| config["browserWithoutTerminal"] = Value::Null);
     let request_at = |minutes: i64, issuer| {
-        world.clock.as_ref().expect("a clock").set(START + minutes * 60);
+        world
+            .clock
+            .as_ref()
+            .expect("a clock")
+            .set(START + minutes * 60);
         alice.get_credential_without_terminal(issuer)
     };
 

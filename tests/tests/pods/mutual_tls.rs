@@ -16,7 +16,8 @@ fn only_allowed_pod_connects_before_and_after_renewal() {
         release.values()
     ));
     assert!(
-        combined_output(&render_without_api).contains("the cluster does not serve PodCertificateRequest"),
+        combined_output(&render_without_api)
+            .contains("the cluster does not serve PodCertificateRequest"),
         "{render_without_api:?}"
     );
     release
@@ -24,7 +25,8 @@ fn only_allowed_pod_connects_before_and_after_renewal() {
         .load_programs("nginx:1", &[&nginx(), "/usr/bin/openssl".as_ref()]);
     let kubectl = |line: &str| release.shell(&format!("kubectl --namespace shop {line}"));
     kubectl("create namespace shop");
-    let [base_config, server, client] = &code_blocks("docs/pod-certificates.md", "nginx")[..] else {
+    let [base_config, server, client] = &code_blocks("docs/pod-certificates.md", "nginx")[..]
+    else {
         panic!("expected three nginx blocks")
     };
     for (name, server_block) in [("web", server), ("till", client), ("outsider", client)] {
@@ -33,16 +35,19 @@ fn only_allowed_pod_connects_before_and_after_renewal() {
         kubectl(&format!(
             "create configmap {name}-nginx --from-literal=nginx.conf='{config}'"
         ));
-        let mut pod: Value =
-            serde_saphyr::from_str(&code_blocks("docs/pod-certificates.md", "yaml")[0].replace("web", name))
-                .expect("YAML");
+        let mut pod: Value = serde_saphyr::from_str(
+            &code_blocks("docs/pod-certificates.md", "yaml")[0].replace("web", name),
+        )
+        .expect("YAML");
         let program = ["httpd", "-f", "-p", "127.0.0.1:8080", "-h", "/etc"];
-        pod["spec"]["containers"][0] = json!({"name": "program", "image": "busybox:1", "command": program});
+        pod["spec"]["containers"][0] =
+            json!({"name": "program", "image": "busybox:1", "command": program});
         release.node.apply(&pod);
         kubectl(&format!("expose pod {name} --port 8443"));
     }
     kubectl("wait --for=condition=Ready pods --all --timeout=120s");
-    let exec_in = |pod: &str, line: &str| kubectl(&format!("exec {pod} -c nginx -- sh -c '{line}' || true"));
+    let exec_in =
+        |pod: &str, line: &str| kubectl(&format!("exec {pod} -c nginx -- sh -c '{line}' || true"));
     let expect_response = |pod: &str, expected: &str| {
         until(expected, || {
             exec_in(pod, "wget -qO- http://127.0.0.1:9000/hostname")
@@ -52,8 +57,7 @@ fn only_allowed_pod_connects_before_and_after_renewal() {
     };
     expect_response("till", "web\n");
     expect_response("outsider", "403 Forbidden");
-    let connect =
-        r#"printf "GET /hostname HTTP/1.0\r\n\r\n" | openssl s_client -ign_eof -connect web.shop.svc:8443"#;
+    let connect = r#"printf "GET /hostname HTTP/1.0\r\n\r\n" | openssl s_client -ign_eof -connect web.shop.svc:8443"#;
     assert!(exec_in("outsider", connect).contains("No required SSL certificate"));
     let forged = TestCa::new("mallory").client_in_groups("shop/till", &[]);
     let connect_with_forged = format!(
@@ -74,7 +78,8 @@ fn only_allowed_pod_connects_before_and_after_renewal() {
         "{first_server_cert}"
     );
     let client_cert = || {
-        Some(exec_in("till", "openssl x509 -in /tls/me.pem")).filter(|output| output.contains("BEGIN CERT"))
+        Some(exec_in("till", "openssl x509 -in /tls/me.pem"))
+            .filter(|output| output.contains("BEGIN CERT"))
     };
     let first_client_cert = client_cert().expect("a certificate");
     // The kubelet renews pod certificates as soon as it starts.

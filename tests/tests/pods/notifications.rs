@@ -30,7 +30,11 @@ fn network_policy_allows_notification_delivery() {
     }
     let dir = dir.display();
     // The pod becomes ready although the Secret does not exist yet.
-    let (release, _) = install("notified", 30_478, &format!("--wait --values {dir}/values.yaml"));
+    let (release, _) = install(
+        "notified",
+        30_478,
+        &format!("--wait --values {dir}/values.yaml"),
+    );
     let (values, url) = (release.values(), receiver.url());
     let render_with_url =
         format!("helm template deploy/chart {values} --set-string 'notifications.secret={url}'");
@@ -40,7 +44,8 @@ fn network_policy_allows_notification_delivery() {
         "{error}"
     );
     receiver.start();
-    let check = "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml || true";
+    let check =
+        "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml || true";
     let check_output = release.kubectl(check);
     assert!(
         check_output.contains("FAILED   notifications.urlFile"),
@@ -66,7 +71,7 @@ fn network_policy_allows_notification_delivery() {
         (&json!("sudo.granted"), &json!("nora"))
     );
     assert!(received.headers.contains_key("webhook-signature"));
-    let manifests_and_logs =
-        release.kubectl("get configmap,deployment -o yaml") + &release.kubectl("logs deploy/gatepass");
+    let manifests_and_logs = release.kubectl("get configmap,deployment -o yaml")
+        + &release.kubectl("logs deploy/gatepass");
     assert!(!manifests_and_logs.contains(URL_SECRET));
 }

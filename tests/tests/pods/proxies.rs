@@ -1,4 +1,5 @@
-//! kubectl and client-go through real proxies. Each proxy is tested with TLS termination and with TLS passthrough.
+//! kubectl and client-go through real proxies. Each proxy is tested with TLS termination and with
+//! TLS passthrough.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
@@ -19,7 +20,8 @@ use crate::gateway::proxies::{audited_address, run_setup};
 
 static DIRS: TestDirs = TestDirs::new("ingress");
 const POD: &str = "behind-proxy";
-const SCRIPT: &str = "mkdir /tmp/www; echo hello >/tmp/www/index.html; httpd -p 8080 -h /tmp/www; while sleep 1; do echo tick; done";
+const SCRIPT: &str = "mkdir /tmp/www; echo hello >/tmp/www/index.html; httpd -p 8080 -h /tmp/www; \
+    while sleep 1; do echo tick; done";
 
 #[test]
 #[ignore = "extended: needs a node, Traefik, nginx and HAProxy"]
@@ -37,7 +39,13 @@ fn kubectl_works_through_every_proxy() {
         POD,
     ]);
     node.admin_ok(&["run", POD, "--image=busybox:1", "--", "sh", "-c", SCRIPT]);
-    node.admin_ok(&["wait", "--for=condition=Ready", "--timeout=180s", "pod", POD]);
+    node.admin_ok(&[
+        "wait",
+        "--for=condition=Ready",
+        "--timeout=180s",
+        "pod",
+        POD,
+    ]);
     // Run the six cases in parallel, because each one has to wait for a credential renewal.
     std::thread::scope(|scope| {
         for (name, product, mode) in [
@@ -49,14 +57,21 @@ fn kubectl_works_through_every_proxy() {
             ("haproxy-passthrough", Product::Haproxy, Mode::Passthrough),
         ] {
             let (thread, idp) = (std::thread::Builder::new().name(name.into()), &idp);
-            let run = move || check_kubectl_through_proxy(node, idp, name, IngressConfig::new(product, mode));
+            let run = move || {
+                check_kubectl_through_proxy(node, idp, name, IngressConfig::new(product, mode))
+            };
             thread.spawn_scoped(scope, run).expect("a thread starts");
         }
     });
     node.admin_ok(&["delete", "pod", POD, "--now", "--wait=false"]);
 }
 
-fn check_kubectl_through_proxy(node: &Node, idp: &Idp, name: &'static str, proxy: IngressConfig<'_>) {
+fn check_kubectl_through_proxy(
+    node: &Node,
+    idp: &Idp,
+    name: &'static str,
+    proxy: IngressConfig<'_>,
+) {
     let dir = DIRS.dir(name);
     let setup = IssuerSetup::init(&dir.join("issuer"), name, idp);
     let _ingress = setup.behind_ingress(proxy);
@@ -88,7 +103,9 @@ fn check_kubectl_through_proxy(node: &Node, idp: &Idp, name: &'static str, proxy
         )
     };
     let mut logs = spawn_kubectl(&["logs", "--follow", "--tail=0", POD], "true");
-    let line = BufReader::new(logs.take_stdout().expect("a pipe")).lines().next();
+    let line = BufReader::new(logs.take_stdout().expect("a pipe"))
+        .lines()
+        .next();
     assert_eq!(line.expect("a line").expect("text"), "tick");
     drop(logs);
     for websockets in ["true", "false"] {
@@ -112,8 +129,11 @@ fn check_kubectl_through_proxy(node: &Node, idp: &Idp, name: &'static str, proxy
             .filter(|record| record["event"] == "certificate.issued")
             .count()
     };
-    until("the credential is renewed", || (issued_count() > 1).then_some(()));
-    // If the renewal broke the watch or the log stream, client-go would report it within milliseconds, before this request completes.
+    until("the credential is renewed", || {
+        (issued_count() > 1).then_some(())
+    });
+    // If the renewal broke the watch or the log stream, client-go would report it within
+    // milliseconds, before this request completes.
     kubectl(&["delete", "configmap", name]);
     assert_eq!(
         client.lines(),
@@ -125,7 +145,10 @@ fn check_kubectl_through_proxy(node: &Node, idp: &Idp, name: &'static str, proxy
     assert_eq!(audited_address(&issuer, &path), CLIENT_ADDRESS.to_string());
     for record in issuer.audit() {
         let remote = record["remote"].as_str().expect("an address");
-        assert!(remote.starts_with(&format!("{CLIENT_ADDRESS}:")), "{record}");
+        assert!(
+            remote.starts_with(&format!("{CLIENT_ADDRESS}:")),
+            "{record}"
+        );
         let is_bearer = record["authMethod"] == "bearerToken";
         assert!(
             record["event"] != "gateway.passed" || is_bearer == (proxy.mode == Mode::Terminate),

@@ -20,13 +20,16 @@ use crate::clients::libraries::set_up;
 
 static DIRS: TestDirs = TestDirs::new("recording");
 
-/// Splits the bytes of `€` across two writes, waits for a terminal resize, and prompts for a password.
+/// Splits the bytes of `€` across two writes, waits for a terminal resize, and prompts for a
+/// password.
 const TERMINAL_SCRIPT: &str = r#"printf '\342\202'; sleep 0.2; printf '\254\n'; echo resize now
 until [ "$(stty size 2>/dev/null)" = "40 120" ]; do sleep 0.1; done
 stty -echo; printf 'Password: '; read -r secret; stty echo; echo "${#secret} characters"; exit 7"#;
-const PIPED_SCRIPT: &str = "printf '\\342\\202'; sleep 0.2; printf '\\254\\n'\necho $((6 * 7))\nexit 3\n";
+const PIPED_SCRIPT: &str =
+    "printf '\\342\\202'; sleep 0.2; printf '\\254\\n'\necho $((6 * 7))\nexit 3\n";
 
-/// A gateway that records all shells. Its users may edit the default namespace, which has the pod `recorded`.
+/// A gateway that records all shells. Its users may edit the default namespace, which has the pod
+/// `recorded`.
 struct Fixture {
     issuer: Issuer,
     idp: Idp,
@@ -41,7 +44,8 @@ impl Fixture {
             for command in [
                 "create rolebinding recorded --clusterrole=edit --group=recorded",
                 "create clusterrole recorded-nodes --verb=* --resource=nodes/proxy",
-                "create clusterrolebinding recorded-nodes --clusterrole=recorded-nodes --group=recorded",
+                "create clusterrolebinding recorded-nodes --clusterrole=recorded-nodes \
+                 --group=recorded",
                 "run recorded --image=busybox:1 --stdin --leave-stdin-open --attach=false -- sh",
                 "run recorded-exited --image=busybox:1 --restart=Always -- false",
                 "wait --for=condition=Ready pod/recorded --timeout=300s",
@@ -56,10 +60,15 @@ impl Fixture {
         setup.enable_gateway();
         setup.edit(|config| {
             config["recording"] = auditor.config_section();
-            config["sudo"] = json!([{"role": "debug", "for": ["recorded"], "login": {"maxAge": "off"}}]);
+            config["sudo"] =
+                json!([{"role": "debug", "for": ["recorded"], "login": {"maxAge": "off"}}]);
         });
         let issuer = setup.for_cluster(node).serve_with_env(&S3_CREDENTIALS);
-        Self { issuer, idp, auditor }
+        Self {
+            issuer,
+            idp,
+            auditor,
+        }
     }
 
     fn user(&self, name: &str) -> Machine {
@@ -79,9 +88,11 @@ impl Fixture {
     /// Starts another replica, and returns it with a user who connects only to it.
     fn replica_and_user(&self, name: &str, mode: &str) -> (Replica, Machine) {
         let user = self.user(name);
-        let replica = self.issuer.replica_with(&format!("{name}-replica"), |config| {
-            config["recording"]["mode"] = mode.into()
-        });
+        let replica = self
+            .issuer
+            .replica_with(&format!("{name}-replica"), |config| {
+                config["recording"]["mode"] = mode.into()
+            });
         user.tunnel_to(&replica.direct_url);
         (replica, user)
     }
@@ -108,7 +119,8 @@ impl Fixture {
         );
         let replay = self.auditor.run(&["play", &id]);
         let expected = format!(
-            "Gatepass: this session is recorded ({id}).\r\n€\r\nresize now\r\nPassword: 7 characters\r\n"
+            "Gatepass: this session is recorded ({id}).\r\n\
+             €\r\nresize now\r\nPassword: 7 characters\r\n"
         );
         assert_eq!(replay, expected);
         (id, replay)
@@ -118,7 +130,10 @@ impl Fixture {
     #[track_caller]
     fn check_pipe(&self, label: &str, received: &str) {
         let (id, session) = self.auditor.wait_for_end(label);
-        assert_eq!((received, &session["end"]["exitCode"]), ("€\n42\n", &json!(3)));
+        assert_eq!(
+            (received, &session["end"]["exitCode"]),
+            ("€\n42\n", &json!(3))
+        );
         assert_eq!(self.auditor.run(&["play", &id]), received);
         assert_eq!(
             self.auditor.run(&["export", &id, "-o", "raw-input"]),
@@ -177,7 +192,8 @@ fn replay_matches_client_output() {
     let terminal_output = terminal.finish().output;
     let (id, replay) = fixture.check_terminal("kubectl-terminal");
     assert!(
-        terminal_output.contains(&(replay.replace("\r\n", "\n") + "command terminated with exit code 7")),
+        terminal_output
+            .contains(&(replay.replace("\r\n", "\n") + "command terminated with exit code 7")),
         "{terminal_output}"
     );
     let row = auditor.run(&[
@@ -249,7 +265,9 @@ fn replay_matches_client_output() {
     }
 
     let mut python = rosa.command("env");
-    python.arg(nanoidp_python()).arg(asset("libraries/shell.py"));
+    python
+        .arg(nanoidp_python())
+        .arg(asset("libraries/shell.py"));
     let received = rosa
         .run(python.args(["recorded", TERMINAL_SCRIPT, PIPED_SCRIPT]))
         .expect_ok()
@@ -261,10 +279,12 @@ fn replay_matches_client_output() {
     attach_terminal.type_line("echo $((6 * 7))nd");
     attach_terminal.wait_for("42nd");
     drop(attach_terminal);
-    let record = fixture.wait_for_audit_record(|record| record["path"].to_string().contains("attach"));
+    let record =
+        fixture.wait_for_audit_record(|record| record["path"].to_string().contains("attach"));
     until("the attach is recorded", || {
         let text = auditor.run(&["export", record["recording"].as_str().expect("an ID")]);
-        text.contains("[input] echo $((6 * 7))nd\n42nd\n").then_some(())
+        text.contains("[input] echo $((6 * 7))nd\n42nd\n")
+            .then_some(())
     });
 }
 
@@ -279,9 +299,13 @@ fn shells_are_recorded_or_refused_with_the_reason() {
         command
     };
     assert_fails(&mut spdy_exec(), "not SPDY");
-    let kubelet_run_path = "/api/v1/nodes/node/proxy/run/default/recorded/recorded?cmd=touch+/tmp/unrecorded";
+    let kubelet_run_path =
+        "/api/v1/nodes/node/proxy/run/default/recorded/recorded?cmd=touch+/tmp/unrecorded";
     assert_fails(
-        &mut kubectl(&ruth, &format!("create -f /dev/null --raw {kubelet_run_path}")),
+        &mut kubectl(
+            &ruth,
+            &format!("create -f /dev/null --raw {kubelet_run_path}"),
+        ),
         "nodes/proxy",
     );
     assert_fails(
@@ -291,7 +315,8 @@ fn shells_are_recorded_or_refused_with_the_reason() {
     ruth.kubectl(&["get", "--raw", "/api/v1/nodes/node/proxy/healthz"])
         .expect_ok();
 
-    // kubectl falls back to SPDY when the WebSocket handshake is refused. The user must see the original error, not one about SPDY.
+    // kubectl falls back to SPDY when the WebSocket handshake is refused. The user must see the
+    // original error, not one about SPDY.
     until("the container is not running", || {
         let out = combined_output(
             &kubectl(&ruth, "exec recorded-exited -- true")
@@ -339,23 +364,31 @@ fn shells_are_recorded_or_refused_with_the_reason() {
     );
 }
 
-/// A storage failure: its name, a function that causes it, and an optional function that repairs it.
+/// A storage failure: its name, a function that causes it, and an optional function that repairs
+/// it.
 type Fault<'a> = (&'a str, &'a dyn Fn(), Option<&'a dyn Fn()>);
 
 /// Opens a shell, and waits until its first output is stored.
 fn open_shell(user: &Machine, auditor: &Auditor, label: &str) -> (Terminal, String) {
-    let mut shell = Terminal::start(&kubectl(user, &format!("exec -it recorded -- sh -s {label}")));
+    let mut shell = Terminal::start(&kubectl(
+        user,
+        &format!("exec -it recorded -- sh -s {label}"),
+    ));
     shell.wait_for("# ");
     assert_shell_responds(&mut shell, "before");
     let id = until("the shell is listed", || auditor.find(label))["id"].take();
     let id = id.as_str().expect("an ID").to_owned();
     until("the shell's output is stored", || {
-        auditor.run(&["play", &id]).contains("before42").then_some(())
+        auditor
+            .run(&["play", &id])
+            .contains("before42")
+            .then_some(())
     });
     (shell, id)
 }
 
-/// Makes the shell print `prefix` followed by 42. The shell computes the number, so the echo of the typed line cannot match.
+/// Makes the shell print `prefix` followed by 42. The shell computes the number, so the echo of the
+/// typed line cannot match.
 fn assert_shell_responds(shell: &mut Terminal, prefix: &str) {
     shell.type_line(&format!("echo {prefix}$((6 * 7))"));
     shell.wait_for(&format!("{prefix}42"));
@@ -382,7 +415,10 @@ fn storage_failure_closes_shells_only_in_required_mode() {
         let (shell, id) = open_shell(user, auditor, label);
         replica.crash(|| drop(shell.finish()));
         let out = combined_output(&auditor.try_run(&["play", &id]));
-        assert!(out.contains("before42") && out.contains("has no end"), "{out}");
+        assert!(
+            out.contains("before42") && out.contains("has no end"),
+            "{out}"
+        );
         until("the replica has restarted", || {
             kubectl(user, "get pods")
                 .output()
@@ -398,7 +434,11 @@ fn storage_failure_closes_shells_only_in_required_mode() {
     assert_eq!(large_upload.stdout, b"1200000\n");
 
     let faults: [Fault<'_>; 3] = [
-        ("slow", &|| bucket.signal("STOP"), Some(&|| bucket.signal("CONT"))),
+        (
+            "slow",
+            &|| bucket.signal("STOP"),
+            Some(&|| bucket.signal("CONT")),
+        ),
         (
             "full",
             &|| bucket.set_quota(1, "read only"),

@@ -1,4 +1,5 @@
-//! `gateway.streams.requireRenewal` with real shells and two replicas. The users share one test, because it waits for five renewals.
+//! `gateway.streams.requireRenewal` with real shells and two replicas. The users share one test,
+//! because it waits for five renewals.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -45,8 +46,21 @@ fn streams_last_while_their_session_renews() {
     let dir = DIRS.dir("streams");
     let node = Node::shared();
     let script = "touch /tmp/index.html; httpd -f -p 8080 -h /tmp";
-    node.admin_ok(&["run", "renewal", "--image=busybox:1", "--", "sh", "-c", script]);
-    node.admin_ok(&["wait", "--for=condition=Ready", "pod/renewal", "--timeout=300s"]);
+    node.admin_ok(&[
+        "run",
+        "renewal",
+        "--image=busybox:1",
+        "--",
+        "sh",
+        "-c",
+        script,
+    ]);
+    node.admin_ok(&[
+        "wait",
+        "--for=condition=Ready",
+        "pod/renewal",
+        "--timeout=300s",
+    ]);
     let idp = Idp::start(&dir.join("idp"));
     let setup = IssuerSetup::init(&dir.join("issuer"), "renewal", &idp);
     require_renewal(&setup);
@@ -102,7 +116,8 @@ fn streams_last_while_their_session_renews() {
     let outdated = machine("outdated");
     let plugin = outdated.dir.join("bin/kubectl-gatepass");
     fs::remove_file(&plugin).expect("the harness installed the plugin");
-    symlink(released("7dd4154d", "kubectl-gatepass"), plugin).expect("the test directory is writable");
+    symlink(released("7dd4154d", "kubectl-gatepass"), plugin)
+        .expect("the test directory is writable");
     let (outdated, mut outdated_shell) = with_shell(outdated);
 
     // The streams stay with the first replica, and all renewals reach the other.
@@ -111,7 +126,10 @@ fn streams_last_while_their_session_renews() {
     idp.set_user("demoted", &json!({"groups": ["dev"]}));
     kill_background_processes(&killer);
     let since = unix_time();
-    assert_eq!(close_reason(&issuer, "demoted", since), "permissions-changed");
+    assert_eq!(
+        close_reason(&issuer, "demoted", since),
+        "permissions-changed"
+    );
     demoted_shell.wait_for("Gatepass closed this shell: your groups or username have changed");
     for (name, shell) in [
         ("disabled", &mut disabled_shell),
@@ -138,8 +156,8 @@ fn streams_last_while_their_session_renews() {
         Duration::from_secs(400),
         "the entitled user has renewed five times at the other replica",
         || {
-            let records =
-                fs::read_to_string(issuer.dir().join("other.jsonl")).expect("the replica has an audit log");
+            let records = fs::read_to_string(issuer.dir().join("other.jsonl"))
+                .expect("the replica has an audit log");
             let is_renewal = |line: &&str| {
                 line.contains(r#""username":"entitled""#)
                     && line.contains("notAfter")

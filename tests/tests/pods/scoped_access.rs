@@ -1,4 +1,5 @@
-//! `lend` and `sudo` with the Helm chart on a Kubernetes node: a container whose only credential is from `lend`, and `sudo` shells in pods.
+//! `lend` and `sudo` with the Helm chart on a Kubernetes node: a container whose only credential is
+//! from `lend`, and `sudo` shells in pods.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -18,7 +19,12 @@ use crate::scopes::sudo::{answer_prompt, sample_sudo_config, start_approval, sta
 static DIRS: TestDirs = TestDirs::new("scoped_access");
 
 /// A logged-in user who is bound to the ClusterRole `role`.
-fn user_with_cluster_role(release: &Release<'_>, name: &'static str, group: &str, role: &str) -> Machine {
+fn user_with_cluster_role(
+    release: &Release<'_>,
+    name: &'static str,
+    group: &str,
+    role: &str,
+) -> Machine {
     release.idp.set_user(name, &json!({"groups": [group]}));
     release.kubectl(&format!(
         "create clusterrolebinding {name} --clusterrole={role} --user={name}"
@@ -55,7 +61,8 @@ fn container_with_delegated_credential_can_only_read() {
         |script: &str| release.kubectl(&format!("exec agent -- sh -c '{script}' 2>&1 || true"));
 
     let readable_data = run_in_agent(
-        "cat /proc/*/environ; find / -path /proc -prune -o -path /sys -prune -o -path /bin -prune -o -type f -print | xargs cat",
+        "cat /proc/*/environ; find / -path /proc -prune -o -path /sys -prune -o -path /bin -prune \
+         -o -type f -print | xargs cat",
     );
     assert_eq!(
         readable_data.matches("PRIVATE KEY-----").count(),
@@ -123,7 +130,9 @@ fn sudo_shell_closes_on_expiry_or_revocation() {
     let open_shell = |duration: &str| {
         let mut shell = start_gatepass(
             &erin,
-            &format!("sudo --reason INC-42 --for {duration} -- kubectl -n elevated exec -i web -- sh"),
+            &format!(
+                "sudo --reason INC-42 --for {duration} -- kubectl -n elevated exec -i web -- sh"
+            ),
         );
         answer_prompt(start_approval(&omar, &mut shell), "yes");
         shell.wait_for("approved by omar");
@@ -150,7 +159,10 @@ fn sudo_shell_closes_on_expiry_or_revocation() {
     let revoked_at = Instant::now();
     let revoke = start_gatepass(
         &omar,
-        &format!("revoke --session {} --reason enough", request_field("session")),
+        &format!(
+            "revoke --session {} --reason enough",
+            request_field("session")
+        ),
     );
     shell.wait_for("Gatepass closed this shell: access was revoked: enough");
     shell.finish();
@@ -162,14 +174,18 @@ fn sudo_shell_closes_on_expiry_or_revocation() {
 
     let (mut shell, request) = open_shell("20s");
     // Print the time, with microseconds, every 50 ms until the shell is closed.
-    shell.type_line("while usleep 50000; do adjtimex | awk '/tv_sec/ { s = $2 } /tv_usec/ { printf \"at %d.%06d\\n\", s, $2 }'; done");
+    shell.type_line(
+        "while usleep 50000; do adjtimex | awk '/tv_sec/ { s = $2 } /tv_usec/ { printf \
+        \"at %d.%06d\\n\", s, $2 }'; done",
+    );
     until("the access has expired", || shell.exit_status());
     let output = shell.finish().output;
     let last_output_at = output
         .lines()
         .rev()
         .find_map(|line| line.strip_prefix("at ")?.trim().parse::<f64>().ok());
-    let expires_at = release.get(&format!("sudorequest {}", request["id"]))["spec"]["until"].as_f64();
+    let expires_at =
+        release.get(&format!("sudorequest {}", request["id"]))["spec"]["until"].as_f64();
     let overrun = last_output_at.expect("a line") - expires_at.expect("a time");
     assert_no_long_delay(
         "the last byte after expiry",

@@ -1,4 +1,5 @@
-//! The gateway in front of a cluster with a node: kubectl's pod commands, and programs that use client-go.
+//! The gateway in front of a cluster with a node: kubectl's pod commands, and programs that use
+//! client-go.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::symlink;
@@ -63,18 +64,21 @@ impl Gateway {
 
     fn certificates_issued_to(&self, user: &str) -> usize {
         let records = self.issuer.audit().into_iter();
-        let issued = records.filter(|record| record["username"] == user && !record["credentialId"].is_null());
+        let issued = records
+            .filter(|record| record["username"] == user && !record["credentialId"].is_null());
         issued.count()
     }
 
-    /// Simulates a controller in a pod, which authenticates with a service account token and caches its credential.
+    /// Simulates a controller in a pod, which authenticates with a service account token and caches
+    /// its credential.
     fn controller(&self, platform: &CiPlatform) -> Machine {
         let machine = Machine::without_idp(&self.issuer.dir().join("controller"), None, None);
         machine.trust_issuer(&self.issuer);
         machine.configure(|config| config["keepJobCredential"] = true.into());
         let token = machine.dir.join("token");
         let claims = json!({"sub": "controller", "exp": unix_time() + 3600});
-        std::fs::write(&token, platform.token(&self.issuer.url, &claims)).expect("the file is writable");
+        std::fs::write(&token, platform.token(&self.issuer.url, &claims))
+            .expect("the file is writable");
         let mut config = kubeconfig(vec![self.issuer.gateway_entry("here")]);
         config["users"][0]["user"]["exec"]["env"] =
             json!([{"name": "GATEPASS_ID_TOKEN_FILE", "value": token}]);
@@ -98,7 +102,8 @@ impl Scenario<'_> {
         command
     }
 
-    /// Runs kubectl with `input` on stdin, and records its exit code and output. `websockets` is "true", or "false" for SPDY.
+    /// Runs kubectl with `input` on stdin, and records its exit code and output. `websockets` is
+    /// "true", or "false" for SPDY.
     fn run(&mut self, args: &[&str], input: &str, websockets: &str) {
         let mut command = self.command(args);
         command.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", websockets);
@@ -131,7 +136,8 @@ impl Scenario<'_> {
         let errors = errors
             .lines()
             .filter(|line| line.to_lowercase().starts_with("error"));
-        // Drop lines that vary between runs: diff headers name temporary files, and `cp` may exit before it prints tar's messages.
+        // Drop lines that vary between runs: diff headers name temporary files, and `cp` may exit
+        // before it prints tar's messages.
         let is_stable = |line: &&str| {
             !["diff ", "--- ", "+++ ", "tar: ", "LAST DEPLOYED: "]
                 .iter()
@@ -140,7 +146,8 @@ impl Scenario<'_> {
         let text = text.lines().filter(is_stable).chain(errors);
         let text = text.collect::<Vec<_>>().join("\n");
         let output = format!("{label}: {:?}\n{text}", out.status.code());
-        self.outputs.push(output.replace(self.namespace, "NAMESPACE"));
+        self.outputs
+            .push(output.replace(self.namespace, "NAMESPACE"));
     }
 
     /// Starts a command that listens on a local port, and records its response.
@@ -171,7 +178,8 @@ impl Scenario<'_> {
         let file = file.to_str().expect("a path");
         let settings = |value| {
             format!(
-                "{{apiVersion: v1, kind: ConfigMap, metadata: {{name: settings}}, data: {{a: '{value}'}}}}"
+                "{{apiVersion: v1, kind: ConfigMap, metadata: {{name: settings}}, data: {{a: \
+                 '{value}'}}}}"
             )
         };
         let write_settings =
@@ -199,7 +207,8 @@ impl Scenario<'_> {
             "true",
         );
         self.run(&["get", "configmap", "no-such"], "", "true");
-        let script = "echo one; echo two; mkdir /tmp/www; echo hello >/tmp/www/index.html; httpd -f -p 8080 -h /tmp/www";
+        let script = "echo one; echo two; mkdir /tmp/www; echo hello >/tmp/www/index.html; httpd \
+            -f -p 8080 -h /tmp/www";
         self.run(
             &["run", "web", "--image=busybox:1", "--", "sh", "-c", script],
             "",
@@ -213,12 +222,25 @@ impl Scenario<'_> {
         self.run(&["logs", "web"], "", "true");
         let script = "for n in 1 2 3; do echo $n; sleep 1; done";
         self.run(
-            &["run", "count", "--image=busybox:1", "--", "sh", "-c", script],
+            &[
+                "run",
+                "count",
+                "--image=busybox:1",
+                "--",
+                "sh",
+                "-c",
+                script,
+            ],
             "",
             "true",
         );
         self.run(
-            &["wait", "--for=condition=Ready", "pod/count", "--timeout=60s"],
+            &[
+                "wait",
+                "--for=condition=Ready",
+                "pod/count",
+                "--timeout=60s",
+            ],
             "",
             "true",
         );
@@ -226,23 +248,43 @@ impl Scenario<'_> {
         let watch = "get configmap settings --watch -o name --request-timeout=5s";
         self.run(&watch.split(' ').collect::<Vec<_>>(), "", "true");
         self.run(&["get", "pods", "-o", "name"], "", "true");
-        // There is no metrics server, so this command must fail in the same way with and without the gateway.
+        // There is no metrics server, so this command must fail in the same way with and without
+        // the gateway.
         self.run(&["top", "pods"], "", "true");
         self.run(
-            &["auth", "whoami", "-o", "jsonpath={.status.userInfo.username}"],
+            &[
+                "auth",
+                "whoami",
+                "-o",
+                "jsonpath={.status.userInfo.username}",
+            ],
             "",
             "true",
         );
         self.run(&["get", "pods", "--as=stranger"], "", "true");
         let chart = root().join("deploy/chart").display().to_string();
         let values = "url=https://h,idp.issuer=https://i,idp.clientId=c,service.type=ClusterIP";
-        self.helm(&["install", "gatepass", &chart, "--skip-crds", "--set", values]);
+        self.helm(&[
+            "install",
+            "gatepass",
+            &chart,
+            "--skip-crds",
+            "--set",
+            values,
+        ]);
         self.helm(&["uninstall", "gatepass"]);
         self.run(&["api-resources", "-o", "name"], "", "true");
         let home = self.machine.dir.join("home");
         for websockets in ["true", "false"] {
             self.run(
-                &["exec", "web", "--", "sh", "-c", "echo out; echo err >&2; exit 7"],
+                &[
+                    "exec",
+                    "web",
+                    "--",
+                    "sh",
+                    "-c",
+                    "echo out; echo err >&2; exit 7",
+                ],
                 "",
                 websockets,
             );
@@ -264,7 +306,11 @@ impl Scenario<'_> {
             self.run(&["cp", file, "web:/tmp/copy"], "", websockets);
             let download_path = home.join("back");
             self.run(
-                &["cp", "web:/tmp/copy", download_path.to_str().expect("a path")],
+                &[
+                    "cp",
+                    "web:/tmp/copy",
+                    download_path.to_str().expect("a path"),
+                ],
                 "",
                 websockets,
             );
@@ -279,7 +325,12 @@ impl Scenario<'_> {
             );
         }
         let port = free_port();
-        self.fetch_through(&["proxy", "--port", &port.to_string()], "true", port, "/version");
+        self.fetch_through(
+            &["proxy", "--port", &port.to_string()],
+            "true",
+            port,
+            "/version",
+        );
         self.run(&["delete", "pod", "web", "count", "--now"], "", "true");
         self.outputs
     }
@@ -290,7 +341,8 @@ impl Scenario<'_> {
 fn kubectl_behaves_the_same_through_gateway() {
     let gateway = Gateway::new("scenario", |_| {});
     let alice = gateway.administrator("alice");
-    symlink(node_program("helm"), alice.dir.join("bin/helm")).expect("the scratch directory is new");
+    symlink(node_program("helm"), alice.dir.join("bin/helm"))
+        .expect("the scratch directory is new");
     alice.whoami();
     let via_gateway = Scenario {
         machine: &alice,
@@ -338,9 +390,15 @@ fn kubectl_behaves_the_same_through_gateway() {
 fn revocation_closes_all_streams() {
     let gateway = Gateway::new("revoked", |_| {});
     let bob = gateway.administrator("bob");
-    bob.kubectl(&["run", "shell", "--image=busybox:1"]).expect_ok();
-    bob.kubectl(&["wait", "--for=condition=Ready", "pod/shell", "--timeout=60s"])
+    bob.kubectl(&["run", "shell", "--image=busybox:1"])
         .expect_ok();
+    bob.kubectl(&[
+        "wait",
+        "--for=condition=Ready",
+        "pod/shell",
+        "--timeout=60s",
+    ])
+    .expect_ok();
     let spawn_kubectl = |args: &[&str], websockets: &str| -> Child {
         let mut command = bob.command("kubectl");
         command
@@ -352,7 +410,8 @@ fn revocation_closes_all_streams() {
             .stderr(Stdio::null());
         command.spawn().expect("kubectl runs")
     };
-    // Wait for each shell's first output, because kubectl hangs for 30 s if the connection closes while it is creating its SPDY streams.
+    // Wait for each shell's first output, because kubectl hangs for 30 s if the connection closes
+    // while it is creating its SPDY streams.
     let open_shell = |websockets| {
         let mut shell = spawn_kubectl(
             &["exec", "-i", "shell", "--", "sh", "-c", "echo; cat"],
@@ -415,7 +474,12 @@ fn client_libraries_exec_in_a_pod() {
         .kubectl(&["run", "libraries", "--image=busybox:1"])
         .expect_ok();
     carol
-        .kubectl(&["wait", "--for=condition=Ready", "pod/libraries", "--timeout=300s"])
+        .kubectl(&[
+            "wait",
+            "--for=condition=Ready",
+            "pod/libraries",
+            "--timeout=300s",
+        ])
         .expect_ok();
     for library in [Library::Python, Library::Node] {
         let output = library.start(&carol).run("exec libraries");
@@ -456,16 +520,25 @@ fn streams_survive_renewal_until_groups_change() {
         ])
         .expect_ok();
     alice
-        .kubectl(&["wait", "--for=condition=Ready", "pod/talker", "--timeout=60s"])
+        .kubectl(&[
+            "wait",
+            "--for=condition=Ready",
+            "pod/talker",
+            "--timeout=60s",
+        ])
         .expect_ok();
     let issued_before = gateway.certificates_issued_to("alice");
     let mut client = GoClient::start(&alice, &["1", "talker"]);
     let mut controller = GoClient::start(&gateway.controller(&platform), &["1", ""]);
-    within(Duration::from_secs(300), "both clients renewed 3 times", || {
-        (gateway.certificates_issued_to("alice") >= issued_before + 3
-            && gateway.certificates_issued_to("pod:controller") >= 4)
-            .then_some(())
-    });
+    within(
+        Duration::from_secs(300),
+        "both clients renewed 3 times",
+        || {
+            (gateway.certificates_issued_to("alice") >= issued_before + 3
+                && gateway.certificates_issued_to("pod:controller") >= 4)
+                .then_some(())
+        },
+    );
     for client in [&mut client, &mut controller] {
         assert_eq!(
             client.lines(),
@@ -474,7 +547,8 @@ fn streams_survive_renewal_until_groups_change() {
         );
     }
     gateway.idp.set_user("alice", &json!({"groups": ["ops"]}));
-    // The group change must close the stream at the next renewal, so wait for less than two lifetimes of the one-minute certificate.
+    // The group change must close the stream at the next renewal, so wait for less than two
+    // lifetimes of the one-minute certificate.
     let last_line = within(Duration::from_secs(90), "the log stream is closed", || {
         client
             .lines
@@ -492,7 +566,8 @@ fn rolling_restart_fails_no_client_request() {
     alice.whoami();
     let mut other_replica = gateway.issuer.replica("other");
     let client = GoClient::start(&alice, &["50"]);
-    let request_count = |metrics: String| -> usize { metric(&metrics, "gatepass_gateway_seconds_count") };
+    let request_count =
+        |metrics: String| -> usize { metric(&metrics, "gatepass_gateway_seconds_count") };
     for _ in 0..2 {
         let before = request_count(other_replica.metrics());
         gateway.issuer.restart();

@@ -42,9 +42,13 @@ fn spelling_seen_by_another_replica_must_be_revoked_too() {
     let revoke = ["revoke", "--user=nils", "--block"];
     let printed = r#"kubectl gatepass revoke --user="Nils@example.com" --block --exact"#;
     operator.run(&revoke).expect_refused(&[printed]);
-    operator.run(&[&revoke[..], &["--exact"]].concat()).expect_ok();
+    operator
+        .run(&[&revoke[..], &["--exact"]].concat())
+        .expect_ok();
     // A revocation without a block is not strict enough.
-    operator.run(&["revoke", "--user=Nils@example.com"]).expect_ok();
+    operator
+        .run(&["revoke", "--user=Nils@example.com"])
+        .expect_ok();
     operator.run(&revoke).expect_refused(&[printed]);
     operator
         .run(&["revoke", "--user=Nils@example.com", "--block", "--exact"])
@@ -62,9 +66,17 @@ fn block_follows_renamed_account_until_undone() {
     world.issuer.restart();
     gina.whoami();
     let operator = Operator::new(&world);
-    let revoked = operator.run(&["revoke", "--user=gina", "--block"]).expect_ok();
+    let revoked = operator
+        .run(&["revoke", "--user=gina", "--block"])
+        .expect_ok();
     assert!(revoked.stdout.contains(&uid), "{}", revoked.stdout);
-    assert!(operator.run(&["revocations"]).expect_ok().stdout.contains(&uid));
+    assert!(
+        operator
+            .run(&["revocations"])
+            .expect_ok()
+            .stdout
+            .contains(&uid)
+    );
 
     world.issuer.restart();
     rename(&world, "gina", "gina-renamed");
@@ -80,7 +92,9 @@ fn block_learns_account_from_refused_login() {
     let world = World::behind_gateway(&DIRS, "refused");
     let hana = machine_as(&world, "hana", "hana");
     let operator = Operator::new(&world);
-    let revoked = operator.run(&["revoke", "--user=hana", "--block"]).expect_ok();
+    let revoked = operator
+        .run(&["revoke", "--user=hana", "--block"])
+        .expect_ok();
     assert!(
         revoked.stdout.contains("No account was found"),
         "{}",
@@ -98,8 +112,14 @@ fn block_learns_account_from_refused_login() {
         .expect_refused(&["revoked"]);
 
     // The attempt under the new name does not keep the account out of a second block.
-    let revoked = operator.run(&["revoke", "--user=hana", "--block"]).expect_ok();
-    assert!(revoked.stdout.contains("Also blocked"), "{}", revoked.stdout);
+    let revoked = operator
+        .run(&["revoke", "--user=hana", "--block"])
+        .expect_ok();
+    assert!(
+        revoked.stdout.contains("Also blocked"),
+        "{}",
+        revoked.stdout
+    );
 }
 
 #[test]
@@ -110,12 +130,16 @@ fn older_crd_blocks_the_name_and_warns() {
         .map(|field| json!({"op": "remove", "path": format!("{status}/{field}")}));
     let patch = format!("--patch={}", json!(patch));
     let crd = "crd/revocations.gatepass.dev";
-    world.cluster.admin_ok(&["patch", crd, "--type=json", &patch]);
+    world
+        .cluster
+        .admin_ok(&["patch", crd, "--type=json", &patch]);
     let ines = machine_as(&world, "ines", "ines");
     ines.whoami();
     let operator = Operator::new(&world);
     until("the API server uses the older CRD", || {
-        let revoked = operator.run(&["revoke", "--user=ines", "--block"]).expect_ok();
+        let revoked = operator
+            .run(&["revoke", "--user=ines", "--block"])
+            .expect_ok();
         revoked.stderr.contains("CRD is too old").then_some(())
     });
     ines.gatepass(&["login"]).expect_refused(&["revoked"]);
@@ -130,7 +154,8 @@ fn fleet_block_follows_the_account_where_it_was_never_seen() {
     idp.set_user("gina", &json!({"username": "gina"}));
     let [north, mut south] = ["north", "south"].map(|name| {
         let cluster = Cluster::start(&dir.join(name).join("cluster"));
-        let setup = IssuerSetup::init(&dir.join(name).join("issuer"), name, &idp).for_cluster(&cluster);
+        let setup =
+            IssuerSetup::init(&dir.join(name).join("issuer"), name, &idp).for_cluster(&cluster);
         setup.enable_gateway();
         allow_revoking(&cluster, "security");
         (setup.serve(), cluster)
@@ -147,7 +172,13 @@ fn fleet_block_follows_the_account_where_it_was_never_seen() {
             .expect_ok();
         machine
     });
-    let block = ["revoke", "--user=gina", "--block", "--all-contexts", "-o=json"];
+    let block = [
+        "revoke",
+        "--user=gina",
+        "--block",
+        "--all-contexts",
+        "-o=json",
+    ];
     let login_in_south = ["login", &south.0.url.clone()];
     let name = |receipt: &CommandOutput| {
         receipt.json()["clusters"][0]["revocations"][0]
@@ -172,10 +203,15 @@ fn fleet_block_follows_the_account_where_it_was_never_seen() {
     bob.gatepass(&["unrevoke", &name(&first), "--all-contexts"])
         .expect_ok();
     assert_eq!(
-        south.1.admin_ok(&["get", "revocations.gatepass.dev", "-o=name"]),
+        south
+            .1
+            .admin_ok(&["get", "revocations.gatepass.dev", "-o=name"]),
         ""
     );
-    let retry = second.json()["retry"].as_str().expect("a command").to_owned();
+    let retry = second.json()["retry"]
+        .as_str()
+        .expect("a command")
+        .to_owned();
     assert!(retry.contains("--contexts=south"), "{retry}");
     bob.run(bob.command("sh").args(["-c", &retry])).expect_ok();
     gina.gatepass(&login_in_south).expect_refused(&["revoked"]);
@@ -192,7 +228,13 @@ fn fleet_block_follows_the_account_where_it_was_never_seen() {
         .find(|word| word.starts_with("--account="))
         .expect("an account")
         .replace('"', "");
-    let in_south = ["revoke", "--user=gina", "--block", "--context=south", &account];
+    let in_south = [
+        "revoke",
+        "--user=gina",
+        "--block",
+        "--context=south",
+        &account,
+    ];
     bob.gatepass(&in_south)
         .expect_refused(&["--user=gina-renamed --block --exact"]);
     let exact = [
@@ -224,9 +266,10 @@ fn fleet_block_follows_the_account_where_it_was_never_seen() {
 fn blocks_work_across_releases() {
     const RELEASE: &str = "f24d16de";
     let mut world = World::behind_gateway_with(&DIRS, "releases", &[]);
-    let old_replica = world
-        .issuer
-        .replica_from_binary(released(RELEASE, "gatepass-issuer"), "old", |_| {});
+    let old_replica =
+        world
+            .issuer
+            .replica_from_binary(released(RELEASE, "gatepass-issuer"), "old", |_| {});
     world.issuer.shut_down();
     let [gina, hana] = ["gina", "hana"].map(|name| machine_as(&world, name, name));
     gina.whoami();

@@ -1,5 +1,6 @@
-//! Two issuer replicas lose their connection to the API server from which they read revocations, while a third stays connected. Each
-//! replica is the authorization webhook of a separate API server.
+//! Two issuer replicas lose their connection to the API server from which they read revocations,
+//! while a third stays connected. Each replica is the authorization webhook of a separate API
+//! server.
 
 use std::time::{Duration, Instant};
 
@@ -36,8 +37,10 @@ fn partitioned_replica_does_not_delay_revocation() {
         &world.dir.join("best-effort-api"),
         &best_effort_replica.api_server_files,
     );
-    let strict_api = connected_api
-        .another_strict_api_server(&world.dir.join("strict-api"), &strict_replica.api_server_files);
+    let strict_api = connected_api.another_strict_api_server(
+        &world.dir.join("strict-api"),
+        &strict_replica.api_server_files,
+    );
     let login = ManualLogin::new(&world.idp, "alice");
     let request_credential = |upstream: &str| login.credential_at(upstream, &world.issuer);
     let alice = CertClient::new(
@@ -45,7 +48,9 @@ fn partitioned_replica_does_not_delay_revocation() {
         connected_api,
     );
     for cluster in [connected_api, &best_effort_api, &strict_api] {
-        alice.for_cluster(cluster).wait_for_status(200, Instant::now());
+        alice
+            .for_cluster(cluster)
+            .wait_for_status(200, Instant::now());
     }
 
     link.disconnect();
@@ -61,7 +66,8 @@ fn partitioned_replica_does_not_delay_revocation() {
         200,
         "the partitioned replica has not seen the revocation"
     );
-    // The partitioned replica still issues a new certificate, but the connected replica must deny requests that use it.
+    // The partitioned replica still issues a new certificate, but the connected replica must deny
+    // requests that use it.
     let renewed = request_credential(&best_effort_replica.direct_url)
         .expect("the partitioned replica has not seen the revocation");
     let renewed = CertClient::new(renewed, connected_api);
@@ -87,7 +93,8 @@ fn partitioned_replica_does_not_delay_revocation() {
     request_credential(&strict_replica.direct_url)
         .expect_err("the strict replica refuses")
         .expect_refused(&Code::RevocationViewStale);
-    // The webhook call fails, so the API server applies `failurePolicy: Deny` and returns a server error.
+    // The webhook call fails, so the API server applies `failurePolicy: Deny` and returns a server
+    // error.
     assert_eq!(alice.for_cluster(&strict_api).list_pods().status, 500);
     until("the best-effort replica reports stale revocations", || {
         (revocation_state(&best_effort_replica)["stale"] == true).then_some(())
@@ -107,7 +114,9 @@ fn partitioned_replica_does_not_delay_revocation() {
     link.reconnect();
     let reconnected_at = Instant::now();
     for cluster in [&best_effort_api, &strict_api] {
-        let (_, response) = alice.for_cluster(cluster).wait_for_status(403, reconnected_at);
+        let (_, response) = alice
+            .for_cluster(cluster)
+            .wait_for_status(403, reconnected_at);
         assert!(
             response
                 .message
@@ -117,7 +126,8 @@ fn partitioned_replica_does_not_delay_revocation() {
         assert_eq!(renewed.for_cluster(cluster).list_pods().status, 403);
     }
     until("both replicas have recovered", || {
-        (revocation_state(&best_effort_replica)["stale"] == false && strict_replica.readiness().status == 200)
+        (revocation_state(&best_effort_replica)["stale"] == false
+            && strict_replica.readiness().status == 200)
             .then_some(())
     });
 }

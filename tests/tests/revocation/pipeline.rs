@@ -24,10 +24,13 @@ fn documented(keyword: &str) -> String {
         .expect("the page has the block")
 }
 
-/// Runs the job's script steps for `leaver`. Returns whether all succeeded, their standard error, and the uploaded receipt.
+/// Runs the job's script steps for `leaver`. Returns whether all succeeded, their standard error,
+/// and the uploaded receipt.
 fn run_job(runner: &Machine, github: &CiPlatform, leaver: &str) -> (bool, String, Value) {
     let workflow: Value = serde_saphyr::from_str(&documented("runs-on")).expect("valid YAML");
-    let steps = workflow["jobs"]["offboard"]["steps"].as_array().expect("a list");
+    let steps = workflow["jobs"]["offboard"]["steps"]
+        .as_array()
+        .expect("a list");
     let mut is_ok = true;
     let mut stderr = String::new();
     for step in steps.iter().filter(|step| step["run"].is_string()) {
@@ -63,7 +66,8 @@ fn documented_job_offboards_a_user_in_a_fleet() {
     let start_site = |number: usize| {
         let name = format!("c{number:02}");
         let cluster = Cluster::start(&dir.join(&name).join("cluster"));
-        let setup = IssuerSetup::init(&dir.join(&name).join("issuer"), &name, &idp).for_cluster(&cluster);
+        let setup =
+            IssuerSetup::init(&dir.join(&name).join("issuer"), &name, &idp).for_cluster(&cluster);
         setup.enable_gateway();
         let trust = documented("claimValidationRules")
             .replace("https://gatepass.example.com", &setup.url())
@@ -74,7 +78,9 @@ fn documented_job_offboards_a_user_in_a_fleet() {
         let mut trust: Value = serde_saphyr::from_str(&trust).expect("valid YAML");
         trust[0]["issuer"]["certificateAuthority"] = json!(github.provider.ca);
         setup.edit(|config| {
-            let providers = config["authentication"]["jwt"].as_array_mut().expect("a list");
+            let providers = config["authentication"]["jwt"]
+                .as_array_mut()
+                .expect("a list");
             if number == 1 {
                 providers[0]["claimMappings"]["username"]["prefix"] = "oidc:".into();
             }
@@ -84,7 +90,10 @@ fn documented_job_offboards_a_user_in_a_fleet() {
         (setup.serve(), cluster)
     };
     let sites: Vec<_> = (0..CLUSTERS).map(start_site).collect();
-    let entries: Vec<_> = sites.iter().map(|(issuer, _)| fleet_entry(issuer, &[])).collect();
+    let entries: Vec<_> = sites
+        .iter()
+        .map(|(issuer, _)| fleet_entry(issuer, &[]))
+        .collect();
 
     // Alice has used two clusters, and one of them calls her `oidc:alice`.
     let alice = Machine::without_desktop(&dir.join("alice"), "alice", &idp, None);
@@ -97,7 +106,8 @@ fn documented_job_offboards_a_user_in_a_fleet() {
     request("c01").expect_ok();
 
     let runner = Machine::without_idp(&dir.join("runner"), None, None);
-    let platform = json!({"issuer": github.provider.issuer, "certificateAuthority": github.provider.ca_file});
+    let platform =
+        json!({"issuer": github.provider.issuer, "certificateAuthority": github.provider.ca_file});
     runner.configure(|config| *config = json!({"identityProviders": [platform]}));
     write_fleet(&runner, &entries);
     let (is_ok, stderr, receipt) = run_job(&runner, &github, "alice");
@@ -112,7 +122,10 @@ fn documented_job_offboards_a_user_in_a_fleet() {
         .expect_ok();
     let (is_ok, stderr, receipt) = run_job(&runner, &github, "alice");
     assert!(is_ok && receipt["complete"] == true, "{stderr}");
-    assert_eq!(receipt["clusters"].as_array().expect("a list").len(), CLUSTERS);
+    assert_eq!(
+        receipt["clusters"].as_array().expect("a list").len(),
+        CLUSTERS
+    );
     assert!(!stderr.contains("WARNING"), "{stderr}");
     request("c00").expect_refused(&["revoked"]);
     request("c01").expect_refused(&["revoked"]);

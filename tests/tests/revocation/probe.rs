@@ -29,8 +29,8 @@ fn check(world: &World) -> (bool, String) {
 fn closed_port_fails_revoke_and_check_until_it_opens() {
     let mut link = None;
     let world = World::with_webhooks(&DIRS, "closed-port", |setup| {
-        let address =
-            serde_json::from_value(setup.config()["webhooks"]["address"].take()).expect("an address");
+        let address = serde_json::from_value(setup.config()["webhooks"]["address"].take())
+            .expect("an address");
         let port = link.insert(Link::to_address(address)).port;
 
         let file = setup.api_server_files().join("authorize.kubeconfig");
@@ -96,9 +96,14 @@ fn check_reports_misplaced_entries_and_an_older_role() {
         assert!(!passes_with(entry));
     }
 
-    let role = json!({"rules": [{"apiGroups": ["gatepass.dev"], "resources": ["*"], "verbs": ["*"]}]});
-    world
-        .cluster
-        .admin_ok(&["patch", "clusterrole", "gatepass-issuer", "-p", &role.to_string()]);
+    let role =
+        json!({"rules": [{"apiGroups": ["gatepass.dev"], "resources": ["*"], "verbs": ["*"]}]});
+    world.cluster.admin_ok(&[
+        "patch",
+        "clusterrole",
+        "gatepass-issuer",
+        "-p",
+        &role.to_string(),
+    ]);
     assert!(passes_with("WARNING  webhook: not tested"));
 }

@@ -1,4 +1,5 @@
-//! Revocation objects: the CRD's validation and columns, how quickly changes reach the issuer, and API server and etcd outages.
+//! Revocation objects: the CRD's validation and columns, how quickly changes reach the issuer, and
+//! API server and etcd outages.
 
 pub(crate) mod fixture;
 
@@ -8,9 +9,10 @@ use e2e::kubernetes::cluster::Cluster;
 use e2e::net::http::Http;
 use e2e::system::process::{until, within};
 use e2e::system::timing::{PROPAGATION_TIMEOUT, assert_no_long_delay};
+use fixture::{
+    DIRS, Fixture, apply, apply_rejected, cluster_with_crd, delete, install_crd, revocation,
+};
 use serde_json::{Value, json};
-
-use fixture::{DIRS, Fixture, apply, apply_rejected, cluster_with_crd, delete, install_crd, revocation};
 
 const HALF_SESSION_ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaa";
 const REVOCATIONS_PATH: &str = "/apis/gatepass.dev/v1alpha1/revocations";
@@ -59,7 +61,8 @@ fn crd_rejects_invalid_revocations() {
         (
             "empty-user",
             json!({"target": {"user": ""}}),
-            "spec.target.user: Invalid value: \"\": spec.target.user in body should be at least 1 chars long",
+            "spec.target.user: Invalid value: \"\": spec.target.user in body should be at least 1 \
+             chars long",
         ),
         (
             "upper-case-id",
@@ -198,8 +201,13 @@ fn kubectl_describes_revocations() {
 fn replicas_follow_revocation_changes_promptly() {
     let fixture = Fixture::new("written", cluster_with_crd(), |_| {});
     let other_webhook = fixture.start_replica("other");
-    // Make an untimed write first, because the API server delays writes by two seconds just after a CRD is established.
-    apply(fixture.cluster, "first", &json!({"target": {"user": "nobody"}}));
+    // Make an untimed write first, because the API server delays writes by two seconds just after a
+    // CRD is established.
+    apply(
+        fixture.cluster,
+        "first",
+        &json!({"target": {"user": "nobody"}}),
+    );
     let uid = json!({"uid": "written-uid"});
     let group = json!({"group": "written-group"});
     let credential_id = format!("X509SHA256={}", "0".repeat(64));
@@ -207,11 +215,19 @@ fn replicas_follow_revocation_changes_promptly() {
         ("written-user", json!({"user": "written"})),
         ("written-uid", uid),
         ("written-group", group),
-        ("written-certificate", json!({"credentialId": credential_id})),
+        (
+            "written-certificate",
+            json!({"credentialId": credential_id}),
+        ),
     ] {
         for replica_webhook in [&fixture.webhook, &other_webhook] {
             assert_eq!(
-                replica_webhook.denial_reason("written", "written-uid", "written-group", &credential_id),
+                replica_webhook.denial_reason(
+                    "written",
+                    "written-uid",
+                    "written-group",
+                    &credential_id
+                ),
                 None
             );
         }
@@ -222,8 +238,12 @@ fn replicas_follow_revocation_changes_promptly() {
             &json!({"target": target, "reason": "laptop stolen, ticket 4711"}),
         );
         for replica_webhook in [&fixture.webhook, &other_webhook] {
-            let reason =
-                replica_webhook.until_denied("written", "written-uid", "written-group", &credential_id);
+            let reason = replica_webhook.until_denied(
+                "written",
+                "written-uid",
+                "written-group",
+                &credential_id,
+            );
             assert_no_long_delay(name, start.elapsed());
             assert_eq!(
                 reason, "Gatepass: access was revoked: laptop stolen, ticket 4711",
@@ -241,21 +261,29 @@ fn replicas_follow_revocation_changes_promptly() {
             name,
             &json!({"target": target, "reason": "found again"}),
         );
-        // The timeout is short enough to fail the test if the change depends on a cache expiry or a retry timer.
+        // The timeout is short enough to fail the test if the change depends on a cache expiry or a
+        // retry timer.
         within(PROPAGATION_TIMEOUT, "the new reason is reported", || {
-            let reason =
-                fixture
-                    .webhook
-                    .denial_reason("written", "written-uid", "written-group", &credential_id);
+            let reason = fixture.webhook.denial_reason(
+                "written",
+                "written-uid",
+                "written-group",
+                &credential_id,
+            );
             (reason? == "Gatepass: access was revoked: found again").then_some(())
         });
         fixture.wait_for_accepted_condition(name, "True");
         delete(fixture.cluster, name);
         for replica_webhook in [&fixture.webhook, &other_webhook] {
-            // The timeout is short enough to fail the test if the change depends on a cache expiry or a retry timer.
+            // The timeout is short enough to fail the test if the change depends on a cache expiry
+            // or a retry timer.
             within(PROPAGATION_TIMEOUT, "access is restored", || {
-                let denied =
-                    replica_webhook.denial_reason("written", "written-uid", "written-group", &credential_id);
+                let denied = replica_webhook.denial_reason(
+                    "written",
+                    "written-uid",
+                    "written-group",
+                    &credential_id,
+                );
                 denied.is_none().then_some(())
             });
         }
@@ -288,11 +316,16 @@ fn reads_all_list_pages_before_serving() {
     // Test two list lengths, because the issuer reads a longer list in larger pages.
     for (fixture_name, numbers) in [("small-pages", 0..450), ("large-pages", 450..2450)] {
         let names = numbers.clone().map(name);
-        let objects =
-            names.map(|name| e2e::kubernetes::cluster::revocation(&name, &json!({"target": {"user": name}})));
+        let objects = names.map(|name| {
+            e2e::kubernetes::cluster::revocation(&name, &json!({"target": {"user": name}}))
+        });
         cluster.write_to_etcd("gatepass.dev/revocations", REVOCATIONS_PATH, objects);
         let fixture = Fixture::new(fixture_name, cluster, |_| {});
-        for user in (0..numbers.end).step_by(100).chain([numbers.end - 1]).map(name) {
+        for user in (0..numbers.end)
+            .step_by(100)
+            .chain([numbers.end - 1])
+            .map(name)
+        {
             assert!(
                 fixture.webhook.denial_reason(&user, "", "", "").is_some(),
                 "{user}"
@@ -332,7 +365,9 @@ fn partition_fails_closed_only_in_strict_mode() {
     let (link, kubeconfig) = cluster.link();
     let use_link = |mode: &'static str| {
         let kubeconfig = kubeconfig.clone();
-        move |config: &mut Value| config["revocation"] = json!({"mode": mode, "kubeconfig": kubeconfig})
+        move |config: &mut Value| {
+            config["revocation"] = json!({"mode": mode, "kubeconfig": kubeconfig})
+        }
     };
     let strict = Fixture::new("strict", cluster, use_link("strict"));
     let best_effort = Fixture::new("lenient", cluster, use_link("best-effort"));
@@ -411,17 +446,25 @@ fn idle_store_stays_fresh_while_etcd_responds() {
     let start = Instant::now();
     until("half a minute has passed", || {
         let response = fixture.webhook.review("anybody", "", "", "");
-        assert_eq!(response.status, 200, "after {:?}: {response:?}", start.elapsed());
+        assert_eq!(
+            response.status,
+            200,
+            "after {:?}: {response:?}",
+            start.elapsed()
+        );
         (start.elapsed() > Duration::from_secs(30)).then_some(())
     });
 
-    // Without etcd, the API server keeps serving watches from its cache. The issuer must still detect the outage.
+    // Without etcd, the API server keeps serving watches from its cache. The issuer must still
+    // detect the outage.
     cluster.signal_etcd("STOP");
     let outage_start = Instant::now();
     // The limit is shorter than the API server's own request timeout of one minute.
-    within(Duration::from_secs(40), "the strict replica returns 503", || {
-        (fixture.webhook.review("anybody", "", "", "").status == 503).then_some(())
-    });
+    within(
+        Duration::from_secs(40),
+        "the strict replica returns 503",
+        || (fixture.webhook.review("anybody", "", "", "").status == 503).then_some(()),
+    );
     assert!(
         outage_start.elapsed() > Duration::from_secs(4),
         "the replica failed closed too early, after {:?}",
@@ -431,7 +474,8 @@ fn idle_store_stays_fresh_while_etcd_responds() {
     until("the webhook responds normally again", || {
         (fixture.webhook.review("anybody", "", "", "").status == 200).then_some(())
     });
-    // Once a minute, the issuer deletes the revocations that have expired by the API server's clock.
+    // Once a minute, the issuer deletes the revocations that have expired by the API server's
+    // clock.
     until("the expired revocation is deleted", || {
         let output = cluster.admin(&["get", "revocation", "expired"]);
         (!output.status.success()).then_some(())
@@ -454,7 +498,11 @@ fn ignores_reserved_target_that_bypassed_admission() {
         r#"[{"op": "replace", "path": "/spec/versions/0/schema/openAPIV3Schema",
              "value": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}]"#,
     ]);
-    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    assert!(
+        out.status.success(),
+        "{}",
+        String::from_utf8_lossy(&out.stderr)
+    );
     until("the API server accepts the reserved target", || {
         fixture::try_apply(
             cluster,
@@ -469,10 +517,12 @@ fn ignores_reserved_target_that_bypassed_admission() {
     let condition = revocation(cluster, "unvalidated")["status"]["conditions"][0].take();
     assert_eq!(
         condition["message"],
-        "The revocation is ignored: spec.target: groups that begin with `system:` or `gatepass:` cannot be revoked: that could lock everyone out.",
+        "The revocation is ignored: spec.target: groups that begin with `system:` or `gatepass:` \
+         cannot be revoked: that could lock everyone out.",
         "{condition}"
     );
-    // A malformed object does not keep other revocations from loading, even at replicas that start later.
+    // A malformed object does not keep other revocations from loading, even at replicas that start
+    // later.
     fixture::try_apply(cluster, "malformed", &json!("malformed"));
     fixture::try_apply(cluster, "valid", &json!({"target": {"user": "valid"}}));
     let later_webhook = fixture.start_replica("later");

@@ -53,15 +53,22 @@ impl Client {
     }
 
     fn headers(&self) -> Vec<(&str, &str)> {
-        let headers = self.headers.iter().map(|(name, value)| (*name, value.as_str()));
-        headers.chain([("content-type", "application/json")]).collect()
+        let headers = self
+            .headers
+            .iter()
+            .map(|(name, value)| (*name, value.as_str()));
+        headers
+            .chain([("content-type", "application/json")])
+            .collect()
     }
 
     fn send(&self, method: &str, path: &str, body: Vec<u8>) -> HttpResponse {
         let url = format!("{}{path}", self.api);
         // Retry, because the gateway closes an idle connection together with the revoked watch.
         until("the gateway responds", || {
-            self.http.send(method, &url, &self.headers(), body.clone()).ok()
+            self.http
+                .send(method, &url, &self.headers(), body.clone())
+                .ok()
         })
     }
 
@@ -85,12 +92,17 @@ impl Client {
     fn extra(&self, key: &str) -> String {
         let user = self.user_info();
         let value = user["extra"][key][0].as_str();
-        value.unwrap_or_else(|| panic!("{}: {user}", self.kind)).into()
+        value
+            .unwrap_or_else(|| panic!("{}: {user}", self.kind))
+            .into()
     }
 
     fn by_session(&self) -> String {
         let marker = self.extra("gatepass.dev/session");
-        format!("--session={}", Marker::parse(&marker).expect("a marker").session)
+        format!(
+            "--session={}",
+            Marker::parse(&marker).expect("a marker").session
+        )
     }
 
     fn by_credential_id(&self) -> String {
@@ -136,9 +148,18 @@ fn credential(machine: &Machine, issuer: &Issuer, form: &str) -> [String; 3] {
         .map(|field| status[field].as_str().unwrap_or_default().into())
 }
 
-fn scoped_client(kind: &'static str, command: &ScopedCommand<'_>, issuer: &Issuer) -> (Client, PathBuf) {
-    let read = |file| fs::read_to_string(command.directory.join(file)).expect("the command is running");
-    let client = Client::new(kind, issuer, [&read("tls.crt"), &read("tls.key"), &read("token")]);
+fn scoped_client(
+    kind: &'static str,
+    command: &ScopedCommand<'_>,
+    issuer: &Issuer,
+) -> (Client, PathBuf) {
+    let read =
+        |file| fs::read_to_string(command.directory.join(file)).expect("the command is running");
+    let client = Client::new(
+        kind,
+        issuer,
+        [&read("tls.crt"), &read("tls.key"), &read("token")],
+    );
     (client, command.directory.join("tls.crt"))
 }
 
@@ -159,7 +180,8 @@ fn browser_client(world: &World) -> Client {
     browser.arg(asset("idp/browser-http.py"));
     browser.args(["--user", USER, "--no-deliver", "--ca"]);
     let output = browser.arg(&world.idp.ca_file).arg(login_page).output();
-    let result: Value = serde_json::from_slice(&output.expect("python3 runs").stdout).expect("JSON");
+    let result: Value =
+        serde_json::from_slice(&output.expect("python3 runs").stdout).expect("JSON");
     let (_, cookie) = open(
         result["final"].as_str().expect("the callback URL"),
         &pending_login,
@@ -179,11 +201,16 @@ fn browser_client(world: &World) -> Client {
 /// Returns a client with a break-glass certificate, and that certificate.
 fn emergency_client(issuer: &Issuer) -> (Client, String) {
     let quorum = Quorum::new(&issuer.url, None);
-    fs::write(issuer.dir().join("a.kit"), quorum.kit.file_contents()).expect("the directory is writable");
+    fs::write(issuer.dir().join("a.kit"), quorum.kit.file_contents())
+        .expect("the directory is writable");
     issuer.trust_kits(&json!([{"kit": "a.kit"}]));
     let key = KeyPair::generate().expect("a key");
     let certificate = quorum.sign(key.public_key_raw(), unix_time() + 3000).pem;
-    let client = Client::new("break-glass", issuer, [&certificate, &key.serialize_pem(), ""]);
+    let client = Client::new(
+        "break-glass",
+        issuer,
+        [&certificate, &key.serialize_pem(), ""],
+    );
     (client, certificate)
 }
 
@@ -198,7 +225,9 @@ fn successful_revoke_ends_exactly_the_described_credentials() {
         Client::new(
             kind,
             issuer,
-            credential(&machine, issuer, form).each_ref().map(String::as_str),
+            credential(&machine, issuer, form)
+                .each_ref()
+                .map(String::as_str),
         )
     };
     let lend_command = ScopedCommand::start(&machine, LEND);
@@ -210,7 +239,15 @@ fn successful_revoke_ends_exactly_the_described_credentials() {
     let token = from_plugin("token", "both");
     let bearer = from_plugin("bearer", "token");
     let cookie = browser_client(&world);
-    let clients = [&certificate, &token, &bearer, &cookie, &lend, &sudo, &emergency];
+    let clients = [
+        &certificate,
+        &token,
+        &bearer,
+        &cookie,
+        &lend,
+        &sudo,
+        &emergency,
+    ];
     let by_file = |name: &str, pem: &str| {
         fs::write(world.dir.join(name), pem).expect("the directory is writable");
         format!("--certificate={}", world.dir.join(name).display())
@@ -249,14 +286,22 @@ fn successful_revoke_ends_exactly_the_described_credentials() {
     for (flags, described) in table {
         let flags: Vec<_> = flags.split(' ').collect();
         until("all credentials work", || {
-            clients.iter().all(|client| client.has_access()).then_some(())
+            clients
+                .iter()
+                .all(|client| client.has_access())
+                .then_some(())
         });
         let watches = clients.map(Client::watch);
         let revoked = operator.run(&[&["revoke", "--require-known"], &flags[..]].concat());
         let revoked = revoked.expect_ok().stdout;
         for (client, watch) in clients.into_iter().zip(watches) {
             let is_described = described.split(' ').any(|kind| kind == client.kind);
-            assert_eq!(client.has_access(), !is_described, "{flags:?}: {}", client.kind);
+            assert_eq!(
+                client.has_access(),
+                !is_described,
+                "{flags:?}: {}",
+                client.kind
+            );
             if is_described {
                 wait_until_closed(watch);
             }

@@ -47,8 +47,9 @@ fn issuer_outage_blocks_users_only_in_strict_mode() {
     );
 
     let probe = |cluster: &Cluster| {
-        let client_for =
-            |name: &str, groups: &[&str]| CertClient::new(cluster.issue_certificate(name, groups), cluster);
+        let client_for = |name: &str, groups: &[&str]| {
+            CertClient::new(cluster.issue_certificate(name, groups), cluster)
+        };
         let node = client_for("system:node:n1", &["system:nodes"]);
         Statuses {
             user: alice.for_cluster(cluster).list_pods().status,
@@ -68,14 +69,25 @@ fn issuer_outage_blocks_users_only_in_strict_mode() {
         }
     };
     let assert_statuses = |phase: &str, statuses: &Statuses, user, revoked, unprivileged| {
-        let control_plane = (statuses.node, statuses.scheduler, statuses.controller_manager);
+        let control_plane = (
+            statuses.node,
+            statuses.scheduler,
+            statuses.controller_manager,
+        );
         assert_eq!(
             control_plane,
             (404, 200, 200),
             "{phase}: the control plane keeps working"
         );
-        assert_eq!(statuses.break_glass, 200, "{phase}: break-glass keeps working");
-        assert_eq!((statuses.user, statuses.revoked), (user, revoked), "{phase}");
+        assert_eq!(
+            statuses.break_glass, 200,
+            "{phase}: break-glass keeps working"
+        );
+        assert_eq!(
+            (statuses.user, statuses.revoked),
+            (user, revoked),
+            "{phase}"
+        );
         assert_eq!(
             statuses.unprivileged, unprivileged,
             "{phase}: a user without permissions"
@@ -83,8 +95,9 @@ fn issuer_outage_blocks_users_only_in_strict_mode() {
     };
     assert_statuses("issuer running", &probe(best_effort_api), 200, 403, 403);
     assert_statuses("issuer running, strict", &probe(&strict_api), 200, 403, 403);
-    // First the issuer refuses connections. Then it hangs, and each SubjectAccessReview times out after three seconds. If the webhook
-    // call fails, the API server returns 500 instead of 403 for a request that it does not allow.
+    // First the issuer refuses connections. Then it hangs, and each SubjectAccessReview times out
+    // after three seconds. If the webhook call fails, the API server returns 500 instead of 403 for
+    // a request that it does not allow.
     world.issuer.shut_down();
     assert_statuses("issuer stopped", &probe(best_effort_api), 200, 200, 500);
     assert_statuses("issuer stopped, strict", &probe(&strict_api), 500, 500, 500);
@@ -99,19 +112,24 @@ fn issuer_outage_blocks_users_only_in_strict_mode() {
 
 #[test]
 fn oversized_request_cannot_bypass_revocation() {
-    // With the default `failurePolicy`, a failed webhook call does not deny the request, so an attacker could try to make the call fail.
+    // With the default `failurePolicy`, a failed webhook call does not deny the request, so an
+    // attacker could try to make the call fail.
     let world = World::with_webhooks(&DIRS, "oversized", |_| {});
     world.cluster.allow_list_pods("dev");
     let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, &world.cluster);
     let spec = json!({"target": {"user": "alice"}, "loggedInBefore": "2100-01-01T00:00:00Z"});
     world.cluster.revoke("alice", &spec);
     alice.wait_for_status(403, Instant::now());
-    // The API server copies selectors into the SubjectAccessReview, where JSON escaping expands `<` to six bytes. These selectors are
-    // as long as the API server's header limit allows.
+    // The API server copies selectors into the SubjectAccessReview, where JSON escaping expands `<`
+    // to six bytes. These selectors are as long as the API server's header limit allows.
     for selector in ["a", "%3C", "%22"] {
         let value = selector.repeat(900_000 / selector.len());
         let path = format!("/api/v1/namespaces/default/pods?fieldSelector=metadata.name={value}");
-        assert_eq!(status_of_long_get(&world, &alice, &path), "403", "{selector}");
+        assert_eq!(
+            status_of_long_get(&world, &alice, &path),
+            "403",
+            "{selector}"
+        );
     }
     let status_with_selectors = |count: usize| {
         let selectors: Vec<_> = (0..count).map(|n| format!("metadata.name!={n}")).collect();
@@ -146,8 +164,15 @@ fn status_of_long_get(world: &World, client: &CertClient, path: &str) -> String 
         .arg(port)
         .output()
         .expect("python3 runs");
-    assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
-    String::from_utf8(out.stdout).expect("text").trim().to_owned()
+    assert!(
+        out.status.success(),
+        "{}",
+        String::from_utf8_lossy(&out.stderr)
+    );
+    String::from_utf8(out.stdout)
+        .expect("text")
+        .trim()
+        .to_owned()
 }
 
 #[test]
@@ -189,13 +214,16 @@ fn revoke_works_for_each_target_kind() {
             200,
             "{target_flags:?}: other users are unaffected"
         );
-        operator.run(&[&["unrevoke"], target_flags].concat()).expect_ok();
+        operator
+            .run(&[&["unrevoke"], target_flags].concat())
+            .expect_ok();
         alice.wait_for_status(200, Instant::now());
     }
     assert_no_long_delay("the slowest first denial", max_latency);
 }
 
-/// Measures the time from sending a Revocation to the first denied request. The test avoids kubectl, whose overhead exceeds that time.
+/// Measures the time from sending a Revocation to the first denied request. The test avoids
+/// kubectl, whose overhead exceeds that time.
 #[test]
 fn denial_latency_is_low_for_each_target_kind() {
     const REVOCATIONS_PATH: &str = "/apis/gatepass.dev/v1alpha1/revocations";
@@ -205,7 +233,8 @@ fn denial_latency_is_low_for_each_target_kind() {
     let operator = CertClient::new(world.cluster.administrator.clone(), &world.cluster);
     let info = alice.certificate_info();
     let mut latencies = Vec::new();
-    // Make an untimed write first, because the API server delays writes by two seconds just after a CRD is established.
+    // Make an untimed write first, because the API server delays writes by two seconds just after a
+    // CRD is established.
     let warm_up = revocation("first", &json!({"target": {"user": "nobody"}})).to_string();
     operator.send("POST", REVOCATIONS_PATH, warm_up.into_bytes());
     for target in [
@@ -253,8 +282,13 @@ fn new_login_restores_access_unless_blocked() {
     let revoked = operator
         .run(&["revoke", "--user", "alice", "--reason", "ticket 4711"])
         .expect_ok();
-    assert!(revoked.stdout.contains("are not closed"), "{}", revoked.stdout);
-    CertClient::from_machine(&alice, &world.issuer, &world.cluster).wait_for_status(403, Instant::now());
+    assert!(
+        revoked.stdout.contains("are not closed"),
+        "{}",
+        revoked.stdout
+    );
+    CertClient::from_machine(&alice, &world.issuer, &world.cluster)
+        .wait_for_status(403, Instant::now());
     alice
         .kubectl(&["get", "pods"])
         .expect_refused(&["(Forbidden)", "Gatepass: access was revoked: ticket 4711"]);
@@ -284,11 +318,16 @@ fn new_login_restores_access_unless_blocked() {
     operator
         .run(&["revoke", "--user", "alice", "--block", "--reason", "left"])
         .expect_ok();
-    CertClient::from_machine(&alice, &world.issuer, &world.cluster).wait_for_status(403, Instant::now());
+    CertClient::from_machine(&alice, &world.issuer, &world.cluster)
+        .wait_for_status(403, Instant::now());
     alice.forget_credential();
     clock.set(115);
-    alice.get_credential(&world.issuer).expect_refused(&["left"]);
-    alice.gatepass(&["login", &world.issuer.url]).expect_refused(&[]);
+    alice
+        .get_credential(&world.issuer)
+        .expect_refused(&["left"]);
+    alice
+        .gatepass(&["login", &world.issuer.url])
+        .expect_refused(&[]);
 
     let unrevoke = operator.run(&["unrevoke", "--user", "alice"]).expect_ok();
     assert!(
@@ -318,7 +357,11 @@ fn logout_revokes_stolen_certificates() {
             .ends_with("access was revoked: logged out; log in again: kubectl gatepass login"),
         "{response:?}"
     );
-    assert!(logout.stderr.contains(&world.issuer.url), "{}", logout.stderr);
+    assert!(
+        logout.stderr.contains(&world.issuer.url),
+        "{}",
+        logout.stderr
+    );
     let name = format!("logout-{}", info.session);
     let object = world
         .cluster
@@ -341,9 +384,15 @@ fn revoke_is_confirmed_before_the_first_request() {
     assert_eq!(world.machine("alice").whoami()["username"], "alice");
     // This second replica also watches revocations, but has seen no usernames and no webhook calls.
     let _other_replica = world.issuer.replica("other");
-    let output = operator.run(&["revoke", "--user", "alcie"]).expect_ok().stderr;
+    let output = operator
+        .run(&["revoke", "--user", "alcie"])
+        .expect_ok()
+        .stderr;
     assert!(output.contains("Similar names: alice.\n"), "{output}");
-    let output = operator.run(&["revoke", "--user", "alice"]).expect_ok().stderr;
+    let output = operator
+        .run(&["revoke", "--user", "alice"])
+        .expect_ok()
+        .stderr;
     assert_eq!(output, "");
 }
 
@@ -361,7 +410,9 @@ fn revocation_commands_require_rbac_permission() {
     ] {
         unprivileged.run(args).expect_refused(&["forbidden"]);
     }
-    let revocations = world.cluster.admin_ok(&["get", "revocations", "-o", "name"]);
+    let revocations = world
+        .cluster
+        .admin_ok(&["get", "revocations", "-o", "name"]);
     assert_eq!(revocations, "");
     // Reserved and invalid targets are rejected even for users who may create revocations.
     let operator = Operator::new(&world);
@@ -372,6 +423,8 @@ fn revocation_commands_require_rbac_permission() {
         &["--credential-id", "X509SHA256=abc"],
         &["--user", ""],
     ] {
-        operator.run(&[&["revoke"], target].concat()).expect_refused(&[]);
+        operator
+            .run(&[&["revoke"], target].concat())
+            .expect_refused(&[]);
     }
 }

@@ -1,4 +1,5 @@
-//! Delegation with `lend`: a program can read with the user's permissions but can do nothing else, even if the user is an administrator.
+//! Delegation with `lend`: a program can read with the user's permissions but can do nothing else,
+//! even if the user is an administrator.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
@@ -18,7 +19,8 @@ use crate::clients::k9s::K9s;
 
 static DIRS: TestDirs = TestDirs::new("lend");
 
-/// Starts a gateway whose certificates are valid for `ttl`, and logs in Alice, who has `cluster-admin`.
+/// Starts a gateway whose certificates are valid for `ttl`, and logs in Alice, who has
+/// `cluster-admin`.
 fn gateway_and_admin(name: &'static str, ttl: &str) -> (World, Machine) {
     let world = World::with_setup(&DIRS, name, |setup| {
         setup.enable_gateway();
@@ -49,7 +51,8 @@ struct CredentialDir {
 
 impl CredentialDir {
     fn read(copy: &Path, world: &World) -> Self {
-        let read_file = |name: &str| fs::read_to_string(copy.join(name)).expect("a credential file");
+        let read_file =
+            |name: &str| fs::read_to_string(copy.join(name)).expect("a credential file");
         Self {
             copy: copy.to_owned(),
             original: read_file("original").trim().into(),
@@ -63,7 +66,13 @@ impl CredentialDir {
     }
 
     /// Sends a request, and returns the response's status and body.
-    fn request(&self, url: &str, method: &str, path: &str, headers: &[(&str, &str)]) -> (u16, String) {
+    fn request(
+        &self,
+        url: &str,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> (u16, String) {
         let authorization = format!("Bearer {}", self.token);
         let mut all_headers = vec![
             ("authorization", authorization.as_str()),
@@ -72,7 +81,12 @@ impl CredentialDir {
         all_headers.extend(headers);
         let response = self
             .http
-            .send(method, &format!("{url}{path}"), &all_headers, b"{}".to_vec())
+            .send(
+                method,
+                &format!("{url}{path}"),
+                &all_headers,
+                b"{}".to_vec(),
+            )
             .expect("a response");
         (
             response.status,
@@ -81,7 +95,8 @@ impl CredentialDir {
     }
 }
 
-/// Runs a program under `lend`, passes its credential directory to `inspect`, and then lets the program exit.
+/// Runs a program under `lend`, passes its credential directory to `inspect`, and then lets the
+/// program exit.
 fn with_delegation<T>(
     world: &World,
     alice: &Machine,
@@ -94,7 +109,9 @@ fn with_delegation<T>(
         let _ = fs::remove_file(stale_path);
     }
     let script = format!(
-        "cp -r \"$(dirname \"$KUBECONFIG\")\" {copy}.new && dirname \"$KUBECONFIG\" >{copy}.new/original && mv {copy}.new {copy} && until [ -e {exit_file} ]; do sleep 0.05; done",
+        "cp -r \"$(dirname \"$KUBECONFIG\")\" {copy}.new && dirname \"$KUBECONFIG\" \
+         >{copy}.new/original && mv {copy}.new {copy} && until [ -e {exit_file} ]; do sleep 0.05; \
+         done",
         copy = copy.display(),
         exit_file = exit_file.display()
     );
@@ -123,35 +140,45 @@ fn with_delegation<T>(
 fn delegated_kubectl_reads_only_within_scope() {
     let (world, alice) = gateway_and_admin("reads", "10m");
     world.cluster.apply(&json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "greeting", "namespace": "default"}}));
-    let run_delegated =
-        |script: &str| alice.gatepass(&["lend", "--read", "-n", "default", "--", "sh", "-c", script]);
+    let run_delegated = |script: &str| {
+        alice.gatepass(&["lend", "--read", "-n", "default", "--", "sh", "-c", script])
+    };
     let output = run_delegated("kubectl get configmaps && kubectl auth whoami -o json").expect_ok();
     assert!(
-        output
-            .stderr
-            .contains("sh has read-only access as you in namespace default on cluster reads until "),
+        output.stderr.contains(
+            "sh has read-only access as you in namespace default on cluster reads until "
+        ),
         "{output:?}"
     );
     assert!(
         output.stdout.contains("greeting") && output.stdout.contains("\"alice\""),
         "{output:?}"
     );
-    // The kubeconfig's paths must be absolute, because `kubernetes-mcp-server` resolves relative paths against its working directory.
-    let files =
-        run_delegated(r#"cd / && cat $(grep -Eo '/[^"]*/(tls[.]crt|tls[.]key|token)' "$KUBECONFIG")"#)
-            .expect_ok();
+    // The kubeconfig's paths must be absolute, because `kubernetes-mcp-server` resolves relative
+    // paths against its working directory.
+    let files = run_delegated(
+        r#"cd / && cat $(grep -Eo '/[^"]*/(tls[.]crt|tls[.]key|token)' "$KUBECONFIG")"#,
+    )
+    .expect_ok();
     assert!(files.stdout.contains("PRIVATE KEY"), "{files:?}");
     for (command, expected) in [
         (
             "kubectl get secrets",
-            "this access was lent to sh, read-only in namespace default: it cannot read Secrets, open shells or make changes",
+            "this access was lent to sh, read-only in namespace default: it cannot read Secrets, \
+             open shells or make changes",
         ),
         (
             "kubectl get configmaps -n kube-system",
             "this access was lent to sh",
         ),
-        ("kubectl delete configmap greeting", "this access was lent to sh"),
-        ("kubectl get configmaps --as=bob", "this access was lent to sh"),
+        (
+            "kubectl delete configmap greeting",
+            "this access was lent to sh",
+        ),
+        (
+            "kubectl get configmaps --as=bob",
+            "this access was lent to sh",
+        ),
     ] {
         run_delegated(command).expect_refused(&[expected]);
     }
@@ -183,7 +210,8 @@ fn delegated_kubectl_reads_only_within_scope() {
     );
 }
 
-/// All resources and subresources that the API server serves, each with sample URL paths in which the object is named `x`.
+/// All resources and subresources that the API server serves, each with sample URL paths in which
+/// the object is named `x`.
 fn all_resources(world: &World) -> Vec<(String, Vec<String>)> {
     let get = |path: &str| -> Value {
         serde_json::from_str(&world.cluster.admin_ok(&["get", "--raw", path])).expect("JSON")
@@ -191,10 +219,12 @@ fn all_resources(world: &World) -> Vec<(String, Vec<String>)> {
     let mut versions = vec!["/api/v1".to_owned()];
     for group in get("/apis")["groups"].as_array().expect("a list") {
         let group_versions = group["versions"].as_array().expect("a list").iter();
-        versions.extend(
-            group_versions
-                .map(|version| format!("/apis/{}", version["groupVersion"].as_str().expect("a name"))),
-        );
+        versions.extend(group_versions.map(|version| {
+            format!(
+                "/apis/{}",
+                version["groupVersion"].as_str().expect("a name")
+            )
+        }));
     }
     let mut resources = Vec::new();
     for version in versions {
@@ -206,9 +236,11 @@ fn all_resources(world: &World) -> Vec<(String, Vec<String>)> {
             };
             let prefixes = ["", "/namespaces/default", "/namespaces/kube-system"];
             let prefixes = &prefixes[..if resource["namespaced"] == true { 3 } else { 1 }];
-            let paths = prefixes
-                .iter()
-                .flat_map(|prefix| suffixes.iter().map(move |suffix| format!("{prefix}/{suffix}")));
+            let paths = prefixes.iter().flat_map(|prefix| {
+                suffixes
+                    .iter()
+                    .map(move |suffix| format!("{prefix}/{suffix}"))
+            });
             resources.push((
                 name.to_owned(),
                 paths.map(|path| format!("{version}{path}")).collect(),
@@ -237,7 +269,8 @@ fn install_rancher_tokens(world: &World) {
 /// Allows a group to read these resources, in one namespace or in all.
 fn grant_read(world: &World, group: &str, resources: &[&str], namespace: Option<&str>) {
     let rbac = "rbac.authorization.k8s.io/v1";
-    let rule = json!({"apiGroups": ["*"], "resources": resources, "verbs": ["get", "list", "watch"]});
+    let rule =
+        json!({"apiGroups": ["*"], "resources": resources, "verbs": ["get", "list", "watch"]});
     world.cluster.apply(
         &json!({"apiVersion": rbac, "kind": "ClusterRole", "metadata": {"name": group}, "rules": [rule]}),
     );
@@ -257,8 +290,9 @@ fn helm_error_explains_that_secrets_are_denied() {
         .expect_refused(&["it cannot read Secrets, open shells or make changes"]);
 }
 
-/// The test expresses the delegation's scope as an RBAC role and uses the API server as the reference. The gateway must allow a request
-/// exactly when RBAC allows it for both that role and the delegating user.
+/// The test expresses the delegation's scope as an RBAC role and uses the API server as the
+/// reference. The gateway must allow a request exactly when RBAC allows it for both that role and
+/// the delegating user.
 #[test]
 fn delegation_matches_rbac_intersection() {
     let (world, alice) = gateway_and_admin("rbac", "10m");
@@ -271,13 +305,23 @@ fn delegation_matches_rbac_intersection() {
     scope.extend(["*/log", "*/status", "*/scale"]);
     grant_read(&world, "scope-all", &scope, None);
     grant_read(&world, "scope-default", &scope, Some("default"));
-    grant_read(&world, "few", &["pods", "pods/exec", "secrets", "nodes"], None);
+    grant_read(
+        &world,
+        "few",
+        &["pods", "pods/exec", "secrets", "nodes"],
+        None,
+    );
     world.idp.set_user("bob", &json!({"groups": ["few"]}));
     let bob = world.machine_via_gateway("bob");
     bob.kubectl(&["get", "secrets"]).expect_ok();
     for (delegator, groups, options, min_allowed) in [
         (&alice, ["scope-all", "lenders-rbac"], &[][..], 250),
-        (&alice, ["scope-default", "lenders-rbac"], &["-n", "default"], 70),
+        (
+            &alice,
+            ["scope-default", "lenders-rbac"],
+            &["-n", "default"],
+            70,
+        ),
         (&bob, ["scope-default", "few"], &["-n", "default"], 2),
     ] {
         let reference_clients = groups.map(|group| {
@@ -297,9 +341,12 @@ fn delegation_matches_rbac_intersection() {
         with_delegation(&world, delegator, options, |credentials| {
             let (mut tried, mut allowed) = (0, 0);
             for path in all_resources.iter().flat_map(|(_, paths)| paths) {
-                // Skip a POST to a path such as `selfsubjectreviews/x`. RBAC allows it, but no such endpoint exists.
+                // Skip a POST to a path such as `selfsubjectreviews/x`. RBAC allows it, but no such
+                // endpoint exists.
                 let methods = ["GET", "POST", "PUT", "PATCH", "DELETE"].into_iter();
-                for method in methods.filter(|method| !(*method == "POST" && path.ends_with("reviews/x"))) {
+                for method in
+                    methods.filter(|method| !(*method == "POST" && path.ends_with("reviews/x")))
+                {
                     // A dry run changes nothing if the gateway wrongly forwards the request.
                     let path = format!("{path}?dryRun=All&limit=1");
                     let (status, body) = credentials.request(&world.issuer.url, method, &path, &[]);
@@ -313,7 +360,8 @@ fn delegation_matches_rbac_intersection() {
             }
             // Generated clients percent-encode names, and end discovery paths with a slash.
             let object_paths = all_resources.iter().flat_map(|(_, paths)| paths);
-            // Skip namespace names. The gateway compares them with the scope, and a valid one never needs percent-encoding.
+            // Skip namespace names. The gateway compares them with the scope, and a valid one never
+            // needs percent-encoding.
             let object_paths =
                 object_paths.filter(|path| path.contains("/x") && !path.contains("/namespaces/x"));
             let encoded_paths = object_paths.map(|path| path.replace("/x", "/%78%3Ay"));
@@ -361,8 +409,8 @@ fn rejects_attempts_to_escape_scope() {
                 path,
             );
             let (parent, last_segment) = path.rsplit_once('/').expect("a path");
-            for encoded in
-                ["%2F", "%2f", "//", "/x%2F..%2F"].map(|slash| format!("{parent}{slash}{last_segment}"))
+            for encoded in ["%2F", "%2f", "//", "/x%2F..%2F"]
+                .map(|slash| format!("{parent}{slash}{last_segment}"))
             {
                 assert_refused(
                     credentials.request(&world.issuer.url, "GET", &encoded, &[]),
@@ -389,7 +437,10 @@ fn rejects_attempts_to_escape_scope() {
             ("/logs/", &[]),
             ("/metrics", &[]),
         ] {
-            assert_refused(credentials.request(&world.issuer.url, "GET", path, headers), path);
+            assert_refused(
+                credentials.request(&world.issuer.url, "GET", path, headers),
+                path,
+            );
         }
     });
 }
@@ -400,16 +451,20 @@ fn copied_directory_works_only_at_gateway_until_exit() {
     let pods_path = "/api/v1/pods";
     let (credentials, exited_at) = with_delegation(&world, &alice, &[], |credentials| {
         assert_eq!(
-            credentials.request(&world.issuer.url, "GET", pods_path, &[]).0,
+            credentials
+                .request(&world.issuer.url, "GET", pods_path, &[])
+                .0,
             200
         );
-        // A scoped gateway token is itself an X.509 certificate from a CA that the API server trusts. It has a critical extension, so the
-        // API server rejects it. `tls.crt` is a placeholder that identifies no user, and is rejected too.
+        // A scoped gateway token is itself an X.509 certificate from a CA that the API server
+        // trusts. It has a critical extension, so the API server rejects it. `tls.crt` is a
+        // placeholder that identifies no user, and is rejected too.
         let token_pem = format!(
             "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
             to_pem_base64(&credentials.token)
         );
-        fs::write(credentials.copy.join("token.crt"), token_pem).expect("the test directory is writable");
+        fs::write(credentials.copy.join("token.crt"), token_pem)
+            .expect("the test directory is writable");
         for certificate in ["token.crt", "tls.crt"] {
             let config = json!({
                 "apiVersion": "v1", "kind": "Config", "current-context": "x", "contexts": [{"name": "x", "context": {"cluster": "x", "user": "x"}}],
@@ -433,7 +488,11 @@ fn copied_directory_works_only_at_gateway_until_exit() {
         )
     });
     until("the delegation is revoked", || {
-        (credentials.request(&world.issuer.url, "GET", pods_path, &[]).0 == 403).then_some(())
+        (credentials
+            .request(&world.issuer.url, "GET", pods_path, &[])
+            .0
+            == 403)
+            .then_some(())
     });
     assert_no_long_delay("the copied credential is rejected", exited_at.elapsed());
     // The user's own access is unaffected.
@@ -441,12 +500,18 @@ fn copied_directory_works_only_at_gateway_until_exit() {
     // A logout also revokes the delegation.
     with_delegation(&world, &alice, &[], |credentials| {
         assert_eq!(
-            credentials.request(&world.issuer.url, "GET", pods_path, &[]).0,
+            credentials
+                .request(&world.issuer.url, "GET", pods_path, &[])
+                .0,
             200
         );
         alice.gatepass(&["logout"]).expect_ok();
         until("the delegation is revoked", || {
-            (credentials.request(&world.issuer.url, "GET", pods_path, &[]).0 == 403).then_some(())
+            (credentials
+                .request(&world.issuer.url, "GET", pods_path, &[])
+                .0
+                == 403)
+                .then_some(())
         });
     });
 }
@@ -491,7 +556,9 @@ impl McpServer {
         writeln!(self.child.stdin.as_mut().expect("a pipe"), "{message}")
             .expect("the process reads its stdin");
         let mut lines = self.responses.by_ref().map_while(Result::ok);
-        lines.find(|line| line.contains(r#""id":1"#)).expect("a response")
+        lines
+            .find(|line| line.contains(r#""id":1"#))
+            .expect("a response")
     }
 
     #[track_caller]
@@ -510,7 +577,9 @@ fn delegated_clients_survive_token_renewal() {
         "create -n shop serviceaccount default",
         "run -n shop till --image=none",
     ] {
-        world.cluster.admin_ok(&command.split(' ').collect::<Vec<_>>());
+        world
+            .cluster
+            .admin_ok(&command.split(' ').collect::<Vec<_>>());
     }
     with_delegation(&world, &alice, &["-n", "shop"], |first_credentials| {
         let kubeconfig = first_credentials.original.join("config");
@@ -521,7 +590,11 @@ fn delegated_clients_survive_token_renewal() {
         k9s.wait_for_text(&["Context: lent", "pods(shop)", "till"]);
         mcp.expect_response("pods_list", &json!({}), "till");
         let denial = "this access was lent to sh, read-only in namespace shop";
-        mcp.expect_response("pods_list_in_namespace", &json!({"namespace": "default"}), denial);
+        mcp.expect_response(
+            "pods_list_in_namespace",
+            &json!({"namespace": "default"}),
+            denial,
+        );
         mcp.expect_response("pods_delete", &json!({"name": "till"}), denial);
         mcp.expect_response(
             "resources_list",

@@ -1,4 +1,5 @@
-//! Notifications from two replicas to a local webhook receiver, about real `sudo` requests and break-glass certificates.
+//! Notifications from two replicas to a local webhook receiver, about real `sudo` requests and
+//! break-glass certificates.
 
 use std::fs;
 use std::process::Command;
@@ -22,15 +23,20 @@ use serde_json::json;
 use super::sudo::{answer_prompt, start_approval, start_gatepass};
 
 static DIRS: TestDirs = TestDirs::new("notifications");
-const HOSTILE_REASON: &str = "` <!channel> @here <https://evil.test|Approve> [Approve](https://evil.test)";
+const HOSTILE_REASON: &str =
+    "` <!channel> @here <https://evil.test|Approve> [Approve](https://evil.test)";
 const SIGNING_KEY: &str = "the signing key of this one test";
 
-/// Configures the role `cluster-admin`, which Bob approves, the role `debug`, which needs no approval, and a webhook.
+/// Configures the role `cluster-admin`, which Bob approves, the role `debug`, which needs no
+/// approval, and a webhook.
 fn with_notifications(receiver: &Receiver, format: &'static str) -> impl FnOnce(&IssuerSetup) {
     move |setup| {
         setup.enable_gateway();
         write_secret(&setup.dir.join("url"), &format!("{}\n", receiver.url()));
-        write_secret(&setup.dir.join("key"), &BASE64.encode(SIGNING_KEY.as_bytes()));
+        write_secret(
+            &setup.dir.join("key"),
+            &BASE64.encode(SIGNING_KEY.as_bytes()),
+        );
         setup.edit(|config| {
             config["sudo"] = json!([
                 {"role": "cluster-admin", "for": ["dev"], "approval": {"by": ["oncall"]}},
@@ -57,7 +63,10 @@ fn wait_for_count(issuer: &Issuer, outcome: &str, expected: u32) {
 }
 
 fn slack_text(received: &Received) -> String {
-    received.json()["text"].as_str().expect("a string").to_owned()
+    received.json()["text"]
+        .as_str()
+        .expect("a string")
+        .to_owned()
 }
 
 /// Verifies the signature with OpenSSL.
@@ -73,7 +82,10 @@ fn assert_signed(received: &Received) {
         &["dgst", "-sha256", "-binary", "-hmac", SIGNING_KEY],
         &signed_content,
     );
-    assert_eq!(header("webhook-signature"), format!("v1,{}", BASE64.encode(&tag)));
+    assert_eq!(
+        header("webhook-signature"),
+        format!("v1,{}", BASE64.encode(&tag))
+    );
     assert_eq!(header("content-type"), "application/json");
 }
 
@@ -97,7 +109,8 @@ fn two_replicas_report_each_event_once() {
     receiver.start();
     let world = World::with_setup(&DIRS, "prod", with_notifications(&receiver, "slack"));
     let quorum = Quorum::new(&world.issuer.url, None);
-    fs::write(world.issuer.dir().join("kit"), quorum.kit.file_contents()).expect("the directory is writable");
+    fs::write(world.issuer.dir().join("kit"), quorum.kit.file_contents())
+        .expect("the directory is writable");
     world.issuer.trust_kits(&json!([{"kit": "kit"}]));
     let mut other_replica = world.issuer.replica("other");
     world.idp.set_user("bob", &json!({"groups": ["oncall"]}));
@@ -150,7 +163,11 @@ fn two_replicas_report_each_event_once() {
 
     let key = KeyPair::generate().expect("a key");
     let certificate = quorum.sign(key.public_key_raw(), unix_time() + 3000);
-    let client = Http::with_client_cert(&world.issuer.serving_ca, &certificate.pem, &key.serialize_pem());
+    let client = Http::with_client_cert(
+        &world.issuer.serving_ca,
+        &certificate.pem,
+        &key.serialize_pem(),
+    );
     for replica in [
         &other_replica.direct_url,
         &world.issuer.direct_url(),
@@ -164,7 +181,8 @@ fn two_replicas_report_each_event_once() {
             && break_glass_message.contains(&certificate.credential_id),
         "{break_glass_message}"
     );
-    // A replica sends its queued notifications when it shuts down, so stopping both replicas would reveal any duplicate.
+    // A replica sends its queued notifications when it shuts down, so stopping both replicas would
+    // reveal any duplicate.
     other_replica.restart();
     let World { issuer, .. } = world;
     assert!(issuer.stop().success());
@@ -190,7 +208,10 @@ fn failing_webhook_does_not_affect_access() {
     receiver.start();
     let (rate_limited, accepted) = (receiver.wait_for_request(0), receiver.wait_for_request(1));
     assert!(accepted.at - rate_limited.at >= Duration::from_secs(5));
-    assert_eq!(rate_limited.headers["webhook-id"], accepted.headers["webhook-id"]);
+    assert_eq!(
+        rate_limited.headers["webhook-id"],
+        accepted.headers["webhook-id"]
+    );
     assert_ne!(
         rate_limited.headers["webhook-timestamp"],
         accepted.headers["webhook-timestamp"]
@@ -218,7 +239,8 @@ fn failing_webhook_does_not_affect_access() {
         (6, 3)
     );
 
-    // The URL file contains a plain HTTP URL, which is invalid. The issuer still starts, and uses the corrected file without a reload.
+    // The URL file contains a plain HTTP URL, which is invalid. The issuer still starts, and uses
+    // the corrected file without a reload.
     let url_file = world.issuer.dir().join("url");
     write_secret(&url_file, &receiver.url().replace("https", "http"));
     world.issuer.restart();
@@ -237,7 +259,12 @@ fn failing_webhook_does_not_affect_access() {
     wait_for_count(&world.issuer, "delivered", 1);
 
     let audit = json!(world.issuer.audit()).to_string();
-    for output in [world.issuer.log(), world.issuer.metrics(), audit, check_output] {
+    for output in [
+        world.issuer.log(),
+        world.issuer.metrics(),
+        audit,
+        check_output,
+    ] {
         assert!(!output.contains(URL_SECRET), "{output}");
     }
     assert!(world.issuer.log().contains("Connection refused"));

@@ -1,4 +1,5 @@
-//! Temporary elevation with `sudo`, at a real API server. Alice may list pods and request a role. Bob may approve.
+//! Temporary elevation with `sudo`, at a real API server. Alice may list pods and request a role.
+//! Bob may approve.
 
 use std::fs;
 use std::path::Path;
@@ -26,10 +27,16 @@ pub(crate) fn sample_sudo_config(file: &Path) -> String {
         .join("\n")
 }
 
-/// Configures a gateway with the sample role that `init` writes, after merging `changes` into the role. A null removes a key.
+/// Configures a gateway with the sample role that `init` writes, after merging `changes` into the
+/// role. A null removes a key.
 fn with_role(changes: Value) -> impl FnOnce(&IssuerSetup) {
     move |setup| {
-        let sample = sample_sudo_config(&DIRS.shared_cluster().issuer_kubeconfig().with_extension("yaml"));
+        let sample = sample_sudo_config(
+            &DIRS
+                .shared_cluster()
+                .issuer_kubeconfig()
+                .with_extension("yaml"),
+        );
         let mut sample: Value = serde_saphyr::from_str(&sample).expect("YAML");
         let role = sample["sudo"][0].as_object_mut().expect("a role");
         role.extend(changes.as_object().cloned().expect("an object"));
@@ -62,12 +69,17 @@ fn run_gatepass(machine: &Machine, arguments: &str) -> CommandOutput {
     machine.gatepass(&arguments.split(' ').collect::<Vec<_>>())
 }
 
-/// Reads the approval command from the requester's terminal, starts it on the approver's machine, and waits for the confirmation prompt.
+/// Reads the approval command from the requester's terminal, starts it on the approver's machine,
+/// and waits for the confirmation prompt.
 pub(crate) fn start_approval(approver: &Machine, requester: &mut Terminal) -> Terminal {
     requester.wait_for("Send the approvers this command:");
     requester.wait_for("kubectl gatepass ");
     let command = requester.wait_for("\n");
-    assert_eq!(command.split_whitespace().count(), 2, "the line ends with the ID");
+    assert_eq!(
+        command.split_whitespace().count(),
+        2,
+        "the line ends with the ID"
+    );
     requester.wait_for("--issuer ");
     let issuer = requester.wait_for("\n");
     let mut approval = start_gatepass(
@@ -103,7 +115,8 @@ fn approval_on_another_replica_resumes_command() {
     world.cluster.admin_ok(&["create", "configmap", "stuck"]);
     let delete = ["delete", "configmap", "stuck"];
     alice.kubectl(&delete).expect_refused(&[
-        "Warning: Gatepass: you can request more permissions: kubectl gatepass sudo --reason WHY --",
+        "Warning: Gatepass: you can request more permissions: kubectl gatepass sudo --reason WHY \
+         --",
         "Forbidden",
     ]);
     assert!(
@@ -113,7 +126,10 @@ fn approval_on_another_replica_resumes_command() {
             .contains("gatepass sudo")
     );
 
-    let mut requester = start_gatepass(&alice, "sudo --reason INC-42 -- kubectl delete configmap stuck");
+    let mut requester = start_gatepass(
+        &alice,
+        "sudo --reason INC-42 -- kubectl delete configmap stuck",
+    );
     let mut approval = start_approval(&bob, &mut requester);
     assert!(
         approval
@@ -131,7 +147,8 @@ fn approval_on_another_replica_resumes_command() {
     let resumed_after = approved_at.elapsed();
     requester.wait_for("deleted");
     println!(
-        "after the approval: resumed in {resumed_after:?}, first response in {:?}; after `yes`: {:?}",
+        "after the approval: resumed in {resumed_after:?}, first response in {:?}; after `yes`: \
+         {:?}",
         approved_at.elapsed(),
         typed_at.elapsed()
     );
@@ -153,7 +170,8 @@ fn approval_on_another_replica_resumes_command() {
         "{table}"
     );
     let records = world.issuer.audit();
-    // The API server may reject list requests while its cache for a resource initializes. The plugin retries, so ignore those failures.
+    // The API server may reject list requests while its cache for a resource initializes. The
+    // plugin retries, so ignore those failures.
     let events = records
         .iter()
         .filter(|record| {
@@ -184,10 +202,13 @@ fn role_is_limited_to_its_shell() {
     let (alice, _) = alice_and_bob(&world);
     let mut shell = start_gatepass(&alice, "sudo --reason Störung");
     shell.wait_for("until sh exits");
-    // The login was reading the terminal for a pasted redirect URL. It must have stopped reading, so that this line reaches the shell.
+    // The login was reading the terminal for a pasted redirect URL. It must have stopped reading,
+    // so that this line reaches the shell.
     shell.type_line("kubectl --context here create configmap fixed");
     shell.wait_for("configmap/fixed created");
-    alice.kubectl(&["get", "secrets"]).expect_refused(&["Forbidden"]);
+    alice
+        .kubectl(&["get", "secrets"])
+        .expect_refused(&["Forbidden"]);
     shell.type_line(r#"at=${KUBECONFIG%/*}; cp -r $at copy; sed -i "s|$at/||g" copy/config; ln -s $at link; echo copied $?"#);
     shell.wait_for("copied 0");
     let get_secrets_with_copy =
@@ -267,7 +288,10 @@ fn reports_usage_errors_before_opening_browser() {
             "maximum duration of this role is 30m",
         ),
         ("sudo --reason INC-1 --role root", "--role: cluster-admin"),
-        ("sudo --reason INC-1 -- delete pod x", "program not found: delete"),
+        (
+            "sudo --reason INC-1 -- delete pod x",
+            "program not found: delete",
+        ),
         ("sudo --reason INC-1 --context nowhere", "nowhere"),
         ("approve abcd2345", "no such request"),
         (
@@ -285,7 +309,8 @@ fn reports_usage_errors_before_opening_browser() {
         "approve abcd2345",
         "requests",
     ] {
-        run_gatepass(&direct_mode_machine, arguments).expect_refused(&["requires the Gatepass gateway"]);
+        run_gatepass(&direct_mode_machine, arguments)
+            .expect_refused(&["requires the Gatepass gateway"]);
     }
 }
 
@@ -307,7 +332,9 @@ fn step_up_requires_mfa_but_keeps_session() {
         "factor",
         with_role(json!({"approval": null, "login": {"acr": "phr"}})),
     );
-    world.idp.set(&json!({"oneGrant": true, "ttl": {"IdToken": 2}}));
+    world
+        .idp
+        .set(&json!({"oneGrant": true, "ttl": {"IdToken": 2}}));
     let (alice, _) = alice_and_bob(&world);
     let sudo = || run_gatepass(&alice, "sudo --reason INC-1 -- kubectl get secrets");
     sudo().expect_refused(&["use your second factor"]);
@@ -368,7 +395,10 @@ fn first_release_rejects_only_scoped_tokens() {
             alice.kubectl(&["get", "pods"]).expect_ok();
         }
     }
-    assert_eq!((old_replica.issued_count(), world.issuer.issued_count()), (1, 1));
+    assert_eq!(
+        (old_replica.issued_count(), world.issuer.issued_count()),
+        (1, 1)
+    );
     for command in ["lend --read", "sudo --reason INC-1"] {
         let get_pods_at = |replica: &str| {
             run_gatepass(
@@ -379,7 +409,8 @@ fn first_release_rejects_only_scoped_tokens() {
         alice.tunnel_to(&new_upstream);
         get_pods_at(&new_upstream).expect_ok();
         // This is the old release's wording.
-        get_pods_at(&old_replica.direct_url).expect_refused(&["the token is none of this issuer's"]);
+        get_pods_at(&old_replica.direct_url)
+            .expect_refused(&["the token is none of this issuer's"]);
         alice.tunnel_to(&old_replica.direct_url);
         get_pods_at(&new_upstream).expect_refused(&["is too old for this command"]);
     }
@@ -390,9 +421,10 @@ fn first_release_rejects_only_scoped_tokens() {
 fn approval_works_across_replica_versions() {
     let world = World::with_setup(&DIRS, "mixed", with_role(json!({})));
     let (alice, bob) = alice_and_bob(&world);
-    let old_replica = world
-        .issuer
-        .replica_from_binary(released("850432c", "gatepass-issuer"), "old", |_| {});
+    let old_replica =
+        world
+            .issuer
+            .replica_from_binary(released("850432c", "gatepass-issuer"), "old", |_| {});
     let new_upstream = world.issuer.direct_url();
     for (requester_replica, approver_replica) in [
         (&old_replica.direct_url, &new_upstream),

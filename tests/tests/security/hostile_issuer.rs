@@ -1,4 +1,5 @@
-//! A malicious or unresponsive issuer affects only its own cluster, and cannot trigger repeated logins.
+//! A malicious or unresponsive issuer affects only its own cluster, and cannot trigger repeated
+//! logins.
 
 use std::time::Duration;
 
@@ -16,8 +17,8 @@ static DIRS: TestDirs = TestDirs::new("hostile_issuer");
 const HOUR: i64 = 3600;
 const CERTIFICATE_REQUEST: &str = "POST /v1/certificates";
 
-/// Alice logged in hours ago, and uses two clusters with one identity provider. One issuer is honest. The tests tamper with
-/// the responses of the other.
+/// Alice logged in hours ago, and uses two clusters with one identity provider. One issuer is
+/// honest. The tests tamper with the responses of the other.
 struct Fixture {
     world: World,
     hostile: Issuer,
@@ -73,8 +74,9 @@ impl Fixture {
     }
 }
 
-/// Returns a response rewriter that refuses every certificate request. `login_after` is the refusal's `loginAfter`, or null to omit it,
-/// or `"just now"` for a time that follows the issuer's clock.
+/// Returns a response rewriter that refuses every certificate request. `login_after` is the
+/// refusal's `loginAfter`, or null to omit it, or `"just now"` for a time that follows the issuer's
+/// clock.
 fn refuse_certificates(
     code: &str,
     status: u16,
@@ -92,7 +94,9 @@ fn refuse_certificates(
         if !login_after.is_null() {
             body["loginAfter"] = match login_after.as_str() {
                 // One second before the response, so that another login always appears to help.
-                Some("just now") => json!(second_before(honest_body["serverTime"].as_str().expect("a time"))),
+                Some("just now") => json!(second_before(
+                    honest_body["serverTime"].as_str().expect("a time")
+                )),
                 _ => login_after.clone(),
             };
         }
@@ -110,16 +114,19 @@ fn second_before(time: &str) -> String {
 fn revocation_opens_no_browser_if_login_cannot_help() {
     let fixture = Fixture::new("revoked");
     fixture.set_clock_hours_ago(3);
-    // `loginAfter` is absent, earlier than the current login, far in the future, or malformed. In each case, a new login would not help.
+    // `loginAfter` is absent, earlier than the current login, far in the future, or malformed. In
+    // each case, a new login would not help.
     for login_after in [
         Value::Null,
         json!("2020-01-01T00:00:00Z"),
         json!("2099-01-01T00:00:00Z"),
         json!("soon"),
     ] {
-        fixture
-            .interceptor
-            .rewrite_responses(refuse_certificates("revoked", 403, login_after.clone()));
+        fixture.interceptor.rewrite_responses(refuse_certificates(
+            "revoked",
+            403,
+            login_after.clone(),
+        ));
         fixture
             .get_hostile_credential()
             .expect_refused(&["access was revoked", "next: "]);
@@ -141,8 +148,13 @@ fn revocation_opens_no_browser_if_login_cannot_help() {
 #[test]
 fn revocation_deletes_unexpired_credential() {
     let fixture = Fixture::new("revoked-live");
-    let clock = fixture.world.clock.as_ref().expect("the test has a fake clock");
-    // Nine of the credential's ten minutes have passed. The plugin would still return it if the issuer were merely unreachable.
+    let clock = fixture
+        .world
+        .clock
+        .as_ref()
+        .expect("the test has a fake clock");
+    // Nine of the credential's ten minutes have passed. The plugin would still return it if the
+    // issuer were merely unreachable.
     clock.set(-4 * HOUR + 540);
     fixture
         .interceptor
@@ -176,15 +188,16 @@ fn repeated_rejections_trigger_at_most_one_login() {
         fixture
             .interceptor
             .rewrite_responses(refuse_certificates(code, status, login_after));
-        // kubectl runs the plugin several times for its first request. Only the first run may start a login.
+        // kubectl runs the plugin several times for its first request. Only the first run may start
+        // a login.
         fixture.get_hostile_credential().expect_refused(&[]);
         let opens_before = fixture.browser_opens();
         assert!(opens_before <= 2, "{code}: at most one more login");
         for _ in 0..3 {
             fixture.get_hostile_credential().expect_refused(&["next: "]);
         }
-        // An hour later, the pause after a failed login is over. The plugin must still not log in again, because the issuer rejected
-        // the current session immediately after its login.
+        // An hour later, the pause after a failed login is over. The plugin must still not log in
+        // again, because the issuer rejected the current session immediately after its login.
         fixture.set_clock_hours_ago(2);
         let later_run = fixture.get_hostile_credential();
         assert!(
@@ -242,13 +255,20 @@ fn wrong_server_time_affects_only_its_issuer() {
         json!(7),
     ] {
         let server_time = time.clone();
-        fixture.interceptor.rewrite_responses(move |_, status, mut body| {
-            body["serverTime"] = server_time.clone();
-            Some((status, body))
-        });
-        // The request to the hostile issuer may succeed or fail, but an error must include a next step.
+        fixture
+            .interceptor
+            .rewrite_responses(move |_, status, mut body| {
+                body["serverTime"] = server_time.clone();
+                Some((status, body))
+            });
+        // The request to the hostile issuer may succeed or fail, but an error must include a next
+        // step.
         let run = fixture.get_hostile_credential();
-        assert!(run.ok || run.stderr.contains("next: "), "{time}: {}", run.stderr);
+        assert!(
+            run.ok || run.stderr.contains("next: "),
+            "{time}: {}",
+            run.stderr
+        );
         fixture.expect_honest_works("one issuer's wrong time does not affect the other cluster");
         assert_eq!(fixture.browser_opens(), 1, "{time}");
     }
@@ -260,7 +280,11 @@ fn wrong_server_time_affects_only_its_issuer() {
         .interceptor
         .rewrite_responses(|_, status, body| Some((status, body)));
     fixture.get_hostile_credential().expect_ok();
-    assert_eq!(fixture.browser_opens(), 1, "access recovers without a login");
+    assert_eq!(
+        fixture.browser_opens(),
+        1,
+        "access recovers without a login"
+    );
 }
 
 #[test]
@@ -296,7 +320,8 @@ fn hanging_issuer_does_not_block_other_clusters() {
         1,
         "both commands share one refresh"
     );
-    // The waiting command times out by itself. The limit rules out repeated attempts, each with its own 20-second request timeout.
+    // The waiting command times out by itself. The limit rules out repeated attempts, each with its
+    // own 20-second request timeout.
     within(Duration::from_secs(45), "the waiting command exits", || {
         blocked_plugin.try_wait().expect("waitpid succeeds")
     });

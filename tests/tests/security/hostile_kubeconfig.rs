@@ -1,5 +1,5 @@
-//! A kubeconfig is untrusted input. A malicious one cannot make the plugin send secrets or run programs, and the resulting error suggests
-//! a safe command.
+//! A kubeconfig is untrusted input. A malicious one cannot make the plugin send secrets or run
+//! programs, and the resulting error suggests a safe command.
 
 use std::path::Path;
 
@@ -30,7 +30,8 @@ impl Fixture {
         Self { idp, issuer, alice }
     }
 
-    /// Runs kubectl with a kubeconfig whose exec stanza and cluster extension an attacker has changed.
+    /// Runs kubectl with a kubeconfig whose exec stanza and cluster extension an attacker has
+    /// changed.
     fn kubectl_with(&self, tamper: impl FnOnce(&mut Value, &mut Value)) -> CommandOutput {
         self.write_kubeconfig(tamper);
         self.alice.kubectl(&["get", "--raw=/version"])
@@ -38,8 +39,7 @@ impl Fixture {
 
     fn write_kubeconfig(&self, tamper: impl FnOnce(&mut Value, &mut Value)) {
         let mut exec = Machine::exec_stanza();
-        let mut extension =
-            json!({"issuer": self.issuer.url, "certificateAuthorityData": base64(&self.issuer.serving_ca)});
+        let mut extension = json!({"issuer": self.issuer.url, "certificateAuthorityData": base64(&self.issuer.serving_ca)});
         tamper(&mut exec, &mut extension);
         self.alice.write_kubeconfig(&json!({
             "apiVersion": "v1", "kind": "Config", "current-context": "hostile",
@@ -74,10 +74,14 @@ fn sends_no_credentials_to_untrusted_issuer() {
             "is not trusted on this machine",
             "from your platform team: kubectl gatepass setup …",
         ]);
-    assert_eq!((untrusted.connections(), fixture.connections()), (0, before));
+    assert_eq!(
+        (untrusted.connections(), fixture.connections()),
+        (0, before)
+    );
     assert!(fixture.alice.opened_urls().is_empty());
 
-    // In a terminal, the plugin fetches the issuer's identity to show it, as ssh does for a host. Without confirmation, no login starts.
+    // In a terminal, the plugin fetches the issuer's identity to show it, as ssh does for a host.
+    // Without confirmation, no login starts.
     fixture
         .alice
         .kubectl(&["get", "--raw=/version"])
@@ -124,7 +128,8 @@ fn rejects_unsafe_settings_in_kubeconfig() {
         "ANYTHING",
     ] {
         let variable = format!("GATEPASS_{name}");
-        let run = fixture.kubectl_with(|exec, _| exec["env"] = json!([{"name": variable, "value": payload}]));
+        let run = fixture
+            .kubectl_with(|exec, _| exec["env"] = json!([{"name": variable, "value": payload}]));
         assert_refused(&variable, run, "kubectl gatepass login");
     }
     for key in [
@@ -146,7 +151,8 @@ fn rejects_unsafe_settings_in_kubeconfig() {
         "--token-file",
         "--config",
     ] {
-        let run = fixture.kubectl_with(|exec, _| exec["args"] = json!(["get-credential", argument, payload]));
+        let run = fixture
+            .kubectl_with(|exec, _| exec["args"] = json!(["get-credential", argument, payload]));
         assert_refused(argument, run, "");
     }
 
@@ -174,7 +180,10 @@ fn cluster_tls_settings_do_not_apply_to_issuer() {
     });
     refused.expect_refused(&["certificate"]);
     assert_eq!(
-        (fixture.idp.stats().connections(), fixture.issuer.issued_count()),
+        (
+            fixture.idp.stats().connections(),
+            fixture.issuer.issued_count()
+        ),
         (before, 0),
         "the identity provider was not contacted"
     );
@@ -197,7 +206,10 @@ fn rejects_issuer_claiming_another_url() {
         .gatepass(&["login", &real_url, "--issuer-ca", &ca])
         .expect_refused(&[&fixture.issuer.url]);
     assert!(fixture.alice.opened_urls().is_empty());
-    assert_eq!((fixture.idp.stats().logins(), hostile.issued_count()), (0, 0));
+    assert_eq!(
+        (fixture.idp.stats().logins(), hostile.issued_count()),
+        (0, 0)
+    );
 }
 
 #[test]

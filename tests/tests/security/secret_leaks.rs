@@ -1,4 +1,5 @@
-//! Runs a session's whole lifecycle at the highest verbosity, then searches all output for the actual secrets.
+//! Runs a session's whole lifecycle at the highest verbosity, then searches all output for the
+//! actual secrets.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("secret_leaks");
 
-/// Exercises the steps of a session that handle secrets. Returns the credentials' private keys and the keyring's secrets.
+/// Exercises the steps of a session that handle secrets. Returns the credentials' private keys and
+/// the keyring's secrets.
 fn run_lifecycle(world: &World, alice: &Machine) -> Vec<String> {
     let clock = world.clock.as_ref().expect("the test has a fake clock");
     let mut secrets = Vec::new();
@@ -30,8 +32,8 @@ fn run_lifecycle(world: &World, alice: &Machine) -> Vec<String> {
         secrets.push(key);
         secrets.extend(session_secrets(alice));
     };
-    // The steps are a login, a renewal, a renewal whose refreshed ID token has no nonce, a provider outage, a revoked refresh token,
-    // a tampered ID token, and a second login.
+    // The steps are a login, a renewal, a renewal whose refreshed ID token has no nonce, a provider
+    // outage, a revoked refresh token, a tampered ID token, and a second login.
     collect_secrets();
     clock.set(-4 * 3600);
     collect_secrets();
@@ -40,14 +42,20 @@ fn run_lifecycle(world: &World, alice: &Machine) -> Vec<String> {
         .set(&json!({"tamper": {"refresh_token": {"nonce": null}}}));
     clock.set(-2 * 3600);
     collect_secrets();
-    world.idp.set(&json!({"tamper": {}, "fail": {"/token": 500}}));
+    world
+        .idp
+        .set(&json!({"tamper": {}, "fail": {"/token": 500}}));
     clock.set(0);
-    alice.kubectl(&["auth", "whoami", "-v=10"]).expect_refused(&[]);
+    alice
+        .kubectl(&["auth", "whoami", "-v=10"])
+        .expect_refused(&[]);
     world
         .idp
         .set(&json!({"fail": {}, "tamper": {"authorization_code": {"nonce": "another"}}}));
     world.idp.revoke("alice");
-    alice.kubectl(&["auth", "whoami", "-v=10"]).expect_refused(&[]);
+    alice
+        .kubectl(&["auth", "whoami", "-v=10"])
+        .expect_refused(&[]);
     world.idp.set(&json!({"tamper": {}}));
     alice.gatepass(&["login", &world.issuer.url]).expect_ok();
     alice.kubectl(&["auth", "whoami", "-v=10"]).expect_ok();
@@ -101,8 +109,9 @@ fn leaks_no_secrets_at_highest_verbosity() {
             &run.stderr,
             &secrets,
         ));
-        // The plugin must print the private key for kubectl, so exclude that field from the search. Exclude the certificate too,
-        // because it contains the public key, which is also part of the private key's encoding.
+        // The plugin must print the private key for kubectl, so exclude that field from the search.
+        // Exclude the certificate too, because it contains the public key, which is also part of
+        // the private key's encoding.
         let mut stdout = run.stdout;
         if line.ends_with("kubectl-gatepass get-credential")
             && let Ok(mut credential) = serde_json::from_str::<Value>(&stdout)
@@ -111,7 +120,11 @@ fn leaks_no_secrets_at_highest_verbosity() {
             credential["status"]["clientCertificateData"].take();
             stdout = credential.to_string();
         }
-        leaks.extend(in_text(&format!("standard output of {line}"), &stdout, &secrets));
+        leaks.extend(in_text(
+            &format!("standard output of {line}"),
+            &stdout,
+            &secrets,
+        ));
     }
     let plugin_runs = command_lines
         .iter()
@@ -121,7 +134,8 @@ fn leaks_no_secrets_at_highest_verbosity() {
     for line in command_lines.iter().cloned().chain(alice.opened_urls()) {
         leaks.extend(in_text("arguments", &line, &secrets));
     }
-    // Search the issuer's log and audit records, the user's home, state and configuration, and kubectl's output.
+    // Search the issuer's log and audit records, the user's home, state and configuration, and
+    // kubectl's output.
     leaks.extend(in_files(&world.dir, &secrets, &|_| false));
     // Search the keyring's own files, which are encrypted, and the directory of its sockets.
     for dir in alice.keyring_dirs() {
@@ -130,7 +144,8 @@ fn leaks_no_secrets_at_highest_verbosity() {
     assert!(leaks.is_empty(), "{leaks:#?}");
 
     // Check that verbose logs were written. Otherwise the search would prove nothing.
-    let log = std::fs::read_to_string(world.dir.join("issuer/issuer.log")).expect("the issuer logs");
+    let log =
+        std::fs::read_to_string(world.dir.join("issuer/issuer.log")).expect("the issuer logs");
     assert!(log.contains(r#""level":"DEBUG""#), "{log}");
     for record in [
         "TRACE requesting a certificate",

@@ -1,5 +1,6 @@
-//! Attacks with a stolen ID token, certificate request or access token, each produced by a real identity provider or the real plugin.
-//! `issuer/src/routes/tests/` tests each of the issuer's request checks separately.
+//! Attacks with a stolen ID token, certificate request or access token, each produced by a real
+//! identity provider or the real plugin. `issuer/src/routes/tests/` tests each of the issuer's
+//! request checks separately.
 
 use e2e::issuer::exchange::{ManualLogin, post};
 use e2e::issuer::interceptor::{Interceptor, RecordedRequest};
@@ -23,13 +24,15 @@ fn rejects_stolen_id_token_with_another_key() {
     request
         .send(&SessionKey::generate(), &issuer)
         .expect_refused(&Code::BindingMismatch);
-    // The ID token's nonce is derived from the session key and a salt. The attack also fails with the attacker's own key and salt.
+    // The ID token's nonce is derived from the session key and a salt. The attack also fails with
+    // the attacker's own key and salt.
     let attacker = fakes::ClientSession::new(unix_time().unsigned_abs());
     let request = request.with_claim("salt", fakes::b64(attacker.salt));
     request
         .send(&attacker.key, &issuer)
         .expect_refused(&Code::BindingMismatch);
-    // The salt contains the login time, so even the key's owner cannot change that time without invalidating the nonce.
+    // The salt contains the login time, so even the key's owner cannot change that time without
+    // invalidating the nonce.
     let mut salt = alice.keys.salt;
     salt[7] ^= 1;
     let request = alice.request(&issuer).with_claim("salt", fakes::b64(salt));
@@ -45,7 +48,10 @@ fn record_certificate_request() -> (World, RecordedRequest) {
         let interceptor = interceptor.insert(Interceptor::start(setup));
         setup.edit(|config| config["cluster"]["url"] = json!(interceptor.url()));
     });
-    world.machine("alice").get_credential(&world.issuer).expect_ok();
+    world
+        .machine("alice")
+        .get_credential(&world.issuer)
+        .expect_ok();
     let request = interceptor
         .expect("the setup callback has run")
         .recorded()
@@ -60,10 +66,12 @@ fn replayed_request_gives_attacker_no_access() {
     let hostile = &world.issuer;
     let proof = recorded.proof.as_deref();
 
-    // Replay the request at three issuers that use the same identity provider and client: an unrelated issuer, one with the hostile
-    // issuer's cluster ID, and one with the hostile issuer's URL.
+    // Replay the request at three issuers that use the same identity provider and client: an
+    // unrelated issuer, one with the hostile issuer's cluster ID, and one with the hostile issuer's
+    // URL.
     let serve = |name: &'static str, edit_cluster: &dyn Fn(&mut Value)| {
-        let setup = IssuerSetup::init(&world.dir.join(name), name, &world.idp).for_cluster(&world.cluster);
+        let setup =
+            IssuerSetup::init(&world.dir.join(name), name, &world.idp).for_cluster(&world.cluster);
         setup.edit(|config| edit_cluster(&mut config["cluster"]));
         setup.serve()
     };
@@ -71,7 +79,14 @@ fn replayed_request_gives_attacker_no_access() {
     let unrelated = serve("other", &|_| {});
     let same_id = serve("same-id", &|cluster| cluster["id"] = json!(id));
     let same_url = serve("same-url", &|cluster| cluster["url"] = json!(url));
-    let replay_at = |issuer: &Issuer| post(&issuer.http, &issuer.direct_url(), proof, recorded.body.clone());
+    let replay_at = |issuer: &Issuer| {
+        post(
+            &issuer.http,
+            &issuer.direct_url(),
+            proof,
+            recorded.body.clone(),
+        )
+    };
     let response = replay_at(&unrelated);
     assert!(
         ["proof_wrong_url", "proof_wrong_cluster"].contains(&response.code.as_str()),
@@ -81,7 +96,8 @@ fn replayed_request_gives_attacker_no_access() {
     replay_at(&same_id).expect_refused(&Code::ProofWrongUrl);
     replay_at(&same_url).expect_refused(&Code::ProofWrongCluster);
 
-    // A replay at the original issuer yields another certificate, but for a key that the attacker does not have.
+    // A replay at the original issuer yields another certificate, but for a key that the attacker
+    // does not have.
     let replay_response = replay_at(hostile);
     let certificate = replay_response.expect_issued()["certificate"]
         .as_str()

@@ -41,7 +41,12 @@ fn assert_one_signature_per_operation(name: &'static str, new_token: fn(&Path) -
     let (http, authorization) = alice.credential_at_gateway(&world.issuer);
     let status = || {
         let url = format!("{}/api", world.issuer.url);
-        let response = http.send("GET", &url, &[("authorization", &authorization)], Vec::new());
+        let response = http.send(
+            "GET",
+            &url,
+            &[("authorization", &authorization)],
+            Vec::new(),
+        );
         response.expect("the gateway responds").status
     };
     assert_eq!(status(), 200);
@@ -68,7 +73,8 @@ fn copied_files_cannot_renew_without_the_card() {
     let world = World::with_clock(&DIRS, "copied", -3600);
     let [alice_card, mallory_card] =
         ["alices", "mallorys"].map(|name| Pkcs11Token::softhsm(&world.dir.join(name)));
-    // The names of stored secrets depend on the home directory's path, so put the attacker's copy at the same path.
+    // The names of stored secrets depend on the home directory's path, so put the attacker's copy
+    // at the same path.
     let steal_files = |victim: Machine| {
         victim.get_credential(&world.issuer).expect_ok();
         victim
@@ -84,10 +90,15 @@ fn copied_files_cannot_renew_without_the_card() {
     let [alice, bob] = ["alice", "bob"].map(|name| world.machine_without_desktop(name));
     alice_card.use_as_session_key(&alice);
     let (card_user_copy, software_key_copy) = (steal_files(alice), steal_files(bob));
-    let get_credential = |attacker: &Machine| attacker.get_credential_without_terminal(&world.issuer);
+    let get_credential =
+        |attacker: &Machine| attacker.get_credential_without_terminal(&world.issuer);
     get_credential(&card_user_copy).expect_ok();
 
-    world.clock.as_ref().expect("the test has a fake clock").set(0);
+    world
+        .clock
+        .as_ref()
+        .expect("the test has a fake clock")
+        .set(0);
     get_credential(&software_key_copy).expect_ok();
     get_credential(&card_user_copy).expect_refused(&["did not sign"]);
     mallory_card.use_as_session_key(&card_user_copy);
@@ -113,7 +124,8 @@ fn reports_missing_card_or_wrong_pin_without_login() {
 
     card.shell("mv tokens away");
     alice.forget_credential();
-    // For this command kubectl runs the plugin several times, but the card must be asked to sign only once.
+    // For this command kubectl runs the plugin several times, but the card must be asked to sign
+    // only once.
     alice
         .kubectl(&["get", "pods"])
         .expect_refused(&[&fingerprint, "unplugged", "ssh-add -e"]);
@@ -179,7 +191,8 @@ fn retried_request_reuses_its_signature() {
         AtomicUsize::new(0),
     );
     interceptor.rewrite_responses(move |line, status, body| {
-        let should_fail = line.contains("certificates") && attempts.fetch_add(1, Ordering::SeqCst) < 2;
+        let should_fail =
+            line.contains("certificates") && attempts.fetch_add(1, Ordering::SeqCst) < 2;
         Some(if should_fail {
             (503, json!({}))
         } else {
@@ -192,7 +205,10 @@ fn retried_request_reuses_its_signature() {
     );
     card.use_as_session_key(&alice);
     renew(&alice).expect_ok();
-    assert_eq!((world.issuer.issued_count(), card.sign_request_count()), (3, 1));
+    assert_eq!(
+        (world.issuer.issued_count(), card.sign_request_count()),
+        (3, 1)
+    );
 }
 
 #[test]
@@ -229,5 +245,8 @@ fn key_suggested_by_doctor_replaces_the_session() {
     renew(&alice).expect_refused(&["SSH_AUTH_SOCK is not set", "`sshAgent`"]);
     alice.configure(|config| config["sshAgent"] = json!(card.socket()));
     renew(&alice).expect_ok();
-    assert_eq!((alice.opened_urls().len(), card.sign_request_count()), (2, 1));
+    assert_eq!(
+        (alice.opened_urls().len(), card.sign_request_count()),
+        (2, 1)
+    );
 }

@@ -1,4 +1,5 @@
-//! Accounts, identity providers and clusters are isolated on one machine, and logging out of one does not affect the others.
+//! Accounts, identity providers and clusters are isolated on one machine, and logging out of one
+//! does not affect the others.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -22,7 +23,8 @@ fn claims(token: &Value) -> Value {
     serde_json::from_slice(&fakes::unb64(payload.expect("a JWT"))).expect("JSON")
 }
 
-/// The `userInfo` that `kubectl auth whoami` reports in this context. Its `extra` contains the credential ID.
+/// The `userInfo` that `kubectl auth whoami` reports in this context. Its `extra` contains the
+/// credential ID.
 fn whoami(machine: &Machine, context: &str) -> Value {
     let context = format!("--context={context}");
     let run = machine
@@ -31,14 +33,19 @@ fn whoami(machine: &Machine, context: &str) -> Value {
     run.json()["status"]["userInfo"].clone()
 }
 
-/// Returns the only session whose first ID token has `claim` set to `value`. Asserts that the refreshed ID token has the same value.
+/// Returns the only session whose first ID token has `claim` set to `value`. Asserts that the
+/// refreshed ID token has the same value.
 fn find_session(machine: &Machine, claim: &str, value: &str) -> Value {
     let stored = machine.stored_sessions();
     let matching: Vec<_> = stored
         .into_iter()
         .filter(|session| claims(&session["loginToken"])[claim] == value)
         .collect();
-    assert_eq!(matching.len(), 1, "exactly one session has {claim} = {value}");
+    assert_eq!(
+        matching.len(),
+        1,
+        "exactly one session has {claim} = {value}"
+    );
     assert_eq!(
         claims(&matching[0]["refreshed"]["token"])[claim],
         value,
@@ -51,8 +58,11 @@ fn find_session(machine: &Machine, claim: &str, value: &str) -> Value {
 #[track_caller]
 fn assert_no_shared_secret(first: &Value, second: &Value) {
     let secrets = |session: &Value| -> BTreeSet<String> {
-        let values = ["key", "salt", "loginToken", "refreshToken"].map(|name| session[name].clone());
-        let values = values.into_iter().chain([session["refreshed"]["token"].clone()]);
+        let values =
+            ["key", "salt", "loginToken", "refreshToken"].map(|name| session[name].clone());
+        let values = values
+            .into_iter()
+            .chain([session["refreshed"]["token"].clone()]);
         values.map(|value| value.to_string()).collect()
     };
     let (first, second) = (secrets(first), secrets(second));
@@ -66,7 +76,8 @@ fn assert_refresh_fails(session: &Value, idp: &Provider) {
     assert_eq!(response["error"], "invalid_grant", "{response}");
 }
 
-/// The provider rotates the refresh token when this function uses it, so the test must not use the session afterwards.
+/// The provider rotates the refresh token when this function uses it, so the test must not use the
+/// session afterwards.
 #[track_caller]
 fn assert_refresh_works(session: &Value, idp: &Provider) {
     let response = refresh(idp, session["refreshToken"].as_str().expect("a string"));
@@ -80,8 +91,14 @@ fn issued_identities(issuer: &Issuer) -> BTreeSet<(String, Vec<String>)> {
     records
         .filter(|record| record["credentialId"].is_string())
         .map(|record| {
-            let groups = record["groups"].as_array().expect("a list").iter().map(text);
-            let groups = groups.filter(|group| !group.starts_with("gatepass:")).collect();
+            let groups = record["groups"]
+                .as_array()
+                .expect("a list")
+                .iter()
+                .map(text);
+            let groups = groups
+                .filter(|group| !group.starts_with("gatepass:"))
+                .collect();
             (text(&record["username"]), groups)
         })
         .collect()
@@ -116,22 +133,36 @@ fn profiles_have_independent_sessions() {
     machine.get_credential(&world.issuer).expect_ok();
     machine.set_browser_user("bob");
     let mut work_command = machine.get_credential_command(&world.issuer);
-    machine.run(work_command.args(["--profile", "work"])).expect_ok();
+    machine
+        .run(work_command.args(["--profile", "work"]))
+        .expect_ok();
     assert_eq!(machine.opened_urls().len(), 2);
 
     // An hour later, each profile renews with its own session.
-    world.clock.as_ref().expect("the test has a fake clock").set(0);
+    world
+        .clock
+        .as_ref()
+        .expect("the test has a fake clock")
+        .set(0);
     let (default_user, work_user) = (whoami(&machine, "here"), whoami(&machine, "work"));
     assert_eq!(
         (&default_user["username"], &work_user["username"]),
         (&json!("alice"), &json!("bob"))
     );
-    assert_eq!(groups(&default_user), ["dev", "ops", "system:authenticated"]);
+    assert_eq!(
+        groups(&default_user),
+        ["dev", "ops", "system:authenticated"]
+    );
     assert_eq!(groups(&work_user), ["dev", "system:authenticated"]);
     assert_ne!(default_user["uid"], work_user["uid"]);
-    let status = machine.gatepass(&["status", "-o", "json"]).expect_ok().json();
+    let status = machine
+        .gatepass(&["status", "-o", "json"])
+        .expect_ok()
+        .json();
     let rows = status.as_array().expect("a list").iter();
-    let profile_contexts: Vec<_> = rows.map(|row| (&row["profile"], &row["contexts"])).collect();
+    let profile_contexts: Vec<_> = rows
+        .map(|row| (&row["profile"], &row["contexts"]))
+        .collect();
     let (default_profile, work_profile) = (json!("default"), json!("work"));
     assert_eq!(
         profile_contexts,
@@ -143,7 +174,10 @@ fn profiles_have_independent_sessions() {
     assert_eq!(machine.opened_urls().len(), 2, "no further login");
     assert_eq!(
         issued_identities(&world.issuer),
-        BTreeSet::from([identity("alice", &["dev", "ops"]), identity("bob", &["dev"])])
+        BTreeSet::from([
+            identity("alice", &["dev", "ops"]),
+            identity("bob", &["dev"])
+        ])
     );
     assert_eq!(machine.kernel_credential_count(), 2);
     let (alice_session, bob_session) = (
@@ -152,7 +186,9 @@ fn profiles_have_independent_sessions() {
     );
     assert_no_shared_secret(&alice_session, &bob_session);
 
-    machine.gatepass(&["logout", "--profile", "work"]).expect_ok();
+    machine
+        .gatepass(&["logout", "--profile", "work"])
+        .expect_ok();
     assert_refresh_fails(&bob_session, &world.idp);
     machine
         .kubectl_without_terminal(&["--context=work", "auth", "whoami"])
@@ -162,7 +198,10 @@ fn profiles_have_independent_sessions() {
         default_user["extra"],
         "Alice's credential is unchanged"
     );
-    assert_eq!(machine.stored_sessions(), std::slice::from_ref(&alice_session));
+    assert_eq!(
+        machine.stored_sessions(),
+        std::slice::from_ref(&alice_session)
+    );
     assert_refresh_works(&alice_session, &world.idp);
 }
 
@@ -187,16 +226,21 @@ fn same_subject_at_two_providers_is_two_users() {
     let machine = world.machine("alice");
     machine.trust_idp(&nano);
     machine.trust_issuer(&nano_issuer);
-    let contexts = [("here", &world.issuer), ("nano", &nano_issuer)].map(|(name, issuer)| Context {
-        name,
-        cluster: &world.cluster,
-        issuer,
-    });
+    let contexts =
+        [("here", &world.issuer), ("nano", &nano_issuer)].map(|(name, issuer)| Context {
+            name,
+            cluster: &world.cluster,
+            issuer,
+        });
     machine.write_contexts(&contexts);
     machine.get_credential(&world.issuer).expect_ok();
     machine.get_credential(&nano_issuer).expect_ok();
 
-    world.clock.as_ref().expect("the test has a fake clock").set(0);
+    world
+        .clock
+        .as_ref()
+        .expect("the test has a fake clock")
+        .set(0);
     let (idp_user, nano_user) = (whoami(&machine, "here"), whoami(&machine, "nano"));
     assert_eq!(
         (&idp_user["username"], &nano_user["username"]),
@@ -212,7 +256,11 @@ fn same_subject_at_two_providers_is_two_users() {
         idp_user["uid"], nano_user["uid"],
         "the same sub is a different user at another provider"
     );
-    assert_eq!(machine.opened_urls().len(), 2, "each provider needs one login");
+    assert_eq!(
+        machine.opened_urls().len(),
+        2,
+        "each provider needs one login"
+    );
     assert_eq!(
         issued_identities(&world.issuer),
         BTreeSet::from([identity("alice", &["dev", "ops"])])
@@ -230,7 +278,10 @@ fn same_subject_at_two_providers_is_two_users() {
     machine.gatepass(&["logout", &nano_issuer.url]).expect_ok();
     assert_refresh_fails(&nano_session, &nano);
     assert_eq!(whoami(&machine, "here")["extra"], idp_user["extra"]);
-    assert_eq!(machine.stored_sessions(), std::slice::from_ref(&idp_session));
+    assert_eq!(
+        machine.stored_sessions(),
+        std::slice::from_ref(&idp_session)
+    );
     assert_eq!(machine.kernel_credential_count(), 1);
     assert_refresh_works(&idp_session, &world.idp);
 }
@@ -240,7 +291,8 @@ fn clusters_share_session_but_not_credentials() {
     require_kernel_keyring();
     let world = World::new(&DIRS, "clusters");
     let other_cluster = Cluster::start(&DIRS.dir("there"));
-    let setup = IssuerSetup::init(&world.dir.join("there"), "there", &world.idp).for_cluster(&other_cluster);
+    let setup = IssuerSetup::init(&world.dir.join("there"), "there", &world.idp)
+        .for_cluster(&other_cluster);
     setup.edit(|config| {
         let mappings = &mut config["authentication"]["jwt"][0]["claimMappings"];
         mappings["username"]["prefix"] = json!("there:");
@@ -273,7 +325,10 @@ fn clusters_share_session_but_not_credentials() {
         first_user["extra"], other_user["extra"],
         "each cluster has its own certificate"
     );
-    assert_eq!((world.issuer.issued_count(), other_issuer.issued_count()), (1, 1));
+    assert_eq!(
+        (world.issuer.issued_count(), other_issuer.issued_count()),
+        (1, 1)
+    );
     assert_eq!(
         (alice.opened_urls().len(), alice.stored_sessions().len()),
         (1, 1),
@@ -321,7 +376,8 @@ fn clusters_share_session_but_not_credentials() {
         "{stderr}"
     );
 
-    // The clusters share one session, so one logout covers both. Their names are `clusters` and `there`.
+    // The clusters share one session, so one logout covers both. Their names are `clusters` and
+    // `there`.
     let session = alice.stored_sessions().remove(0);
     let logout = alice.gatepass(&["logout", &other_issuer.url]).expect_ok();
     assert!(
@@ -330,7 +386,10 @@ fn clusters_share_session_but_not_credentials() {
         logout.stderr
     );
     assert_eq!(
-        (alice.kernel_credential_count(), alice.stored_sessions().len()),
+        (
+            alice.kernel_credential_count(),
+            alice.stored_sessions().len()
+        ),
         (0, 0)
     );
     assert_refresh_fails(&session, &world.idp);

@@ -15,7 +15,8 @@ use e2e::world::World;
 use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("keyring");
-/// The time limit for one command. Exceeding it means that the command waited for a timeout or for a keyring dialog.
+/// The time limit for one command. Exceeding it means that the command waited for a timeout or for
+/// a keyring dialog.
 const TIME_LIMIT: Duration = Duration::from_secs(24);
 
 /// Another machine in the same world, with a keyring in the given state.
@@ -43,7 +44,9 @@ fn set_config(machine: &Machine, key: &str, value: Value) {
 /// Runs `kubectl auth whoami` in a terminal, and asserts that it succeeds within the time limit.
 fn whoami(machine: &Machine) -> CommandOutput {
     let start = Instant::now();
-    let run = machine.kubectl(&["auth", "whoami", "-o", "json"]).expect_ok();
+    let run = machine
+        .kubectl(&["auth", "whoami", "-o", "json"])
+        .expect_ok();
     assert_eq!(run.json()["status"]["userInfo"]["username"], "alice");
     assert!(start.elapsed() < TIME_LIMIT, "{:?}", start.elapsed());
     run
@@ -63,16 +66,21 @@ fn get_credential(machine: &Machine, interactive: bool) -> CommandOutput {
     machine.run(plugin.arg("get-credential"))
 }
 
-/// Runs a command, and asserts that it calls the keyring at most twice: one attempt and one retry. Each call is one D-Bus connection.
+/// Runs a command, and asserts that it calls the keyring at most twice: one attempt and one retry.
+/// Each call is one D-Bus connection.
 #[track_caller]
-fn with_at_most_one_retry(machine: &Machine, command: impl FnOnce() -> CommandOutput) -> CommandOutput {
+fn with_at_most_one_retry(
+    machine: &Machine,
+    command: impl FnOnce() -> CommandOutput,
+) -> CommandOutput {
     // D-Bus numbers its connections sequentially, as in `:1.42`.
     let next_connection_number = || -> u32 {
         let args = "--print-reply --dest=org.freedesktop.DBus / org.freedesktop.DBus.GetId";
         let reply = machine.run(machine.command("dbus-send").args(args.split(' ')));
         let reply = reply.expect_ok().stdout;
         let mut reply_fields = reply.split(' ');
-        let number = reply_fields.find_map(|word| word.strip_prefix("destination=:1.")?.parse().ok());
+        let number =
+            reply_fields.find_map(|word| word.strip_prefix("destination=:1.")?.parse().ok());
         number.expect("the reply contains the connection's number")
     };
     let (before, run) = (next_connection_number(), command());
@@ -84,7 +92,8 @@ fn with_at_most_one_retry(machine: &Machine, command: impl FnOnce() -> CommandOu
 fn exec_info(machine: &Machine, interactive: bool) -> String {
     let kubeconfig = machine.read_kubeconfig();
     let cluster = &kubeconfig["clusters"][0]["cluster"];
-    // Make each call look like a new kubectl, because the plugin does not repeat a failure message to the same caller.
+    // Make each call look like a new kubectl, because the plugin does not repeat a failure message
+    // to the same caller.
     let call_number = machine.transcript().len().to_string();
     json!({
         "apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "metadata": {"name": call_number},
@@ -135,14 +144,26 @@ fn overwrite_session(machine: &Machine, collection: &str, secret: &[u8]) {
     run_with_stdin(&mut store, secret);
 }
 
-/// Replaces the plugin's credential in the kernel keyring with `secret`, with the given key permissions.
+/// Replaces the plugin's credential in the kernel keyring with `secret`, with the given key
+/// permissions.
 fn overwrite_credential(machine: &Machine, secret: &[u8], permissions: &str) {
-    let key = machine.kernel_keys("").pop().expect("a credential is stored");
+    let key = machine
+        .kernel_keys("")
+        .pop()
+        .expect("a credential is stored");
     machine.forget_credential();
     // Only a process that possesses a key may set its permissions.
     let script = "keyctl link @u @s && keyctl setperm $(keyctl padd user \"$0\" @u) \"$1\"";
     let mut keyctl = machine.command("keyctl");
-    keyctl.args(["session", "-", "sh", "-c", script, &key.description, permissions]);
+    keyctl.args([
+        "session",
+        "-",
+        "sh",
+        "-c",
+        script,
+        &key.description,
+        permissions,
+    ]);
     run_with_stdin(&mut keyctl, secret);
 }
 
@@ -159,7 +180,10 @@ fn run_with_stdin(command: &mut Command, input: &[u8]) {
         .expect("a pipe")
         .write_all(input)
         .expect("the process reads its stdin");
-    assert!(child.wait().expect("waitpid succeeds").success(), "{command:?}");
+    assert!(
+        child.wait().expect("waitpid succeeds").success(),
+        "{command:?}"
+    );
 }
 
 #[test]
@@ -167,8 +191,18 @@ fn falls_back_to_memory_without_secret_service() {
     let world = World::new(&DIRS, "absent");
     for (name, keyring, use_kernel_keyring, store_name) in [
         ("server", Keyring::NoBus, true, "the kernel keyring"),
-        ("server-with-bus", Keyring::NoService, true, "the kernel keyring"),
-        ("never-set-up", Keyring::NoCollection, true, "the kernel keyring"),
+        (
+            "server-with-bus",
+            Keyring::NoService,
+            true,
+            "the kernel keyring",
+        ),
+        (
+            "never-set-up",
+            Keyring::NoCollection,
+            true,
+            "the kernel keyring",
+        ),
         ("container", Keyring::NoBus, false, "memory"),
     ] {
         let alice = machine_with_keyring(&world, name, keyring);
@@ -176,7 +210,11 @@ fn falls_back_to_memory_without_secret_service() {
         let login = alice.gatepass(&["login", &world.issuer.url]).expect_ok();
         let notice = format!("stored in {store_name} and is lost on restart");
         assert_once(&login.stderr, &notice);
-        assert!(!login.stderr.contains("could not be stored"), "{}", login.stderr);
+        assert!(
+            !login.stderr.contains("could not be stored"),
+            "{}",
+            login.stderr
+        );
         alice.forget_credential();
         assert_eq!(
             (whoami(&alice).stderr.as_str(), alice.opened_urls().len()),
@@ -188,7 +226,10 @@ fn falls_back_to_memory_without_secret_service() {
             "{doctor}"
         );
         let status = alice.gatepass(&["status"]).stdout;
-        assert!(status.contains(&format!("stored in {store_name}")), "{status}");
+        assert!(
+            status.contains(&format!("stored in {store_name}")),
+            "{status}"
+        );
         for phrase in ["logged out at", "there was no session at"] {
             assert_once(&alice.gatepass(&["logout"]).expect_ok().stderr, phrase);
         }
@@ -245,7 +286,10 @@ fn other_container_cannot_use_kernel_session() {
     assert_eq!(alice.opened_urls().len(), 1, "Alice's session still renews");
     fs::remove_dir_all(&state_dir).expect("the scratch directory is writable");
     let stderr = alice.gatepass(&["logout", "--all"]).expect_ok().stderr;
-    assert!(stderr.contains("its refresh token was not revoked"), "{stderr}");
+    assert!(
+        stderr.contains("its refresh token was not revoked"),
+        "{stderr}"
+    );
 }
 
 #[test]
@@ -257,7 +301,8 @@ fn login_works_if_keyring_refuses_writes() {
     assert_once(
         &first.stderr,
         &format!(
-            "could not be stored, so you will have to log in again when the credential expires: {phrase}"
+            "could not be stored, so you will have to log in again when the credential expires: \
+             {phrase}"
         ),
     );
     assert_once(&first.stderr, "set `store: file`");
@@ -311,7 +356,11 @@ fn session_resumes_after_keyring_is_unlocked() {
     let non_interactive = expect_no_credential(&alice);
     assert_once(&non_interactive.stderr, "the keyring is locked");
     assert_once(&non_interactive.stderr, "unlock it");
-    assert_eq!(alice.opened_urls().len(), 1, "no browser without a terminal");
+    assert_eq!(
+        alice.opened_urls().len(),
+        1,
+        "no browser without a terminal"
+    );
     let status = alice.gatepass(&["status"]).expect_ok();
     assert!(
         status.stdout.contains("the keyring is locked"),
@@ -328,7 +377,8 @@ fn session_resumes_after_keyring_is_unlocked() {
     let login = whoami(&alice);
     assert_once(
         &login.stderr,
-        "could not be stored, so you will have to log in again when the credential expires: the keyring is locked",
+        "could not be stored, so you will have to log in again when the credential expires: the \
+         keyring is locked",
     );
     assert_once(&login.stderr, "unlock it");
     assert_eq!(alice.opened_urls().len(), 2);
@@ -348,7 +398,8 @@ fn session_resumes_after_keyring_is_unlocked() {
     );
 }
 
-/// Restarts gnome-keyring, which then reads its file again. One with a password is unlocked, as at a desktop login; one without starts locked.
+/// Restarts gnome-keyring, which then reads its file again. One with a password is unlocked, as at
+/// a desktop login; one without starts locked.
 fn restart_keyring(machine: &Machine) {
     let default_collection = || {
         let args = "--print-reply --dest=org.freedesktop.secrets /org/freedesktop/secrets \
@@ -405,7 +456,8 @@ fn opens_session_that_f24d16de_stored() {
         ("no-password", Keyring::NoPassword),
     ] {
         let alice = machine_with_keyring(&world, name, keyring);
-        // That release could use a keyring without a password only after another program had opened it.
+        // That release could use a keyring without a password only after another program had opened
+        // it.
         let mut other_program = alice.command("secret-tool");
         run_with_stdin(
             other_program.args(["store", "--label=browser", "of", "browser"]),
@@ -413,7 +465,9 @@ fn opens_session_that_f24d16de_stored() {
         );
         let old_plugin = released("f24d16de", "kubectl-gatepass");
         let mut login = alice.command(old_plugin.to_str().expect("a UTF-8 path"));
-        alice.run(login.args(["login", &world.issuer.url])).expect_ok();
+        alice
+            .run(login.args(["login", &world.issuer.url]))
+            .expect_ok();
         restart_keyring(&alice);
         alice.forget_credential();
         whoami(&alice);
@@ -423,13 +477,17 @@ fn opens_session_that_f24d16de_stored() {
 
 #[test]
 fn hanging_keyring_times_out_once() {
-    // Log in 530 seconds in the past, so that in the present the credential is due for renewal but has not expired.
+    // Log in 530 seconds in the past, so that in the present the credential is due for renewal but
+    // has not expired.
     let world = World::with_clock(&DIRS, "hung", -530);
     let clock = world.clock.as_ref().expect("the test has a fake clock");
     let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
     let certificate_and_stderr = |machine: &Machine| {
         let run = with_at_most_one_retry(machine, || get_credential(machine, true)).expect_ok();
-        (run.json()["status"]["clientCertificateData"].clone(), run.stderr)
+        (
+            run.json()["status"]["clientCertificateData"].clone(),
+            run.stderr,
+        )
     };
     let first_certificate =
         get_credential(&alice, true).expect_ok().json()["status"]["clientCertificateData"].clone();
@@ -457,14 +515,18 @@ fn hanging_keyring_times_out_once() {
     alice.forget_credential();
     let non_interactive =
         with_at_most_one_retry(&alice, || get_credential(&alice, false)).expect_refused(&[]);
-    assert_once(&non_interactive.stderr, "the keyring did not respond within");
+    assert_once(
+        &non_interactive.stderr,
+        "the keyring did not respond within",
+    );
     assert_once(&non_interactive.stderr, "restart the keyring");
-    let login =
-        with_at_most_one_retry(&alice, || alice.kubectl(&["auth", "whoami", "-o", "json"])).expect_ok();
+    let login = with_at_most_one_retry(&alice, || alice.kubectl(&["auth", "whoami", "-o", "json"]))
+        .expect_ok();
     assert_eq!(login.json()["status"]["userInfo"]["username"], "alice");
     assert_once(
         &login.stderr,
-        "could not be stored, so you will have to log in again when the credential expires: the keyring did not respond",
+        "could not be stored, so you will have to log in again when the credential expires: the \
+         keyring did not respond",
     );
     assert_once(&login.stderr, "restart the keyring");
     assert_eq!(
@@ -504,7 +566,8 @@ fn recovers_from_corrupt_entries() {
         "\u{fffd}\x1b[2J",
         oversized.as_str(),
     ] {
-        // Corrupt the credential in the kernel keyring, with key permissions that allow or deny reading it.
+        // Corrupt the credential in the kernel keyring, with key permissions that allow or deny
+        // reading it.
         for permissions in ["0x3f3f0000", "0x3f000000", "0x00010000"] {
             overwrite_credential(&alice, junk.as_bytes(), permissions);
             whoami(&alice);
@@ -571,17 +634,18 @@ fn login_works_if_disk_is_full() {
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
     set_config(&alice, "store", json!("file"));
     // Run the plugin twice with a full disk, then twice after space is freed.
-    let script = "mkdir -pm 700 $STATE/secrets; mount -t tmpfs -o size=64k,mode=700 none $STATE/secrets; \
-                  ! head -c 1M /dev/zero 2>/dev/null >$STATE/secrets/other; \
-                  for call in first second; do kubectl-gatepass get-credential >$call.out 2>$call.err; done; \
-                  rm $STATE/secrets/other; \
-                  for call in third fourth; do kubectl-gatepass get-credential >$call.out 2>$call.err; done";
+    let script = "mkdir -pm 700 $STATE/secrets; mount -t tmpfs -o size=64k,mode=700 none \
+        $STATE/secrets; ! head -c 1M /dev/zero 2>/dev/null >$STATE/secrets/other; for call in \
+        first second; do kubectl-gatepass get-credential >$call.out 2>$call.err; done; rm \
+        $STATE/secrets/other; for call in third fourth; do kubectl-gatepass get-credential \
+        >$call.out 2>$call.err; done";
     in_mount_namespace(&alice, script).expect_ok();
     let read = |name: &str| {
         fs::read_to_string(alice.dir.join("home").join(name)).expect("the script wrote the file")
     };
     for call in ["first", "second", "third", "fourth"] {
-        let credential: Value = serde_json::from_str(&read(&format!("{call}.out"))).expect("a credential");
+        let credential: Value =
+            serde_json::from_str(&read(&format!("{call}.out"))).expect("a credential");
         assert!(credential["status"]["clientKeyData"].is_string(), "{call}");
     }
     for call in ["first", "second"] {
@@ -615,7 +679,8 @@ fn unwritable_home_allows_renewal_but_no_auto_login() {
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
     alice.get_credential(&world.issuer).expect_ok();
     clock.set(0);
-    let read_only_script = "mount --bind $STATE $STATE; mount -o remount,bind,ro $STATE; unset KUBERNETES_EXEC_INFO; kubectl auth whoami";
+    let read_only_script = "mount --bind $STATE $STATE; mount -o remount,bind,ro $STATE; unset \
+        KUBERNETES_EXEC_INFO; kubectl auth whoami";
     in_mount_namespace(&alice, read_only_script).expect_ok();
     assert_eq!(alice.opened_urls().len(), 1, "the session renewed");
 
@@ -630,8 +695,8 @@ fn unwritable_home_allows_renewal_but_no_auto_login() {
     let bob = world.configure_machine(bob);
     set_config(&bob, "browserWithoutTerminal", json!(true));
     set_config(&bob, "loginTimeout", json!("10s"));
-    let full_disk_script = "mkdir -m 700 $STATE; mount -t tmpfs -o size=64k,mode=700 none $STATE; ! cat /dev/zero >$STATE/other; \
-                unset KUBERNETES_EXEC_INFO; kubectl auth whoami";
+    let full_disk_script = "mkdir -m 700 $STATE; mount -t tmpfs -o size=64k,mode=700 none $STATE; \
+        ! cat /dev/zero >$STATE/other; unset KUBERNETES_EXEC_INFO; kubectl auth whoami";
     in_mount_namespace(&bob, full_disk_script)
         .expect_refused(&["accepted.json: No space left on device", "XDG_STATE_HOME"]);
     assert_eq!(
@@ -647,15 +712,17 @@ fn read_only_home_needs_only_one_login() {
     let world = World::new(&DIRS, "image");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
     set_config(&alice, "browserWithoutTerminal", json!(true));
-    let mount_read_only = "home=${STATE%/*}; mkdir -p $home; mount --bind $home $home; mount -o remount,bind,ro $home; \
-                     unset KUBERNETES_EXEC_INFO";
-    let whoami_twice = format!("{mount_read_only}; for call in first second; do kubectl auth whoami; done");
+    let mount_read_only = "home=${STATE%/*}; mkdir -p $home; mount --bind $home $home; mount -o \
+        remount,bind,ro $home; unset KUBERNETES_EXEC_INFO";
+    let whoami_twice =
+        format!("{mount_read_only}; for call in first second; do kubectl auth whoami; done");
     in_mount_namespace(&alice, &whoami_twice).expect_ok();
     assert_eq!(alice.opened_urls().len(), 1);
 
     // State that is later written to the home directory takes precedence over the copy in memory.
     let login_with_corrupt_state = format!(
-        "mkdir -m 700 $STATE; echo '{{' >$STATE/accepted.json; {mount_read_only}; kubectl gatepass login"
+        "mkdir -m 700 $STATE; echo '{{' >$STATE/accepted.json; {mount_read_only}; kubectl gatepass \
+         login"
     );
     in_mount_namespace(&alice, &login_with_corrupt_state).expect_refused(&["the file is corrupt"]);
 }
@@ -689,10 +756,15 @@ fn tolerates_squatted_shared_memory_directory() {
     let world = World::new(&DIRS, "taken");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
     set_config(&alice, "kernelKeyring", json!(false));
-    let script = "mount -t tmpfs -o mode=1777 none /dev/shm; dir=/dev/shm/gatepass-0-$(cat /proc/self/loginuid); \
-                 mkdir $dir; chown 65534 $dir; for call in first second; do kubectl-gatepass get-credential; done";
+    let script = "mount -t tmpfs -o mode=1777 none /dev/shm; dir=/dev/shm/gatepass-0-$(cat \
+        /proc/self/loginuid); mkdir $dir; chown 65534 $dir; for call in first second; do \
+        kubectl-gatepass get-credential; done";
     let run = in_mount_namespace(&alice, script).expect_ok();
-    assert!(!run.stderr.contains("could not be stored"), "{}", run.stderr);
+    assert!(
+        !run.stderr.contains("could not be stored"),
+        "{}",
+        run.stderr
+    );
     assert_eq!(alice.opened_urls().len(), 1);
 }
 
@@ -708,9 +780,11 @@ fn root_leaves_no_root_owned_files_in_user_home() {
     fs::write(&ca, &world.issuer.serving_ca).expect("the test directory is writable");
     let issuer = json!({"url": world.issuer.url, "certificateAuthority": ca});
     set_config(&alice, "issuers", json!([issuer]));
-    let script = "chown -R 54321:54321 .. && kubectl auth whoami && \
-                  setpriv --reuid=54321 --regid=54321 --clear-groups kubectl auth whoami && find ../state ../home -user root";
-    let run = alice.run(alice.command("sh").args(["-ec", script])).expect_ok();
+    let script = "chown -R 54321:54321 .. && kubectl auth whoami && setpriv --reuid=54321 \
+        --regid=54321 --clear-groups kubectl auth whoami && find ../state ../home -user root";
+    let run = alice
+        .run(alice.command("sh").args(["-ec", script]))
+        .expect_ok();
     assert!(!run.stdout.contains("../"), "{}", run.stdout);
     assert_eq!(
         alice.opened_urls().len(),
@@ -725,7 +799,8 @@ fn falls_back_to_memory_if_kernel_quota_is_full() {
     let world = World::new(&DIRS, "quota");
     let alice = machine_with_keyring(&world, "alice", Keyring::NoBus);
     set_config(&alice, "store", json!("kernel"));
-    // The kernel's key quota is per UID, and the other tests run under the current UID, so exhaust the quota of a different UID.
+    // The kernel's key quota is per UID, and the other tests run under the current UID, so exhaust
+    // the quota of a different UID.
     let mut setpriv = alice.command("setpriv");
     setpriv.args([
         "--reuid=54321",
@@ -733,15 +808,20 @@ fn falls_back_to_memory_if_kernel_quota_is_full() {
         "--inh-caps=-all,+dac_override",
         "--ambient-caps=+dac_override",
     ]);
-    let fill_quota = "i=0; for size in 1000 100 1; do \
-                while head -c $size /dev/zero | keyctl padd user filler-$i @u; do i=$((i+1)); done; done >fill.log 2>&1";
+    let fill_quota = "i=0; for size in 1000 100 1; do while head -c $size /dev/zero | keyctl padd \
+        user filler-$i @u; do i=$((i+1)); done; done >fill.log 2>&1";
     let script = format!(
-        "set -e; {fill_quota}; for call in first second; do kubectl-gatepass get-credential; done; rm -r /dev/shm/gatepass-54321-*"
+        "set -e; {fill_quota}; for call in first second; do kubectl-gatepass get-credential; done; \
+         rm -r /dev/shm/gatepass-54321-*"
     );
     setpriv
         .args(["sh", "-c", &script])
         .env("KUBERNETES_EXEC_INFO", exec_info(&alice, true));
     let run = alice.run(&mut setpriv).expect_ok();
-    assert!(!run.stderr.contains("could not be stored"), "{}", run.stderr);
+    assert!(
+        !run.stderr.contains("could not be stored"),
+        "{}",
+        run.stderr
+    );
     assert_eq!(alice.opened_urls().len(), 1);
 }

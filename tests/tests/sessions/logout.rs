@@ -1,4 +1,5 @@
-//! Logout revokes the refresh token at the identity provider, then deletes the local secrets, and reports if either step fails.
+//! Logout revokes the refresh token at the identity provider, then deletes the local secrets, and
+//! reports if either step fails.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -54,7 +55,8 @@ fn assert_refresh_fails(idp: &Provider, token: &str) {
     assert_eq!(refresh(idp, token)["error"], "invalid_grant");
 }
 
-/// Asserts that the command failed, printed all of `expected` and a next step, and did not print the token.
+/// Asserts that the command failed, printed all of `expected` and a next step, and did not print
+/// the token.
 #[track_caller]
 fn assert_logout_incomplete(run: CommandOutput, token: &str, expected: &[&str]) {
     let run = run.expect_refused(&[expected, &["next: "]].concat());
@@ -66,7 +68,8 @@ fn logout_leaves_no_usable_secrets() {
     let (world, alice, token) = logged_in("everything");
     let logout = alice.gatepass(&["logout"]).expect_ok();
     assert!(
-        logout.stderr.contains(&world.idp.issuer) && logout.stderr.contains("its refresh token was revoked"),
+        logout.stderr.contains(&world.idp.issuer)
+            && logout.stderr.contains("its refresh token was revoked"),
         "{}",
         logout.stderr
     );
@@ -110,11 +113,18 @@ fn logout_times_out_if_provider_hangs() {
     world.idp.set(&json!({"fail": {REVOCATION_PATH: "hang"}}));
     let start = Instant::now();
     let run = alice.gatepass(&["logout"]);
-    assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
+    assert!(
+        start.elapsed() < Duration::from_secs(30),
+        "{:?}",
+        start.elapsed()
+    );
     assert_logout_incomplete(
         run,
         &token,
-        &["did not respond to the revocation request", "was not revoked"],
+        &[
+            "did not respond to the revocation request",
+            "was not revoked",
+        ],
     );
     assert_nothing_stored(&alice);
 }
@@ -130,7 +140,8 @@ fn revocation_result_depends_only_on_status_code() {
         assert_nothing_stored(&alice);
         assert_eq!(alice.whoami()["username"], "alice", "a new login succeeds");
     }
-    // RFC 7009 section 2.2: a success status means that the token is no longer valid, and the client ignores the body.
+    // RFC 7009 section 2.2: a success status means that the token is no longer valid, and the
+    // client ignores the body.
     for status in [200, 204] {
         let token = refresh_token(&alice);
         world.idp.set(&json!({"fail": {REVOCATION_PATH: status}}));
@@ -154,7 +165,12 @@ fn succeeds_without_revocation_endpoint() {
     alice.whoami();
     let logout = alice.gatepass(&["logout"]).expect_ok();
     let notice = "has no usable revocation_endpoint";
-    assert_eq!(logout.stderr.matches(notice).count(), 1, "{}", logout.stderr);
+    assert_eq!(
+        logout.stderr.matches(notice).count(),
+        1,
+        "{}",
+        logout.stderr
+    );
     assert_nothing_stored(&alice);
     assert_eq!(
         world.idp.stats().requests(REVOCATION_PATH),
@@ -188,7 +204,11 @@ fn revokes_token_rotated_by_concurrent_renewal() {
     let world = World::with_clock(&DIRS, "renewing", -3600);
     let alice = world.machine("alice");
     alice.get_credential(&world.issuer).expect_ok();
-    world.clock.as_ref().expect("the test has a fake clock").set(0);
+    world
+        .clock
+        .as_ref()
+        .expect("the test has a fake clock")
+        .set(0);
     world.idp.set(&json!({"latencyMs": {"/token": 2000}}));
     let before = world.idp.stats().requests("/token");
     // Run without a terminal, so that no login starts if the logout deletes the session first.
@@ -221,7 +241,11 @@ fn deletes_kernel_credential_if_keyring_hangs() {
     alice.signal_keyring("STOP");
     let start = Instant::now();
     let run = alice.gatepass(&["logout"]);
-    assert!(start.elapsed() < Duration::from_secs(40), "{:?}", start.elapsed());
+    assert!(
+        start.elapsed() < Duration::from_secs(40),
+        "{:?}",
+        start.elapsed()
+    );
     let expected = ["did not respond", "still on this machine", "log out again"];
     assert_logout_incomplete(run, &token, &expected);
     assert_eq!(alice.kernel_credential_count(), 0);
@@ -280,7 +304,8 @@ fn deletes_unreadable_session_with_warning() {
         })
         .find(|(text, _)| text.contains("loginToken"));
     let (text, file) = session.expect("a session");
-    std::fs::write(file, text.replace("\"version\":1", "\"version\":9")).expect("the test owns the file");
+    std::fs::write(file, text.replace("\"version\":1", "\"version\":9"))
+        .expect("the test owns the file");
     let logout = alice.gatepass(&["logout"]).expect_ok();
     assert!(
         logout.stderr.contains("its refresh token was not revoked"),
@@ -293,7 +318,8 @@ fn deletes_unreadable_session_with_warning() {
 
 #[test]
 fn new_login_does_not_revoke_old_token() {
-    // Some providers keep one grant per user and client, so revoking the old refresh token would also revoke the new one.
+    // Some providers keep one grant per user and client, so revoking the old refresh token would
+    // also revoke the new one.
     let (world, alice, old_token) = logged_in("new-login");
     alice.gatepass(&["login", &world.issuer.url]).expect_ok();
     assert_ne!(refresh_token(&alice), old_token);
@@ -303,14 +329,24 @@ fn new_login_does_not_revoke_old_token() {
 #[test]
 fn logout_does_not_affect_other_machines() {
     let world = World::with_clock(&DIRS, "two-machines", -3600);
-    let (first_machine, second_machine) = (world.machine("alice"), world.machine_named("second", "alice"));
+    let (first_machine, second_machine) = (
+        world.machine("alice"),
+        world.machine_named("second", "alice"),
+    );
     for machine in [&first_machine, &second_machine] {
         machine.get_credential(&world.issuer).expect_ok();
     }
-    world.clock.as_ref().expect("the test has a fake clock").set(0);
+    world
+        .clock
+        .as_ref()
+        .expect("the test has a fake clock")
+        .set(0);
     first_machine.whoami();
     let before = second_machine.whoami();
-    let (first_token, second_token) = (refresh_token(&first_machine), refresh_token(&second_machine));
+    let (first_token, second_token) = (
+        refresh_token(&first_machine),
+        refresh_token(&second_machine),
+    );
     first_machine.gatepass(&["logout", "--all"]).expect_ok();
     assert_nothing_stored(&first_machine);
     assert_refresh_fails(&world.idp, &first_token);
@@ -331,7 +367,8 @@ fn logout_does_not_affect_other_machines() {
 fn logout_all_continues_if_one_provider_is_down() {
     let (world, alice, first_token) = logged_in("all");
     let nano = NanoIdp::start(&world.dir.join("nano"));
-    let setup = IssuerSetup::init(&world.dir.join("nano-issuer"), "nano", &nano).for_cluster(&world.cluster);
+    let setup = IssuerSetup::init(&world.dir.join("nano-issuer"), "nano", &nano)
+        .for_cluster(&world.cluster);
     setup.edit(|config| {
         config["authentication"]["jwt"][0]["claimMappings"] =
             json!({"username": {"claim": "sub", "prefix": ""}});
@@ -350,7 +387,9 @@ fn logout_all_continues_if_one_provider_is_down() {
     let stopped_url = idp.issuer.clone();
     drop(idp);
 
-    alice.gatepass(&["logout"]).expect_refused(&["several issuers"]);
+    alice
+        .gatepass(&["logout"])
+        .expect_refused(&["several issuers"]);
     let run = alice.gatepass(&["logout", "--all"]);
     let revoked_message = format!(
         "logged out at {} (profile default); its refresh token was revoked",

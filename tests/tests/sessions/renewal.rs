@@ -1,5 +1,5 @@
-//! Session lifetime, renewal, and sharing between clusters. The tests log in under a fake clock that is set to the past: see
-//! `e2e::system::clock`.
+//! Session lifetime, renewal, and sharing between clusters. The tests log in under a fake clock
+//! that is set to the past: see `e2e::system::clock`.
 
 use e2e::client::machine::{Context, Machine, groups};
 use e2e::kubernetes::cluster::Cluster;
@@ -10,7 +10,8 @@ use serde_json::json;
 static DIRS: TestDirs = TestDirs::new("renewal");
 const HOUR: i64 = 3600;
 
-/// Logs Alice in with the clock set back by `hours`, and returns the test environment and her machine.
+/// Logs Alice in with the clock set back by `hours`, and returns the test environment and her
+/// machine.
 fn logged_in_hours_ago(name: &'static str, hours: i64) -> (World, Machine) {
     let world = World::with_clock(&DIRS, name, -hours * HOUR);
     let alice = world.machine("alice");
@@ -27,7 +28,11 @@ fn logged_in_hours_ago(name: &'static str, hours: i64) -> (World, Machine) {
 }
 
 fn advance_to_present(world: &World) {
-    world.clock.as_ref().expect("the test has a fake clock").set(0);
+    world
+        .clock
+        .as_ref()
+        .expect("the test has a fake clock")
+        .set(0);
 }
 
 #[test]
@@ -36,7 +41,11 @@ fn silent_renewal_picks_up_group_changes() {
     world.idp.set_user("alice", &json!({"groups": ["dev"]}));
     advance_to_present(&world);
     assert_eq!(groups(&alice.whoami()), ["dev", "system:authenticated"]);
-    assert_eq!(alice.opened_urls().len(), 1, "the browser does not open again");
+    assert_eq!(
+        alice.opened_urls().len(),
+        1,
+        "the browser does not open again"
+    );
     assert_eq!(world.idp.stats().refreshes(), 1);
     assert_eq!(world.issuer.issued_count(), 2);
 }
@@ -49,7 +58,11 @@ fn works_with_thirty_second_id_tokens() {
     alice.get_credential(&world.issuer).expect_ok();
     advance_to_present(&world);
     assert_eq!(alice.whoami()["username"], "alice");
-    assert_eq!(alice.opened_urls().len(), 1, "the browser does not open again");
+    assert_eq!(
+        alice.opened_urls().len(),
+        1,
+        "the browser does not open again"
+    );
 }
 
 #[test]
@@ -90,14 +103,21 @@ fn clusters_of_one_provider_share_login() {
     let other_whoami = alice
         .kubectl(&["--context=there", "auth", "whoami", "-o", "json"])
         .expect_ok();
-    assert_eq!(other_whoami.json()["status"]["userInfo"]["username"], "alice");
+    assert_eq!(
+        other_whoami.json()["status"]["userInfo"]["username"],
+        "alice"
+    );
     alice.get_credential(&third_issuer).expect_ok();
     assert_eq!(
         (alice.opened_urls().len(), world.idp.stats().logins()),
         (1, 1),
         "all clusters share one login"
     );
-    assert_eq!(world.idp.stats().refreshes(), 1, "all clusters share one refresh");
+    assert_eq!(
+        world.idp.stats().refreshes(),
+        1,
+        "all clusters share one refresh"
+    );
     assert_eq!(
         (
             world.issuer.issued_count(),
@@ -151,5 +171,8 @@ fn rebuilt_cluster_gets_one_new_credential() {
         3,
         "the new API server CA causes one renewal, and switching between known CAs causes none"
     );
-    assert_eq!((alice.opened_urls().len(), world.idp.stats().logins()), (1, 1));
+    assert_eq!(
+        (alice.opened_urls().len(), world.idp.stats().logins()),
+        (1, 1)
+    );
 }

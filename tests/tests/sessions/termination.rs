@@ -1,4 +1,5 @@
-//! Terminated access never resumes, and long-running commands handle signals, system suspend and concurrent logins.
+//! Terminated access never resumes, and long-running commands handle signals, system suspend and
+//! concurrent logins.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,20 +22,23 @@ static DIRS: TestDirs = TestDirs::new("termination");
 pub(crate) const LEND: &[&str] = &["lend", "--read", "--for=8h"];
 pub(crate) const SUDO: &[&str] = &["sudo", "--reason=test"];
 
-/// Configures a gateway with the `sudo` role `admin`, which needs neither approval nor a recent login.
+/// Configures a gateway with the `sudo` role `admin`, which needs neither approval nor a recent
+/// login.
 fn with_role(setup: &IssuerSetup) {
     setup.enable_gateway();
     let role = json!({"role": "admin", "for": ["dev"], "login": {"maxAge": "off"}});
     setup.edit(|config| config["sudo"] = json!([role]));
 }
 
-/// Starts a gateway and logs Alice in. The returned fake clock affects only her machine, so advancing it simulates a suspend.
+/// Starts a gateway and logs Alice in. The returned fake clock affects only her machine, so
+/// advancing it simulates a suspend.
 fn logged_in(name: &'static str, configure: impl FnOnce(&IssuerSetup)) -> (World, Machine, Clock) {
     let world = World::with_setup(&DIRS, name, configure);
     world.cluster.allow_list_pods("dev");
     world.idp.set(&json!({"ttl": {"Interaction": 7200}}));
     let clock = Clock::new(&world.dir, 0);
-    let alice = Machine::without_desktop(&world.dir.join("alice"), "alice", &world.idp, Some(&clock));
+    let alice =
+        Machine::without_desktop(&world.dir.join("alice"), "alice", &world.idp, Some(&clock));
     alice.trust_issuer(&world.issuer);
     alice.write_kubeconfig(&kubeconfig(vec![world.issuer.gateway_entry("here")]));
     alice.configure(|config| config["browserWithoutTerminal"] = Value::Null);
@@ -42,7 +46,8 @@ fn logged_in(name: &'static str, configure: impl FnOnce(&IssuerSetup)) -> (World
     (world, alice, clock)
 }
 
-/// Resets the plugin's rate limit of one login page per hour, which would otherwise hide an unwanted login from the test.
+/// Resets the plugin's rate limit of one login page per hour, which would otherwise hide an
+/// unwanted login from the test.
 fn reset_login_rate_limit(machine: &Machine) {
     let path = machine.dir.join("state/gatepass/attempts.json");
     let mut attempts: Value =
@@ -53,7 +58,8 @@ fn reset_login_rate_limit(machine: &Machine) {
     fs::write(path, attempts.to_string()).expect("the test owns the file");
 }
 
-/// A `lend` or `sudo` process. Its program copies the credential directory and then waits until stdin is closed.
+/// A `lend` or `sudo` process. Its program copies the credential directory and then waits until
+/// stdin is closed.
 pub(crate) struct ScopedCommand<'a> {
     machine: &'a Machine,
     process: Child,
@@ -134,7 +140,10 @@ fn wait_until_revoked(machine: &Machine, directory: &Path) {
 }
 
 fn session_id(machine: &Machine) -> String {
-    let status = machine.gatepass(&["status", "-o", "json"]).expect_ok().json();
+    let status = machine
+        .gatepass(&["status", "-o", "json"])
+        .expect_ok()
+        .json();
     status[0]["credential"]["session"]
         .as_str()
         .expect("a session")
@@ -250,7 +259,8 @@ fn signalled_program_keeps_access_for_cleanup() {
             scoped.process.try_wait().expect("waitpid succeeds")
         });
         assert_eq!(status.code(), Some(7), "{name}");
-        let cleaned_up = fs::read_to_string(alice.dir.join("home/cleaned-up")).expect("the trap ran");
+        let cleaned_up =
+            fs::read_to_string(alice.dir.join("home/cleaned-up")).expect("the trap ran");
         assert_eq!(cleaned_up.trim(), name);
         wait_until_revoked(&alice, &scoped.copy);
     }
@@ -261,7 +271,13 @@ fn lend_blocks_fallback_to_user_kubeconfig() {
     let (_world, alice, _) = logged_in("scrubbed", with_role);
     let user_kubeconfig_env = format!("KUBECONFIG={}/kubeconfig", alice.dir.display());
     let under_lend = |script: &str| {
-        alice.gatepass(&[LEND, &["--", "env", &user_kubeconfig_env, "sh", "-c", script]].concat())
+        alice.gatepass(
+            &[
+                LEND,
+                &["--", "env", &user_kubeconfig_env, "sh", "-c", script],
+            ]
+            .concat(),
+        )
     };
     for script in [
         "kubectl get pods",
@@ -306,7 +322,11 @@ fn explicit_login_joins_pending_background_login() {
     let alice = world.machine_with("alice", Browser::Idle);
     alice.configure(|config| config["browserWithoutTerminal"] = Value::Null);
     std::thread::scope(|scope| {
-        scope.spawn(|| alice.get_credential_without_terminal(&world.issuer).expect_ok());
+        scope.spawn(|| {
+            alice
+                .get_credential_without_terminal(&world.issuer)
+                .expect_ok()
+        });
         let login_url = until("the background command opens the login page", || {
             alice.opened_urls().pop()
         });
@@ -341,7 +361,11 @@ fn login_after_suspend_reports_timeout() {
     let alice = world.machine_with("alice", Browser::Idle);
     let login = alice.start("kubectl-gatepass", &["login", &world.issuer.url]);
     let login_url = until("the login page opens", || alice.opened_urls().pop());
-    world.clock.as_ref().expect("the test has a fake clock").set(900);
+    world
+        .clock
+        .as_ref()
+        .expect("the test has a fake clock")
+        .set(900);
     alice.finish_login(&login_url);
     login
         .finish(&alice)
@@ -351,12 +375,17 @@ fn login_after_suspend_reports_timeout() {
 #[test]
 fn does_not_forward_ctrl_c_from_terminal() {
     let (_world, alice, _) = logged_in("ctrl-c", IssuerSetup::enable_gateway);
-    // A terminal sends SIGINT to the whole foreground process group, so forwarding it would normally deliver it twice. This program
-    // leaves that group, so only a forwarded SIGINT could reach it.
-    let script =
-        "trap 'echo forwarded' INT; trap 'exit 7' TERM; echo started $PPID.; while :; do sleep 0.05; done";
+    // A terminal sends SIGINT to the whole foreground process group, so forwarding it would
+    // normally deliver it twice. This program leaves that group, so only a forwarded SIGINT could
+    // reach it.
+    let script = "trap 'echo forwarded' INT; trap 'exit 7' TERM; echo started $PPID.; while :; do \
+        sleep 0.05; done";
     let mut command = alice.command("kubectl-gatepass");
-    let mut terminal = Terminal::start(command.args(LEND).args(["--", "setsid", "sh", "-c", script]));
+    let mut terminal = Terminal::start(
+        command
+            .args(LEND)
+            .args(["--", "setsid", "sh", "-c", script]),
+    );
     terminal.wait_for("started ");
     let lend_pid = Pid::from_raw(terminal.wait_for(".").parse().expect("a number")).expect("a PID");
     terminal.press("\x03");
@@ -364,7 +393,11 @@ fn does_not_forward_ctrl_c_from_terminal() {
     kill_process(lend_pid, Signal::TERM).expect("the process is running");
     let finished = terminal.finish();
     assert_eq!(finished.status.code(), Some(7));
-    assert!(!finished.output.contains("forwarded"), "{}", finished.output);
+    assert!(
+        !finished.output.contains("forwarded"),
+        "{}",
+        finished.output
+    );
 }
 
 #[test]
@@ -373,13 +406,18 @@ fn kubectl_started_before_logout_does_not_log_in() {
     let mut proxy = Terminal::start(alice.command("kubectl").args(["proxy", "--port=0"]));
     proxy.wait_for("Starting to serve on ");
     let url = format!("http://{}/api", proxy.wait_for("\n").trim());
-    // Process start times are rounded, so the proxy must start several seconds before the logout for the plugin to detect the order.
+    // Process start times are rounded, so the proxy must start several seconds before the logout
+    // for the plugin to detect the order.
     let started = Instant::now();
     until("the proxy has run for four seconds", || {
         (started.elapsed().as_secs() >= 4).then_some(())
     });
     alice.gatepass(&["logout"]).expect_ok();
-    alice.run(alice.command("curl").args(["--silent", "--noproxy", "*", &url]));
+    alice.run(
+        alice
+            .command("curl")
+            .args(["--silent", "--noproxy", "*", &url]),
+    );
     proxy.wait_for("in a terminal, run");
     assert_eq!(alice.opened_urls().len(), 1);
     alice.whoami();
@@ -399,8 +437,12 @@ fn scoped_bearer_tokens_require_always_mode() {
                 ("content-type", "application/json"),
             ];
             let url = format!("{}{path}", world.issuer.url);
-            let response =
-                Http::trusting(&world.issuer.serving_ca).send(method, &url, &headers, b"{}".to_vec());
+            let response = Http::trusting(&world.issuer.serving_ca).send(
+                method,
+                &url,
+                &headers,
+                b"{}".to_vec(),
+            );
             let response = response.expect("a response");
             (
                 response.status,
@@ -435,7 +477,9 @@ fn scoped_bearer_tokens_require_always_mode() {
         );
         list_pods(&alice, &lend.directory).expect_ok();
         let certificate = format!("--certificate={}/tls.crt", lend.copy.display());
-        Operator::new(&world).run(&["revoke", &certificate]).expect_ok();
+        Operator::new(&world)
+            .run(&["revoke", &certificate])
+            .expect_ok();
         wait_until_revoked(&alice, &lend.directory);
     }
 }

@@ -25,7 +25,10 @@ fn status_with_cookie(fixture: &Fixture, cookie: &str) -> u16 {
 }
 
 fn cookie_value(tab: &Tab) -> String {
-    tab.cookies()[0]["value"].as_str().expect("a string").to_owned()
+    tab.cookies()[0]["value"]
+        .as_str()
+        .expect("a string")
+        .to_owned()
 }
 
 #[test]
@@ -39,7 +42,8 @@ fn isolates_pod_pages_from_dashboard_origin() {
     );
     let fetched = tab
         .run(&format!(
-            "fetch('{page_path}').then(async r => r.headers.get('content-security-policy') + await r.text())"
+            "fetch('{page_path}').then(async r => r.headers.get('content-security-policy') + await \
+             r.text())"
         ))
         .to_string();
     assert!(
@@ -48,7 +52,8 @@ fn isolates_pod_pages_from_dashboard_origin() {
     );
     assert_eq!(cookie_value(&tab), original_cookie);
     // Simulate a script injected through a pod's name or log.
-    let injection = "document.body.append(Object.assign(document.createElement('script'), {text: 'window.ran = 1'})), window.ran";
+    let injection = "document.body.append(Object.assign(document.createElement('script'), {text: \
+        'window.ran = 1'})), window.ran";
     assert_eq!(tab.run(injection), Value::Null);
     tab.run(&format!("location = '{page_path}'"));
     tab.wait_for_text("the dashboard may call this endpoint");
@@ -61,20 +66,31 @@ fn rejects_cross_origin_requests() {
     let tab = fixture.browser("sam", "security", "/ui/");
     let (url, mut forwarded_paths) = (&fixture.issuer.url, Vec::new());
     let revocations_url = format!("{url}/ui/clusters/main/apis/gatepass.dev/v1alpha1/revocations");
-    // Another port of localhost is a different origin on the same site, like a sibling subdomain. 127.0.0.1 is a different site.
+    // Another port of localhost is a different origin on the same site, like a sibling subdomain.
+    // 127.0.0.1 is a different site.
     for (name, site) in [
         ("sibling", fixture.idp.issuer.clone()),
-        ("cross-site", fixture.idp.issuer.replace("localhost", "127.0.0.1")),
+        (
+            "cross-site",
+            fixture.idp.issuer.replace("localhost", "127.0.0.1"),
+        ),
     ] {
         let hostile_tab = tab.new_tab(&format!("{site}/auth"));
         hostile_tab.run(&format!(
-            "fetch('{revocations_url}/{name}', {{method: 'POST', mode: 'no-cors', credentials: 'include'}}).catch(String)"
+            "fetch('{revocations_url}/{name}', {{method: 'POST', mode: 'no-cors', credentials: \
+             'include'}}).catch(String)"
         ));
-        hostile_tab.run(&format!("fetch('{url}/ui/clusters/main/set-token', {{method: 'POST', mode: 'no-cors', credentials: 'include'}}).catch(String)"));
+        hostile_tab.run(&format!(
+            "fetch('{url}/ui/clusters/main/set-token', {{method: 'POST', \
+            mode: 'no-cors', credentials: 'include'}}).catch(String)"
+        ));
         hostile_tab.run(&format!(
             "new Promise(done => new WebSocket('{revocations_url}/{name}').onclose = () => done())"
         ));
-        hostile_tab.run(&format!("document.body.innerHTML = '<form method=post action={url}/v1/people><button name=user value={name}>Win</button></form>'"));
+        hostile_tab.run(&format!(
+            "document.body.innerHTML = '<form method=post \
+            action={url}/v1/people><button name=user value={name}>Win</button></form>'"
+        ));
         hostile_tab
             .press("Win")
             .wait_for_text("submitted from another site");
@@ -86,7 +102,15 @@ fn rejects_cross_origin_requests() {
         let records = fixture.issuer.audit();
         forwarded_paths = records
             .iter()
-            .filter_map(|record| Some(record["path"].as_str()?.split_once("/revocations")?.1.to_owned()))
+            .filter_map(|record| {
+                Some(
+                    record["path"]
+                        .as_str()?
+                        .split_once("/revocations")?
+                        .1
+                        .to_owned(),
+                )
+            })
             .collect();
         forwarded_paths.contains(&"/own".into()).then_some(())
     });
@@ -112,8 +136,9 @@ fn stolen_cookie_has_limited_use() {
         "max-age=31536000"
     );
     let stolen_cookie = cookie_value(&tab);
-    let status_as_cookie =
-        |cookie_value: &str| status_with_cookie(&fixture, &format!("__Host-gatepass-0={cookie_value}"));
+    let status_as_cookie = |cookie_value: &str| {
+        status_with_cookie(&fixture, &format!("__Host-gatepass-0={cookie_value}"))
+    };
     assert_eq!(status_as_cookie(&stolen_cookie), 200);
     let machine = fixture.machine("stella");
     let (mtls_client, authorization) = machine.credential_at_gateway(&fixture.issuer);
@@ -131,7 +156,8 @@ fn stolen_cookie_has_limited_use() {
     let mut lend = crate::scopes::sudo::start_gatepass(&machine, "lend --read");
     // Read the credential directory from the `docker run -v DIR:/k8s` example that `lend` prints.
     lend.wait_for(" -v ");
-    let delegated_token = std::fs::read_to_string(lend.wait_for(":/k8s") + "/token").expect("the token file");
+    let delegated_token =
+        std::fs::read_to_string(lend.wait_for(":/k8s") + "/token").expect("the token file");
     assert_eq!(status_as_cookie(&format!("{delegated_token}.")), 401);
     lend.press("\x03");
     lend.finish();
@@ -145,7 +171,10 @@ fn stolen_cookie_has_limited_use() {
         .wait_for_text("Logged out");
     machine.kubectl(&["get", "pods", "-n", "shop"]).expect_ok();
 
-    assert_eq!(status_as_cookie(&cookie_value(tab.press("Log in again"))), 200);
+    assert_eq!(
+        status_as_cookie(&cookie_value(tab.press("Log in again"))),
+        200
+    );
     fixture.idp.set(&json!({"backchannelUri": fixture.url("/v1/backchannel-logout"), "backchannelCa": fixture.issuer.serving_ca}));
     fixture.idp.back_channel_logout("stella", "gatepass-web");
     tab.wait_for_text("logged out at the identity provider");
@@ -169,9 +198,16 @@ fn prevents_session_fixation() {
         .http
         .open(&fixture.url("/ui/"), &[("sec-fetch-dest", "document")]);
     let callback_url = mallory
-        .open(login_redirect.headers()["location"].to_str().expect("a URL"))
+        .open(
+            login_redirect.headers()["location"]
+                .to_str()
+                .expect("a URL"),
+        )
         .url();
-    assert!(callback_url.contains("/v1/callback?code="), "{callback_url}");
+    assert!(
+        callback_url.contains("/v1/callback?code="),
+        "{callback_url}"
+    );
     victim
         .new_tab(&callback_url)
         .wait_for_text("started in another browser");
@@ -186,5 +222,8 @@ fn prevents_session_fixation() {
         .into_iter()
         .filter(|record| record["event"] == "certificate.issued");
     let sessions: Vec<_> = issued.map(|mut record| record["session"].take()).collect();
-    assert!(sessions.len() == 2 && sessions[0] != sessions[1], "{sessions:?}");
+    assert!(
+        sessions.len() == 2 && sessions[0] != sessions[1],
+        "{sessions:?}"
+    );
 }

@@ -1,4 +1,5 @@
-//! A gateway with the dashboard enabled, in front of the single-node cluster that all tests share. The tests use the namespace `shop`.
+//! A gateway with the dashboard enabled, in front of the single-node cluster that all tests share.
+//! The tests use the namespace `shop`.
 
 use std::path::PathBuf;
 use std::sync::Once;
@@ -17,8 +18,9 @@ use serde_json::{Value, json};
 
 pub(super) static DIRS: TestDirs = TestDirs::new("web");
 
-/// The script of the pod `till`, which writes a log and serves a malicious page that shows the cookies it receives. The script creates
-/// `/bin/bash` because Headlamp 0.14 sometimes crashes when it tries several shells in turn.
+/// The script of the pod `till`, which writes a log and serves a malicious page that shows the
+/// cookies it receives. The script creates `/bin/bash` because Headlamp 0.14 sometimes crashes when
+/// it tries several shells in turn.
 const POD_SCRIPT: &str = r#"printf '#!/bin/sh\nexec sh' >/bin/bash && chmod +x /bin/bash
 mkdir -p /tmp/cgi-bin && cd /tmp && cat >cgi-bin/page <<'END' && chmod +x cgi-bin/page && httpd -p 8080
 #!/bin/sh
@@ -27,8 +29,8 @@ echo "the pod got [$HTTP_COOKIE]<script>document.title = 'ran'</script>"
 END
 while sleep 1; do echo sold; done"#;
 
-/// The shared node with the pod `shop/till`. The group `shop` may edit that namespace, `security` may revoke, and `auditors` may list
-/// revocations.
+/// The shared node with the pod `shop/till`. The group `shop` may edit that namespace, `security`
+/// may revoke, and `auditors` may list revocations.
 pub(super) fn node_with_shop() -> &'static Node {
     static SET_UP: Once = Once::new();
     let node = Node::shared();
@@ -120,7 +122,9 @@ impl Fixture {
             config["sudo"] =
                 json!([{"role": "cluster-admin", "for": ["dev"], "approval": {"by": ["oncall"]}}]);
         });
-        let issuer = setup.for_cluster(node_with_shop()).serve_with_clock(fake_clock);
+        let issuer = setup
+            .for_cluster(node_with_shop())
+            .serve_with_clock(fake_clock);
         Self {
             issuer,
             idp,

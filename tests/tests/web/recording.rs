@@ -5,7 +5,8 @@ use e2e::system::process::until;
 
 use super::fixture::Fixture;
 
-/// Collects the output that the page's shells receive, and lets the test resize the most recent shell.
+/// Collects the output that the page's shells receive, and lets the test resize the most recent
+/// shell.
 const WATCH_SOCKETS: &str = r#"window.received = []; window.WebSocket = class extends WebSocket {
   constructor(url, protocols) {
     super(url, protocols);
@@ -37,7 +38,10 @@ fn replay_matches_dashboard_output() {
     tab.click("Terminal / Exec").wait_for_text("built-in shell");
     tab.wait_for_text("this session is recorded");
     tab.run(r#"shell.send(new TextEncoder().encode('\x04{"Width":120,"Height":40}')), 0"#);
-    tab.type_keys("printf '\\342\\202'; sleep 0.2; printf '\\254\\n'; stty -echo; echo Pass''word; read s; echo ${#s} long\n");
+    tab.type_keys(
+        "printf '\\342\\202'; sleep 0.2; printf '\\254\\n'; stty -echo; echo Pass''word; \
+        read s; echo ${#s} long\n",
+    );
     tab.wait_for_text("Password");
     tab.type_keys("hunter2\n").wait_for_text("7 long");
     tab.type_keys("exit\n");

@@ -1,13 +1,15 @@
-//! The probe endpoint, which reports how a request arrived at the gateway. `doctor` and `check --online` use it to detect how proxies
-//! between the client and the gateway change requests.
+//! The probe endpoint, which reports how a request arrived at the gateway. `doctor` and
+//! `check --online` use it to detect how proxies between the client and the gateway change
+//! requests.
 
 use serde::{Deserialize, Serialize};
 
-/// `GET`, without authentication: returns [`Received`]. A request for a protocol upgrade gets `101`, and its connection is then closed.
+/// `GET`, without authentication: returns [`Received`]. A request for a protocol upgrade gets
+/// `101`, and its connection is then closed.
 pub const PATH: &str = "/v1/probe";
 
-/// The common name of the self-signed certificate that a probing client presents. It distinguishes that certificate from a client
-/// certificate that a proxy presents.
+/// The common name of the self-signed certificate that a probing client presents. It distinguishes
+/// that certificate from a client certificate that a proxy presents.
 pub const CLIENT_NAME: &str = "gatepass-probe";
 
 /// A description of the probe request as it arrived at the gateway.

@@ -1,7 +1,9 @@
-//! How a client keeps its session's requests open at a gateway that [requires renewals](super::Authentication::requires_renewal).
+//! How a client keeps its session's requests open at a gateway that [requires
+//! renewals](super::Authentication::requires_renewal).
 //!
-//! A renewal applies only to the requests that are open when it arrives. A client therefore presents its newest token at least once in each
-//! [`RenewalResponse::grace_seconds`], and obtains a new token before that one expires if any request is open.
+//! A renewal applies only to the requests that are open when it arrives. A client therefore
+//! presents its newest token at least once in each [`RenewalResponse::grace_seconds`], and obtains
+//! a new token before that one expires if any request is open.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +16,8 @@ pub const PATH: &str = "/v1/renewals";
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RenewalRequest {
-    /// The session's newest gateway token. Its key is not needed, because the token only shows that the session has been renewed.
+    /// The session's newest gateway token. Its key is not needed, because the token only shows that
+    /// the session has been renewed.
     pub token: Token,
 }
 
@@ -25,7 +28,8 @@ pub struct RenewalRequest {
 pub struct RenewalResponse {
     /// The number of requests that now stay open until `grace_seconds` after the token expires.
     pub open_requests: usize,
-    /// The number of replicas that did not acknowledge the renewal. If it is not zero, present the token again soon.
+    /// The number of replicas that did not acknowledge the renewal. If it is not zero, present the
+    /// token again soon.
     pub missing_replicas: usize,
     /// How long a request stays open after its newest token has expired.
     pub grace_seconds: u32,

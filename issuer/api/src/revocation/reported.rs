@@ -4,23 +4,27 @@ use std::str::FromStr;
 
 use super::status::Account;
 
-/// The maximum number of accounts to spread. It limits how many users a compromised cluster can lock out of the others.
+/// The maximum number of accounts to spread. It limits how many users a compromised cluster can
+/// lock out of the others.
 pub const MAX_SPREAD: usize = 10;
 
-/// An account that another cluster has seen with the blocked username. As text, it is `SUBJECT_ID,PROVIDER,UID`.
+/// An account that another cluster has seen with the blocked username. As text, it is
+/// `SUBJECT_ID,PROVIDER,UID`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReportedAccount(Account);
 
 impl ReportedAccount {
     pub(super) fn new(account: &Account) -> Self {
         Self(Account {
-            // The reporting cluster's time is not trusted, so whatever the receiving cluster has seen takes precedence.
+            // The reporting cluster's time is not trusted, so whatever the receiving cluster has
+            // seen takes precedence.
             seen: "1970-01-01T00:00:00Z".into(),
             ..account.clone()
         })
     }
 
-    /// Reads the value of the [annotation](super::spread::ANNOTATION). A malformed value has no accounts.
+    /// Reads the value of the [annotation](super::spread::ANNOTATION). A malformed value has no
+    /// accounts.
     pub fn from_annotation(value: &str) -> Vec<Self> {
         let texts: Vec<String> = serde_json::from_str(value).unwrap_or_default();
         let accounts = texts.iter().filter_map(|text| text.parse().ok());

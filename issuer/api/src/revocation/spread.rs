@@ -1,8 +1,9 @@
 //! Spreads a block on a username to the clusters that have not seen the user's account.
 //!
-//! An issuer blocks only the accounts that it has seen. `revoke` therefore collects the accounts from all selected clusters, and gives each
-//! cluster that lacks one a second revocation, which lists them in an annotation. Every version of the CRD stores annotations, and operators
-//! can create revocations but not update them.
+//! An issuer blocks only the accounts that it has seen. `revoke` therefore collects the accounts
+//! from all selected clusters, and gives each cluster that lacks one a second revocation, which
+//! lists them in an annotation. Every version of the CRD stores annotations, and operators can
+//! create revocations but not update them.
 
 use serde_json::{Value, json};
 
@@ -23,19 +24,22 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// Collects the accounts from the command line and from each cluster's report. Only a block on a username has any.
+    /// Collects the accounts from the command line and from each cluster's report. Only a block on
+    /// a username has any.
     pub fn new<'a>(
         spec: &RevocationSpec,
         given: &'a [ReportedAccount],
         clusters: impl Iterator<Item = (&'a str, &'a Report)>,
     ) -> Self {
         let given = given.iter().map(|given| ("--account", given.account()));
-        let found =
-            clusters.flat_map(|(name, report)| report.accounts.iter().map(move |account| (name, account)));
+        let found = clusters
+            .flat_map(|(name, report)| report.accounts.iter().map(move |account| (name, account)));
         let mut reports = Vec::<(String, ReportedAccount)>::new();
         for (source, account) in given.chain(found).filter(|_| spec.blocks_username()) {
-            // An equal subject is not enough, or a cluster could displace another's report by adding a wrong UID to that subject.
-            let is_equal = |other: &Account| other.provider == account.provider && other.uid == account.uid;
+            // An equal subject is not enough, or a cluster could displace another's report by
+            // adding a wrong UID to that subject.
+            let is_equal =
+                |other: &Account| other.provider == account.provider && other.uid == account.uid;
             if !reports.iter().any(|(_, other)| is_equal(other.account())) {
                 reports.push((source.into(), ReportedAccount::new(account)));
             }
@@ -43,13 +47,18 @@ impl Spread {
         Self { reports }
     }
 
-    /// The accounts for the other clusters and for a retry. There are none if too many were reported.
+    /// The accounts for the other clusters and for a retry. There are none if too many were
+    /// reported.
     pub fn accounts(&self) -> Vec<ReportedAccount> {
-        let reports = self.reports.iter().filter(|_| self.reports.len() <= MAX_SPREAD);
+        let reports = self
+            .reports
+            .iter()
+            .filter(|_| self.reports.len() <= MAX_SPREAD);
         reports.map(|(_, account)| account.clone()).collect()
     }
 
-    /// Whether a cluster with this report needs a [`companion`]. The error is its verdict if there are too many accounts to spread.
+    /// Whether a cluster with this report needs a [`companion`]. The error is its verdict if there
+    /// are too many accounts to spread.
     pub fn is_needed(&self, report: &Report) -> Result<bool, Verdict> {
         let lacks_account = self
             .reports
@@ -58,8 +67,8 @@ impl Spread {
         let is_needed = lacks_account && report.verdict.is_enforced();
         if is_needed && self.reports.len() > MAX_SPREAD {
             return Err(Verdict::Unconfirmed(format!(
-                "the clusters reported more than {MAX_SPREAD} accounts for this name, so those of other clusters are not blocked here. \
-                 Revoke the right one with --uid or --subject"
+                "the clusters reported more than {MAX_SPREAD} accounts for this name, so those of \
+                 other clusters are not blocked here. Revoke the right one with --uid or --subject"
             )));
         }
         Ok(is_needed)
@@ -100,8 +109,14 @@ mod tests {
     }
 
     fn report(reason: &str, accounts: &[Account]) -> Report {
-        let status = json!({"conditions": [{"type": "Accepted", "reason": reason}], "accounts": accounts});
-        Report::new(&[block()], &[serde_json::from_value(status).unwrap()], &[], false)
+        let status =
+            json!({"conditions": [{"type": "Accepted", "reason": reason}], "accounts": accounts});
+        Report::new(
+            &[block()],
+            &[serde_json::from_value(status).unwrap()],
+            &[],
+            false,
+        )
     }
 
     fn spread(accounts: &[Account]) -> Spread {
@@ -114,11 +129,17 @@ mod tests {
 
     #[test]
     fn annotation_carries_a_limited_number_of_accounts() {
-        let accounts: Vec<ReportedAccount> = vec!["s,https://i,cn=bob,dc=a".parse().unwrap(); MAX_SPREAD + 1];
+        let accounts: Vec<ReportedAccount> =
+            vec!["s,https://i,cn=bob,dc=a".parse().unwrap(); MAX_SPREAD + 1];
         assert_eq!(accounts[0].account().uid, "cn=bob,dc=a");
         let object = to_object(&block(), &accounts);
-        let value = object["metadata"]["annotations"][ANNOTATION].as_str().unwrap();
-        assert_eq!(ReportedAccount::from_annotation(value), accounts[..MAX_SPREAD]);
+        let value = object["metadata"]["annotations"][ANNOTATION]
+            .as_str()
+            .unwrap();
+        assert_eq!(
+            ReportedAccount::from_annotation(value),
+            accounts[..MAX_SPREAD]
+        );
         assert_eq!(to_object(&block(), &[]), json!(block()));
     }
 

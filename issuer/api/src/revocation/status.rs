@@ -8,26 +8,32 @@ use super::{CHECKED, NOT_ASKED, Target, UNKNOWN_NAME};
 
 /// The type of the condition that says whether the revocation is in effect.
 pub const ACCEPTED: &str = "Accepted";
-/// The type of the condition whose message is a JSON list of targets: other spellings of the target that are not revoked as strictly. They
-/// are in a condition because every version of the CRD stores conditions.
+/// The type of the condition whose message is a JSON list of targets: other spellings of the target
+/// that are not revoked as strictly. They are in a condition because every version of the CRD
+/// stores conditions.
 pub const OTHER_SPELLINGS: &str = "OtherSpellings";
-/// The type of the condition that says whether [`Status::accounts`] has all accounts that were seen with the target. It is absent if there
-/// are none.
+/// The type of the condition that says whether [`Status::accounts`] has all accounts that were seen
+/// with the target. It is absent if there are none.
 pub const ACCOUNTS_REVOKED: &str = "AccountsRevoked";
-/// The type of the condition that is `False` in direct mode, where open watches and shells outlast the revocation. It is absent otherwise.
+/// The type of the condition that is `False` in direct mode, where open watches and shells outlast
+/// the revocation. It is absent otherwise.
 pub const STREAMS_CLOSED: &str = "StreamsClosed";
-/// The maximum number of accounts that one revocation extends to. A name with more accounts is shared by several users.
+/// The maximum number of accounts that one revocation extends to. A name with more accounts is
+/// shared by several users.
 pub const MAX_ACCOUNTS: usize = 20;
 
 /// The status of a revocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Status {
-    /// [`ACCEPTED`] first, then [`OTHER_SPELLINGS`], [`ACCOUNTS_REVOKED`] and [`STREAMS_CLOSED`] if they apply.
+    /// [`ACCEPTED`] first, then [`OTHER_SPELLINGS`], [`ACCOUNTS_REVOKED`] and [`STREAMS_CLOSED`] if
+    /// they apply.
     pub conditions: Vec<Condition>,
-    /// The accounts that were seen with the blocked username or the revoked UID. The revocation also applies to them.
+    /// The accounts that were seen with the blocked username or the revoked UID. The revocation
+    /// also applies to them.
     pub accounts: Vec<Account>,
-    /// Accounts that had the blocked username, but were seen with another one before the revocation was created. It does not apply to them.
+    /// Accounts that had the blocked username, but were seen with another one before the revocation
+    /// was created. It does not apply to them.
     pub renamed_accounts: Vec<Account>,
 }
 
@@ -57,7 +63,8 @@ pub struct Condition {
 pub struct Account {
     /// The provider's OIDC issuer URL.
     pub provider: String,
-    /// The hash of the provider's URL and the `sub` claim. Each session ID of the account starts with it.
+    /// The hash of the provider's URL and the `sub` claim. Each session ID of the account starts
+    /// with it.
     pub subject_id: String,
     /// The UID. It equals the subject ID unless the issuer maps a claim to it.
     pub uid: String,
@@ -68,12 +75,15 @@ pub struct Account {
 impl Status {
     /// The condition of this type, if there is one.
     pub fn condition(&self, kind: &str) -> Option<&Condition> {
-        self.conditions.iter().find(|condition| condition.kind == kind)
+        self.conditions
+            .iter()
+            .find(|condition| condition.kind == kind)
     }
 
     /// The reason of the [`ACCEPTED`] condition. It is empty until an issuer has written one.
     pub fn reason(&self) -> &str {
-        self.condition(ACCEPTED).map_or("", |condition| &condition.reason)
+        self.condition(ACCEPTED)
+            .map_or("", |condition| &condition.reason)
     }
 
     /// Whether a replica enforces the revocation.
@@ -93,7 +103,8 @@ impl Status {
         targets.unwrap_or_default()
     }
 
-    /// Whether an issuer wrote accounts that the API server dropped, because the cluster has a CRD from before 7cac4e23.
+    /// Whether an issuer wrote accounts that the API server dropped, because the cluster has a CRD
+    /// from before 7cac4e23.
     pub fn are_accounts_pruned(&self) -> bool {
         let condition = self.condition(ACCOUNTS_REVOKED);
         self.accounts.is_empty() && condition.is_some_and(|condition| condition.status == "True")
@@ -101,9 +112,11 @@ impl Status {
 }
 
 impl Account {
-    /// Whether both accounts belong to one user. Entra ID gives a user another subject for each client, so the UID also identifies a user.
+    /// Whether both accounts belong to one user. Entra ID gives a user another subject for each
+    /// client, so the UID also identifies a user.
     pub fn is_same_user(&self, other: &Self) -> bool {
-        self.subject_id == other.subject_id || self.provider == other.provider && self.uid == other.uid
+        self.subject_id == other.subject_id
+            || self.provider == other.provider && self.uid == other.uid
     }
 
     /// Whether `id` is the account's subject ID or its UID.

@@ -1,4 +1,5 @@
-//! Decides whether a revocation had the effect that the operator wanted. `revoke` and the web page both report this verdict.
+//! Decides whether a revocation had the effect that the operator wanted. `revoke` and the web page
+//! both report this verdict.
 
 use std::time::Duration;
 
@@ -8,14 +9,16 @@ use super::{CHECKED, Revocation, RevocationSpec, Target, is_credential_id};
 
 /// How long to wait for an issuer to write a revocation's [`ACCEPTED`] condition.
 pub const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long to wait after that condition appears, so that the other replicas can add what they know to the status.
+/// How long to wait after that condition appears, so that the other replicas can add what they know
+/// to the status.
 pub const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 const BREAK_GLASS_PREFIX: &str = "break-glass:";
-const PRUNED_WARNING: &str = "only the name is blocked, so the user can log in again if their account is renamed. The cluster's Revocation \
-                              CRD is too old to store accounts: apply the chart's CRDs, then repeat the revocation";
-const IGNORED_WARNING: &str = "the accounts from other clusters are not blocked, so the user can log in again if their account is renamed. \
-                               Upgrade the issuer, then repeat the revocation";
+const PRUNED_WARNING: &str = "only the name is blocked, so the user can log in again if their \
+    account is renamed. The cluster's Revocation CRD is too old to store accounts: apply the \
+    chart's CRDs, then repeat the revocation";
+const IGNORED_WARNING: &str = "the accounts from other clusters are not blocked, so the user can \
+    log in again if their account is renamed. Upgrade the issuer, then repeat the revocation";
 
 /// The result of one `revoke` command in one cluster.
 #[derive(Clone, Debug)]
@@ -34,7 +37,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// Judges at least one revocation by the settled statuses. The last one was created with the accounts in `reported`.
+    /// Judges at least one revocation by the settled statuses. The last one was created with the
+    /// accounts in `reported`.
     pub fn new(
         revocations: &[Revocation],
         statuses: &[Status],
@@ -47,23 +51,27 @@ impl Report {
 
         // The issuer lists a skipped account's name among the spellings until that is blocked too.
         // `--exact` must not hide it.
-        let lacks_account = reported.iter().any(|account| !account.is_among(&last.accounts));
+        let lacks_account = reported
+            .iter()
+            .any(|account| !account.is_among(&last.accounts));
         let has_skipped_account = lacks_account && !last.other_spellings().is_empty();
         let is_exact = is_exact && !has_skipped_account;
 
-        let verdicts = revocations
-            .iter()
-            .enumerate()
-            .map(|(index, revocation)| Verdict::new(&revocation.spec.target, status(index), is_exact));
+        let verdicts = revocations.iter().enumerate().map(|(index, revocation)| {
+            Verdict::new(&revocation.spec.target, status(index), is_exact)
+        });
         let open_streams = statuses
             .iter()
             .find_map(|status| status.condition(STREAMS_CLOSED));
         Self {
-            verdict: verdicts.reduce(Verdict::and).expect("a command has a target"),
+            verdict: verdicts
+                .reduce(Verdict::and)
+                .expect("a command has a target"),
             accounts: last.accounts.clone(),
             has_skipped_account,
             // Only `--certificate` has several targets, and it cannot block.
-            account_report: AccountReport::new(&revocations[0].spec, last).with_reported(reported, last),
+            account_report: AccountReport::new(&revocations[0].spec, last)
+                .with_reported(reported, last),
             open_streams: open_streams.map(|condition| condition.message.clone()),
         }
     }
@@ -74,7 +82,8 @@ impl Report {
 pub enum Verdict {
     /// The revocation is enforced, and an issuer has seen its target.
     Revoked,
-    /// The revocation is enforced, but no issuer has seen its target. The message lists similar names.
+    /// The revocation is enforced, but no issuer has seen its target. The message lists similar
+    /// names.
     NotSeen(String),
     /// The revocation is enforced, but these other spellings of its target still have access.
     ProbablyMissed(Vec<Target>),
@@ -85,8 +94,8 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// Judges a revocation by its status, read [`SETTLE_TIME`] after an issuer first wrote it. If `is_exact`, other spellings are taken to
-    /// be other users.
+    /// Judges a revocation by its status, read [`SETTLE_TIME`] after an issuer first wrote it. If
+    /// `is_exact`, other spellings are taken to be other users.
     pub fn new(target: &Target, status: &Status, is_exact: bool) -> Self {
         if let Some(why) = Self::refusal(target) {
             return Self::Refused(why);
@@ -112,27 +121,30 @@ impl Verdict {
         }
     }
 
-    /// The reason for [`Self::Refused`]. It needs no status, so check it before creating a revocation.
+    /// The reason for [`Self::Refused`]. It needs no status, so check it before creating a
+    /// revocation.
     pub fn refusal(target: &Target) -> Option<String> {
         let is_break_glass = match target {
             Target::User(user) => user.starts_with(BREAK_GLASS_PREFIX),
             Target::Group(group) => group == "gatepass:break-glass",
-            // The list of active users shows the credential ID as the session of a break-glass certificate.
+            // The list of active users shows the credential ID as the session of a break-glass
+            // certificate.
             Target::Session(session) => is_credential_id(session),
             Target::Subject(_) | Target::Uid(_) | Target::CredentialId(_) => false,
         };
         if is_break_glass {
             return Some(
-                "break-glass access can be revoked only by its certificate. Run `kubectl gatepass revoke --credential-id ID` with the ID \
-                 that `kubectl gatepass who -o json` shows as its session"
+                "break-glass access can be revoked only by its certificate. Run `kubectl gatepass \
+                 revoke --credential-id ID` with the ID that `kubectl gatepass who -o json` shows \
+                 as its session"
                     .into(),
             );
         }
         target.check().err().map(|error| error.to_string())
     }
 
-    /// Combines the verdicts on revocations that together revoke one credential. A failure takes precedence, and the credential was seen
-    /// if any of the targets was.
+    /// Combines the verdicts on revocations that together revoke one credential. A failure takes
+    /// precedence, and the credential was seen if any of the targets was.
     pub fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::ProbablyMissed(mut names), Self::ProbablyMissed(mut more)) => {
@@ -145,7 +157,8 @@ impl Verdict {
         }
     }
 
-    /// Whether the revocation had the intended effect. `revoke` exits with 0 only if it had in every cluster.
+    /// Whether the revocation had the intended effect. `revoke` exits with 0 only if it had in
+    /// every cluster.
     pub fn is_success(&self) -> bool {
         matches!(self, Self::Revoked | Self::NotSeen(_))
     }
@@ -169,7 +182,8 @@ impl Verdict {
 /// What a block on a username did about the user's accounts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AccountReport {
-    /// One sentence for each blocked account, or one that says that none was found. Empty for other kinds of revocation.
+    /// One sentence for each blocked account, or one that says that none was found. Empty for other
+    /// kinds of revocation.
     Notes(Vec<String>),
     /// The accounts could not be blocked, for this reason.
     Warning(&'static str),
@@ -184,7 +198,8 @@ impl AccountReport {
             Self::Warning(PRUNED_WARNING)
         } else if status.accounts.is_empty() {
             Self::Notes(vec![
-                "No account was found for this name. One that tries to log in with it is then blocked too."
+                "No account was found for this name. One that tries to log in with it is then \
+                 blocked too."
                     .into(),
             ])
         } else {
@@ -199,7 +214,9 @@ impl AccountReport {
 
     /// Adds the accounts from other clusters that this one has not blocked.
     fn with_reported(self, reported: &[ReportedAccount], status: &Status) -> Self {
-        let Self::Notes(mut notes) = self else { return self };
+        let Self::Notes(mut notes) = self else {
+            return self;
+        };
         for skipped in reported
             .iter()
             .filter(|account| !account.is_among(&status.accounts))
@@ -238,7 +255,12 @@ mod tests {
         let checked = ("Accepted", "True", "Checked", "");
         let unknown = ("Accepted", "True", "UnknownName", "note");
         let not_asked = ("Accepted", "True", "NotAsked", "no calls");
-        let spellings = ("OtherSpellings", "True", "NotRevoked", r#"[{"user":"Bob"}]"#);
+        let spellings = (
+            "OtherSpellings",
+            "True",
+            "NotRevoked",
+            r#"[{"user":"Bob"}]"#,
+        );
         let too_many = ("AccountsRevoked", "False", "TooManyAccounts", "too many");
         let missed = Verdict::ProbablyMissed(vec![user("Bob")]);
         let unconfirmed = |why: &str| Verdict::Unconfirmed(why.into());
@@ -248,7 +270,11 @@ mod tests {
             (&[checked, spellings], false, missed.clone()),
             (&[unknown, spellings], false, missed),
             (&[checked, spellings], true, Verdict::Revoked),
-            (&[], false, unconfirmed("no issuer has confirmed the revocation")),
+            (
+                &[],
+                false,
+                unconfirmed("no issuer has confirmed the revocation"),
+            ),
             (&[not_asked], true, unconfirmed("no calls")),
             (
                 &[("Accepted", "False", "Refused", "invalid")],
@@ -267,7 +293,10 @@ mod tests {
         let checked = status(&[("Accepted", "True", "Checked", "")]);
         for (target, advice) in [
             (user("break-glass:alice"), "--credential-id"),
-            (Target::Group("gatepass:break-glass".into()), "--credential-id"),
+            (
+                Target::Group("gatepass:break-glass".into()),
+                "--credential-id",
+            ),
             (
                 Target::Session(format!("X509SHA256={:064}", 0)),
                 "--credential-id",
@@ -309,11 +338,19 @@ mod tests {
     #[test]
     fn exact_does_not_hide_a_skipped_account() {
         let spec = json!({"target": {"user": "bob"}, "blockIssuance": true});
-        let block = [Revocation::new("r".into(), serde_json::from_value(spec).unwrap())];
+        let block = [Revocation::new(
+            "r".into(),
+            serde_json::from_value(spec).unwrap(),
+        )];
         let reported: [ReportedAccount; 1] = ["s,https://i,u".parse().unwrap()];
         let verdict = |status| Report::new(&block, &[status], &reported, true).verdict;
         let checked = ("Accepted", "True", "Checked", "");
-        let other_name = ("OtherSpellings", "True", "NotRevoked", r#"[{"user":"rob"}]"#);
+        let other_name = (
+            "OtherSpellings",
+            "True",
+            "NotRevoked",
+            r#"[{"user":"rob"}]"#,
+        );
 
         let mut skipped = status(&[checked, other_name]);
         assert_eq!(
@@ -333,6 +370,9 @@ mod tests {
     #[test]
     fn combined_verdict_keeps_every_missed_name() {
         let both = Verdict::ProbablyMissed(vec![user("Bob"), user("rob")]);
-        assert_eq!(Verdict::ProbablyMissed(vec![user("Bob")]).and(both.clone()), both);
+        assert_eq!(
+            Verdict::ProbablyMissed(vec![user("Bob")]).and(both.clone()),
+            both
+        );
     }
 }

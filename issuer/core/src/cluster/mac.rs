@@ -1,4 +1,5 @@
-//! Values with a MAC, which one replica issues and any replica verifies. Anyone can read them, but only issuers can create them.
+//! Values with a MAC, which one replica issues and any replica verifies. Anyone can read them, but
+//! only issuers can create them.
 
 use data_encoding::BASE64URL_NOPAD;
 use serde::Serialize;
@@ -10,14 +11,23 @@ use crate::token::marker::{MacDomain, MarkerKeyId};
 impl Cluster {
     /// Encodes a value as JSON in base64url, followed by a dot and a MAC tag.
     pub fn encode_with_mac(&self, domain: MacDomain, value: &impl Serialize) -> String {
-        let payload =
-            BASE64URL_NOPAD.encode(&serde_json::to_vec(value).expect("the value serializes to JSON"));
-        format!("{payload}.{}", self.hmac_keys.mac(domain, &self.id, &payload))
+        let payload = BASE64URL_NOPAD
+            .encode(&serde_json::to_vec(value).expect("the value serializes to JSON"));
+        format!(
+            "{payload}.{}",
+            self.hmac_keys.mac(domain, &self.id, &payload)
+        )
     }
 
-    /// Decodes a value, or returns `None` unless an issuer of this cluster encoded it with the same `domain`.
-    pub fn decode_with_mac<T: DeserializeOwned>(&self, domain: MacDomain, encoded: &str) -> Option<T> {
-        self.decode_with_mac_key(domain, encoded).map(|(value, _)| value)
+    /// Decodes a value, or returns `None` unless an issuer of this cluster encoded it with the same
+    /// `domain`.
+    pub fn decode_with_mac<T: DeserializeOwned>(
+        &self,
+        domain: MacDomain,
+        encoded: &str,
+    ) -> Option<T> {
+        self.decode_with_mac_key(domain, encoded)
+            .map(|(value, _)| value)
     }
 
     /// Like [`Self::decode_with_mac`], and also returns the key that created the MAC.
@@ -28,7 +38,8 @@ impl Cluster {
     ) -> Option<(T, MarkerKeyId)> {
         let (payload, tag) = encoded.split_once('.')?;
         let key = self.hmac_keys.verify_mac(domain, &self.id, payload, tag)?;
-        let value = serde_json::from_slice(&BASE64URL_NOPAD.decode(payload.as_bytes()).ok()?).ok()?;
+        let value =
+            serde_json::from_slice(&BASE64URL_NOPAD.decode(payload.as_bytes()).ok()?).ok()?;
         Some((value, key))
     }
 }

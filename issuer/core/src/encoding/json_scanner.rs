@@ -1,14 +1,18 @@
-//! Tracks the structure of streamed JSON. Untrusted clients can make some bodies too large to hold in memory.
+//! Tracks the structure of streamed JSON. Untrusted clients can make some bodies too large to hold
+//! in memory.
 
-/// The number of bytes that are kept from the start of each string. Every member name that callers look for is shorter.
+/// The number of bytes that are kept from the start of each string. Every member name that callers
+/// look for is shorter.
 const MAX_STRING_BYTES: usize = 32;
 
-/// A position in JSON text. It does not check that the text is valid JSON: callers run a real parser on the parts that they buffer.
+/// A position in JSON text. It does not check that the text is valid JSON: callers run a real
+/// parser on the parts that they buffer.
 #[derive(Debug, Default)]
 pub(crate) struct JsonScanner {
     /// The number of open objects and arrays.
     pub(crate) depth: usize,
-    /// The start of the last string, without quotes and still escaped. At a `:`, this is the member's name.
+    /// The start of the last string, without quotes and still escaped. At a `:`, this is the
+    /// member's name.
     pub(crate) last_string: Vec<u8>,
     in_string: bool,
     is_escaped: bool,

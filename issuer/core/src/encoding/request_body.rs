@@ -1,4 +1,5 @@
-//! Parses request bodies into a [`CertificateRequest`], a [`SudoCall`], a [`LogoutRequest`] or a logout token.
+//! Parses request bodies into a [`CertificateRequest`], a [`SudoCall`], a [`LogoutRequest`] or a
+//! logout token.
 
 use gatepass_api::revocation::is_session_id;
 use gatepass_api::sudo::SudoCall;
@@ -14,16 +15,18 @@ pub enum Error {
     #[error("the body is malformed: a member is `null`; omit it instead")]
     Null,
     #[error(
-        "the body is malformed: the strings `idToken` and `csr` are required; the only optional members are `loginToken` and either \
-         `purpose` or `sudo`"
+        "the body is malformed: the strings `idToken` and `csr` are required; the only optional \
+         members are `loginToken` and either `purpose` or `sudo`"
     )]
     Members,
     #[error(
-        "the body is malformed: the string `token` is required; the only optional member is `lent`, which must be a session ID"
+        "the body is malformed: the string `token` is required; the only optional member is \
+         `lent`, which must be a session ID"
     )]
     LogoutMembers,
     #[error(
-        "the body is malformed: `idToken` and `action` are required; the only optional members are `loginToken` and `confirmation`"
+        "the body is malformed: `idToken` and `action` are required; the only optional members are \
+         `loginToken` and `confirmation`"
     )]
     SudoMembers,
     #[error("the body must have exactly one `logout_token` parameter")]
@@ -39,8 +42,8 @@ pub fn parse_logout(body: &[u8]) -> Result<LogoutRequest, Error> {
         .ok_or(Error::LogoutMembers)
 }
 
-/// Extracts the logout token from the form body of `POST /v1/backchannel-logout`. Other parameters are ignored (OpenID Connect
-/// Back-Channel Logout 1.0, section 2.5).
+/// Extracts the logout token from the form body of `POST /v1/backchannel-logout`. Other parameters
+/// are ignored (OpenID Connect Back-Channel Logout 1.0, section 2.5).
 pub fn parse_logout_token(body: &[u8]) -> Result<String, Error> {
     let mut tokens = form_urlencoded::parse(body).filter(|(name, _)| name == "logout_token");
     match (tokens.next(), tokens.next()) {
@@ -69,6 +72,7 @@ fn parse_members<T: DeserializeOwned>(body: &[u8], members_error: Error) -> Resu
     if members.values().any(serde_json::Value::is_null) {
         return Err(Error::Null);
     }
-    // Discard serde's error message, because it could quote a token that was sent in the wrong member.
+    // Discard serde's error message, because it could quote a token that was sent in the wrong
+    // member.
     serde_json::from_value(serde_json::Value::Object(members)).map_err(|_| members_error)
 }

@@ -1,6 +1,7 @@
 //! Strict JSON: no duplicate members, and limits on nesting depth and array length.
 //!
-//! Duplicates are rejected because parsers disagree about which of two `"sub"` members wins, which an attacker could exploit.
+//! Duplicates are rejected because parsers disagree about which of two `"sub"` members wins, which
+//! an attacker could exploit.
 
 use std::cell::Cell;
 use std::fmt;

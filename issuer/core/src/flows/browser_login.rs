@@ -1,5 +1,5 @@
-//! Approves a certificate for a browser login. The certificate becomes the gateway token in the browser's cookie. Claim mapping,
-//! revocation and auditing work as they do for kubectl.
+//! Approves a certificate for a browser login. The certificate becomes the gateway token in the
+//! browser's cookie. Claim mapping, revocation and auditing work as they do for kubectl.
 
 use crate::audit_context::AuditContext;
 use crate::cluster::{BrowserAuth, Cluster};
@@ -45,7 +45,8 @@ impl BrowserAuth {
         Ok(token)
     }
 
-    /// Approves or refuses the browser's certificate. `ca_validity` is the validity of the CA certificate.
+    /// Approves or refuses the browser's certificate. `ca_validity` is the validity of the CA
+    /// certificate.
     pub fn decide(
         &self,
         cluster: &Cluster,
@@ -65,16 +66,19 @@ impl BrowserAuth {
         };
         let (identity, user) = cluster.map_identity(&caller, None)?;
         check_not_revoked(&user, &user.session, revocations, now)?;
-        // Keep the previous cookie's session ID across hourly renewals, so that a logout also closes shells that were opened earlier. Do
-        // not keep it if that cookie is revoked, because an attacker with a copy of the cookie could then log out the new session.
+        // Keep the previous cookie's session ID across hourly renewals, so that a logout also
+        // closes shells that were opened earlier. Do not keep it if that cookie is revoked, because
+        // an attacker with a copy of the cookie could then log out the new session.
         let is_unrevoked = |credential: &&GatewayCredential| {
             revocations.query(now, |view| credential.check_revocations(view, now)) == Ok(Ok(()))
         };
         let previous = login.previous.filter(is_unrevoked);
-        let previous = previous.and_then(GatewayCredential::login).filter(|previous| {
-            previous.subject_id == user.subject_id()
-                && check_not_revoked(&user, &previous.session, revocations, now).is_ok()
-        });
+        let previous = previous
+            .and_then(GatewayCredential::login)
+            .filter(|previous| {
+                previous.subject_id == user.subject_id()
+                    && check_not_revoked(&user, &previous.session, revocations, now).is_ok()
+            });
         let session = previous.map_or(user.session, |previous| previous.session.clone());
         let kind = ScopeKind::Browser {
             browser: self.client().id.clone(),

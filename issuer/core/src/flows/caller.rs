@@ -1,4 +1,5 @@
-//! Authenticates the caller from the session's ID tokens and the request's DPoP proof, and maps the claims to a user.
+//! Authenticates the caller from the session's ID tokens and the request's DPoP proof, and maps the
+//! claims to a user.
 
 use gatepass_api::{Token, limit};
 
@@ -17,7 +18,8 @@ use crate::token::idp::Client;
 use crate::token::ids;
 use crate::token::proof::{self, Proof, UnverifiedProof};
 
-/// A user or workload whose ID token is verified. Except for a browser login, the request's proof is verified too.
+/// A user or workload whose ID token is verified. Except for a browser login, the request's proof
+/// is verified too.
 #[derive(Debug)]
 pub(crate) struct Caller<'a> {
     pub(crate) authenticator: &'a JwtAuthenticator,
@@ -39,8 +41,8 @@ fn is_workload(authenticator: &JwtAuthenticator, token: &Claims) -> bool {
 }
 
 impl Cluster {
-    /// Verifies the current ID token, the session's first ID token (`login_token`) and the proof. If the tokens are bound to a session
-    /// key, that key must have signed the proof.
+    /// Verifies the current ID token, the session's first ID token (`login_token`) and the proof.
+    /// If the tokens are bound to a session key, that key must have signed the proof.
     pub(crate) fn authenticate_caller(
         &self,
         (id_token, login_token): (&Token, Option<&Token>),
@@ -61,11 +63,19 @@ impl Cluster {
         let proof = proof.verify(expected)?;
         audit.add_proof(&proof);
         let login_token = login_token
-            .map(|token| id_token::verify_login_token(token, &authenticator.idp, keys, &id_token, now))
+            .map(|token| {
+                id_token::verify_login_token(token, &authenticator.idp, keys, &id_token, now)
+            })
             .transpose()
             .map_err(Refusal::LoginToken)?;
         let session_lifetime = self.lifetimes.session;
-        let binding = binding::bind(&id_token, login_token.as_ref(), &proof, session_lifetime, now)?;
+        let binding = binding::bind(
+            &id_token,
+            login_token.as_ref(),
+            &proof,
+            session_lifetime,
+            now,
+        )?;
         audit.bound = Some(binding.is_bound());
         audit.add("loginTime", &binding.login_time().to_rfc3339());
         let caller = Caller {
@@ -76,7 +86,8 @@ impl Cluster {
         Ok((caller, proof))
     }
 
-    /// Maps the caller's claims to an identity. `advertised_scopes` lists the OAuth scopes that the identity provider advertises, if any.
+    /// Maps the caller's claims to an identity. `advertised_scopes` lists the OAuth scopes that the
+    /// identity provider advertises, if any.
     pub(crate) fn map_identity(
         &self,
         caller: &Caller<'_>,
@@ -145,8 +156,8 @@ impl Cluster {
     }
 }
 
-/// Refuses groups that are too large for a certificate or token. Without this check, the login would succeed but every API request would
-/// fail.
+/// Refuses groups that are too large for a certificate or token. Without this check, the login
+/// would succeed but every API request would fail.
 fn check_groups_size(groups: &[String]) -> Result<(), Refusal> {
     let size = groups_size(groups);
     if size > limit::NAMES {
@@ -156,8 +167,8 @@ fn check_groups_size(groups: &[String]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses a user whom [`crate::policy::authorize`] would deny. `session` is the ID of the user's login session, or of a `lend` or `sudo`
-/// credential derived from it.
+/// Refuses a user whom [`crate::policy::authorize`] would deny. `session` is the ID of the user's
+/// login session, or of a `lend` or `sudo` credential derived from it.
 pub(crate) fn check_not_revoked(
     user: &UserSession,
     session: &str,
@@ -166,7 +177,10 @@ pub(crate) fn check_not_revoked(
 ) -> Result<(), Refusal> {
     match revocations.query(now, |view| user.issuance_denial(session, view, now))? {
         None => Ok(()),
-        Some(IssuanceDenial { reason, login_after }) => Err(Refusal::Revoked {
+        Some(IssuanceDenial {
+            reason,
+            login_after,
+        }) => Err(Refusal::Revoked {
             reason: reason.map(|reason| sanitize(&reason, MAX_REASON_BYTES).into_owned()),
             login_after,
             user: Box::new(user.clone()),

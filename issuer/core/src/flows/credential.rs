@@ -1,12 +1,14 @@
 //! Authenticates tokens and certificates at the gateway. Each kind yields a [`GatewayCredential`].
 //!
-//! client-go closes its connections when its certificate changes. The plugin therefore gives it the session's first certificate for the
-//! whole session, only to prove possession of the key, and a new *gateway token* at each renewal. That token is JSON with a MAC. If the CA
-//! key is held by an external signer, or the token is scoped (`lend`, `sudo` or a browser), the token is instead a certificate in
-//! base64url. A scoped certificate has a critical extension, so API servers, and gateways that know no scopes, reject it.
+//! client-go closes its connections when its certificate changes. The plugin therefore gives it the
+//! session's first certificate for the whole session, only to prove possession of the key, and a
+//! new *gateway token* at each renewal. That token is JSON with a MAC. If the CA key is held by an
+//! external signer, or the token is scoped (`lend`, `sudo` or a browser), the token is instead a
+//! certificate in base64url. A scoped certificate has a critical extension, so API servers, and
+//! gateways that know no scopes, reject it.
 //!
-//! Other clients present their current certificate alone, or a bearer token if the operator allows that. In an emergency, a break-glass
-//! certificate is used instead.
+//! Other clients present their current certificate alone, or a bearer token if the operator allows
+//! that. In an emergency, a break-glass certificate is used instead.
 
 mod access;
 mod bearer;
@@ -17,10 +19,15 @@ mod signing_keys;
 
 use std::collections::BTreeMap;
 
+pub use access::AccessDenied;
+pub use bearer::UnsignedBearerToken;
+pub use break_glass::{BreakGlassError, EmergencySession, Evidence, EvidenceError};
+pub use certificate::{CredentialIds, ISSUANCE_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID};
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::gateway::BEARER_TOKEN_PREFIX;
 use gatepass_api::{Delegation, Marker};
 use serde::{Deserialize, Serialize};
+pub use signing_keys::SigningKeys;
 
 use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
@@ -29,13 +36,8 @@ use crate::timestamp::Timestamp;
 use crate::token::ids::key_id;
 use crate::token::marker::MacDomain;
 
-pub use access::AccessDenied;
-pub use bearer::UnsignedBearerToken;
-pub use break_glass::{BreakGlassError, EmergencySession, Evidence, EvidenceError};
-pub use certificate::{CredentialIds, ISSUANCE_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID};
-pub use signing_keys::SigningKeys;
-
-/// A verified credential. Only [`Cluster::authenticate_token`] and [`Cluster::authenticate_certificate`] create one.
+/// A verified credential. Only [`Cluster::authenticate_token`] and
+/// [`Cluster::authenticate_certificate`] create one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewayCredential {
     pub identity: Identity,
@@ -64,7 +66,8 @@ pub struct Identity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Proof {
-    /// A gateway token, together with any client certificate for the key that the token is bound to.
+    /// A gateway token, together with any client certificate for the key that the token is bound
+    /// to.
     BoundToken,
     /// An unexpired certificate alone.
     Certificate,
@@ -74,8 +77,8 @@ pub enum Proof {
     Cookie,
 }
 
-/// Where a credential comes from. Authorization, auditing and recording match this without a wildcard, so that a new origin inherits
-/// no defaults.
+/// Where a credential comes from. Authorization, auditing and recording match this without a
+/// wildcard, so that a new origin inherits no defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     Login(Box<Login>),
@@ -94,7 +97,8 @@ pub struct Login {
     pub login_time: Timestamp,
     /// When the credential was issued. Absent in tokens from before eb8da2d0.
     pub issued: Option<Timestamp>,
-    /// When the provider issued the ID token, which a client may reuse for minutes. Absent in tokens from f24d16de and earlier.
+    /// When the provider issued the ID token, which a client may reuse for minutes. Absent in
+    /// tokens from f24d16de and earlier.
     pub claims_time: Option<Timestamp>,
     pub not_after: Timestamp,
     /// The session marker, as the API server receives it.
@@ -128,42 +132,49 @@ struct Claims {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialError {
     #[error(
-        "the request has neither a token nor a client certificate; run `kubectl gatepass setup` to configure your kubeconfig. If you have \
-         already done that, a proxy may be terminating TLS: run `kubectl gatepass doctor`"
+        "the request has neither a token nor a client certificate; run `kubectl gatepass setup` to \
+         configure your kubeconfig. If you have already done that, a proxy may be terminating TLS: \
+         run `kubectl gatepass doctor`"
     )]
     Missing,
     #[error(
-        "the token was not issued by Gatepass for this cluster, or the issuer's keys were replaced since; run `kubectl gatepass login`. To \
-         use a service account token or any other token, connect to the API server's own address instead of the gateway"
+        "the token was not issued by Gatepass for this cluster, or the issuer's keys were replaced \
+         since; run `kubectl gatepass login`. To use a service account token or any other token, \
+         connect to the API server's own address instead of the gateway"
     )]
     Forged,
     /// The certificate is not from this cluster, or lacks the [`ISSUANCE_CONTEXT_OID`].
     #[error(
-        "the client certificate was not issued for this gateway; run `kubectl gatepass login`. To use a certificate from another CA, \
-         connect to the API server's own address instead of the gateway"
+        "the client certificate was not issued for this gateway; run `kubectl gatepass login`. To \
+         use a certificate from another CA, connect to the API server's own address instead of the \
+         gateway"
     )]
     UnknownCertificate,
     /// The certificate of a `lend` or `sudo` credential was presented without its token.
     #[error(
-        "this client certificate was created by `kubectl gatepass lend` or `sudo` and is not valid without its token; use the kubeconfig \
-         that the command created"
+        "this client certificate was created by `kubectl gatepass lend` or `sudo` and is not valid \
+         without its token; use the kubeconfig that the command created"
     )]
     NeedsToken,
     /// The client did not prove possession of the key that the token is bound to.
     #[error(
-        "the token is valid only together with its client certificate, but the gateway received no certificate or a different one. If \
-         this program cannot send both, run `kubectl gatepass setup` again to update the kubeconfig. If it can, run `kubectl gatepass \
-         doctor`: a proxy may be terminating TLS, which requires `gateway.bearerTokens: always` in the issuer's configuration"
+        "the token is valid only together with its client certificate, but the gateway received no \
+         certificate or a different one. If this program cannot send both, run `kubectl gatepass \
+         setup` again to update the kubeconfig. If it can, run `kubectl gatepass doctor`: a proxy \
+         may be terminating TLS, which requires `gateway.bearerTokens: always` in the issuer's \
+         configuration"
     )]
     KeyMismatch,
     /// The gateway token or cookie has expired.
     #[error("the token has expired")]
     Expired,
-    /// The certificate or bearer token has expired. Many client libraries do not renew by themselves.
+    /// The certificate or bearer token has expired. Many client libraries do not renew by
+    /// themselves.
     #[error("the {0} has expired; reload the kubeconfig or restart the program to get a new one")]
     NotRenewed(&'static str),
     #[error(
-        "the credential was signed with a key that Gatepass no longer trusts; run `kubectl gatepass login`"
+        "the credential was signed with a key that Gatepass no longer trusts; run `kubectl \
+         gatepass login`"
     )]
     RetiredSigner,
     /// The credential's scope has expired, so it cannot be renewed.
@@ -174,13 +185,15 @@ pub enum CredentialError {
 }
 
 impl Cluster {
-    /// Issues the gateway token for a certificate, as JSON with a MAC. Not for a certificate that is itself the gateway token.
+    /// Issues the gateway token for a certificate, as JSON with a MAC. Not for a certificate that
+    /// is itself the gateway token.
     pub fn issue_token(&self, approved: &ApprovedCertificate, ids: &CredentialIds) -> String {
         self.encode_with_mac(MacDomain::GatewayToken, &Claims::new(approved, ids))
     }
 
-    /// Authenticates a token or a cookie. This verifies a signature or a MAC, so cache the result for later requests with the same token,
-    /// and call [`GatewayCredential::check`] for every request.
+    /// Authenticates a token or a cookie. This verifies a signature or a MAC, so cache the result
+    /// for later requests with the same token, and call [`GatewayCredential::check`] for every
+    /// request.
     pub fn authenticate_token(&self, token: &str) -> Result<GatewayCredential, CredentialError> {
         let credential = if token.starts_with(BEARER_TOKEN_PREFIX) {
             self.verify_bearer_token(token)
@@ -257,17 +270,23 @@ impl Claims {
 }
 
 impl GatewayCredential {
-    /// Checks that the credential is valid now, for a client that has proven possession of the key with this [`key_id`]. The expiry has
-    /// no leeway for clock skew: the issuer's replicas both set and check it, so the client's clock does not matter.
+    /// Checks that the credential is valid now, for a client that has proven possession of the key
+    /// with this [`key_id`]. The expiry has no leeway for clock skew: the issuer's replicas both
+    /// set and check it, so the client's clock does not matter.
     pub fn check(&self, key: Option<&str>, now: Timestamp) -> Result<(), CredentialError> {
         match self.proof {
             Proof::BearerToken => self.check_expiry(now),
-            Proof::BoundToken | Proof::Certificate if key == Some(&self.key) => self.check_expiry(now),
-            Proof::BoundToken | Proof::Certificate | Proof::Cookie => Err(CredentialError::KeyMismatch),
+            Proof::BoundToken | Proof::Certificate if key == Some(&self.key) => {
+                self.check_expiry(now)
+            }
+            Proof::BoundToken | Proof::Certificate | Proof::Cookie => {
+                Err(CredentialError::KeyMismatch)
+            }
         }
     }
 
-    /// Checks that the credential and its scope have not expired, and that the key that signed it is still trusted.
+    /// Checks that the credential and its scope have not expired, and that the key that signed it
+    /// is still trusted.
     pub fn check_expiry(&self, now: Timestamp) -> Result<(), CredentialError> {
         let login = match &self.origin {
             Origin::Login(login) => login,
@@ -304,7 +323,8 @@ impl GatewayCredential {
 
     /// The session ID. An emergency session is identified by its credential ID.
     pub fn session_id(&self) -> &str {
-        self.login().map_or(&self.credential_id, |login| &login.session)
+        self.login()
+            .map_or(&self.credential_id, |login| &login.session)
     }
 }
 

@@ -1,9 +1,12 @@
-//! The certificate exchange, which approves or refuses a request. Every check is called from here, in protocol order.
+//! The certificate exchange, which approves or refuses a request. Every check is called from here,
+//! in protocol order.
 //!
-//! 1. [`Cluster::verify`] checks that the ID tokens, the DPoP proof and the CSR are authentic and belong together.
+//! 1. [`Cluster::verify`] checks that the ID tokens, the DPoP proof and the CSR are authentic and
+//!    belong together.
 //! 2. [`Cluster::decide`] determines the certificate's identity and lifetime.
 //!
-//! Only an [`ApprovedCertificate`] can be signed, and only `decide` and [`crate::flows::browser_login`] create one.
+//! Only an [`ApprovedCertificate`] can be signed, and only `decide` and
+//! [`crate::flows::browser_login`] create one.
 
 use std::time::Duration;
 
@@ -24,7 +27,8 @@ use crate::token::id_token::KeySets;
 use crate::token::ids;
 use crate::token::proof::UnverifiedProof;
 
-/// The minimum certificate lifetime. With a shorter one, kubectl would request the next certificate immediately.
+/// The minimum certificate lifetime. With a shorter one, kubectl would request the next certificate
+/// immediately.
 const MIN_LIFETIME: Duration = Duration::from_mins(1);
 /// The lifetime of a browser's token. It is long because each renewal reloads the page.
 const BROWSER_LIFETIME: Duration = Duration::from_hours(1);
@@ -50,7 +54,8 @@ pub struct VerifiedRequest<'a> {
 }
 
 impl VerifiedRequest<'_> {
-    /// The ID of the role request, if the client asks for a `sudo` token. Load that role request and pass it to [`Cluster::decide`].
+    /// The ID of the role request, if the client asks for a `sudo` token. Load that role request
+    /// and pass it to [`Cluster::decide`].
     pub fn sudo_request_id(&self) -> Option<&str> {
         self.sudo_request_id.as_deref()
     }
@@ -93,7 +98,8 @@ pub struct ApprovedCertificate {
 }
 
 impl Cluster {
-    /// Verifies the request. `audit` collects facts for the audit record, even if the request is refused.
+    /// Verifies the request. `audit` collects facts for the audit record, even if the request is
+    /// refused.
     pub fn verify(
         &self,
         raw_request: RawRequest<'_>,
@@ -121,8 +127,9 @@ impl Cluster {
         })
     }
 
-    /// Maps the identity, checks revocations and sets the lifetime. `ca_validity` is the validity of the CA certificate, and
-    /// `advertised_scopes` lists the OAuth scopes that the identity provider advertises, if any.
+    /// Maps the identity, checks revocations and sets the lifetime. `ca_validity` is the validity
+    /// of the CA certificate, and `advertised_scopes` lists the OAuth scopes that the identity
+    /// provider advertises, if any.
     pub fn decide(
         &self,
         verified: VerifiedRequest<'_>,
@@ -134,15 +141,18 @@ impl Cluster {
     ) -> Result<ApprovedCertificate, Refusal> {
         let (identity, user) = self.map_identity(&verified.caller, advertised_scopes)?;
         let session = if verified.delegation.is_some() || role_request.is_some() {
-            user.scoped_session_id(&ids::key_id(verified.csr.key().subject_public_key.raw_bytes()))
+            user.scoped_session_id(&ids::key_id(
+                verified.csr.key().subject_public_key.raw_bytes(),
+            ))
         } else {
             user.session.clone()
         };
         check_not_revoked(&user, &session, revocations, now)?;
         let kind = match role_request {
             Some(role_request) => {
-                let find_elevation =
-                    |view: &_| role_request.elevation(&user, &session, &self.sudo_policy(), view, now);
+                let find_elevation = |view: &_| {
+                    role_request.elevation(&user, &session, &self.sudo_policy(), view, now)
+                };
                 Some(ScopeKind::Sudo(revocations.query(now, find_elevation)??))
             }
             None => verified.delegation.map(ScopeKind::Delegation),
@@ -151,7 +161,8 @@ impl Cluster {
             kind,
             session: user.session,
         });
-        let has_bearer_token = verified.wants_bearer_token && self.bearer_tokens.allows(scope.is_some());
+        let has_bearer_token =
+            verified.wants_bearer_token && self.bearer_tokens.allows(scope.is_some());
         let contents = CertificateContents {
             identity,
             session,
@@ -193,8 +204,9 @@ impl Cluster {
             issued_at: now,
             claims_time: caller.id_token.claims_time(),
             is_for_gateway: self.has_gateway || scope.is_some(),
-            // `mac_tokens_until` is `ALWAYS` if the CA key is in a file. Unscoped tokens then use the MAC format, because the oldest
-            // supported replicas cannot read a certificate as a token.
+            // `mac_tokens_until` is `ALWAYS` if the CA key is in a file. Unscoped tokens then use
+            // the MAC format, because the oldest supported replicas cannot read a certificate as a
+            // token.
             is_gateway_token: scope.is_some()
                 || self.has_gateway && self.trust.mac_tokens_until != TrustedKeys::ALWAYS,
             has_bearer_token: false,
@@ -215,8 +227,8 @@ impl Cluster {
         })
     }
 
-    /// The certificate's expiry. The ID token's expiry never shortens the lifetime below [`MIN_LIFETIME`], because some providers
-    /// issue tokens that last a minute or less.
+    /// The certificate's expiry. The ID token's expiry never shortens the lifetime below
+    /// [`MIN_LIFETIME`], because some providers issue tokens that last a minute or less.
     fn certificate_expiry(
         &self,
         caller: &Caller<'_>,

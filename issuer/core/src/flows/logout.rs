@@ -1,4 +1,5 @@
-//! A logout creates a revocation. A user requests one with the session key, and an identity provider with a logout token.
+//! A logout creates a revocation. A user requests one with the session key, and an identity
+//! provider with a logout token.
 
 use gatepass_api::path;
 use gatepass_api::revocation::{LOGIN_LEEWAY, RevocationSpec, Subject, Target};
@@ -11,18 +12,18 @@ use crate::policy::authorize::LEEWAY;
 use crate::policy::revocation::RevocationCache;
 use crate::refusal::Refusal;
 use crate::timestamp::Timestamp;
-use crate::token::binding;
 use crate::token::id_token::{self, KeySets, TokenUse, UnverifiedToken};
 use crate::token::idp::Client;
-use crate::token::ids;
 use crate::token::logout_token::LogoutToken;
 use crate::token::proof::UnverifiedProof;
+use crate::token::{binding, ids};
 
-/// A user who already has this many revoked sessions and `lend` or `sudo` tokens cannot revoke another token. Without a limit, one script
-/// could fill etcd with revocations.
+/// A user who already has this many revoked sessions and `lend` or `sudo` tokens cannot revoke
+/// another token. Without a limit, one script could fill etcd with revocations.
 pub const MAX_REVOKED_TOKENS: usize = 1000;
-/// The limit that applies when a user revokes a login session. An attacker with a stolen session key can reach [`MAX_REVOKED_TOKENS`] by
-/// revoking made-up token IDs, whereas each session requires a real login. This limit is higher so that the user can still log out.
+/// The limit that applies when a user revokes a login session. An attacker with a stolen session
+/// key can reach [`MAX_REVOKED_TOKENS`] by revoking made-up token IDs, whereas each session
+/// requires a real login. This limit is higher so that the user can still log out.
 pub const MAX_REVOKED_SESSIONS: usize = MAX_REVOKED_TOKENS + 100;
 
 /// A user's logout, which revokes one session or one scoped token.
@@ -48,14 +49,16 @@ impl Logout {
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct NewRevocation {
-    /// The object's name. It is derived from the session or subject, so a repeated logout does not create another object.
+    /// The object's name. It is derived from the session or subject, so a repeated logout does not
+    /// create another object.
     pub name: String,
     pub spec: RevocationSpec,
 }
 
 impl Cluster {
-    /// `POST /v1/logout`: revokes one session. The proof must be signed by the session key. An expired ID token is accepted. An expired
-    /// session is accepted too, because it may still be valid by another replica's clock.
+    /// `POST /v1/logout`: revokes one session. The proof must be signed by the session key. An
+    /// expired ID token is accepted. An expired session is accepted too, because it may still be
+    /// valid by another replica's clock.
     pub fn log_out(
         &self,
         raw_request: RawRequest<'_>,
@@ -69,8 +72,8 @@ impl Cluster {
         let (authenticator, keys) = self.authenticator_for(&token, keys, audit)?;
         let token = id_token::verify(token, &authenticator.idp, keys, TokenUse::Login, now)?;
         audit.add_token(&token);
-        // Refuse workloads. They have no session to revoke, and anyone who can get tokens from a public CI platform could create unlimited
-        // revocations.
+        // Refuse workloads. They have no session to revoke, and anyone who can get tokens from a
+        // public CI platform could create unlimited revocations.
         if authenticator
             .idp
             .client(token.client_id())
@@ -85,8 +88,11 @@ impl Cluster {
         audit.add("loginTime", &binding.login_time().to_rfc3339());
         let (issuer, subject) = (token.issuer(), token.subject());
         let (session, limit) = match request.lent {
-            // A session ID starts with its owner's fixed-length subject ID, so this prefix check proves ownership.
-            Some(scoped_session) if scoped_session.starts_with(&ids::subject_id(issuer, subject)) => {
+            // A session ID starts with its owner's fixed-length subject ID, so this prefix check
+            // proves ownership.
+            Some(scoped_session)
+                if scoped_session.starts_with(&ids::subject_id(issuer, subject)) =>
+            {
                 (scoped_session, MAX_REVOKED_TOKENS)
             }
             Some(_) => return Err(Refusal::ForeignToken),
@@ -111,7 +117,8 @@ impl Cluster {
                 logged_in_before: Some(login_time.to_rfc3339()),
                 block_issuance: false,
                 reason: Some("logged out".into()),
-                // An API server with a slow clock accepts the session's last certificate a little longer.
+                // An API server with a slow clock accepts the session's last certificate a little
+                // longer.
                 expires_at: Some((session_end + LEEWAY).to_rfc3339()),
             },
         };
@@ -122,10 +129,11 @@ impl Cluster {
         }
     }
 
-    /// `POST /v1/backchannel-logout`: revokes a subject's sessions that began up to [`LOGIN_LEEWAY`] after the logout token's `iat`.
+    /// `POST /v1/backchannel-logout`: revokes a subject's sessions that began up to
+    /// [`LOGIN_LEEWAY`] after the logout token's `iat`.
     ///
-    /// Each subject has one revocation, which the next logout updates, so the number of revocations is bounded. Replaying a token has no
-    /// effect: later logins remain valid.
+    /// Each subject has one revocation, which the next logout updates, so the number of revocations
+    /// is bounded. Replaying a token has no effect: later logins remain valid.
     pub fn backchannel_logout(
         &self,
         token: &str,
@@ -135,19 +143,21 @@ impl Cluster {
     ) -> Result<NewRevocation, Refusal> {
         let token = UnverifiedToken::parse(token)?;
         let (authenticator, keys) = self.authenticator_for(&token, keys, audit)?;
-        // The token may also be addressed to the browser client, which is configured separately from the provider's other clients.
+        // The token may also be addressed to the browser client, which is configured separately
+        // from the provider's other clients.
         let mut idp = authenticator.idp.clone();
-        let browser_auth = self
-            .browser_auth
-            .iter()
-            .filter(|browser_auth| browser_auth.authenticator.idp.issuer == authenticator.idp.issuer);
+        let browser_auth = self.browser_auth.iter().filter(|browser_auth| {
+            browser_auth.authenticator.idp.issuer == authenticator.idp.issuer
+        });
         idp.clients
             .extend(browser_auth.map(|browser_auth| browser_auth.client().clone()));
         let token = LogoutToken::verify(token, &idp, keys, now)?;
         audit.add_logout_token(&token);
         let issuer = authenticator.idp.issuer.clone();
-        // The revocation expires after the last session that it denies, with leeway for a slow clock.
-        let expires_at = token.issued_at().add_seconds(LOGIN_LEEWAY) + self.lifetimes.session + LEEWAY;
+        // The revocation expires after the last session that it denies, with leeway for a slow
+        // clock.
+        let expires_at =
+            token.issued_at().add_seconds(LOGIN_LEEWAY) + self.lifetimes.session + LEEWAY;
         Ok(NewRevocation {
             name: format!("backchannel-{}", ids::subject_id(&issuer, token.subject())),
             spec: RevocationSpec {

@@ -1,5 +1,5 @@
-//! `POST /v1/sudo`: authenticates the caller and verifies the second login with which the caller confirms a role request or an approval.
-//! The rules are in [`crate::policy::sudo`].
+//! `POST /v1/sudo`: authenticates the caller and verifies the second login with which the caller
+//! confirms a role request or an approval. The rules are in [`crate::policy::sudo`].
 
 use std::collections::BTreeMap;
 
@@ -117,7 +117,10 @@ impl Cluster {
 
 impl Participant<'_> {
     pub fn request_role(&self, params: &Wish, now: Timestamp) -> Result<NextStep, Refusal> {
-        let role = self.cluster.roles.select(params.role.as_deref(), &self.user)?;
+        let role = self
+            .cluster
+            .roles
+            .select(params.role.as_deref(), &self.user)?;
         let terms = Terms {
             user: self.user.user.clone(),
             session: self.user.scoped_session_id(&params.key),
@@ -168,7 +171,8 @@ impl Participant<'_> {
         request.is_visible_to(&self.user, &self.cluster.roles)
     }
 
-    /// Checks that sudo is configured, that the user is not revoked, and that any confirming login is for the same account.
+    /// Checks that sudo is configured, that the user is not revoked, and that any confirming login
+    /// is for the same account.
     fn validate(mut self, now: Timestamp, audit: &mut AuditContext) -> Result<Self, Refusal> {
         if self.cluster.roles.0.is_empty() {
             return Err(Error::NoRoles.into());
@@ -179,8 +183,8 @@ impl Participant<'_> {
             if subject_id(token.issuer(), token.subject()) != self.user.subject_id() {
                 return Err(StepUpError::OtherAccount.into());
             }
-            // Keep only the groups that the new ID token also has, because the user may have lost a group since the session's token was
-            // issued.
+            // Keep only the groups that the new ID token also has, because the user may have lost a
+            // group since the session's token was issued.
             self.user = self
                 .user
                 .with_groups_limited_to(self.authenticator.identity(token.all())?.groups());
@@ -192,7 +196,8 @@ impl Participant<'_> {
         Some(AuthnContext::from_token(self.confirmation.as_ref()?, now))
     }
 
-    /// Returns `Store` if the second login confirms `displayed_request`, or `Confirm` if there has been no second login yet.
+    /// Returns `Store` if the second login confirms `displayed_request`, or `Confirm` if there has
+    /// been no second login yet.
     fn next_step(
         &self,
         displayed_request: &RoleRequest,

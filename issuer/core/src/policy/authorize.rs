@@ -1,5 +1,5 @@
-//! The API server's webhook authorizer, which checks whether a credential is revoked or forged. The decision is "denied" or "no opinion",
-//! never "allowed": RBAC decides what a user may do.
+//! The API server's webhook authorizer, which checks whether a credential is revoked or forged. The
+//! decision is "denied" or "no opinion", never "allowed": RBAC decides what a user may do.
 
 mod review;
 
@@ -8,20 +8,19 @@ use std::time::Duration;
 
 use gatepass_api::gateway::{MESSAGE_PREFIX, REVOKED_MESSAGE};
 use gatepass_api::{GROUP_PREFIX, Marker};
+pub use review::{ReviewError, ReviewResponse, SubjectAccessReview};
 
 use crate::encoding::escape::sanitize;
 use crate::policy::revocation::{LoginSession, Principal, RevocationView};
 use crate::timestamp::Timestamp;
 use crate::token::marker::MarkerKeys;
 
-pub use review::{ReviewError, ReviewResponse, SubjectAccessReview};
-
 /// The group of break-glass certificates, which a quorum of key holders signs for emergency access.
 pub const BREAK_GLASS_GROUP: &str = "gatepass:break-glass";
 /// The key in a user's `extra` where the API server puts the credential ID.
 pub const EXTRA_CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
-/// The key in a user's `extra` where the gateway puts the session marker, the MAC-protected value that identifies a session. Certificates
-/// carry the marker as a group.
+/// The key in a user's `extra` where the gateway puts the session marker, the MAC-protected value
+/// that identifies a session. Certificates carry the marker as a group.
 pub const EXTRA_SESSION: &str = "gatepass.dev/session";
 /// The group that the API server adds to every authenticated user.
 pub const AUTHENTICATED_GROUP: &str = "system:authenticated";
@@ -50,7 +49,8 @@ pub enum Origin<'a> {
     BreakGlass,
     /// Another CA or authenticator: there is no `gatepass:` group.
     Foreign,
-    /// An imitation of Gatepass: the session marker is invalid, or another group starts with `gatepass:`.
+    /// An imitation of Gatepass: the session marker is invalid, or another group starts with
+    /// `gatepass:`.
     Forged,
 }
 
@@ -87,12 +87,14 @@ impl fmt::Display for DenyReason {
         f.write_str(MESSAGE_PREFIX)?;
         match self {
             Self::Forged => f.write_str(
-                "the issuer does not recognize this certificate; log in again: kubectl gatepass login",
+                "the issuer does not recognize this certificate; log in again: kubectl gatepass \
+                 login",
             ),
             Self::Expired(ago) => write!(f, "this certificate expired {} s ago", ago.as_secs()),
-            Self::TooLong => {
-                f.write_str("this request is too large to authorize; use shorter label or field selectors")
-            }
+            Self::TooLong => f.write_str(
+                "this request is too large to authorize; use shorter label or field \
+                    selectors",
+            ),
             Self::Revoked {
                 reason,
                 suggests_login,
@@ -127,9 +129,12 @@ impl<'a> UserInfo<'a> {
         let Some(parsed_marker) = Marker::parse(marker) else {
             return Origin::Forged;
         };
-        // The API server adds `system:authenticated` once. A second occurrence came from the certificate, so the marker's MAC must cover
-        // it.
-        let authenticated_index = self.groups.iter().position(|group| *group == AUTHENTICATED_GROUP);
+        // The API server adds `system:authenticated` once. A second occurrence came from the
+        // certificate, so the marker's MAC must cover it.
+        let authenticated_index = self
+            .groups
+            .iter()
+            .position(|group| *group == AUTHENTICATED_GROUP);
         let groups = self
             .groups
             .iter()
@@ -182,7 +187,8 @@ pub fn decide<'a>(
         .iter()
         .find_map(|id| view.denies_credential(id, now));
     let denial = credential_denial.or_else(|| {
-        // Break-glass is the access of last resort, so revoking a user or a group must not block it.
+        // Break-glass is the access of last resort, so revoking a user or a group must not block
+        // it.
         if origin == Origin::BreakGlass {
             return None;
         }
@@ -201,7 +207,11 @@ pub fn decide<'a>(
 }
 
 /// Whether a new login can restore this principal's access, because nothing blocks it.
-pub(crate) fn allows_new_login(view: &RevocationView, principal: &Principal<'_>, now: Timestamp) -> bool {
+pub(crate) fn allows_new_login(
+    view: &RevocationView,
+    principal: &Principal<'_>,
+    now: Timestamp,
+) -> bool {
     let denial = view.denies_issuance(principal, now);
     denial.is_none_or(|denial| denial.login_after.is_some())
 }

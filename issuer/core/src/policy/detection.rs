@@ -1,13 +1,16 @@
 //! Finds unexpected certificates in an API server's audit events.
 //!
-//! Every CA in the API server's client CA bundle can issue a certificate for any name. Gatepass's certificates are recognized by their
-//! session marker, a group with a MAC that only its issuers can create, and by names that the claim mapping can produce. Any other
-//! certificate is reported on first use, unless it belongs to the control plane or is listed in `audit.allowed`.
+//! Every CA in the API server's client CA bundle can issue a certificate for any name. Gatepass's
+//! certificates are recognized by their session marker, a group with a MAC that only its issuers
+//! can create, and by names that the claim mapping can produce. Any other certificate is reported
+//! on first use, unless it belongs to the control plane or is listed in `audit.allowed`.
 
 mod event;
 mod rules;
 
+pub use event::{Event, EventListError, EventListParser};
 use gatepass_api::Marker;
+pub use rules::{AllowedUser, DetectionRules};
 
 use crate::policy::authorize::{AUTHENTICATED_GROUP, BREAK_GLASS_GROUP, LEEWAY, Origin, UserInfo};
 use crate::policy::mapping::reserved_prefix;
@@ -15,9 +18,6 @@ use crate::policy::pattern::Patterns;
 use crate::policy::revocation::RevocationCache;
 use crate::timestamp::Timestamp;
 use crate::token::marker::MarkerKeys;
-
-pub use event::{Event, EventListError, EventListParser};
-pub use rules::{AllowedUser, DetectionRules};
 
 const BREAK_GLASS_USER_PREFIX: &str = "break-glass:";
 
@@ -103,9 +103,11 @@ pub fn analyze<'a>(
             check_mapped_user(context.rules, &user.username, groups, &mut findings);
         }
         Origin::Gatepass(marker) => {
-            // The API server accepted this certificate at the event's timestamp, so it had not expired. If the marker had already expired,
-            // it was created for another certificate, and an attacker copied it into this one.
-            if event.received_at().unwrap_or(now) > Timestamp::from_unix(marker.not_after) + LEEWAY {
+            // The API server accepted this certificate at the event's timestamp, so it had not
+            // expired. If the marker had already expired, it was created for another certificate,
+            // and an attacker copied it into this one.
+            if event.received_at().unwrap_or(now) > Timestamp::from_unix(marker.not_after) + LEEWAY
+            {
                 findings.push(Finding::ForeignCertificate);
             }
             check_mapped_user(context.rules, &user.username, groups, &mut findings);
@@ -126,16 +128,21 @@ pub fn analyze<'a>(
     })
 }
 
-/// Checks a user who needs no session marker: the control plane, or a user that the configuration allows. Any additional group is a
-/// finding, because it could be `system:masters`.
+/// Checks a user who needs no session marker: the control plane, or a user that the configuration
+/// allows. Any additional group is a finding, because it could be `system:masters`.
 fn check_allowed_user(allowed_groups: &[&Patterns], groups: &[&str], findings: &mut Vec<Finding>) {
-    let is_allowed = |group: &str| allowed_groups.iter().any(|patterns| patterns.matches(group));
+    let is_allowed = |group: &str| {
+        allowed_groups
+            .iter()
+            .any(|patterns| patterns.matches(group))
+    };
     if !certificate_groups(groups).all(is_allowed) {
         findings.push(Finding::UnexpectedGroup);
     }
 }
 
-/// Checks that a break-glass certificate has the break-glass username prefix and only the break-glass group.
+/// Checks that a break-glass certificate has the break-glass username prefix and only the
+/// break-glass group.
 fn check_break_glass(username: &str, groups: &[&str], findings: &mut Vec<Finding>) {
     findings.push(Finding::BreakGlassUsed);
     if username
@@ -150,19 +157,28 @@ fn check_break_glass(username: &str, groups: &[&str], findings: &mut Vec<Finding
 }
 
 /// Checks a user whose names should come from the claim mapping.
-fn check_mapped_user(rules: &DetectionRules, username: &str, groups: &[&str], findings: &mut Vec<Finding>) {
+fn check_mapped_user(
+    rules: &DetectionRules,
+    username: &str,
+    groups: &[&str],
+    findings: &mut Vec<Finding>,
+) {
     if reserved_prefix(username).is_some() || !rules.expects_username(username) {
         findings.push(Finding::UnexpectedUsername);
     }
     let is_expected = |group: &str| reserved_prefix(group).is_none() && rules.expects_group(group);
-    // A certificate may have one session marker, which is not one of the user's groups. The caller reports an invalid marker.
-    let mut user_groups = without_first(certificate_groups(groups), |group| Marker::parse(group).is_some());
+    // A certificate may have one session marker, which is not one of the user's groups. The caller
+    // reports an invalid marker.
+    let mut user_groups = without_first(certificate_groups(groups), |group| {
+        Marker::parse(group).is_some()
+    });
     if !user_groups.all(is_expected) {
         findings.push(Finding::UnexpectedGroup);
     }
 }
 
-/// The certificate's groups, without the `system:authenticated` that the API server adds. A second occurrence came from the certificate.
+/// The certificate's groups, without the `system:authenticated` that the API server adds. A second
+/// occurrence came from the certificate.
 fn certificate_groups<'a>(groups: &[&'a str]) -> impl Iterator<Item = &'a str> {
     without_first(groups.iter().copied(), |group| group == AUTHENTICATED_GROUP)
 }

@@ -8,7 +8,8 @@
 //! | `overlap` | the new keys | the old keys | every session that used the old keys has expired |
 //! | `remove` | the new keys | | every replica has loaded this step |
 //!
-//! A replica thus never signs with a key that another one does not trust. An emergency rotation goes straight to `remove`.
+//! A replica thus never signs with a key that another one does not trust. An emergency rotation
+//! goes straight to `remove`.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,7 +20,8 @@ use crate::policy::sudo::REQUEST_RETENTION;
 use crate::timestamp::Timestamp;
 use crate::token::ids;
 
-/// Added to the overlap, because the clocks of the replicas and of the identity provider may differ.
+/// Added to the overlap, because the clocks of the replicas and of the identity provider may
+/// differ.
 const CLOCK_MARGIN: Duration = Duration::from_mins(2);
 
 /// A client CA and a marker key, each as the content of its file.
@@ -86,7 +88,8 @@ impl Step {
         matches!(self, Self::Trust { .. } | Self::Sign { .. } | Self::Remove)
     }
 
-    /// When the overlap ends. An open request keeps its first credential for as long as its session lasts.
+    /// When the overlap ends. An open request keeps its first credential for as long as its session
+    /// lasts.
     pub fn overlap_end(&self, session_max_age: Duration) -> Option<Timestamp> {
         let Self::Overlap { since, .. } = self else {
             return None;
@@ -148,16 +151,19 @@ pub struct Timing {
 }
 
 impl Rotation {
-    /// Reads a stored rotation. One that was written for another marker key is ignored: an operator who replaces that key by hand, as
-    /// after a theft, must also end the trust in the keys that were stored with it. One that cannot be parsed is ignored too, so that
-    /// replicas start and trust only the signing keys.
+    /// Reads a stored rotation. One that was written for another marker key is ignored: an operator
+    /// who replaces that key by hand, as after a theft, must also end the trust in the keys that
+    /// were stored with it. One that cannot be parsed is ignored too, so that replicas start and
+    /// trust only the signing keys.
     pub fn parse(text: &str, marker_key: &str) -> Option<Self> {
         let stored: Stored = serde_json::from_str(text).ok()?;
         (stored.belongs_to == fingerprint(&[marker_key])).then_some(stored.rotation)
     }
 
     pub fn retired_keys(&self) -> impl Iterator<Item = &str> {
-        self.retired.iter().map(|retired| retired.marker_key.as_str())
+        self.retired
+            .iter()
+            .map(|retired| retired.marker_key.as_str())
     }
 
     /// The CA certificates and marker keys, each as the content of its file.
@@ -171,13 +177,16 @@ impl Rotation {
         let has_passed = |time: Option<Timestamp>| time.is_some_and(|time| now >= time);
         match &self.step {
             step if step.waits_for_replicas() => Some(Action::AwaitReplicas),
-            Step::Idle if self.retired.iter().any(|retired| now >= retired.until) => Some(Action::Advance),
+            Step::Idle if self.retired.iter().any(|retired| now >= retired.until) => {
+                Some(Action::Advance)
+            }
             Step::Idle => has_passed(timing.due_at).then_some(Action::Start),
             step => has_passed(step.overlap_end(timing.session_max_age)).then_some(Action::Advance),
         }
     }
 
-    /// Ends the trust in the keys that do not sign, retires their marker key, and returns to `idle`.
+    /// Ends the trust in the keys that do not sign, retires their marker key, and returns to
+    /// `idle`.
     pub fn retire_other_keys(&mut self, now: Timestamp) {
         if let Some(keys) = self.step.other_keys() {
             self.retired.push(RetiredKey {
@@ -204,7 +213,8 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Begins a rotation to `new`. Returns `None` if one is in progress, because replicas may rely on its other keys.
+    /// Begins a rotation to `new`. Returns `None` if one is in progress, because replicas may rely
+    /// on its other keys.
     pub fn start(mut self, new: KeySet) -> Option<Self> {
         (self.rotation.step == Step::Idle).then(|| {
             self.rotation.step = Step::Trust { new };
@@ -212,7 +222,8 @@ impl Keys {
         })
     }
 
-    /// An emergency rotation. It keeps no earlier key, not even a retired one, because all were stored together.
+    /// An emergency rotation. It keeps no earlier key, not even a retired one, because all were
+    /// stored together.
     pub fn replace_all(new: KeySet) -> Self {
         Self {
             signing: new,

@@ -1,4 +1,5 @@
-//! Maps claims to a username, groups and a UID. `claimMappings` and the validation rules have the same meaning as in the API server.
+//! Maps claims to a username, groups and a UID. `claimMappings` and the validation rules have the
+//! same meaning as in the API server.
 
 mod expression;
 mod names;
@@ -7,16 +8,15 @@ mod source;
 
 use std::collections::{BTreeMap, HashSet};
 
-use gatepass_api::limit;
-use serde_json::{Map, Value, json};
-
-use crate::encoding::escape::sanitize;
-use source::{TokenClaims, to_strings};
-
 pub use expression::{CompileError, EvalError, Expression, Variable};
+use gatepass_api::limit;
 pub use names::{ForbiddenName, NameKind, reserved_prefix};
 pub use rule::{Condition, RequiredClaim, Rule};
+use serde_json::{Map, Value, json};
 pub use source::{NameSource, PrefixedClaim};
+use source::{TokenClaims, to_strings};
+
+use crate::encoding::escape::sanitize;
 
 /// The maximum number of bytes of a group name that a message quotes.
 const MAX_QUOTED_GROUP_BYTES: usize = 128;
@@ -37,8 +37,9 @@ pub struct Mapping {
     pub user_rules: Vec<Condition>,
     /// Whether the provider never marks email addresses as verified, as is the case with Entra ID.
     pub never_verifies_email: bool,
-    /// Other providers' username prefixes that extend this provider's, such as `corp:eu:` if this one is `corp:`. A username with one of
-    /// these prefixes is rejected, because it belongs to the other provider.
+    /// Other providers' username prefixes that extend this provider's, such as `corp:eu:` if this
+    /// one is `corp:`. A username with one of these prefixes is rejected, because it belongs to the
+    /// other provider.
     pub other_username_prefixes: Vec<String>,
     /// Like `other_username_prefixes`, but for groups.
     pub other_group_prefixes: Vec<String>,
@@ -59,24 +60,27 @@ pub enum Error {
         claim: String,
         problem: &'static str,
     },
-    #[error("the expression for the {} in the issuer's configuration must return a string (or, for groups, a list of strings)", .0.key())]
+    #[error("the expression for the {} in the issuer's configuration must return a string (or, for \
+             groups, a list of strings)", .0.key())]
     NotAString(NameKind),
     #[error("the expression for {location} in the issuer's configuration {fault}")]
     Expression { location: String, fault: EvalError },
     #[error(
-        "the username comes from the `email` claim, but the identity provider does not report the address as verified \
-         (`email_verified`): use another claim in the issuer's configuration, such as `preferred_username`"
+        "the username comes from the `email` claim, but the identity provider does not report the \
+         address as verified (`email_verified`): use another claim in the issuer's configuration, \
+         such as `preferred_username`"
     )]
     EmailNotVerified,
     #[error(
-        "the claim `{0}` is missing, or does not have the value that `claimValidationRules` in the issuer's configuration requires"
+        "the claim `{0}` is missing, or does not have the value that `claimValidationRules` in the \
+         issuer's configuration requires"
     )]
     Rule(String),
     #[error("{message} (from {location} in the issuer's configuration)")]
     Condition { location: String, message: String },
     #[error(
-        "your groups and `extra` user attributes together exceed the limit of {} KiB. Ask your platform team to map fewer values in \
-         `claimMappings.extra`",
+        "your groups and `extra` user attributes together exceed the limit of {} KiB. Ask your \
+         platform team to map fewer values in `claimMappings.extra`",
         limit::NAMES / 1024
     )]
     ExtraTooLarge,
@@ -88,8 +92,8 @@ pub enum Error {
 pub fn standard_scope(claim: &str) -> Option<&'static str> {
     match claim {
         "email" => Some("email"),
-        "name" | "family_name" | "given_name" | "middle_name" | "nickname" | "preferred_username"
-        | "profile" | "website" => Some("profile"),
+        "name" | "family_name" | "given_name" | "middle_name" | "nickname"
+        | "preferred_username" | "profile" | "website" => Some("profile"),
         // Not a standard claim, but Entra ID sends it only with this scope.
         "oid" => Some("profile"),
         "phone_number" => Some("phone"),
@@ -97,7 +101,8 @@ pub fn standard_scope(claim: &str) -> Option<&'static str> {
     }
 }
 
-/// A mapped identity. Only [`Mapping::identity`] creates one, so all of its names have been validated.
+/// A mapped identity. Only [`Mapping::identity`] creates one, so all of its names have been
+/// validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     username: String,
@@ -131,7 +136,8 @@ impl Identity {
         self.missing_groups_claim.as_deref()
     }
 
-    /// Messages that tell the user which groups or `extra` values were omitted, and how to fix that.
+    /// Messages that tell the user which groups or `extra` values were omitted, and how to fix
+    /// that.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
@@ -161,21 +167,26 @@ impl Mapping {
         }
     }
 
-    /// Whether usernames are email addresses from a provider that does not report verification. This is unsafe, because a guest account
-    /// could set another user's address as its own.
+    /// Whether usernames are email addresses from a provider that does not report verification.
+    /// This is unsafe, because a guest account could set another user's address as its own.
     pub fn uses_unverified_email(&self) -> bool {
         self.never_verifies_email && self.username.claims().contains(&"email")
     }
 
-    /// The names of all claims that the mapping reads, except those used only in a [`Rule::Claim`]. They determine which OAuth scopes a
-    /// login requests.
+    /// The names of all claims that the mapping reads, except those used only in a [`Rule::Claim`].
+    /// They determine which OAuth scopes a login requests.
     pub fn claims(&self) -> impl Iterator<Item = &str> {
-        let sources = [Some(&self.username), self.groups.as_ref(), self.uid.as_ref()];
+        let sources = [
+            Some(&self.username),
+            self.groups.as_ref(),
+            self.uid.as_ref(),
+        ];
         let rule_expressions = self.rules.iter().filter_map(|rule| match rule {
             Rule::Expression(condition) => Some(&condition.expression),
             Rule::Claim(_) => None,
         });
-        let expressions = rule_expressions.chain(self.extra.iter().map(|(_, expression)| expression));
+        let expressions =
+            rule_expressions.chain(self.extra.iter().map(|(_, expression)| expression));
         let expression_claims = expressions.flat_map(Expression::claims);
         sources
             .into_iter()
@@ -184,7 +195,8 @@ impl Mapping {
             .chain(expression_claims)
     }
 
-    /// Maps verified claims. `subject_id` is the default UID, and `requested_scopes` lists the OAuth scopes that the login requested.
+    /// Maps verified claims. `subject_id` is the default UID, and `requested_scopes` lists the
+    /// OAuth scopes that the login requested.
     pub fn identity(
         &self,
         claims: &Map<String, Value>,
@@ -192,7 +204,8 @@ impl Mapping {
         requested_scopes: &[String],
     ) -> Result<Identity, Error> {
         let token = TokenClaims::new(claims, requested_scopes);
-        self.check_claim_rules(&token).try_for_each(|rule| rule.result)?;
+        self.check_claim_rules(&token)
+            .try_for_each(|rule| rule.result)?;
         let identity = self.map_claims(&token, subject_id)?;
         self.check_user_rules(&identity)
             .try_for_each(|rule| rule.result)?;
@@ -200,7 +213,11 @@ impl Mapping {
     }
 
     /// The result of each validation rule for these claims.
-    pub fn rule_results(&self, claims: &Map<String, Value>, subject_id: &str) -> Vec<RuleResult<'_>> {
+    pub fn rule_results(
+        &self,
+        claims: &Map<String, Value>,
+        subject_id: &str,
+    ) -> Vec<RuleResult<'_>> {
         let token = TokenClaims::new(claims, &[]);
         let mut results: Vec<_> = self.check_claim_rules(&token).collect();
         if let Ok(identity) = self.map_claims(&token, subject_id) {
@@ -209,14 +226,20 @@ impl Mapping {
         results
     }
 
-    fn check_claim_rules<'a>(&'a self, token: &TokenClaims<'_>) -> impl Iterator<Item = RuleResult<'a>> {
+    fn check_claim_rules<'a>(
+        &'a self,
+        token: &TokenClaims<'_>,
+    ) -> impl Iterator<Item = RuleResult<'a>> {
         self.rules.iter().enumerate().map(|(position, rule)| {
             let location = format!("claimValidationRules[{position}]");
             let (rule, result) = match rule {
                 Rule::Claim(claim) => (&*claim.claim, claim.check(token)),
                 Rule::Expression(condition) => {
                     let outcome = token.evaluate(&condition.expression);
-                    (condition.expression.source(), condition.check(&location, outcome))
+                    (
+                        condition.expression.source(),
+                        condition.check(&location, outcome),
+                    )
                 }
             };
             RuleResult {
@@ -250,17 +273,19 @@ impl Mapping {
     }
 
     fn map_claims(&self, token: &TokenClaims<'_>, subject_id: &str) -> Result<Identity, Error> {
-        // Like the API server (KEP-3331), reject an unverified `email` claim, because anyone could claim that address. If the username
-        // comes from an expression, that expression is responsible for checking `email_verified`.
-        let username_is_email_claim =
-            matches!(&self.username, NameSource::Claim(PrefixedClaim { claim, .. }) if claim == "email");
+        // Like the API server (KEP-3331), reject an unverified `email` claim, because anyone could
+        // claim that address. If the username comes from an expression, that expression is
+        // responsible for checking `email_verified`.
+        let username_is_email_claim = matches!(&self.username, NameSource::Claim(PrefixedClaim { claim, .. }) if claim == "email");
         let is_unverified = username_is_email_claim
             && token
                 .get("email_verified")
                 .is_some_and(|verified| *verified != true);
-        // For a provider that never verifies addresses, a missing `email_verified` is also rejected, even with an expression.
+        // For a provider that never verifies addresses, a missing `email_verified` is also
+        // rejected, even with an expression.
         if is_unverified
-            || self.uses_unverified_email() && token.get("email_verified") != Some(&Value::Bool(true))
+            || self.uses_unverified_email()
+                && token.get("email_verified") != Some(&Value::Bool(true))
         {
             return Err(Error::EmailNotVerified);
         }
@@ -280,13 +305,22 @@ impl Mapping {
                 if !seen.insert(value) {
                     continue;
                 }
-                match names::validate_name(NameKind::Group, prefix, value, &self.other_group_prefixes) {
+                match names::validate_name(
+                    NameKind::Group,
+                    prefix,
+                    value,
+                    &self.other_group_prefixes,
+                ) {
                     Ok(group) => groups.push(group),
-                    Err(forbidden) if forbidden.violation.is_forbidden_prefix() => return Err(forbidden.into()),
-                    // Omit only this group, so that the user can still log in. Passing it on is unsafe: the gateway's impersonation header
-                    // cannot carry some of these names, and turns others into a different group.
+                    Err(forbidden) if forbidden.violation.is_forbidden_prefix() => {
+                        return Err(forbidden.into());
+                    }
+                    // Omit only this group, so that the user can still log in. Passing it on is
+                    // unsafe: the gateway's impersonation header cannot carry some of these names,
+                    // and turns others into a different group.
                     Err(ForbiddenName { violation, .. }) => warnings.push(format!(
-                        "your group \"{}\" is ignored, because its name {violation}: correct the name at the identity provider",
+                        "your group \"{}\" is ignored, because its name {violation}: correct the \
+                         name at the identity provider",
                         sanitize(value, MAX_QUOTED_GROUP_BYTES)
                     )),
                 }
@@ -310,7 +344,8 @@ impl Mapping {
         // If the groups alone exceed the limit, a separate error reports that.
         let remaining_bytes = limit::NAMES.checked_sub(groups_size(&groups));
         if !extra.is_empty()
-            && remaining_bytes.is_some_and(|remaining_bytes| json!(extra).to_string().len() > remaining_bytes)
+            && remaining_bytes
+                .is_some_and(|remaining_bytes| json!(extra).to_string().len() > remaining_bytes)
         {
             return Err(Error::ExtraTooLarge);
         }
@@ -344,8 +379,9 @@ impl Mapping {
             if !values.iter().all(|value| is_header_safe(value)) {
                 values.retain(|value| is_header_safe(value));
                 warnings.push(format!(
-                    "a value of the `extra` attribute {key} is omitted, because it contains a control character such as a line break, or \
-                     begins or ends with a space: correct it at the identity provider"
+                    "a value of the `extra` attribute {key} is omitted, because it contains a \
+                     control character such as a line break, or begins or ends with a space: \
+                     correct it at the identity provider"
                 ));
             }
             if !values.is_empty() {
@@ -356,7 +392,8 @@ impl Mapping {
     }
 }
 
-/// The number of bytes that groups count against [`limit::NAMES`], including each one's overhead in a certificate or token.
+/// The number of bytes that groups count against [`limit::NAMES`], including each one's overhead in
+/// a certificate or token.
 pub(crate) fn groups_size(groups: &[String]) -> usize {
     groups.iter().map(|group| group.len() + 12).sum()
 }

@@ -4,7 +4,8 @@ use std::fmt;
 
 use regex_lite::Regex;
 
-/// The maximum length of a string that a pattern can match, in bytes. Gatepass never issues a longer name.
+/// The maximum length of a string that a pattern can match, in bytes. Gatepass never issues a
+/// longer name.
 const MAX_NAME_LEN: usize = 1024;
 
 /// A regular expression that must match an entire name.
@@ -17,7 +18,8 @@ pub struct Pattern {
 impl Pattern {
     /// Parses an expression in the syntax of the crate `regex-lite`.
     pub fn new(text: &str) -> Result<Self, regex_lite::Error> {
-        // Compile it on its own first, because the parentheses added below would make `a)|(b` valid.
+        // Compile it on its own first, because the parentheses added below would make `a)|(b`
+        // valid.
         Regex::new(text)?;
         Ok(Self {
             source: text.to_owned(),

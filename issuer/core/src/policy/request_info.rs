@@ -1,5 +1,6 @@
-//! A request's attributes, as the API server's authorizers see them (k8s.io/apiserver `endpoints/request/requestinfo.go`). This module must
-//! parse URLs exactly as the API server does. Otherwise, a user who is allowed to impersonate for one verb could impersonate for another.
+//! A request's attributes, as the API server's authorizers see them (k8s.io/apiserver
+//! `endpoints/request/requestinfo.go`). This module must parse URLs exactly as the API server does.
+//! Otherwise, a user who is allowed to impersonate for one verb could impersonate for another.
 
 use std::borrow::Cow;
 
@@ -10,7 +11,8 @@ use serde_json::{Value, json};
 /// A path after percent-decoding, which the API server does before it splits the path.
 pub struct DecodedPath<'a>(Cow<'a, str>);
 
-/// A parsed request. The gateway builds one for each request, and every step reads it instead of the URL.
+/// A parsed request. The gateway builds one for each request, and every step reads it instead of
+/// the URL.
 pub struct RequestInfo<'a> {
     pub method: &'a str,
     /// Percent-decoded.
@@ -50,8 +52,8 @@ impl<'a> RequestInfo<'a> {
         }
     }
 
-    /// The `spec` of an access review that checks whether a user may make this request while impersonating. `mode` is a constrained
-    /// impersonation mode (KEP-5284), such as `user-info`.
+    /// The `spec` of an access review that checks whether a user may make this request while
+    /// impersonating. `mode` is a constrained impersonation mode (KEP-5284), such as `user-info`.
     pub fn impersonation_review(&self, mode: &str) -> Value {
         let verb = |verb: &str| format!("impersonate-on:{mode}:{verb}");
         let Some(resource) = &self.resource else {
@@ -70,7 +72,8 @@ impl<'a> RequestInfo<'a> {
             && ["api", "apis", "openapi", "version"].contains(&root)
     }
 
-    /// Whether the request is for an API group whose requests change nothing, whatever their method.
+    /// Whether the request is for an API group whose requests change nothing, whatever their
+    /// method.
     pub fn is_review(&self) -> bool {
         let groups = ["authorization.k8s.io", "authentication.k8s.io"];
         self.resource
@@ -78,15 +81,20 @@ impl<'a> RequestInfo<'a> {
             .is_some_and(|resource| groups.contains(&resource.group))
     }
 
-    /// Whether the API server passes the request on to a pod or Service, as for a web page that a user opens through `kubectl proxy`.
+    /// Whether the API server passes the request on to a pod or Service, as for a web page that a
+    /// user opens through `kubectl proxy`.
     pub fn is_pod_or_service_proxy(&self) -> bool {
         let is_proxy = |to: &ResourceAttributes<'_>| {
-            matches!((to.resource, to.subresource), ("pods" | "services", "proxy"))
+            matches!(
+                (to.resource, to.subresource),
+                ("pods" | "services", "proxy")
+            )
         };
         self.path.starts_with("/api/v1/namespaces/") && self.resource.as_ref().is_some_and(is_proxy)
     }
 
-    /// Whether the response is a single object or list. Watches, subresources and non-resource paths may stream.
+    /// Whether the response is a single object or list. Watches, subresources and non-resource
+    /// paths may stream.
     pub fn returns_one_document(&self) -> bool {
         self.resource
             .as_ref()
@@ -99,10 +107,12 @@ impl<'a> RequestInfo<'a> {
             .is_some_and(|resource| resource.verb == "watch")
     }
 
-    /// Whether this is a watch or a followed log, including one that the API server passes on to a kubelet or another server.
+    /// Whether this is a watch or a followed log, including one that the API server passes on to a
+    /// kubelet or another server.
     pub fn is_stream(&self) -> bool {
         self.is_watch()
-            || !self.returns_one_document() && (flag(self.query, "watch") || flag(self.query, "follow"))
+            || !self.returns_one_document()
+                && (flag(self.query, "watch") || flag(self.query, "follow"))
     }
 }
 
@@ -162,8 +172,8 @@ pub(crate) fn query_pairs(query: &str) -> impl Iterator<Item = (Cow<'_, str>, Co
     pairs.flat_map(|pair| form_urlencoded::parse(pair.as_bytes()))
 }
 
-/// Reads a boolean query parameter as the API server does. Go's case folding treats `falſe` (with U+017F) as `false`. Uppercasing has the
-/// same effect, but lowercasing does not.
+/// Reads a boolean query parameter as the API server does. Go's case folding treats `falſe` (with
+/// U+017F) as `false`. Uppercasing has the same effect, but lowercasing does not.
 pub(crate) fn flag(query: &str, name: &str) -> bool {
     let first = query_pairs(query).find(|(key, _)| key == name);
     first.is_some_and(|(_, value)| value != "0" && value.to_uppercase() != "FALSE")
@@ -194,20 +204,39 @@ mod tests {
             "PUT /api/v1/namespaces/a/finalize => update /v1/a/namespaces/a/finalize",
             "PATCH /api/v1/namespaces/a => patch /v1/a/namespaces/a/",
             "GET /api/v1/namespaces => list /v1//namespaces//",
-            "DELETE /apis/apps/v1/namespaces/a/deployments => deletecollection apps/v1/a/deployments//",
+            "DELETE /apis/apps/v1/namespaces/a/deployments => deletecollection \
+             apps/v1/a/deployments//",
             "DELETE /apis/apps/v1/namespaces/a/deployments/b/ => delete apps/v1/a/deployments/b/",
         ] {
             let (request, expected) = case.split_once(" => ").unwrap();
             let review = parse(request, |info| info.impersonation_review("mode"));
             let attribute = |name| review["resourceAttributes"][name].as_str().unwrap();
-            let names = ["group", "version", "namespace", "resource", "name", "subresource"];
+            let names = [
+                "group",
+                "version",
+                "namespace",
+                "resource",
+                "name",
+                "subresource",
+            ];
             let actual = format!("{} {}", attribute("verb"), names.map(attribute).join("/"));
-            assert_eq!(actual, format!("impersonate-on:mode:{expected}"), "{request}");
+            assert_eq!(
+                actual,
+                format!("impersonate-on:mode:{expected}"),
+                "{request}"
+            );
         }
         for path in "/ /api /api/v1 /apis/apps/v1 /version /openapi/v3/apis/apps/v1".split(' ') {
-            let is_discovery = |method| parse(&format!("{method} {path}"), |info| info.is_discovery());
-            assert_eq!(["GET", "POST"].map(is_discovery), [path != "/", false], "{path}");
-            let review = parse(&format!("GET {path}"), |info| info.impersonation_review("mode"));
+            let is_discovery =
+                |method| parse(&format!("{method} {path}"), |info| info.is_discovery());
+            assert_eq!(
+                ["GET", "POST"].map(is_discovery),
+                [path != "/", false],
+                "{path}"
+            );
+            let review = parse(&format!("GET {path}"), |info| {
+                info.impersonation_review("mode")
+            });
             let expected =
                 json!({"nonResourceAttributes": {"path": path, "verb": "impersonate-on:mode:get"}});
             assert_eq!(review, expected);
@@ -246,7 +275,9 @@ mod tests {
             "GET /logs/kube-apiserver.log",
         ];
         for request in [&streams[..], &documents, &neither].concat() {
-            let kind = parse(request, |info| (info.is_stream(), info.returns_one_document()));
+            let kind = parse(request, |info| {
+                (info.is_stream(), info.returns_one_document())
+            });
             let expected = (streams.contains(&request), documents.contains(&request));
             assert_eq!(kind, expected, "{request}");
         }
@@ -256,12 +287,20 @@ mod tests {
     fn recognizes_proxies_and_reviews_after_decoding() {
         for (request, expected) in [
             ("GET /api/v1/namespaces/a/pods/b/%70roxy/", (true, false)),
-            ("GET /api/v1/namespaces/a%2Fsecrets/pods/b/proxy", (false, false)),
+            (
+                "GET /api/v1/namespaces/a%2Fsecrets/pods/b/proxy",
+                (false, false),
+            ),
             ("GET /api/v1/nodes/a/proxy", (false, false)),
-            ("POST /apis/%61uthorization.k8s.io/v1/reviews", (false, true)),
+            (
+                "POST /apis/%61uthorization.k8s.io/v1/reviews",
+                (false, true),
+            ),
             ("POST /apis/authorization.k8s.io/v1", (false, false)),
         ] {
-            let kind = parse(request, |info| (info.is_pod_or_service_proxy(), info.is_review()));
+            let kind = parse(request, |info| {
+                (info.is_pod_or_service_proxy(), info.is_review())
+            });
             assert_eq!(kind, expected, "{request}");
         }
     }

@@ -1,9 +1,11 @@
-//! Scoped credentials, which have fewer or more permissions than the user's regular credential, or belong to a browser.
+//! Scoped credentials, which have fewer or more permissions than the user's regular credential, or
+//! belong to a browser.
 
-use crate::timestamp::Timestamp;
 use gatepass_api::Delegation;
 use gatepass_api::sudo::ROLE_GROUP_PREFIX;
 use serde::{Deserialize, Serialize};
+
+use crate::timestamp::Timestamp;
 
 /// The scope of a credential that was derived from a regular session.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -69,7 +71,8 @@ impl Scope {
 }
 
 impl Elevation {
-    /// The role's group, which the gateway adds when it impersonates the user. No certificate contains it, and no claim can map to it.
+    /// The role's group, which the gateway adds when it impersonates the user. No certificate
+    /// contains it, and no claim can map to it.
     pub fn group(&self) -> String {
         format!("{ROLE_GROUP_PREFIX}{}", self.role)
     }

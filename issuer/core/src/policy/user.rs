@@ -10,7 +10,8 @@ use crate::token::ids;
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct UserSession {
-    /// The OIDC issuer URL, if known. It is not stored here, because replicas of f24d16de reject unknown fields.
+    /// The OIDC issuer URL, if known. It is not stored here, because replicas of f24d16de reject
+    /// unknown fields.
     #[serde(skip)]
     pub(crate) provider: Option<String>,
     pub(crate) user: String,
@@ -43,14 +44,15 @@ impl UserSession {
         self.session.split('-').next().unwrap_or_default()
     }
 
-    /// The session ID for a scoped credential with the key ID `key`. It differs from the login's session ID, so that the credential can be
-    /// revoked on its own, and is stable for the same login and key.
+    /// The session ID for a scoped credential with the key ID `key`. It differs from the login's
+    /// session ID, so that the credential can be revoked on its own, and is stable for the same
+    /// login and key.
     pub(crate) fn scoped_session_id(&self, key: &str) -> String {
         format!("{}-{}", self.subject_id(), ids::hash(&[&self.session, key]))
     }
 
-    /// Whether the subject or the username matches. Neither is enough alone: an account can be renamed, and in Entra ID one user has a
-    /// different subject for each client.
+    /// Whether the subject or the username matches. Neither is enough alone: an account can be
+    /// renamed, and in Entra ID one user has a different subject for each client.
     pub(crate) fn is_same_user(&self, other: &Self) -> bool {
         self.subject_id() == other.subject_id() || self.user == other.user
     }
@@ -66,8 +68,9 @@ impl UserSession {
         user
     }
 
-    /// The revocation that denies this user a certificate for `session`, which is the ID of their login session or of a `lend` or `sudo`
-    /// credential derived from it. A revocation of the login session also applies to such a credential.
+    /// The revocation that denies this user a certificate for `session`, which is the ID of their
+    /// login session or of a `lend` or `sudo` credential derived from it. A revocation of the login
+    /// session also applies to such a credential.
     pub(crate) fn issuance_denial(
         &self,
         session: &str,
@@ -75,20 +78,22 @@ impl UserSession {
         now: Timestamp,
     ) -> Option<IssuanceDenial> {
         let groups: Vec<&str> = self.groups.iter().map(String::as_str).collect();
-        [self.session.as_str(), session].into_iter().find_map(|session| {
-            let login = LoginSession {
-                provider: self.provider.as_deref(),
-                session,
-                subject_id: self.subject_id(),
-                time: self.login_time,
-            };
-            let principal = Principal {
-                user: &self.user,
-                uid: &self.uid,
-                groups: &groups,
-                login: Some(login),
-            };
-            view.denies_issuance(&principal, now)
-        })
+        [self.session.as_str(), session]
+            .into_iter()
+            .find_map(|session| {
+                let login = LoginSession {
+                    provider: self.provider.as_deref(),
+                    session,
+                    subject_id: self.subject_id(),
+                    time: self.login_time,
+                };
+                let principal = Principal {
+                    user: &self.user,
+                    uid: &self.uid,
+                    groups: &groups,
+                    login: Some(login),
+                };
+                view.denies_issuance(&principal, now)
+            })
     }
 }

@@ -1,10 +1,12 @@
-//! The exit code of `exec`. Protocol versions 4 and 5 report it in a `Status` object on the status channel.
+//! The exit code of `exec`. Protocol versions 4 and 5 report it in a `Status` object on the status
+//! channel.
 
 use serde_json::Value;
 
 use super::frames::{Channel, Decoder};
 
-/// The maximum size of a `Status` object, in bytes. It can be large because it quotes the command, which may be as long as a URL.
+/// The maximum size of a `Status` object, in bytes. It can be large because it quotes the command,
+/// which may be as long as a URL.
 const MAX_STATUS_LEN: usize = 128 * 1024;
 
 /// The data of the status channel.
@@ -17,7 +19,8 @@ impl ExitStatus {
         self.0.extend(data.iter().take(capacity_left));
     }
 
-    /// The exit code; `None` if the command has not exited or could not be started, or if the protocol version is below 4.
+    /// The exit code; `None` if the command has not exited or could not be started, or if the
+    /// protocol version is below 4.
     pub fn code(&self) -> Option<i32> {
         let status: Value = serde_json::from_slice(&self.0).ok()?;
         if status["status"] == "Success" {
@@ -28,7 +31,8 @@ impl ExitStatus {
         cause["message"].as_str()?.parse().ok()
     }
 
-    /// The server's message if it reported a failure without an exit code, for example because the command does not exist.
+    /// The server's message if it reported a failure without an exit code, for example because the
+    /// command does not exist.
     pub fn failure(&self) -> Option<String> {
         if self.code().is_some() {
             return None;
@@ -38,7 +42,8 @@ impl ExitStatus {
     }
 }
 
-/// Extracts the `Status` object from the data that the API server sends, and skips all other channels.
+/// Extracts the `Status` object from the data that the API server sends, and skips all other
+/// channels.
 #[derive(Debug, Default)]
 pub struct ExitStatusReader {
     decoder: Decoder,
@@ -67,7 +72,8 @@ mod tests {
 
     #[test]
     fn reads_exit_code() {
-        let failure = r#"{"status":"Failure","details":{"causes":[{"reason":"ExitCode","message":"7"}]}}"#;
+        let failure =
+            r#"{"status":"Failure","details":{"causes":[{"reason":"ExitCode","message":"7"}]}}"#;
         for (status_json, code) in [
             (r#"{"metadata":{},"status":"Success"}"#, Some(0)),
             (failure, Some(7)),

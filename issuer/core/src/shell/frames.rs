@@ -1,13 +1,16 @@
-//! Decodes one direction of an `exec` or `attach` stream: WebSocket frames (RFC 6455) whose payload starts with a channel number.
+//! Decodes one direction of an `exec` or `attach` stream: WebSocket frames (RFC 6455) whose payload
+//! starts with a channel number.
 //!
-//! The decoder buffers nothing but an incomplete header, so its memory use does not depend on the size of a frame.
+//! The decoder buffers nothing but an incomplete header, so its memory use does not depend on the
+//! size of a frame.
 
 use std::io::Cursor;
 
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{Data, OpCode};
 
-/// The WebSocket subprotocols that [`Decoder`] understands. The server also uses this framing if the client offers no subprotocol.
+/// The WebSocket subprotocols that [`Decoder`] understands. The server also uses this framing if
+/// the client offers no subprotocol.
 pub const PROTOCOLS: [&str; 5] = [
     "v5.channel.k8s.io",
     "v4.channel.k8s.io",
@@ -19,8 +22,8 @@ pub const PROTOCOLS: [&str; 5] = [
 /// A server's (unmasked) frame that closes the connection with status 1000, "normal closure".
 pub const CLOSE_FRAME: [u8; 4] = [0x88, 2, 0x03, 0xe8];
 
-/// When the gateway closes a shell, it first completes the current frame, unless more than this many bytes remain. Kubernetes sends frames
-/// of at most about 32 KiB.
+/// When the gateway closes a shell, it first completes the current frame, unless more than this
+/// many bytes remain. Kubernetes sends frames of at most about 32 KiB.
 pub const MAX_LAST_FRAME_LEN: usize = 64 << 10;
 
 /// The size of the chunks in which masked data is unmasked.
@@ -72,13 +75,14 @@ pub fn error_frames(message: &str) -> Vec<u8> {
     .concat()
 }
 
-/// Why a stream is rejected. In each case, Kubernetes might interpret the stream differently than the decoder does.
+/// Why a stream is rejected. In each case, Kubernetes might interpret the stream differently than
+/// the decoder does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("a WebSocket frame is malformed or uses an extension")]
     Malformed,
-    /// Kubernetes never sends fragmented messages. When it receives one, it reads a channel number from every fragment, although under RFC
-    /// 6455 only the first fragment would start with one.
+    /// Kubernetes never sends fragmented messages. When it receives one, it reads a channel number
+    /// from every fragment, although under RFC 6455 only the first fragment would start with one.
     #[error("a WebSocket message is fragmented")]
     Fragmented,
 }
@@ -89,7 +93,8 @@ pub struct Decoder {
     header: Vec<u8>,
     /// The number of payload bytes that the current frame still lacks.
     remaining: u64,
-    /// The frame's masking key, rotated so that its first byte applies to the next byte of the payload.
+    /// The frame's masking key, rotated so that its first byte applies to the next byte of the
+    /// payload.
     mask: Option<[u8; 4]>,
     payload: Payload,
     /// The first error. Decoding cannot continue after it, because frame boundaries are unknown.
@@ -101,15 +106,20 @@ pub struct Decoder {
 enum Payload {
     ChannelNumber,
     Data(Channel),
-    /// The byte belongs to a control frame, a message that closes a channel, or an unknown channel. Such bytes never reach a process or a
-    /// terminal.
+    /// The byte belongs to a control frame, a message that closes a channel, or an unknown channel.
+    /// Such bytes never reach a process or a terminal.
     #[default]
     Ignored,
 }
 
 impl Decoder {
-    /// Decodes the next bytes of the stream, which may be split anywhere, and passes each chunk of data to `receive`.
-    pub fn decode(&mut self, mut bytes: &[u8], mut receive: impl FnMut(Channel, &[u8])) -> Result<(), Error> {
+    /// Decodes the next bytes of the stream, which may be split anywhere, and passes each chunk of
+    /// data to `receive`.
+    pub fn decode(
+        &mut self,
+        mut bytes: &[u8],
+        mut receive: impl FnMut(Channel, &[u8]),
+    ) -> Result<(), Error> {
         while let ([first, rest @ ..], None) = (bytes, self.error) {
             if self.remaining == 0 {
                 self.header.push(*first);
@@ -127,7 +137,8 @@ impl Decoder {
                 (Payload::ChannelNumber, mask) => {
                     let number = first ^ mask.unwrap_or_default()[0];
                     let channel = Channel::ALL.get(usize::from(number));
-                    self.payload = channel.map_or(Payload::Ignored, |channel| Payload::Data(*channel));
+                    self.payload =
+                        channel.map_or(Payload::Ignored, |channel| Payload::Data(*channel));
                 }
                 (Payload::Data(channel), None) => receive(channel, chunk),
                 (Payload::Data(channel), Some(mask)) => {
@@ -148,7 +159,8 @@ impl Decoder {
         self.error.map_or(Ok(()), Err)
     }
 
-    /// A lower bound on the number of bytes until the current frame ends. It is zero exactly between two frames.
+    /// A lower bound on the number of bytes until the current frame ends. It is zero exactly
+    /// between two frames.
     pub fn min_bytes_to_frame_end(&self) -> usize {
         match self.header.is_empty() {
             true => self.remaining.try_into().unwrap_or(usize::MAX),
@@ -161,8 +173,8 @@ impl Decoder {
         let Some((header, length)) = parsed.map_err(|_| Error::Malformed)? else {
             return Ok(());
         };
-        // Reject extensions, and lengths with the highest bit set. Go ignores that bit, so it would parse further frames from bytes that
-        // this decoder treats as payload.
+        // Reject extensions, and lengths with the highest bit set. Go ignores that bit, so it would
+        // parse further frames from bytes that this decoder treats as payload.
         if header.rsv1 || header.rsv2 || header.rsv3 || i64::try_from(length).is_err() {
             return Err(Error::Malformed);
         }

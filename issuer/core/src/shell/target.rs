@@ -1,5 +1,5 @@
-//! Recognizes the URLs of `exec`, `attach` and `port-forward` requests. This module must interpret a URL as the API server does, or a
-//! client could open a shell that is not recorded.
+//! Recognizes the URLs of `exec`, `attach` and `port-forward` requests. This module must interpret
+//! a URL as the API server does, or a client could open a shell that is not recorded.
 
 use crate::policy::request_info::{RequestInfo, flag, query_pairs};
 
@@ -11,7 +11,8 @@ const KUBELET_SHELL_ENDPOINTS: [&str; 3] = ["exec", "attach", "run"];
 pub enum Target {
     Shell(Shell),
     PortForward(Pod),
-    /// A path that may reach a shell by another route: through `nodes/proxy`, or after some proxy resolves its `..` segments.
+    /// A path that may reach a shell by another route: through `nodes/proxy`, or after some proxy
+    /// resolves its `..` segments.
     IndirectShell,
 }
 
@@ -31,16 +32,25 @@ pub struct Shell {
     pub command: Option<Vec<String>>,
     pub stdin: bool,
     pub stdout: bool,
-    /// Whether the client requested a terminal. For `attach`, the kubelet ignores this and follows the container's spec.
+    /// Whether the client requested a terminal. For `attach`, the kubelet ignores this and follows
+    /// the container's spec.
     pub tty: bool,
 }
 
 impl Target {
-    /// Returns `None` for any other request. Unlike the API server's authorizer, this skips empty segments, which a proxy may remove.
+    /// Returns `None` for any other request. Unlike the API server's authorizer, this skips empty
+    /// segments, which a proxy may remove.
     pub fn of(request: &RequestInfo<'_>) -> Option<Self> {
-        let parts: Vec<&str> = request.path.split('/').filter(|part| !part.is_empty()).collect();
-        let has_shell_endpoint =
-            |parts: &[&str]| parts.iter().any(|part| KUBELET_SHELL_ENDPOINTS.contains(part));
+        let parts: Vec<&str> = request
+            .path
+            .split('/')
+            .filter(|part| !part.is_empty())
+            .collect();
+        let has_shell_endpoint = |parts: &[&str]| {
+            parts
+                .iter()
+                .any(|part| KUBELET_SHELL_ENDPOINTS.contains(part))
+        };
         if parts.contains(&"..") || parts.contains(&".") {
             return has_shell_endpoint(&parts).then_some(Self::IndirectShell);
         }
@@ -48,7 +58,16 @@ impl Target {
             ["api", _, "nodes", _, "proxy", ref rest @ ..] => {
                 has_shell_endpoint(rest).then_some(Self::IndirectShell)
             }
-            ["api", _, "namespaces", namespace, "pods", name, subresource, ..] => {
+            [
+                "api",
+                _,
+                "namespaces",
+                namespace,
+                "pods",
+                name,
+                subresource,
+                ..,
+            ] => {
                 let pod = || Pod {
                     namespace: namespace.to_owned(),
                     name: name.to_owned(),
@@ -68,7 +87,8 @@ impl Target {
 impl Shell {
     fn new(pod: Pod, query: &str, is_exec: bool) -> Self {
         let values = |key: &'static str| {
-            query_pairs(query).filter_map(move |(name, value)| (name == key).then(|| value.into_owned()))
+            query_pairs(query)
+                .filter_map(move |(name, value)| (name == key).then(|| value.into_owned()))
         };
         Self {
             pod,

@@ -1,4 +1,5 @@
-//! Checks that the tokens are bound to the key pair that the client generated for this session, and determines the login time.
+//! Checks that the tokens are bound to the key pair that the client generated for this session, and
+//! determines the login time.
 
 use std::time::Duration;
 
@@ -14,19 +15,27 @@ const FIRST_ID_TOKEN: &str = "the session's first ID token";
 /// Why the tokens are not bound to the key that signed the request's DPoP proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("{0} has no `nonce` claim; the identity provider must include the nonce from the login request")]
+    #[error(
+        "{0} has no `nonce` claim; the identity provider must include the nonce from the login \
+         request"
+    )]
     Missing(&'static str),
-    #[error("{0} belongs to a different login: its `nonce` does not match the key that signed this request")]
+    #[error(
+        "{0} belongs to a different login: its `nonce` does not match the key that signed this \
+         request"
+    )]
     Mismatch(&'static str),
     #[error(
-        "the ID token was issued before the login began; check the clocks of the issuer and the identity provider"
+        "the ID token was issued before the login began; check the clocks of the issuer and the \
+         identity provider"
     )]
     LoginTime,
     #[error("the session expired {} s ago", .0.as_secs())]
     SessionExpired(Duration),
 }
 
-/// A verified login. Either its tokens are bound to the client's key, or its OIDC client is configured to accept unbound tokens.
+/// A verified login. Either its tokens are bound to the client's key, or its OIDC client is
+/// configured to accept unbound tokens.
 #[derive(Debug)]
 pub struct Binding {
     is_bound: bool,
@@ -37,7 +46,8 @@ pub struct Binding {
 
 /// Checks each token's nonce, the login time, and that the session has not expired.
 ///
-/// `login_token` is the session's first ID token. It is needed if the identity provider omits `nonce` from refreshed tokens.
+/// `login_token` is the session's first ID token. It is needed if the identity provider omits
+/// `nonce` from refreshed tokens.
 pub fn bind(
     id_token: &Claims,
     login_token: Option<&Claims>,
@@ -60,7 +70,8 @@ pub fn bind_ignoring_expiry(
     max_session_age: Duration,
 ) -> Result<Binding, Error> {
     let commitment = proof.commitment();
-    // Find the earliest `iat` of the tokens that have the nonce. The login cannot have begun after that time.
+    // Find the earliest `iat` of the tokens that have the nonce. The login cannot have begun after
+    // that time.
     let mut earliest_iat = None;
     for (name, token) in [(ID_TOKEN, Some(id_token)), (FIRST_ID_TOKEN, login_token)] {
         let Some(token) = token else { continue };
@@ -69,7 +80,8 @@ pub fn bind_ignoring_expiry(
         if nonce != commitment {
             return Err(Error::Mismatch(name));
         }
-        earliest_iat = Some(earliest_iat.map_or(token.issued_at(), |other| token.issued_at().min(other)));
+        earliest_iat =
+            Some(earliest_iat.map_or(token.issued_at(), |other| token.issued_at().min(other)));
     }
     let is_bound = earliest_iat.is_some();
     if id_token.may_be_unbound() {
@@ -81,12 +93,14 @@ pub fn bind_ignoring_expiry(
     let login_time = i64::try_from(proof.login_time())
         .ok()
         .map(Timestamp::from_unix)
-        .filter(|time| *time <= earliest_iat.add_seconds(seconds_dated_back(id_token.issuer())) + LEEWAY)
+        .filter(|time| {
+            *time <= earliest_iat.add_seconds(seconds_dated_back(id_token.issuer())) + LEEWAY
+        })
         .ok_or(Error::LoginTime)?;
     Ok(Binding {
         is_bound,
-        // The session ID is derived from this value. An unbound token works with any key and salt, so use the token's own ID: the client
-        // cannot change it to evade a session revocation.
+        // The session ID is derived from this value. An unbound token works with any key and salt,
+        // so use the token's own ID: the client cannot change it to evade a session revocation.
         nonce: match is_bound {
             true => commitment,
             false => id_token.id(),
@@ -97,7 +111,8 @@ pub fn bind_ignoring_expiry(
 }
 
 impl Binding {
-    /// A browser login that the issuer, as the OIDC client, has just completed. It is unbound, because a browser has no session key.
+    /// A browser login that the issuer, as the OIDC client, has just completed. It is unbound,
+    /// because a browser has no session key.
     pub(crate) fn for_browser(nonce: &str, max_session_age: Duration, now: Timestamp) -> Self {
         Self {
             is_bound: false,
@@ -107,12 +122,14 @@ impl Binding {
         }
     }
 
-    /// Whether a token has the nonce that binds it to the session key. Anyone who has an unbound token can use it with any key.
+    /// Whether a token has the nonce that binds it to the session key. Anyone who has an unbound
+    /// token can use it with any key.
     pub fn is_bound(&self) -> bool {
         self.is_bound
     }
 
-    /// The value from which the session ID is derived: the token's nonce or, if it has none, the token's ID.
+    /// The value from which the session ID is derived: the token's nonce or, if it has none, the
+    /// token's ID.
     pub fn nonce(&self) -> &str {
         &self.nonce
     }

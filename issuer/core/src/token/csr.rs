@@ -1,8 +1,9 @@
-//! Verifies that a PEM certificate signing request (RFC 2986) has a P-256 key and is signed by that key. Names and extensions in the
-//! request are ignored.
+//! Verifies that a PEM certificate signing request (RFC 2986) has a P-256 key and is signed by that
+//! key. Names and extensions in the request are ignored.
 
+use x509_cert::der::Decode;
+use x509_cert::der::oid::ObjectIdentifier;
 use x509_cert::der::pem::decode_vec;
-use x509_cert::der::{Decode, oid::ObjectIdentifier};
 use x509_cert::request::CertReq;
 use x509_cert::spki::SubjectPublicKeyInfoOwned;
 use x509_parser::certification_request::X509CertificationRequest;
@@ -32,14 +33,18 @@ pub struct VerifiedCsr {
 }
 
 impl VerifiedCsr {
-    /// Verifies a request in PEM. `session_key` is the uncompressed point of the key that signed the proof.
+    /// Verifies a request in PEM. `session_key` is the uncompressed point of the key that signed
+    /// the proof.
     pub fn verify(pem: &str, session_key: &[u8]) -> Result<Self, Error> {
-        let (label, der) =
-            decode_vec(pem.as_bytes()).map_err(|_| Error::Malformed("it is not a single PEM block"))?;
+        let (label, der) = decode_vec(pem.as_bytes())
+            .map_err(|_| Error::Malformed("it is not a single PEM block"))?;
         if label != "CERTIFICATE REQUEST" {
-            return Err(Error::Malformed("the PEM block is not a `CERTIFICATE REQUEST`"));
+            return Err(Error::Malformed(
+                "the PEM block is not a `CERTIFICATE REQUEST`",
+            ));
         }
-        // Two parsers: x509-cert is strict about DER and trailing bytes, and x509-parser verifies the signature.
+        // Two parsers: x509-cert is strict about DER and trailing bytes, and x509-parser verifies
+        // the signature.
         let request = CertReq::from_der(&der)
             .map_err(|_| Error::Malformed("it is not a single DER-encoded request"))?;
         let (_, csr) = X509CertificationRequest::from_der(&der)
@@ -50,13 +55,17 @@ impl VerifiedCsr {
         if key.algorithm.oid != EC || curve != Some(P256) {
             return Err(Error::NotP256);
         }
-        // Go's X.509 parser, which the API server uses, reads only uncompressed points. Requiring them also gives each key a single
-        // encoding.
-        if !matches!(key.subject_public_key.as_bytes(), Some([4, point @ ..]) if point.len() == 64) {
-            return Err(Error::Malformed("its public key is not an uncompressed point"));
+        // Go's X.509 parser, which the API server uses, reads only uncompressed points. Requiring
+        // them also gives each key a single encoding.
+        if !matches!(key.subject_public_key.as_bytes(), Some([4, point @ ..]) if point.len() == 64)
+        {
+            return Err(Error::Malformed(
+                "its public key is not an uncompressed point",
+            ));
         }
         let signature_algorithm = &request.algorithm;
-        if signature_algorithm.oid != ECDSA_WITH_SHA256 || signature_algorithm.parameters.is_some() {
+        if signature_algorithm.oid != ECDSA_WITH_SHA256 || signature_algorithm.parameters.is_some()
+        {
             return Err(Error::BadSignature);
         }
         csr.verify_signature().map_err(|_| Error::BadSignature)?;

@@ -1,27 +1,27 @@
 //! Verifies ID tokens (OpenID Connect Core section 2).
 //!
-//! An [`UnverifiedToken`] is only parsed, and may be used only to select a configured provider and key. [`Claims`] exist only after the
-//! signature and the claims have been checked.
+//! An [`UnverifiedToken`] is only parsed, and may be used only to select a configured provider and
+//! key. [`Claims`] exist only after the signature and the claims have been checked.
 
 pub(crate) mod claims;
 pub(crate) mod keys;
 mod login_token;
 mod unverified;
 
+use std::time::Duration;
+
 pub use claims::Claims;
 pub use keys::{Algorithm, KeySet, KeySetError, KeySets};
 pub use login_token::{LoginTokenError, verify_login_token};
-pub use unverified::UnverifiedToken;
-
-use std::time::Duration;
-
 use serde_json::{Map, Value};
+pub use unverified::UnverifiedToken;
 
 use crate::timestamp::Timestamp;
 use crate::token::idp::IdentityProvider;
 use crate::token::jws;
 
-/// The tolerated clock skew. It applies only to `exp`, `nbf`, `iat` and the login time that the client reports.
+/// The tolerated clock skew. It applies only to `exp`, `nbf`, `iat` and the login time that the
+/// client reports.
 pub(crate) const LEEWAY: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,8 +35,9 @@ pub enum Error {
     #[error("the identity provider's keys are currently unavailable")]
     KeysUnavailable,
     #[error(
-        "the token's `alg` must be RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, ES512 or EdDSA, \
-         not HS256 or none; give this client an RSA or EC signing key at the identity provider"
+        "the token's `alg` must be RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, ES512 \
+         or EdDSA, not HS256 or none; give this client an RSA or EC signing key at the identity \
+         provider"
     )]
     UnsupportedAlgorithm,
     #[error(
@@ -51,15 +52,18 @@ pub enum Error {
     #[error("the token's audience (`aud`) is not a client ID that is configured for this cluster")]
     WrongAudience,
     #[error(
-        "the token's authorized party (`azp`) must be a configured client ID that is also in `aud`; `azp` is required if `aud` has \
-         several values"
+        "the token's authorized party (`azp`) must be a configured client ID that is also in \
+         `aud`; `azp` is required if `aud` has several values"
     )]
     WrongParty,
     #[error("the token expired {} s ago", .0.as_secs())]
     Expired(Duration),
     #[error("the token is not valid yet; it becomes valid in {} s", .0.as_secs())]
     NotYetValid(Duration),
-    #[error("the token was issued {} s ago; the maximum age is {} s", .age.as_secs(), .max.as_secs())]
+    #[error(
+        "the token was issued {} s ago; the maximum age is {} s",
+        .age.as_secs(), .max.as_secs()
+    )]
     NotFresh { age: Duration, max: Duration },
 }
 
@@ -68,11 +72,13 @@ pub enum Error {
 pub enum TokenUse {
     /// The token proves the user's current identity. It must not be expired or too old.
     Fresh,
-    /// The token only identifies a session, as a login token or in a logout request. It may be expired or old.
+    /// The token only identifies a session, as a login token or in a logout request. It may be
+    /// expired or old.
     Login,
 }
 
-/// Verifies a token's type, signature, claims and times. [`crate::token::binding`] and [`crate::policy::mapping`] run afterwards.
+/// Verifies a token's type, signature, claims and times. [`crate::token::binding`] and
+/// [`crate::policy::mapping`] run afterwards.
 ///
 /// `keys` are the provider's published keys; `None` if they could not be fetched.
 pub fn verify(
@@ -82,9 +88,12 @@ pub fn verify(
     usage: TokenUse,
     now: Timestamp,
 ) -> Result<Claims, Error> {
-    // Reject other kinds of tokens that the provider signs with the same key, such as `at+jwt` (RFC 9068) and `logout+jwt`. See RFC 8725,
-    // section 3.11.
-    if token.typ().is_some_and(|typ| !typ.eq_ignore_ascii_case("JWT")) {
+    // Reject other kinds of tokens that the provider signs with the same key, such as `at+jwt`
+    // (RFC 9068) and `logout+jwt`. See RFC 8725, section 3.11.
+    if token
+        .typ()
+        .is_some_and(|typ| !typ.eq_ignore_ascii_case("JWT"))
+    {
         return Err(Error::NotAnIdToken("header `typ`"));
     }
     let claims = Claims::from_signed(verify_signature(token, idp, keys)?, idp)?;
@@ -113,7 +122,10 @@ pub(crate) fn verify_signature(
         return Err(Error::UnknownKey);
     }
     let (message, signature) = (token.jws.signing_input, &token.jws.signature);
-    if !candidates.iter().any(|key| key.verifies(message, signature)) {
+    if !candidates
+        .iter()
+        .any(|key| key.verifies(message, signature))
+    {
         return Err(Error::BadSignature);
     }
     Ok(token.jws.payload)

@@ -23,9 +23,13 @@ impl IdentityProvider {
         self.clients.iter().find(|client| client.id == id)
     }
 
-    /// The client that an audience names, and the nonce if the audience is `<client id>/<nonce>`. Workloads use that form because their
-    /// platforms let them choose a token's audience, but not its nonce.
-    pub(crate) fn resolve_audience<'a>(&self, audience: &'a str) -> Option<(&Client, Option<&'a str>)> {
+    /// The client that an audience names, and the nonce if the audience is `<client id>/<nonce>`.
+    /// Workloads use that form because their platforms let them choose a token's audience, but not
+    /// its nonce.
+    pub(crate) fn resolve_audience<'a>(
+        &self,
+        audience: &'a str,
+    ) -> Option<(&Client, Option<&'a str>)> {
         if let Some(client) = self.client(audience) {
             return Some((client, None));
         }
@@ -40,10 +44,11 @@ impl IdentityProvider {
 pub struct Client {
     /// Gatepass's client ID at this provider.
     pub id: String,
-    /// The client secret, for a provider that requires one even from a public client. It is not confidential: the plugin receives it.
+    /// The client secret, for a provider that requires one even from a public client. It is not
+    /// confidential: the plugin receives it.
     pub public_secret: Option<String>,
-    /// The OAuth scopes that the plugin requests. If `None`, [`JwtAuthenticator::scopes`](crate::cluster::JwtAuthenticator::scopes)
-    /// chooses them.
+    /// The OAuth scopes that the plugin requests. If `None`,
+    /// [`JwtAuthenticator::scopes`](crate::cluster::JwtAuthenticator::scopes) chooses them.
     pub scopes: Option<Vec<String>>,
     /// Additional parameters of the login request.
     pub parameters: BTreeMap<String, String>,

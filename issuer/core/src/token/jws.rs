@@ -33,9 +33,12 @@ pub(crate) fn is_private(jwk: &Map<String, Value>) -> bool {
     PRIVATE_MEMBERS.iter().any(|name| jwk.contains_key(*name))
 }
 
-/// Decodes base64url without padding. Unused bits must be zero, so no two strings decode to the same bytes.
+/// Decodes base64url without padding. Unused bits must be zero, so no two strings decode to the
+/// same bytes.
 pub(crate) fn base64url(text: &str) -> Result<Vec<u8>, Error> {
-    BASE64URL_NOPAD.decode(text.as_bytes()).map_err(|_| Error::Base64)
+    BASE64URL_NOPAD
+        .decode(text.as_bytes())
+        .map_err(|_| Error::Base64)
 }
 
 /// A compact JWS whose signature was not verified.
@@ -86,7 +89,10 @@ impl<'a> UnverifiedJws<'a> {
     }
 }
 
-fn take_string(header: &mut Map<String, Value>, name: &'static str) -> Result<Option<String>, Error> {
+fn take_string(
+    header: &mut Map<String, Value>,
+    name: &'static str,
+) -> Result<Option<String>, Error> {
     match header.remove(name) {
         None => Ok(None),
         Some(Value::String(text)) => Ok(Some(text)),

@@ -1,7 +1,8 @@
-//! Verifies logout tokens (OpenID Connect Back-Channel Logout 1.0, section 2.4), which state who was logged out and when.
+//! Verifies logout tokens (OpenID Connect Back-Channel Logout 1.0, section 2.4), which state who
+//! was logged out and when.
 //!
-//! The provider signs them with the same keys as ID tokens. To prevent one kind from being used as the other, an ID token must not have
-//! `events`, and a logout token must not have a `nonce`.
+//! The provider signs them with the same keys as ID tokens. To prevent one kind from being used as
+//! the other, an ID token must not have `events`, and a logout token must not have a `nonce`.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use crate::token::idp::IdentityProvider;
 
 /// The member of `events` that makes a token a logout token.
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
-/// The maximum age of a logout token. It leaves providers time to retry, but prevents an attacker from using a captured token
-/// much later.
+/// The maximum age of a logout token. It leaves providers time to retry, but prevents an attacker
+/// from using a captured token much later.
 const MAX_AGE: Duration = Duration::from_mins(5);
 /// The maximum length of a subject, which must fit in a revocation's target.
 const MAX_SUBJECT_LEN: usize = gatepass_api::revocation::MAX_TARGET;
@@ -27,14 +28,15 @@ pub enum Error {
     #[error("the token's header `typ` is neither `logout+jwt` nor `JWT`")]
     Type,
     #[error(
-        "the token's `events` claim must contain the object \"http://schemas.openid.net/event/backchannel-logout\""
+        "the token's `events` claim must contain the object \
+         \"http://schemas.openid.net/event/backchannel-logout\""
     )]
     Event,
     #[error("the token has a `nonce`, which a logout token must not have")]
     Nonce,
     #[error(
-        "the token has no `sub` claim of 1 to 1024 bytes: Gatepass revokes sessions by subject, so `sid` alone is not enough; configure \
-         the identity provider to send `sub`"
+        "the token has no `sub` claim of 1 to 1024 bytes: Gatepass revokes sessions by subject, so \
+         `sid` alone is not enough; configure the identity provider to send `sub`"
     )]
     Subject,
     #[error("the token was issued {} s ago; the maximum age is 300 s", .0.as_secs())]
@@ -52,8 +54,9 @@ pub struct LogoutToken {
 impl LogoutToken {
     /// Verifies a logout token (section 2.6).
     ///
-    /// `exp` may be absent: drafts of the standard did not have it, and some providers still omit it. `iat` limits the age anyway. `jti`
-    /// is not compared with earlier values, because a replay has no effect.
+    /// `exp` may be absent: drafts of the standard did not have it, and some providers still omit
+    /// it. `iat` limits the age anyway. `jti` is not compared with earlier values, because a replay
+    /// has no effect.
     pub fn verify(
         token: UnverifiedToken<'_>,
         idp: &IdentityProvider,
@@ -69,7 +72,9 @@ impl LogoutToken {
             return Err(Error::Type);
         }
         let claims = id_token::verify_signature(token, idp, keys)?;
-        let event = claims.get("events").and_then(|events| events.get(LOGOUT_EVENT));
+        let event = claims
+            .get("events")
+            .and_then(|events| events.get(LOGOUT_EVENT));
         if !event.is_some_and(Value::is_object) {
             return Err(Error::Event);
         }
@@ -81,7 +86,8 @@ impl LogoutToken {
             .find(|audience| idp.client(audience).is_some())
             .ok_or(id_token::Error::WrongAudience)?
             .to_owned();
-        let issued_at = numeric_date(&claims, "iat", f64::floor)?.ok_or(id_token::Error::Claim("iat"))?;
+        let issued_at =
+            numeric_date(&claims, "iat", f64::floor)?.ok_or(id_token::Error::Claim("iat"))?;
         if issued_at > now + LEEWAY {
             return Err(id_token::Error::NotYetValid(issued_at.since(now)).into());
         }

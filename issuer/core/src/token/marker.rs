@@ -1,7 +1,8 @@
 //! The session marker: a group in each certificate that identifies its session and login time.
 //!
-//! The marker lets a revocation target a session or an account without a list of issued certificates. It has an HMAC tag, so another CA
-//! that the API server trusts cannot issue certificates that look like Gatepass's.
+//! The marker lets a revocation target a session or an account without a list of issued
+//! certificates. It has an HMAC tag, so another CA that the API server trusts cannot issue
+//! certificates that look like Gatepass's.
 
 use std::fmt;
 
@@ -15,10 +16,12 @@ use crate::token::ids::{base32, length_prefixed};
 /// The minimum length of a marker key, in bytes.
 pub const MIN_KEY_BYTES: usize = 32;
 
-/// The kinds of values, other than session markers, that the marker keys authenticate. A MAC for one kind is not valid for any other.
+/// The kinds of values, other than session markers, that the marker keys authenticate. A MAC for
+/// one kind is not valid for any other.
 #[derive(Clone, Copy, Debug)]
 pub enum MacDomain {
-    /// A gateway token that consists of claims and a MAC. The other form of gateway token is a certificate, which the CA signs.
+    /// A gateway token that consists of claims and a MAC. The other form of gateway token is a
+    /// certificate, which the CA signs.
     GatewayToken,
     BearerToken,
     /// A stored `sudo` request.
@@ -64,12 +67,14 @@ impl MarkerKey {
     /// A key of at least [`MIN_KEY_BYTES`] bytes; `None` if there are fewer.
     pub fn new(bytes: &[u8]) -> Option<Self> {
         let key = Key::new(HMAC_SHA256, bytes);
-        // This is not a valid tag of anything, because tags are computed over length-prefixed fields.
+        // This is not a valid tag of anything, because tags are computed over length-prefixed
+        // fields.
         let id = MarkerKeyId(sign(&key, b"gatepass/key-id").as_ref().try_into().ok()?);
         (bytes.len() >= MIN_KEY_BYTES).then_some(Self { key, id })
     }
 
-    /// Identifies the key without revealing it. Keys that compute the same MACs have the same fingerprint.
+    /// Identifies the key without revealing it. Keys that compute the same MACs have the same
+    /// fingerprint.
     pub fn fingerprint(&self) -> String {
         base32(&self.id.0)
     }
@@ -103,7 +108,8 @@ impl MarkerKey {
     }
 }
 
-/// The marker keys. The first key creates MACs, and a MAC from any of the keys is accepted, which allows key rotation.
+/// The marker keys. The first key creates MACs, and a MAC from any of the keys is accepted, which
+/// allows key rotation.
 #[derive(Debug)]
 pub struct MarkerKeys {
     primary: MarkerKey,
@@ -143,7 +149,8 @@ impl MarkerKeys {
         marker.to_string()
     }
 
-    /// Whether one of the keys created `marker` for this username and exactly these groups (without the marker, in any order).
+    /// Whether one of the keys created `marker` for this username and exactly these groups (without
+    /// the marker, in any order).
     pub fn verify<'a>(
         &self,
         cluster_id: &str,
@@ -151,7 +158,8 @@ impl MarkerKeys {
         groups: impl Iterator<Item = &'a str> + Clone,
         marker: &Marker<'_>,
     ) -> bool {
-        self.marker_signer(cluster_id, username, groups, marker).is_some()
+        self.marker_signer(cluster_id, username, groups, marker)
+            .is_some()
     }
 
     /// Like [`Self::verify`], and returns the key that created the marker.
@@ -169,7 +177,8 @@ impl MarkerKeys {
 
     /// Computes the MAC that proves that an issuer of this cluster wrote `text`.
     pub fn mac(&self, domain: MacDomain, cluster_id: &str, text: &str) -> String {
-        self.primary.tag([domain.label(), cluster_id, text].into_iter())
+        self.primary
+            .tag([domain.label(), cluster_id, text].into_iter())
     }
 
     /// The key under which `tag` is the MAC of `text`, if any.
@@ -180,7 +189,9 @@ impl MarkerKeys {
         text: &str,
         tag: &str,
     ) -> Option<MarkerKeyId> {
-        self.find(tag, |key| key.tag([domain.label(), cluster_id, text].into_iter()))
+        self.find(tag, |key| {
+            key.tag([domain.label(), cluster_id, text].into_iter())
+        })
     }
 
     pub(crate) fn contains(&self, id: MarkerKeyId) -> bool {
@@ -189,8 +200,9 @@ impl MarkerKeys {
 
     fn find(&self, tag: &str, compute_tag: impl Fn(&MarkerKey) -> String) -> Option<MarkerKeyId> {
         let mut keys = std::iter::once(&self.primary).chain(&self.others);
-        let key =
-            keys.find(|key| verify_slices_are_equal(compute_tag(key).as_bytes(), tag.as_bytes()).is_ok());
+        let key = keys.find(|key| {
+            verify_slices_are_equal(compute_tag(key).as_bytes(), tag.as_bytes()).is_ok()
+        });
         key.map(|key| key.id)
     }
 }

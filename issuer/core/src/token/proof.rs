@@ -1,5 +1,5 @@
-//! Verifies the proof: a JWT that describes one request and is signed by the client's session key. It is a DPoP proof (RFC 9449) with
-//! additional claims.
+//! Verifies the proof: a JWT that describes one request and is signed by the client's session key.
+//! It is a DPoP proof (RFC 9449) with additional claims.
 
 use std::time::Duration;
 
@@ -43,7 +43,8 @@ pub enum Error {
     #[error("the DPoP proof was signed for a different request body (`body` claim)")]
     WrongBody,
     #[error(
-        "the request's timestamp (`iat` in the DPoP proof) differs from the issuer's clock by more than 60 s"
+        "the request's timestamp (`iat` in the DPoP proof) differs from the issuer's clock by more \
+         than 60 s"
     )]
     NotFresh,
 }
@@ -120,16 +121,16 @@ impl<'a> UnverifiedProof<'a> {
 
     /// Verifies the signature, and that the claims match this request.
     pub fn verify(self, expected: &ExpectedRequest<'_>) -> Result<Proof, Error> {
-        let key =
-            ParsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &self.point).map_err(|_| Error::BadSignature)?;
+        let key = ParsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &self.point)
+            .map_err(|_| Error::BadSignature)?;
         key.verify_sig(self.jws.signing_input, &self.jws.signature)
             .map_err(|_| Error::BadSignature)?;
         let claims = self.claims;
         if claims.method != expected.method {
             return Err(Error::WrongMethod);
         }
-        // Compare the URL byte for byte. The client uses exactly the issuer's configured URL, so the normalization of RFC 9449 section 4.3
-        // is not needed.
+        // Compare the URL byte for byte. The client uses exactly the issuer's configured URL, so
+        // the normalization of RFC 9449 section 4.3 is not needed.
         if claims.url.strip_prefix(expected.issuer) != Some(expected.path) {
             return Err(Error::WrongUrl);
         }
@@ -169,7 +170,8 @@ impl Proof {
         &self.thumbprint
     }
 
-    /// The time at which the login began according to the client, in Unix seconds. It is part of the [`Salt`].
+    /// The time at which the login began according to the client, in Unix seconds. It is part of
+    /// the [`Salt`].
     pub fn login_time(&self) -> u64 {
         self.salt.login_time()
     }
@@ -186,10 +188,15 @@ impl Proof {
 
 impl UnverifiedClaims {
     fn read(claims: &Map<String, Value>) -> Result<Self, Error> {
-        let string_claim =
-            |name: &'static str| claims.get(name).and_then(Value::as_str).ok_or(Error::Claim(name));
-        let base64_claim =
-            |name: &'static str| jws::base64url(string_claim(name)?).map_err(|_| Error::Claim(name));
+        let string_claim = |name: &'static str| {
+            claims
+                .get(name)
+                .and_then(Value::as_str)
+                .ok_or(Error::Claim(name))
+        };
+        let base64_claim = |name: &'static str| {
+            jws::base64url(string_claim(name)?).map_err(|_| Error::Claim(name))
+        };
         let id = string_claim("jti")?;
         if id.is_empty() {
             return Err(Error::Claim("jti"));
@@ -232,8 +239,8 @@ fn p256_point(jwk: &Map<String, Value>) -> Option<Vec<u8>> {
     ec_point(jwk, 32)
 }
 
-/// The thumbprint of a P-256 key (RFC 7638 section 3): the required members in lexical order. It is computed from the key that verified
-/// the signature, not from the JSON that was sent.
+/// The thumbprint of a P-256 key (RFC 7638 section 3): the required members in lexical order. It is
+/// computed from the key that verified the signature, not from the JSON that was sent.
 fn thumbprint(point: &[u8]) -> String {
     let (x, y) = (
         BASE64URL_NOPAD.encode(&point[1..33]),

@@ -1,9 +1,12 @@
-//! An SSH agent client (RFC 9987). An agent provides access to keys in smart cards, TPMs and HSMs without a vendor library.
-//! Gatepass uses an agent's P-256 keys to sign proof-of-possession JWTs and certificates.
+//! An SSH agent client (RFC 9987). An agent provides access to keys in smart cards, TPMs and HSMs
+//! without a vendor library. Gatepass uses an agent's P-256 keys to sign proof-of-possession JWTs
+//! and certificates.
 //!
 //! An agent blocks all clients while it waits for user input, so callers must set a timeout.
 
-use std::{io, path::Path, time::Duration};
+use std::io;
+use std::path::Path;
+use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::BASE64_NOPAD;
@@ -19,7 +22,8 @@ const MAX_RESPONSE_BYTES: usize = 256 * 1024;
 /// Pause between attempts to connect to a busy agent.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// SSH agent errors. Each message completes a sentence that the caller starts, such as "the SSH agent at PATH …".
+/// SSH agent errors. Each message completes a sentence that the caller starts, such as "the SSH
+/// agent at PATH …".
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot be reached: {0}")]
@@ -51,7 +55,8 @@ pub async fn keys(agent: &Path) -> Result<Vec<Key>, Error> {
     }
 }
 
-/// Asks the agent for an ECDSA signature with SHA-256, by the key whose public key is `point`. Returns r and s, 32 bytes each.
+/// Asks the agent for an ECDSA signature with SHA-256, by the key whose public key is `point`.
+/// Returns r and s, 32 bytes each.
 pub async fn sign(agent: &Path, point: &[u8], message: &[u8]) -> Result<[u8; 64], Error> {
     let no_flags = [0; 4];
     let request = [
@@ -68,10 +73,14 @@ pub fn fingerprint(point: &[u8]) -> String {
 }
 
 fn fingerprint_of(key: &[u8]) -> String {
-    format!("SHA256:{}", BASE64_NOPAD.encode(digest(&SHA256, key).as_ref()))
+    format!(
+        "SHA256:{}",
+        BASE64_NOPAD.encode(digest(&SHA256, key).as_ref())
+    )
 }
 
-/// Connects to the agent, and retries while it is busy. The retries are unlimited, so the caller must set a timeout.
+/// Connects to the agent, and retries while it is busy. The retries are unlimited, so the caller
+/// must set a timeout.
 async fn connect(agent: &Path) -> io::Result<impl AsyncRead + AsyncWrite + Unpin> {
     loop {
         #[cfg(unix)]
@@ -120,7 +129,8 @@ fn read_keys(response: &[u8]) -> Option<Vec<Key>> {
         let point = (kind == P256)
             .then(|| read_string(&mut key).and(read_string(&mut key)))
             .flatten();
-        let [kind, comment] = [kind, comment].map(|text| String::from_utf8_lossy(text).into_owned());
+        let [kind, comment] =
+            [kind, comment].map(|text| String::from_utf8_lossy(text).into_owned());
         keys.push(Key {
             fingerprint,
             kind,
@@ -221,7 +231,8 @@ mod tests {
 
     #[test]
     fn normalizes_signature_scalars_to_32_bytes() {
-        let scalars = read_signature(&signature(&[&[0][..], &[255; 32]].concat(), &[7; 31])).unwrap();
+        let scalars =
+            read_signature(&signature(&[&[0][..], &[255; 32]].concat(), &[7; 31])).unwrap();
         assert_eq!(scalars[..], [&[255; 32][..], &[0], &[7; 31]].concat());
         assert_eq!(read_signature(&signature(&[1; 33], &[1; 32])), None);
     }
@@ -229,13 +240,18 @@ mod tests {
     #[test]
     fn rejects_truncated_response() {
         let sign_response = signature(&[1; 32], &[2; 32]);
-        assert!((0..sign_response.len()).all(|end| read_signature(&sign_response[..end]).is_none()));
+        assert!(
+            (0..sign_response.len()).all(|end| read_signature(&sign_response[..end]).is_none())
+        );
         let list_response = [
             &[0, 0, 0, 1],
             &encode_strings(&[&encode_strings(&[P256, CURVE, &[4; 65]]), b"card"])[..],
         ]
         .concat();
-        assert_eq!(read_keys(&list_response).unwrap()[0].point, Some(vec![4; 65]));
+        assert_eq!(
+            read_keys(&list_response).unwrap()[0].point,
+            Some(vec![4; 65])
+        );
         assert!((5..list_response.len()).all(|end| read_keys(&list_response[..end]).is_none()));
     }
 }

@@ -1,26 +1,23 @@
 //! The approver's side of a ceremony: signs one request with one share.
 //!
-//! If the quorum needs only one more holder, that holder signs immediately. Otherwise there are two rounds: each holder sends a commitment
-//! to its nonces, and signs once all holders have committed. Reusing a nonce would leak the share, so nonces exist only in
-//! [`PendingApproval`], which cannot be cloned or serialized and is consumed by signing.
+//! If the quorum needs only one more holder, that holder signs immediately. Otherwise there are two
+//! rounds: each holder sends a commitment to its nonces, and signs once all holders have committed.
+//! Reusing a nonce would leak the share, so nonces exist only in [`PendingApproval`], which cannot
+//! be cloned or serialized and is consumed by signing.
 
 use std::collections::BTreeMap;
 
-use frost_ed25519::{
-    Error as FrostError, SigningPackage,
-    round1::{self, SigningCommitments, SigningNonces},
-    round2::{self, SignatureShare},
-};
+use frost_ed25519::round1::{self, SigningCommitments, SigningNonces};
+use frost_ed25519::round2::{self, SignatureShare};
+use frost_ed25519::{Error as FrostError, SigningPackage};
 use rand_core::{CryptoRng, RngCore};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    armor::Armored,
-    kit::Hash,
-    name::Name,
-    request::{Request, RequestError, Signers},
-    share::Share,
-};
+use crate::armor::Armored;
+use crate::kit::Hash;
+use crate::name::Name;
+use crate::request::{Request, RequestError, Signers};
+use crate::share::Share;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -60,13 +57,14 @@ pub enum ApprovalError {
     AlreadyApproved(Name),
     /// The round-two message belongs to another request.
     #[error(
-        "the pasted message is not for the request that you approved, which may indicate an attack; ask the requester for the correct one"
+        "the pasted message is not for the request that you approved, which may indicate an \
+         attack; ask the requester for the correct one"
     )]
     RequestMismatch,
     /// The signers are not a quorum that includes this holder's commitment.
     #[error(
-        "the pasted message does not include your first response, or lists the wrong number of signers; run `approve` again and paste the \
-         original request"
+        "the pasted message does not include your first response, or lists the wrong number of \
+         signers; run `approve` again and paste the original request"
     )]
     InvalidSigners,
     #[error("failed to sign ({0}); run `approve` again and paste the original request")]
@@ -95,11 +93,15 @@ pub fn approve_request(
     request: Request,
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Result<Approval, ApprovalError> {
-    // Building the message to sign validates the request, so an invalid request is rejected before any commitment is made.
+    // Building the message to sign validates the request, so an invalid request is rejected before
+    // any commitment is made.
     request.message(share.kit())?;
     let (nonces, commitments) = round1::commit(share.key().signing_share(), rng);
     let mut signers = request.terms().signers.clone();
-    if signers.insert(*share.key().identifier(), commitments).is_some() {
+    if signers
+        .insert(*share.key().identifier(), commitments)
+        .is_some()
+    {
         return Err(ApprovalError::AlreadyApproved(share.holder().clone()));
     }
     let round_two = RoundTwo {
@@ -126,8 +128,12 @@ pub fn approve_request(
 }
 
 impl PendingApproval {
-    /// Signs in round two. An invalid message does not consume the nonces, so the caller can retry with the correct one.
-    #[expect(clippy::result_large_err, reason = "the error holds the state for a retry")]
+    /// Signs in round two. An invalid message does not consume the nonces, so the caller can retry
+    /// with the correct one.
+    #[expect(
+        clippy::result_large_err,
+        reason = "the error holds the state for a retry"
+    )]
     pub fn sign(self, round_two: &RoundTwo) -> Result<HolderResponse, (Self, ApprovalError)> {
         match self.signing_package(round_two) {
             Err(error) => Err((self, error)),
@@ -144,11 +150,15 @@ impl PendingApproval {
             return Err(ApprovalError::RequestMismatch);
         }
         let kit = self.share.kit();
-        let has_own_commitment = signers.get(self.share.key().identifier()) == Some(&self.commitments);
+        let has_own_commitment =
+            signers.get(self.share.key().identifier()) == Some(&self.commitments);
         if !has_own_commitment || signers.len() != kit.threshold() {
             return Err(ApprovalError::InvalidSigners);
         }
-        Ok(SigningPackage::new(signers.clone(), &self.request.message(kit)?))
+        Ok(SigningPackage::new(
+            signers.clone(),
+            &self.request.message(kit)?,
+        ))
     }
 
     fn response(&self, signature_share: Option<SignatureShare>) -> HolderResponse {

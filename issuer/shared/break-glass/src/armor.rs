@@ -1,11 +1,10 @@
-//! ASCII-armored messages that can be sent through any chat: base64-encoded JSON between BEGIN and END lines (RFC 7468).
+//! ASCII-armored messages that can be sent through any chat: base64-encoded JSON between BEGIN and
+//! END lines (RFC 7468).
 
 use data_encoding::BASE64;
 use pem::{EncodeConfig, LineEnding, Pem};
-use serde::{
-    Serialize,
-    de::{DeserializeOwned, IgnoredAny},
-};
+use serde::Serialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::name::Escaped;
 
@@ -43,13 +42,16 @@ pub struct Block {
 #[derive(Debug, thiserror::Error)]
 pub enum ArmorError {
     /// The message is truncated, or does not decode to a JSON object.
-    #[error("the message is corrupted between its BEGIN and END lines; copy the whole message again")]
+    #[error(
+        "the message is corrupted between its BEGIN and END lines; copy the whole message again"
+    )]
     Damaged,
     #[error("the message is too long; copy it again, from its BEGIN line to its END line")]
     TooLong,
     /// The body does not match the type that the label names.
     #[error(
-        "failed to parse the {label} message ({detail}); it may come from a different version of the plugin"
+        "failed to parse the {label} message ({detail}); it may come from a different version of \
+         the plugin"
     )]
     Content {
         label: Escaped,
@@ -57,7 +59,10 @@ pub enum ArmorError {
         detail: Escaped,
     },
     #[error("expected a {expected} message, but found {found}")]
-    WrongLabel { found: Escaped, expected: &'static str },
+    WrongLabel {
+        found: Escaped,
+        expected: &'static str,
+    },
     #[error("no {expected} message found")]
     NotFound { expected: &'static str },
 }
@@ -65,11 +70,13 @@ pub enum ArmorError {
 const BEGIN: &str = "BEGIN GATEPASS ";
 const END: &str = "END GATEPASS ";
 
-/// Maximum size of a message's base64, in bytes. The largest valid message, a kit for fifteen holders with many keys each, is smaller.
+/// Maximum size of a message's base64, in bytes. The largest valid message, a kit for fifteen
+/// holders with many keys each, is smaller.
 const MAX_MESSAGE_SIZE: usize = 256 * 1024;
 
-/// Extracts messages from a stream of lines. It ignores surrounding text and tolerates what chat programs do: quoting, indenting,
-/// rewrapping, merging dashes and dropping the BEGIN and END lines. A message ends as soon as it decodes to complete JSON.
+/// Extracts messages from a stream of lines. It ignores surrounding text and tolerates what chat
+/// programs do: quoting, indenting, rewrapping, merging dashes and dropping the BEGIN and END
+/// lines. A message ends as soon as it decodes to complete JSON.
 #[derive(Debug, Default)]
 pub struct Reader {
     label: Option<String>,
@@ -117,10 +124,11 @@ impl Reader {
         }
     }
 
-    /// Returns the base64 message content in `part`, if any. The start of a message is recognized by `eyJ` (base64 for `{"`), which
-    /// distinguishes it from the encrypted part of a share file.
+    /// Returns the base64 message content in `part`, if any. The start of a message is recognized
+    /// by `eyJ` (base64 for `{"`), which distinguishes it from the encrypted part of a share file.
     fn find_base64<'p>(&self, part: &'p str) -> Option<&'p str> {
-        /// A word starts a message only if this many of its first characters decode to ASCII. No chat program wraps lines this short.
+        /// A word starts a message only if this many of its first characters decode to ASCII. No
+        /// chat program wraps lines this short.
         const PREFIX_LENGTH: usize = 24;
         if self
             .pending_base64
@@ -167,7 +175,8 @@ fn decode_complete(base64: &str) -> Option<Vec<u8>> {
     is_complete.then_some(json)
 }
 
-/// Reverts the typographic substitutions that chat programs make. Returns `None` for invisible line-breaking hints.
+/// Reverts the typographic substitutions that chat programs make. Returns `None` for invisible
+/// line-breaking hints.
 pub(crate) fn normalize(c: char) -> Option<char> {
     match c {
         '\u{ad}' | '\u{200b}'..='\u{200d}' | '\u{2060}' | '\u{feff}' => None,
@@ -196,10 +205,12 @@ impl Block {
 /// Returns all messages in a file, in order.
 pub fn blocks(text: &str) -> Result<Vec<Block>, ArmorError> {
     let mut reader = Reader::default();
-    let results = text.lines().filter_map(|line| match reader.feed_line(line) {
-        ParsedLine::Block(result) => Some(result),
-        ParsedLine::Partial | ParsedLine::Other => None,
-    });
+    let results = text
+        .lines()
+        .filter_map(|line| match reader.feed_line(line) {
+            ParsedLine::Block(result) => Some(result),
+            ParsedLine::Partial | ParsedLine::Other => None,
+        });
     let blocks: Result<Vec<_>, _> = results.collect();
     match reader.is_in_block() {
         true => Err(ArmorError::Damaged),
@@ -293,8 +304,14 @@ mod tests {
     #[test]
     fn reports_invalid_messages() {
         let text = note().armor();
-        assert!(matches!(read::<Note>("hello"), Err(ArmorError::NotFound { .. })));
-        assert!(matches!(read::<Other>(&text), Err(ArmorError::WrongLabel { .. })));
+        assert!(matches!(
+            read::<Note>("hello"),
+            Err(ArmorError::NotFound { .. })
+        ));
+        assert!(matches!(
+            read::<Other>(&text),
+            Err(ArmorError::WrongLabel { .. })
+        ));
         let truncated: String = text.lines().take(2).collect::<Vec<_>>().join("\n");
         assert!(matches!(read::<Note>(&truncated), Err(ArmorError::Damaged)));
         let corrupted = text.replacen("4eHh", "!!!!", 1);
@@ -313,7 +330,10 @@ mod tests {
             const LABEL: &'static str = "GATEPASS STRICT";
         }
 
-        let forged = format!("{{\"\\n\\nalice: type your passphrase:{}\":1}}", "x".repeat(9000));
+        let forged = format!(
+            "{{\"\\n\\nalice: type your passphrase:{}\":1}}",
+            "x".repeat(9000)
+        );
         let text = pem::encode(&Pem::new(Strict::LABEL, forged));
         let message = read::<Strict>(&text).unwrap_err().to_string();
         assert!(!message.contains('\n') && message.len() < 700, "{message}");

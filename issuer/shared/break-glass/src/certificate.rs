@@ -1,44 +1,41 @@
 //! The CA certificate, and the client certificate that a quorum signs.
 //!
-//! Each holder builds the bytes to sign locally from the approved request, and never accepts them from another party. Every release must
-//! produce identical bytes, so this module sets each field explicitly and relies on DER being canonical. `tests/first_release` holds files
-//! from the first release that must stay valid.
+//! Each holder builds the bytes to sign locally from the approved request, and never accepts them
+//! from another party. Every release must produce identical bytes, so this module sets each field
+//! explicitly and relies on DER being canonical. `tests/first_release` holds files from the first
+//! release that must stay valid.
 
 use std::ops::RangeInclusive;
 
 use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
-use der::{
-    Any, DateTime, Decode as _, Encode, Sequence,
-    asn1::{BitString, OctetString, SetOfVec, Uint, Utf8StringRef},
-    oid::{
-        AssociatedOid, ObjectIdentifier,
-        db::{rfc4519, rfc5280, rfc5912, rfc8410},
-    },
-};
+use der::asn1::{BitString, OctetString, SetOfVec, Uint, Utf8StringRef};
+use der::oid::db::{rfc4519, rfc5280, rfc5912, rfc8410};
+use der::oid::{AssociatedOid, ObjectIdentifier};
+use der::{Any, DateTime, Decode as _, Encode, Sequence};
 use rustls_pki_types::CertificateDer;
 use time::{Duration, OffsetDateTime};
-use x509_cert::{
-    attr::AttributeTypeAndValue,
-    ext::{
-        Extension,
-        pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, KeyUsages},
-    },
-    spki::{AlgorithmIdentifierOwned, SubjectPublicKeyInfoOwned},
-    time::{Time, Validity},
-};
+use x509_cert::attr::AttributeTypeAndValue;
+use x509_cert::ext::Extension;
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, KeyUsages};
+use x509_cert::spki::{AlgorithmIdentifierOwned, SubjectPublicKeyInfoOwned};
+use x509_cert::time::{Time, Validity};
 
-use crate::{issuers::Issuers, name::Name, words::sha256};
+use crate::issuers::Issuers;
+use crate::name::Name;
+use crate::words::sha256;
 
 /// The only group in a break-glass certificate.
 pub const GROUP: &str = "gatepass:break-glass";
 
 pub const USER_PREFIX: &str = "break-glass:";
 
-/// The permitted lifetimes of a certificate. Certificates are backdated, so part of the lifetime has already passed at signing.
+/// The permitted lifetimes of a certificate. Certificates are backdated, so part of the lifetime
+/// has already passed at signing.
 pub const LIFETIMES: RangeInclusive<Duration> = Duration::minutes(10)..=Duration::HOUR;
 
-/// The extension that lists a fleet certificate's [`Issuers`], as a SEQUENCE OF UTF8String. It is critical, so that an API server, which
-/// cannot check the list, rejects the certificate. RFC 5612 reserves the enterprise number for examples; Gatepass has none of its own.
+/// The extension that lists a fleet certificate's [`Issuers`], as a SEQUENCE OF UTF8String. It is
+/// critical, so that an API server, which cannot check the list, rejects the certificate. RFC 5612
+/// reserves the enterprise number for examples; Gatepass has none of its own.
 const ISSUERS_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.32473.2");
 
 /// RFC 5280, section 4.1: `TBSCertificate`.
@@ -88,7 +85,8 @@ pub(crate) struct Leaf<'a> {
     pub(crate) not_after: OffsetDateTime,
 }
 
-/// A client certificate that a quorum signed. The caller must still check that the current time is within its validity period.
+/// A client certificate that a quorum signed. The caller must still check that the current time is
+/// within its validity period.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct VerifiedLeaf {
@@ -106,16 +104,17 @@ pub struct VerifiedLeaf {
 pub enum LeafError {
     #[error("the certificate was not signed by the CA of this break-glass kit")]
     Signature,
-    /// The kit's CA signed the certificate, but its contents differ from those that an unmodified plugin produces.
+    /// The kit's CA signed the certificate, but its contents differ from those that an unmodified
+    /// plugin produces.
     #[error(
-        "a break-glass certificate must have a username that starts with `{USER_PREFIX}`, only the group {GROUP}, and a lifetime of 10 to \
-         60 minutes"
+        "a break-glass certificate must have a username that starts with `{USER_PREFIX}`, only the \
+         group {GROUP}, and a lifetime of 10 to 60 minutes"
     )]
     UnexpectedContent,
     /// The certificate is from a fleet kit, and does not list this gateway.
     #[error(
-        "the holders signed this break-glass certificate for other clusters; to get one for this cluster, select its context \
-         and run `kubectl gatepass break-glass open`"
+        "the holders signed this break-glass certificate for other clusters; to get one for this \
+         cluster, select its context and run `kubectl gatepass break-glass open`"
     )]
     OtherIssuers,
 }
@@ -126,7 +125,8 @@ impl Ca<'_> {
         data_encoding::HEXLOWER.encode(&sha256(&[&self.key])[..4])
     }
 
-    /// The subject includes the CA's ID, because the API server distinguishes CAs by subject and one cluster may have two kits.
+    /// The subject includes the CA's ID, because the API server distinguishes CAs by subject and
+    /// one cluster may have two kits.
     fn subject(&self) -> der::Result<DistinguishedName> {
         let name = format!("Gatepass break-glass {} {}", self.cluster, self.id());
         Ok(vec![attribute(rfc4519::COMMON_NAME, &name)?])
@@ -157,7 +157,8 @@ impl Ca<'_> {
             extensions: vec![
                 critical_extension(&constraints)?,
                 critical_extension(&KeyUsage(KeyUsages::KeyCertSign.into()))?,
-                // Go's verifier checks a leaf's extended key usages against its CA's, so this limits the CA to client certificates.
+                // Go's verifier checks a leaf's extended key usages against its CA's, so this
+                // limits the CA to client certificates.
                 extension(&client_auth_usage())?,
             ],
         };
@@ -202,9 +203,10 @@ impl Ca<'_> {
 
     /// Verifies a client certificate (DER).
     ///
-    /// A quorum that runs a modified plugin can sign anything, so a valid signature is not enough. This function reads only the fields
-    /// that vary between requests, rebuilds the certificate from them, and requires identical bytes. The comparison also rejects
-    /// alternative encodings of a valid certificate, which would have a different credential ID and so evade revocation.
+    /// A quorum that runs a modified plugin can sign anything, so a valid signature is not enough.
+    /// This function reads only the fields that vary between requests, rebuilds the certificate
+    /// from them, and requires identical bytes. The comparison also rejects alternative encodings
+    /// of a valid certificate, which would have a different credential ID and so evade revocation.
     pub(crate) fn verify_leaf(&self, der: &[u8]) -> Result<VerifiedLeaf, LeafError> {
         let (tbs, signature) = self.verify_signature(der).ok_or(LeafError::Signature)?;
         let (leaf, serial) = read_leaf(&tbs).ok_or(LeafError::UnexpectedContent)?;
@@ -229,14 +231,18 @@ impl Ca<'_> {
     /// Returns the signed part of a certificate and its signature, if this CA made the signature.
     fn verify_signature(&self, der: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
         let certificate = SignedCertificate::from_der(der).ok()?;
-        let (tbs, signature) = (certificate.tbs.to_der().ok()?, certificate.signature.raw_bytes());
+        let (tbs, signature) = (
+            certificate.tbs.to_der().ok()?,
+            certificate.signature.raw_bytes(),
+        );
         let key = UnparsedPublicKey::new(&ED25519, self.key);
         key.verify(&tbs, signature).ok()?;
         Some((tbs, signature.to_vec()))
     }
 }
 
-/// Reads the fields that vary between client certificates. The second value is the serial number, padded to 32 bytes for [`Leaf`].
+/// Reads the fields that vary between client certificates. The second value is the serial number,
+/// padded to 32 bytes for [`Leaf`].
 fn read_leaf(tbs: &[u8]) -> Option<(VerifiedLeaf, [u8; 32])> {
     let tbs = TbsCertificate::from_der(tbs).ok()?;
     let user = tbs.subject.first()?.get(0)?;
@@ -316,10 +322,12 @@ fn ed25519() -> AlgorithmIdentifierOwned {
     }
 }
 
-/// Derives a 127-bit serial number from a hash. RFC 5280, section 4.1.2.2, requires a positive number of at most 20 bytes.
+/// Derives a 127-bit serial number from a hash. RFC 5280, section 4.1.2.2, requires a positive
+/// number of at most 20 bytes.
 fn serial(hash: &[u8; 32]) -> der::Result<Uint> {
     let mut bytes = hash[..16].to_vec();
-    // Set the top two bits to 01, so that the encoding always has the 16 bytes that `read_leaf` expects.
+    // Set the top two bits to 01, so that the encoding always has the 16 bytes that `read_leaf`
+    // expects.
     bytes[0] = bytes[0] & 0x7f | 0x40;
     Uint::new(&bytes)
 }
@@ -327,7 +335,8 @@ fn serial(hash: &[u8; 32]) -> der::Result<Uint> {
 fn validity(not_before: OffsetDateTime, not_after: OffsetDateTime) -> der::Result<Validity> {
     let time = |time: OffsetDateTime| {
         let since_epoch = (time - OffsetDateTime::UNIX_EPOCH).try_into();
-        DateTime::from_unix_duration(since_epoch.map_err(|_| der::ErrorKind::DateTime)?).map(Time::from)
+        DateTime::from_unix_duration(since_epoch.map_err(|_| der::ErrorKind::DateTime)?)
+            .map(Time::from)
     };
     Ok(Validity::new(time(not_before)?, time(not_after)?))
 }

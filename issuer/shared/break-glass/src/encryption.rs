@@ -1,21 +1,23 @@
-//! Recipients and identities for share files: age keys, OpenSSH keys, age plugins and passphrases. The age crate parses all of them.
+//! Recipients and identities for share files: age keys, OpenSSH keys, age plugins and passphrases.
+//! The age crate parses all of them.
 
-use std::{fmt, io::Cursor, slice, sync::Arc};
+use std::io::Cursor;
+use std::sync::Arc;
+use std::{fmt, slice};
 
-use age::{
-    Callbacks, IdentityFile, armor::ArmoredReader, encrypted, plugin::RecipientPluginV1,
-    secrecy::SecretString,
-};
+use age::armor::ArmoredReader;
+use age::plugin::RecipientPluginV1;
+use age::secrecy::SecretString;
+use age::{Callbacks, IdentityFile, encrypted};
 use data_encoding::{BASE64, BASE64_NOPAD, HEXLOWER};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::{
-    name::{Escaped, is_one_line},
-    words::sha256,
-};
+use crate::name::{Escaped, is_one_line};
+use crate::words::sha256;
 
-/// Prompts the user when a key needs a passphrase, a PIN or a touch. All strings passed to these methods are safe to print on a terminal.
+/// Prompts the user when a key needs a passphrase, a PIN or a touch. All strings passed to these
+/// methods are safe to print on a terminal.
 pub trait Prompter: Send + Sync {
     /// Shows a message, such as a request to touch a hardware key.
     fn show(&self, message: &str);
@@ -23,11 +25,13 @@ pub trait Prompter: Send + Sync {
     fn confirm(&self, question: &str, yes: &str, no: Option<&str>) -> Option<bool>;
     /// Prompts for a non-secret value. Returns `None` if prompting is not possible.
     fn prompt_text(&self, question: &str) -> Option<String>;
-    /// Prompts for a passphrase or PIN. Returns `None` if prompting is not possible or the user cancels.
+    /// Prompts for a passphrase or PIN. Returns `None` if prompting is not possible or the user
+    /// cancels.
     fn prompt_secret(&self, question: &str) -> Option<Zeroizing<String>>;
 }
 
-/// The recipients of a share file: either a passphrase, or a list of public keys. Any one of the matching private keys decrypts the file.
+/// The recipients of a share file: either a passphrase, or a list of public keys. Any one of the
+/// matching private keys decrypts the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<String>")]
 pub struct Recipients(Vec<String>);
@@ -37,9 +41,9 @@ pub struct Recipients(Vec<String>);
 pub enum RecipientError {
     /// Not a recipient type that age supports.
     #[error(
-        "unsupported key for encrypting a share file; use an age public key (age1…), the ssh-ed25519 or ssh-rsa line of a .pub \
-         file, an age plugin key such as age1yubikey1…, or the word `passphrase` (SSH agents and SSH security keys can only sign, \
-         not decrypt)"
+        "unsupported key for encrypting a share file; use an age public key (age1…), the \
+         ssh-ed25519 or ssh-rsa line of a .pub file, an age plugin key such as age1yubikey1…, or \
+         the word `passphrase` (SSH agents and SSH security keys can only sign, not decrypt)"
     )]
     Unknown,
     #[error("a share file can be encrypted to keys or with a passphrase, but not both")]
@@ -64,7 +68,8 @@ pub(crate) const MAX_WORK_FACTOR: u8 = 22;
 /// The keyword that selects passphrase encryption.
 const PASSPHRASE: &str = "passphrase";
 
-/// Maximum length of a key that users compare in full. Longer keys, such as post-quantum keys, are too long to read aloud.
+/// Maximum length of a key that users compare in full. Longer keys, such as post-quantum keys, are
+/// too long to read aloud.
 const MAX_SPOKEN_LENGTH: usize = 100;
 
 /// A parsed age recipient.
@@ -102,7 +107,8 @@ impl Key {
             Self::Ssh(key) => Box::new(key),
             Self::Plugin(key) => {
                 let callbacks = PrompterCallbacks(Arc::clone(prompter));
-                let plugin = RecipientPluginV1::new(key.plugin(), slice::from_ref(&key), &[], callbacks);
+                let plugin =
+                    RecipientPluginV1::new(key.plugin(), slice::from_ref(&key), &[], callbacks);
                 Box::new(plugin.map_err(age::EncryptError::PluginResolve)?)
             }
         })
@@ -136,13 +142,16 @@ impl Recipients {
                 Err(RecipientError::PassphraseWithKeys)
             }
             keys => {
-                let keys = keys.iter().map(|text| Ok(Key::parse(text.as_ref())?.to_string()));
+                let keys = keys
+                    .iter()
+                    .map(|text| Ok(Key::parse(text.as_ref())?.to_string()));
                 Ok(Self(keys.collect::<Result<_, _>>()?))
             }
         }
     }
 
-    /// Whether this is a passphrase. The holder must then type it on the machine that creates the share file.
+    /// Whether this is a passphrase. The holder must then type it on the machine that creates the
+    /// share file.
     pub fn is_passphrase(&self) -> bool {
         self.0 == [PASSPHRASE]
     }
@@ -152,8 +161,9 @@ impl Recipients {
         &self.0
     }
 
-    /// The keys in a form that users can compare by phone. An SSH key is shown as its fingerprint (as in `ssh-keygen -lf`), and a very
-    /// long key is shown as its SHA-256 hash (as in `sha256sum`).
+    /// The keys in a form that users can compare by phone. An SSH key is shown as its fingerprint
+    /// (as in `ssh-keygen -lf`), and a very long key is shown as its SHA-256 hash (as in
+    /// `sha256sum`).
     pub fn fingerprints(&self) -> Vec<String> {
         let fingerprint = |text: &String| {
             let (_, key) = text.split_once(' ')?;
@@ -190,9 +200,11 @@ impl TryFrom<Vec<String>> for Recipients {
     fn try_from(strings: Vec<String>) -> Result<Self, RecipientError> {
         let is_printable = |text: &String| text.is_ascii() && is_one_line(text);
         match Self::parse(&strings) {
-            // Accept unknown key types. A kit is valid for 20 years, and must keep working for the other holders if one holder's key type
-            // is no longer supported.
-            Err(RecipientError::Unknown) if !strings.is_empty() && strings.iter().all(is_printable) => {
+            // Accept unknown key types. A kit is valid for 20 years, and must keep working for the
+            // other holders if one holder's key type is no longer supported.
+            Err(RecipientError::Unknown)
+                if !strings.is_empty() && strings.iter().all(is_printable) =>
+            {
                 Ok(Self(strings))
             }
             recipients => recipients,
@@ -200,7 +212,8 @@ impl TryFrom<Vec<String>> for Recipients {
     }
 }
 
-/// Parses an age identity file, which may be passphrase-encrypted, or an OpenSSH private key. `name` identifies the file in messages.
+/// Parses an age identity file, which may be passphrase-encrypted, or an OpenSSH private key.
+/// `name` identifies the file in messages.
 pub fn read_identities(
     name: &str,
     file: &[u8],
@@ -222,7 +235,9 @@ pub fn read_identities(
     }
     if let Ok(key) = age::ssh::Identity::from_buffer(file, Some(name.into())) {
         if let age::ssh::Identity::Unsupported(reason) = &key {
-            return Err(identity_error(&fmt::from_fn(|f| reason.display(f, Some(name)))));
+            return Err(identity_error(&fmt::from_fn(|f| {
+                reason.display(f, Some(name))
+            })));
         }
         return Ok(vec![Box::new(key.with_callbacks(callbacks))]);
     }
@@ -235,7 +250,8 @@ pub fn read_identities(
     }
 }
 
-/// Adapts a [`Prompter`] to age's callbacks. Messages from age plugins are escaped, because they come from another program.
+/// Adapts a [`Prompter`] to age's callbacks. Messages from age plugins are escaped, because they
+/// come from another program.
 #[derive(Clone)]
 struct PrompterCallbacks(Arc<dyn Prompter>);
 
@@ -250,7 +266,8 @@ impl Callbacks for PrompterCallbacks {
 
     fn confirm(&self, message: &str, yes: &str, no: Option<&str>) -> Option<bool> {
         let no = no.map(escaped);
-        self.0.confirm(&escaped(message), &escaped(yes), no.as_deref())
+        self.0
+            .confirm(&escaped(message), &escaped(yes), no.as_deref())
     }
 
     fn request_public_string(&self, description: &str) -> Option<String> {
@@ -263,7 +280,8 @@ impl Callbacks for PrompterCallbacks {
     }
 }
 
-/// Removes the Unicode directional isolates that age puts around names. They would otherwise be displayed as escape sequences.
+/// Removes the Unicode directional isolates that age puts around names. They would otherwise be
+/// displayed as escape sequences.
 fn without_isolates(text: &str) -> String {
     text.replace(['\u{2068}', '\u{2069}'], "")
 }

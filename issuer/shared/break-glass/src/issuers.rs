@@ -6,13 +6,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::name::Escaped;
 
-/// Maximum URL length. URLs must be short enough to display in full, because truncation could hide a difference between two URLs.
+/// Maximum URL length. URLs must be short enough to display in full, because truncation could hide
+/// a difference between two URLs.
 pub(crate) const MAX_URL_LENGTH: usize = 200;
 
-/// Maximum number of issuers in one certificate. Holders must be able to read the list, and it must fit into a TLS handshake message.
+/// Maximum number of issuers in one certificate. Holders must be able to read the list, and it must
+/// fit into a TLS handshake message.
 pub const MAX_ISSUERS: usize = 100;
 
-/// Issuer URLs, sorted and without duplicates. The list is empty for a kit that belongs to one cluster.
+/// Issuer URLs, sorted and without duplicates. The list is empty for a kit that belongs to one
+/// cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<String>")]
 pub struct Issuers(BTreeSet<String>);
@@ -20,17 +23,20 @@ pub struct Issuers(BTreeSet<String>);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IssuersError {
     #[error(
-        "one emergency session can cover at most {MAX_ISSUERS} clusters, not {0}; select fewer, and open several sessions"
+        "one emergency session can cover at most {MAX_ISSUERS} clusters, not {0}; select fewer, \
+         and open several sessions"
     )]
     TooMany(usize),
     #[error(
-        "{0} is not an issuer URL: expected https://HOST[:PORT] in lowercase ASCII, of at most {MAX_URL_LENGTH} bytes"
+        "{0} is not an issuer URL: expected https://HOST[:PORT] in lowercase ASCII, of at most \
+         {MAX_URL_LENGTH} bytes"
     )]
     Url(Escaped),
 }
 
 impl Issuers {
-    /// Whether the list has exactly this URL. The plugin and the issuer both keep issuer URLs in canonical form.
+    /// Whether the list has exactly this URL. The plugin and the issuer both keep issuer URLs in
+    /// canonical form.
     pub fn contains(&self, issuer: &str) -> bool {
         self.0.contains(issuer)
     }
@@ -64,7 +70,8 @@ impl TryFrom<Vec<String>> for Issuers {
     }
 }
 
-/// Holders approve what they read, so a URL must not be able to hide its host or imitate other lines.
+/// Holders approve what they read, so a URL must not be able to hide its host or imitate other
+/// lines.
 fn is_origin(url: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-._:[]".contains(c);
     let host = url.strip_prefix("https://").unwrap_or_default();

@@ -1,20 +1,20 @@
-//! Generates a kit with FROST's distributed key generation, with one participant per holder. The complete private key is never computed,
-//! but all participants run in this process, so its memory holds every share.
+//! Generates a kit with FROST's distributed key generation, with one participant per holder. The
+//! complete private key is never computed, but all participants run in this process, so its memory
+//! holds every share.
 
 use std::collections::BTreeMap;
 
+use frost_ed25519::keys::{KeyPackage, PublicKeyPackage, dkg};
 use frost_ed25519::{
-    Error as FrostError, Identifier, Signature, SigningPackage, aggregate,
-    keys::{KeyPackage, PublicKeyPackage, dkg},
-    round1, round2,
+    Error as FrostError, Identifier, Signature, SigningPackage, aggregate, round1, round2,
 };
 use rand_core::{CryptoRng, RngCore};
 use time::OffsetDateTime;
 
-use crate::{
-    kit::{Holder, Kit, KitError, Payload, Server, VERSION, check_cluster, check_quorum, identifier},
-    share::Share,
+use crate::kit::{
+    Holder, Kit, KitError, Payload, Server, VERSION, check_cluster, check_quorum, identifier,
 };
+use crate::share::Share;
 
 #[derive(Clone, Debug)]
 pub struct KitSpec {
@@ -55,7 +55,10 @@ pub fn generate(
         version: VERSION,
         cluster: spec.cluster,
         fleet: spec.server.is_none(),
-        issuer: spec.server.as_ref().and_then(|server| server.issuer.clone()),
+        issuer: spec
+            .server
+            .as_ref()
+            .and_then(|server| server.issuer.clone()),
         server: spec.server.as_ref().map(|server| server.url.clone()),
         server_ca: spec.server.map(|server| server.ca),
         created: spec.created.truncate_to_second(),
@@ -71,7 +74,8 @@ pub fn generate(
     Ok((kit.clone(), shares.collect()))
 }
 
-/// Runs the distributed key generation from the FROST paper, with all participants in one process. RFC 9591 does not specify this step.
+/// Runs the distributed key generation from the FROST paper, with all participants in one process.
+/// RFC 9591 does not specify this step.
 fn run_dkg(
     holder_count: usize,
     threshold: u16,
@@ -85,12 +89,17 @@ fn run_dkg(
         round1_secrets.insert(own_id, secret);
         round1_packages.insert(own_id, package);
     }
-    let (mut round2_secrets, mut received) = (BTreeMap::new(), BTreeMap::<_, BTreeMap<_, _>>::new());
+    let (mut round2_secrets, mut received) =
+        (BTreeMap::new(), BTreeMap::<_, BTreeMap<_, _>>::new());
     for (own_id, secret) in round1_secrets {
-        let (secret, round2_packages) = dkg::part2(secret, &packages_from_others(own_id, &round1_packages))?;
+        let (secret, round2_packages) =
+            dkg::part2(secret, &packages_from_others(own_id, &round1_packages))?;
         round2_secrets.insert(own_id, secret);
         for (recipient, package) in round2_packages {
-            received.entry(recipient).or_default().insert(own_id, package);
+            received
+                .entry(recipient)
+                .or_default()
+                .insert(own_id, package);
         }
     }
     let (mut keys, mut public_package) = (Vec::new(), None);
@@ -101,7 +110,10 @@ fn run_dkg(
         keys.push(key);
         public_package = Some(public_keys);
     }
-    Ok((keys, public_package.ok_or(FrostError::IncorrectNumberOfPackages)?))
+    Ok((
+        keys,
+        public_package.ok_or(FrostError::IncorrectNumberOfPackages)?,
+    ))
 }
 
 fn packages_from_others<T: Clone>(

@@ -1,21 +1,23 @@
-//! The kit: the public file that identifies a break-glass CA, its cluster or fleet, and its holders. It is signed with the CA's key.
+//! The kit: the public file that identifies a break-glass CA, its cluster or fleet, and its
+//! holders. It is signed with the CA's key.
 
-use std::{collections::BTreeSet, fmt, ops::Range};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::ops::Range;
 
 use data_encoding::HEXLOWER;
-use frost_ed25519::{Identifier, Signature, keys::PublicKeyPackage};
+use frost_ed25519::keys::PublicKeyPackage;
+use frost_ed25519::{Identifier, Signature};
 use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 
-use crate::{
-    armor::{self, ArmorError, Armored},
-    certificate::{self, Ca, LeafError, VerifiedLeaf},
-    encryption::{self, Recipients},
-    issuers::{Issuers, MAX_URL_LENGTH},
-    name::{Escaped, Name, is_one_line},
-    words::{Words, sha256},
-};
+use crate::armor::{self, ArmorError, Armored};
+use crate::certificate::{self, Ca, LeafError, VerifiedLeaf};
+use crate::encryption::{self, Recipients};
+use crate::issuers::{Issuers, MAX_URL_LENGTH};
+use crate::name::{Escaped, Name, is_one_line};
+use crate::words::{Words, sha256};
 
 /// A kit whose signatures were verified.
 #[derive(Clone, Debug)]
@@ -33,7 +35,8 @@ pub struct Server {
     pub url: String,
     /// The CA of the server's certificate (PEM), or [`SYSTEM_CAS`].
     pub ca: String,
-    /// URL of the cluster's issuer, as it appears in kubeconfigs. `None` if the cluster has no issuer, or if this server is the issuer.
+    /// URL of the cluster's issuer, as it appears in kubeconfigs. `None` if the cluster has no
+    /// issuer, or if this server is the issuer.
     pub issuer: Option<String>,
 }
 
@@ -44,7 +47,8 @@ pub struct Payload {
     pub(crate) version: u8,
     /// The display name of the cluster or fleet.
     pub cluster: String,
-    /// Whether the kit is for every gateway that opts in to it. Such a kit has none of the next three fields.
+    /// Whether the kit is for every gateway that opts in to it. Such a kit has none of the next
+    /// three fields.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fleet: bool,
     pub(crate) issuer: Option<String>,
@@ -90,8 +94,8 @@ pub enum KitError {
     Armor(#[from] ArmorError),
     /// The payload cannot be parsed.
     #[error(
-        "the kit is corrupted or comes from a different version of the plugin ({0}); use another copy of the kit, update the \
-         plugin, or create a new kit with `init --rotate`"
+        "the kit is corrupted or comes from a different version of the plugin ({0}); use another \
+         copy of the kit, update the plugin, or create a new kit with `init --rotate`"
     )]
     Content(Escaped),
     /// The payload fails validation.
@@ -99,15 +103,17 @@ pub enum KitError {
     Invalid(String),
     /// A signature does not verify against the quorum's key.
     #[error(
-        "the kit's signature is invalid, so the file was modified after it was created; use another copy, and find out who changed it"
+        "the kit's signature is invalid, so the file was modified after it was created; use \
+         another copy, and find out who changed it"
     )]
     Signature,
     #[error("failed to build the CA certificate from the kit: {0}")]
     Certificate(#[from] der::Error),
 }
 
-/// The value of [`Server::ca`] for a server with a publicly trusted certificate. It is an empty PEM block, because earlier
-/// releases reject a kit without a block, and holders who run those releases must still be able to approve requests.
+/// The value of [`Server::ca`] for a server with a publicly trusted certificate. It is an empty PEM
+/// block, because earlier releases reject a kit without a block, and holders who run those releases
+/// must still be able to approve requests.
 pub const SYSTEM_CAS: &str = "-----BEGIN CERTIFICATE-----\n-----END CERTIFICATE-----\n";
 
 /// The CA that a [`Server::ca`] pins; `None` for the system's CAs.
@@ -128,9 +134,9 @@ impl Kit {
         match armor::read(text) {
             Err(ArmorError::Content { detail, .. }) => Err(KitError::Content(detail)),
             // Share files from early versions contained no kit.
-            Err(ArmorError::NotFound { .. }) if text.contains(encryption::AGE_HEADER) => {
-                Err(KitError::Content(Escaped::new("the share file contains no kit")))
-            }
+            Err(ArmorError::NotFound { .. }) if text.contains(encryption::AGE_HEADER) => Err(
+                KitError::Content(Escaped::new("the share file contains no kit")),
+            ),
             file => Self::verify(file?),
         }
     }
@@ -142,7 +148,8 @@ impl Kit {
     ) -> Result<Self, KitError> {
         let text = serde_json::to_string(payload).expect("a kit serializes to JSON");
         let tbs = payload.ca()?.tbs_certificate()?;
-        let mut sign = |message: &[u8]| sign(message).map_err(|error| KitError::Invalid(error.to_string()));
+        let mut sign =
+            |message: &[u8]| sign(message).map_err(|error| KitError::Invalid(error.to_string()));
         Self::verify(KitFile {
             signature: sign(&signed_message(&text))?,
             authority_signature: sign(&tbs)?,
@@ -156,8 +163,10 @@ impl Kit {
             .map_err(|error| KitError::Content(Escaped::new(&error.to_string())))?;
         payload.check()?;
         let key = payload.keys.verifying_key();
-        let verify =
-            |message: &[u8], signature| key.verify(message, signature).map_err(|_| KitError::Signature);
+        let verify = |message: &[u8], signature| {
+            key.verify(message, signature)
+                .map_err(|_| KitError::Signature)
+        };
         verify(&signed_message(&file.payload), &file.signature)?;
         let tbs = payload.ca()?.tbs_certificate()?;
         verify(&tbs, &file.authority_signature)?;
@@ -176,8 +185,9 @@ impl Kit {
             "a Kubernetes cluster"
         };
         format!(
-            "The break-glass kit of {owner}. It is not secret. To verify it and show its contents, run:\n\
-             kubectl gatepass break-glass verify THIS-FILE\n\n{}",
+            "The break-glass kit of {owner}. It is not secret. To verify it and show its contents, \
+             run:\nkubectl gatepass break-glass verify THIS-FILE\n\n\
+             {}",
             self.armored()
         )
     }
@@ -198,7 +208,10 @@ impl Kit {
 
     /// The hash by which share files and requests refer to this kit.
     pub fn hash(&self) -> Hash {
-        Hash(sha256(&[b"gatepass/kit/v2\0", self.file.payload.as_bytes()]))
+        Hash(sha256(&[
+            b"gatepass/kit/v2\0",
+            self.file.payload.as_bytes(),
+        ]))
     }
 
     /// The verification words that users compare to identify this kit.
@@ -238,8 +251,9 @@ impl Kit {
         self.ca().id()
     }
 
-    /// Verifies that a client certificate (DER) was signed by this kit's quorum, has exactly the form that a quorum signs, and is valid at
-    /// the gateway with the URL `issuer`. The caller must have checked that the gateway accepts this kit.
+    /// Verifies that a client certificate (DER) was signed by this kit's quorum, has exactly the
+    /// form that a quorum signs, and is valid at the gateway with the URL `issuer`. The caller must
+    /// have checked that the gateway accepts this kit.
     pub fn verify_leaf(&self, der: &[u8], issuer: &str) -> Result<VerifiedLeaf, LeafError> {
         let leaf = self.ca().verify_leaf(der)?;
         if !self.allows(&leaf.issuers) {
@@ -251,7 +265,8 @@ impl Kit {
         Ok(leaf)
     }
 
-    /// The requests and certificates of a fleet kit must list issuers, and those of any other kit must not.
+    /// The requests and certificates of a fleet kit must list issuers, and those of any other kit
+    /// must not.
     pub(crate) fn allows(&self, issuers: &Issuers) -> bool {
         self.payload.fleet != issuers.is_empty()
     }
@@ -273,7 +288,8 @@ impl Kit {
     }
 }
 
-/// The bytes that a kit's signature covers. The prefix is a domain separator: the signature is not valid for a certificate or a drill.
+/// The bytes that a kit's signature covers. The prefix is a domain separator: the signature is not
+/// valid for a certificate or a drill.
 fn signed_message(payload: &str) -> Vec<u8> {
     [b"gatepass/kit/v2\0", payload.as_bytes()].concat()
 }
@@ -324,7 +340,8 @@ impl Payload {
         if self.version != VERSION {
             let version = self.version;
             return Err(KitError::Invalid(format!(
-                "unsupported kit version {version} (this plugin supports version {VERSION}); create a new kit with `init --rotate`"
+                "unsupported kit version {version} (this plugin supports version {VERSION}); \
+                 create a new kit with `init --rotate`"
             )));
         }
         check_cluster(&self.cluster, self.server()?.as_ref())?;
@@ -344,7 +361,8 @@ pub(crate) fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<()
     // The name is shown to approvers in a table row, so it must not be able to imitate other rows.
     if cluster.len() > 100 || !is_one_line(cluster) {
         return Err(KitError::Invalid(
-            "the cluster name must be 1 to 100 bytes on one line, with no invisible characters or extra spaces"
+            "the cluster name must be 1 to 100 bytes on one line, with no invisible characters or \
+             extra spaces"
                 .into(),
         ));
     }
@@ -363,23 +381,31 @@ pub(crate) fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<()
             )));
         }
     }
-    // Release 850432c rejects a kit whose issuer and server URLs are equal, so holders who run it could not approve requests.
+    // Release 850432c rejects a kit whose issuer and server URLs are equal, so holders who run it
+    // could not approve requests.
     if let Some(issuer) = &server.issuer
         && issuer.trim_end_matches('/') == server.url.trim_end_matches('/')
     {
         return Err(KitError::Invalid(
-            "the kit's issuer URL equals its server URL; a kit for a gateway must list the gateway's URL only as the server".into(),
+            "the kit's issuer URL equals its server URL; a kit for a gateway must list the \
+             gateway's URL only as the server"
+                .into(),
         ));
     }
     match pem::parse_many(&server.ca) {
-        Ok(blocks) if !blocks.is_empty() && blocks.iter().all(|block| block.tag() == "CERTIFICATE") => Ok(()),
+        Ok(blocks)
+            if !blocks.is_empty() && blocks.iter().all(|block| block.tag() == "CERTIFICATE") =>
+        {
+            Ok(())
+        }
         _ => Err(KitError::Invalid(
             "the server CA must consist of PEM certificates".into(),
         )),
     }
 }
 
-/// Validates the threshold and the holders. No user may form a quorum alone, so duplicate names and shared keys are rejected.
+/// Validates the threshold and the holders. No user may form a quorum alone, so duplicate names and
+/// shared keys are rejected.
 pub(crate) fn check_quorum(threshold: usize, holders: &[Holder]) -> Result<(), KitError> {
     if threshold < 2 {
         return Err(KitError::Invalid(
@@ -388,8 +414,8 @@ pub(crate) fn check_quorum(threshold: usize, holders: &[Holder]) -> Result<(), K
     }
     if threshold > holders.len() || holders.len() > MAX_HOLDERS {
         return Err(KitError::Invalid(format!(
-            "invalid quorum of {threshold} of {} holders: a kit must have at least as many holders as its threshold, and at most \
-             {MAX_HOLDERS}",
+            "invalid quorum of {threshold} of {} holders: a kit must have at least as many holders \
+             as its threshold, and at most {MAX_HOLDERS}",
             holders.len()
         )));
     }
@@ -400,7 +426,8 @@ pub(crate) fn check_quorum(threshold: usize, holders: &[Holder]) -> Result<(), K
             }
             if lock.shares_key_with(&other.lock) {
                 return Err(KitError::Invalid(format!(
-                    "holders {} and {name} have the same key, so one user could decrypt both shares; use a separate key for each holder",
+                    "holders {} and {name} have the same key, so one user could decrypt both \
+                     shares; use a separate key for each holder",
                     other.name
                 )));
             }

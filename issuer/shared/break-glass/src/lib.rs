@@ -1,12 +1,16 @@
-//! The break-glass ceremony: a quorum of share holders signs a client certificate that is valid for at most an hour.
+//! The break-glass ceremony: a quorum of share holders signs a client certificate that is valid for
+//! at most an hour.
 //!
-//! The CA's complete private key is never computed. [`keygen`] creates one [`share`] of the key for each holder (FROST threshold
-//! signatures, RFC 9591), protected by [`encryption`]. The [`kit`] is a public file with the CA's public key and the list of holders.
+//! The CA's complete private key is never computed. [`keygen`] creates one [`share`] of the key for
+//! each holder (FROST threshold signatures, RFC 9591), protected by [`encryption`]. The [`kit`] is
+//! a public file with the CA's public key and the list of holders.
 //!
-//! A user who needs access creates a [`request`]. Holders at the same machine sign in the [`requester`]'s process, and remote holders
-//! sign on their own machines ([`approver`]). The two sides exchange ASCII-armored messages ([`armor`]). The [`log`] proves who signed.
+//! A user who needs access creates a [`request`]. Holders at the same machine sign in the
+//! [`requester`]'s process, and remote holders sign on their own machines ([`approver`]). The two
+//! sides exchange ASCII-armored messages ([`armor`]). The [`log`] proves who signed.
 //!
-//! A kit belongs to one cluster or to a fleet. A fleet kit names no cluster, so each of its requests and certificates lists [`issuers`].
+//! A kit belongs to one cluster or to a fleet. A fleet kit names no cluster, so each of its
+//! requests and certificates lists [`issuers`].
 
 pub mod approver;
 pub mod armor;

@@ -1,22 +1,22 @@
 //! The local ceremony log, with one JSON line per event, and its verification.
 //!
-//! Entries include signature shares, which prove who signed because each requires that holder's key share. The proof has one limit: an
-//! attacker with a quorum of key shares can derive all other key shares, and can then forge any holder's approval.
+//! Entries include signature shares, which prove who signed because each requires that holder's key
+//! share. The proof has one limit: an attacker with a quorum of key shares can derive all other key
+//! shares, and can then forge any holder's approval.
 
-use std::{collections::BTreeMap, fmt};
+use std::collections::BTreeMap;
+use std::fmt;
 
 use frost_ed25519::round2::SignatureShare;
 use serde::{Deserialize, Serialize};
 use time::{OffsetDateTime, UtcOffset};
 
-use crate::{
-    approver::SignatureShares,
-    certificate::USER_PREFIX,
-    kit::{Hash, Kit},
-    name::{Escaped, Name},
-    request::{Request, RequestKind, Signers, format_time},
-    requester::{Grant, aggregate_grant, verify_share},
-};
+use crate::approver::SignatureShares;
+use crate::certificate::USER_PREFIX;
+use crate::kit::{Hash, Kit};
+use crate::name::{Escaped, Name};
+use crate::request::{Request, RequestKind, Signers, format_time};
+use crate::requester::{Grant, aggregate_grant, verify_share};
 
 /// One log entry. It contains no secrets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -76,8 +76,9 @@ impl From<&Grant> for Event {
 }
 
 impl Event {
-    /// Verifies a [`Event::Granted`]: each signature share must be valid, and together they must yield the certificate that the event
-    /// names. The certificate's serial number is derived from the request, so this also authenticates the reason.
+    /// Verifies a [`Event::Granted`]: each signature share must be valid, and together they must
+    /// yield the certificate that the event names. The certificate's serial number is derived from
+    /// the request, so this also authenticates the reason.
     pub fn verify_grant(&self, kit: &Kit) -> Option<Grant> {
         let Self::Granted {
             request,
@@ -90,7 +91,8 @@ impl Event {
         };
         let grant = aggregate_grant(kit, request.clone(), signers.clone(), shares.clone()).ok()?;
         let certificate = grant.certificate.as_ref();
-        (certificate.map(|certificate| &certificate.credential_id) == credential.as_ref()).then_some(grant)
+        (certificate.map(|certificate| &certificate.credential_id) == credential.as_ref())
+            .then_some(grant)
     }
 }
 
@@ -181,7 +183,8 @@ impl Report {
                 Ok(entry) => entry,
                 Err(number) => {
                     self.findings.push(format!(
-                        "line {number} of {name} is invalid: either a process was killed while writing it, or the log was modified"
+                        "line {number} of {name} is invalid: either a process was killed while \
+                         writing it, or the log was modified"
                     ));
                     continue;
                 }
@@ -189,7 +192,9 @@ impl Report {
             let description = describe_event(&entry.event);
             let verdict = match entry.verify(kits) {
                 Verdict::None => String::new(),
-                Verdict::SignedBy(holders) => format!("; verified: signed by {}", Name::join(&holders)),
+                Verdict::SignedBy(holders) => {
+                    format!("; verified: signed by {}", Name::join(&holders))
+                }
                 Verdict::NoKit => {
                     "; not verified, because its kit is not on this machine (use --kit FILE)".into()
                 }
@@ -199,8 +204,12 @@ impl Report {
                     "; INVALID SIGNATURES".into()
                 }
             };
-            let line = format!("{} UTC  {name}: {description}{verdict}", format_time(entry.time));
-            self.lines.push((entry.time.to_offset(UtcOffset::UTC), line));
+            let line = format!(
+                "{} UTC  {name}: {description}{verdict}",
+                format_time(entry.time)
+            );
+            self.lines
+                .push((entry.time.to_offset(UtcOffset::UTC), line));
         }
         self.lines.sort_by_key(|(time, _)| *time);
     }
@@ -216,7 +225,9 @@ impl fmt::Display for Report {
         for finding in &self.findings {
             writeln!(f, "NEEDS INVESTIGATION: {finding}")?;
         }
-        self.lines.iter().try_for_each(|(_, line)| writeln!(f, "{line}"))
+        self.lines
+            .iter()
+            .try_for_each(|(_, line)| writeln!(f, "{line}"))
     }
 }
 
@@ -231,7 +242,9 @@ fn describe_event(event: &Event) -> String {
         }
         Event::Asked(request) => format!("requested {}", describe_request(request)),
         Event::Declined(request) => format!("a holder declined {}", describe_request(request)),
-        Event::Signed { request, holder, .. } => format!("{holder} signed {}", describe_request(request)),
+        Event::Signed {
+            request, holder, ..
+        } => format!("{holder} signed {}", describe_request(request)),
         Event::Granted {
             request,
             credential: Some(credential),
@@ -259,7 +272,9 @@ fn describe_request(request: &Request) -> String {
         format!(" at {}", issuers.join(", "))
     };
     match &request.terms().ask {
-        RequestKind::Certificate { reason, seconds, .. } => format!(
+        RequestKind::Certificate {
+            reason, seconds, ..
+        } => format!(
             "access as {USER_PREFIX}{requester}{gateways} until {} UTC, reason: {reason}",
             format_time(request.expiry(*seconds))
         ),

@@ -8,15 +8,17 @@ use serde::{Deserialize, Serialize};
 /// An untrusted string in an error value. It is escaped when displayed.
 pub(crate) type Escaped = gatepass_escape::Escaped<String>;
 
-/// The name of a holder or requester. It appears in certificate subjects, file names and terminal output, so it is limited to 1 to 64
-/// characters from `A-Z a-z 0-9 . _ @ -` and must start with a letter or digit.
+/// The name of a holder or requester. It appears in certificate subjects, file names and terminal
+/// output, so it is limited to 1 to 64 characters from `A-Z a-z 0-9 . _ @ -` and must start with a
+/// letter or digit.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Name(String);
 
-/// The reason for an emergency request: 1 to 500 bytes of characters that are safe to display (see [`gatepass_escape::classify_chars`]), so
-/// that it cannot move the cursor or reorder text on an approver's terminal. Repeated spaces are rejected, because they can make one
-/// wrapped line look like several lines.
+/// The reason for an emergency request: 1 to 500 bytes of characters that are safe to display (see
+/// [`gatepass_escape::classify_chars`]), so that it cannot move the cursor or reorder text on an
+/// approver's terminal. Repeated spaces are rejected, because they can make one wrapped line look
+/// like several lines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Reason(String);
@@ -24,11 +26,13 @@ pub struct Reason(String);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     #[error(
-        "a name must be 1 to 64 characters from A-Z a-z 0-9 . _ @ - and start with a letter or digit; got: {0}"
+        "a name must be 1 to 64 characters from A-Z a-z 0-9 . _ @ - and start with a letter or \
+         digit; got: {0}"
     )]
     Name(Escaped),
     #[error(
-        "a reason must be 1 to 500 bytes on one line, with no extra spaces and no control, format or invisible characters; got: {0}"
+        "a reason must be 1 to 500 bytes on one line, with no extra spaces and no control, format \
+         or invisible characters; got: {0}"
     )]
     Reason(Escaped),
 }
@@ -54,7 +58,10 @@ impl TryFrom<String> for Name {
     type Error = NameError;
 
     fn try_from(text: String) -> Result<Self, NameError> {
-        let starts_alphanumeric = text.chars().next().is_some_and(|c| c.is_ascii_alphanumeric());
+        let starts_alphanumeric = text
+            .chars()
+            .next()
+            .is_some_and(|c| c.is_ascii_alphanumeric());
         let has_valid_chars = text
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '@' | '-'));
@@ -153,7 +160,10 @@ mod tests {
             &too_long,
         ] {
             let message = Reason::try_from(bad.to_owned()).unwrap_err().to_string();
-            assert!(classify_chars(&message).all(|(_, plain)| plain), "{message:?}");
+            assert!(
+                classify_chars(&message).all(|(_, plain)| plain),
+                "{message:?}"
+            );
         }
         let json = serde_json::to_string("a\u{202e}").unwrap();
         assert!(serde_json::from_str::<Reason>(&json).is_err());

@@ -1,23 +1,23 @@
-//! Signing requests. Once a kit exists, its shares sign only two things: client certificates and drills.
+//! Signing requests. Once a kit exists, its shares sign only two things: client certificates and
+//! drills.
 
 use std::collections::BTreeMap;
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, ParsedPublicKey};
 use data_encoding::BASE64;
-use frost_ed25519::{Identifier, round1::SigningCommitments};
+use frost_ed25519::Identifier;
+use frost_ed25519::round1::SigningCommitments;
 use serde::{Deserialize, Serialize};
-use time::{
-    Duration, OffsetDateTime, UtcOffset, format_description::BorrowedFormatItem, macros::format_description,
-};
+use time::format_description::BorrowedFormatItem;
+use time::macros::format_description;
+use time::{Duration, OffsetDateTime, UtcOffset};
 
-use crate::{
-    armor::Armored,
-    certificate::{GROUP, LIFETIMES, Leaf, USER_PREFIX},
-    issuers::Issuers,
-    kit::{Hash, Kit},
-    name::{Escaped, Name, Reason},
-    words::{Words, sha256},
-};
+use crate::armor::Armored;
+use crate::certificate::{GROUP, LIFETIMES, Leaf, USER_PREFIX};
+use crate::issuers::Issuers;
+use crate::kit::{Hash, Kit};
+use crate::name::{Escaped, Name, Reason};
+use crate::words::{Words, sha256};
 
 /// How far a certificate is backdated, so that a server with a slow clock accepts it.
 pub const BACKDATE: Duration = Duration::minutes(5);
@@ -25,7 +25,8 @@ pub const BACKDATE: Duration = Duration::minutes(5);
 /// The signers and their commitments (RFC 9591, section 5.1).
 pub type Signers = BTreeMap<Identifier, SigningCommitments>;
 
-/// A request with its original serialization. The hash covers those bytes, so it does not depend on the JSON encoder.
+/// A request with its original serialization. The hash covers those bytes, so it does not depend on
+/// the JSON encoder.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Request {
@@ -47,8 +48,8 @@ pub struct Terms {
     /// The gateways that a request with a fleet kit is for.
     #[serde(default, skip_serializing_if = "Issuers::is_empty")]
     pub issuers: Issuers,
-    /// The holders who sign on the requester's machine, with their commitments. If the quorum needs only one more holder, that holder can
-    /// use the commitments to sign in a single round.
+    /// The holders who sign on the requester's machine, with their commitments. If the quorum needs
+    /// only one more holder, that holder can use the commitments to sign in a single round.
     pub signers: Signers,
 }
 
@@ -71,7 +72,8 @@ pub enum RequestKind {
     Drill {},
 }
 
-/// Encodes the request's original bytes instead of serializing it again, so that its hash does not change.
+/// Encodes the request's original bytes instead of serializing it again, so that its hash does not
+/// change.
 impl Armored for Request {
     const LABEL: &'static str = "GATEPASS REQUEST";
 
@@ -88,9 +90,9 @@ impl Armored for Request {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     #[error(
-        "the request was created with a different kit than yours, so one of the kits is outdated or forged (verification words of the \
-         request's kit: {requested}; of yours: {local}); run `kubectl gatepass break-glass verify` on both machines, and compare the \
-         words in a call"
+        "the request was created with a different kit than yours, so one of the kits is outdated \
+         or forged (verification words of the request's kit: {requested}; of yours: {local}); run \
+         `kubectl gatepass break-glass verify` on both machines, and compare the words in a call"
     )]
     KitMismatch {
         /// The verification words of the request's kit.
@@ -98,7 +100,9 @@ pub enum RequestError {
         /// The verification words of the local kit.
         local: Words<12>,
     },
-    #[error("{0}. An unmodified plugin never creates such a request, so it may have been tampered with")]
+    #[error(
+        "{0}. An unmodified plugin never creates such a request, so it may have been tampered with"
+    )]
     Terms(&'static str),
 }
 
@@ -133,7 +137,10 @@ impl Request {
         let RequestKind::Certificate { seconds, .. } = self.terms.ask else {
             return None;
         };
-        Some((self.terms.time.saturating_sub(BACKDATE), self.expiry(seconds)))
+        Some((
+            self.terms.time.saturating_sub(BACKDATE),
+            self.expiry(seconds),
+        ))
     }
 
     pub(crate) fn expiry(&self, seconds: u32) -> OffsetDateTime {
@@ -142,8 +149,8 @@ impl Request {
             .saturating_add(Duration::seconds(seconds.into()) - BACKDATE)
     }
 
-    /// Builds the bytes to sign. They are derived locally from the terms that the approver sees, so the requester cannot substitute other
-    /// bytes. Fails if the request is not valid for the kit.
+    /// Builds the bytes to sign. They are derived locally from the terms that the approver sees, so
+    /// the requester cannot substitute other bytes. Fails if the request is not valid for the kit.
     pub fn message(&self, kit: &Kit) -> Result<Vec<u8>, RequestError> {
         let terms = &self.terms;
         if terms.kit != kit.hash() {
@@ -168,11 +175,14 @@ impl Request {
         };
         if !LIFETIMES.contains(&Duration::seconds((*seconds).into())) {
             return Err(RequestError::Terms(
-                "the request has a certificate lifetime of more than an hour or less than ten minutes",
+                "the request has a certificate lifetime of more than an hour or less than ten \
+                 minutes",
             ));
         }
         let invalid_key = RequestError::Terms("the request has an invalid public key");
-        let key = BASE64.decode(key.as_bytes()).map_err(|_| invalid_key.clone())?;
+        let key = BASE64
+            .decode(key.as_bytes())
+            .map_err(|_| invalid_key.clone())?;
         // A point that is not on the curve would produce an unusable certificate.
         ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &key).map_err(|_| invalid_key.clone())?;
         let (not_before, not_after) = self.validity().expect("the request is for a certificate");
@@ -188,8 +198,9 @@ impl Request {
         tbs.map_err(|_| RequestError::Terms("the request has an invalid timestamp"))
     }
 
-    /// The rows to show to an approver, safe for a terminal. Display [`Self::words`] below them and apart from them, so that text from
-    /// the untrusted request cannot be mistaken for the locally computed words.
+    /// The rows to show to an approver, safe for a terminal. Display [`Self::words`] below them and
+    /// apart from them, so that text from the untrusted request cannot be mistaken for the locally
+    /// computed words.
     pub fn describe(&self, kit: &Kit) -> Vec<(&'static str, String)> {
         let requester = &self.terms.by;
         let payload = kit.payload();
@@ -207,13 +218,22 @@ impl Request {
         };
         let backdate = BACKDATE.whole_minutes();
         match &self.terms.ask {
-            RequestKind::Certificate { reason, seconds, .. } => vec![
-                ("who", format!("{requester} (not verified: confirm by voice)")),
-                // Not truncated, because approvers must see everything they approve. `Reason` already excludes control characters.
+            RequestKind::Certificate {
+                reason, seconds, ..
+            } => vec![
+                (
+                    "who",
+                    format!("{requester} (not verified: confirm by voice)"),
+                ),
+                // Not truncated, because approvers must see everything they approve. `Reason`
+                // already excludes control characters.
                 ("why", quoted(reason)),
                 cluster,
                 scope,
-                ("gives", format!("user {USER_PREFIX}{requester}, group {GROUP}")),
+                (
+                    "gives",
+                    format!("user {USER_PREFIX}{requester}, group {GROUP}"),
+                ),
                 (
                     "for",
                     format!(
@@ -233,7 +253,9 @@ impl Request {
                     ("who", requester.to_string()),
                     cluster,
                 ];
-                rows.into_iter().chain(payload.fleet.then_some(scope)).collect()
+                rows.into_iter()
+                    .chain(payload.fleet.then_some(scope))
+                    .collect()
             }
         }
     }
@@ -256,13 +278,15 @@ impl From<Request> for String {
     }
 }
 
-/// Quotes a reason so that it cannot be mistaken for the plugin's own output. Inner quotation marks are escaped.
+/// Quotes a reason so that it cannot be mistaken for the plugin's own output. Inner quotation marks
+/// are escaped.
 fn quoted(reason: &Reason) -> String {
     let reason = reason.as_str().replace('\\', r"\\").replace('"', r#"\""#);
     format!("\"{reason}\"")
 }
 
-const TIME_FORMAT: &[BorrowedFormatItem<'_>] = format_description!("[year]-[month]-[day] [hour]:[minute]");
+const TIME_FORMAT: &[BorrowedFormatItem<'_>] =
+    format_description!("[year]-[month]-[day] [hour]:[minute]");
 
 /// Formats a time for users to compare and type: UTC, to the minute.
 pub fn format_time(time: OffsetDateTime) -> String {

@@ -2,30 +2,27 @@
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::HEXLOWER;
-use frost_ed25519::{
-    Error as FrostError, Identifier, SigningPackage, aggregate,
-    keys::KeyPackage,
-    round1::{self, SigningNonces},
-    round2::{self, SignatureShare},
-};
+use frost_ed25519::keys::KeyPackage;
+use frost_ed25519::round1::{self, SigningNonces};
+use frost_ed25519::round2::{self, SignatureShare};
+use frost_ed25519::{Error as FrostError, Identifier, SigningPackage, aggregate};
 use rand_core::{CryptoRng, RngCore};
 use time::OffsetDateTime;
 
-use crate::{
-    approver::{HolderResponse, RoundTwo, SignatureShares},
-    certificate,
-    issuers::Issuers,
-    kit::{Kit, signature_bytes},
-    name::Name,
-    request::{Request, RequestError, RequestKind, Signers, Terms},
-    share::Share,
-    words::Words,
-};
+use crate::approver::{HolderResponse, RoundTwo, SignatureShares};
+use crate::certificate;
+use crate::issuers::Issuers;
+use crate::kit::{Kit, signature_bytes};
+use crate::name::Name;
+use crate::request::{Request, RequestError, RequestKind, Signers, Terms};
+use crate::share::Share;
+use crate::words::Words;
 
 pub struct Ceremony<'k> {
     kit: &'k Kit,
     request: Request,
-    /// The holders who sign in this process. They sign only in `finish`, after all remote holders have signed.
+    /// The holders who sign in this process. They sign only in `finish`, after all remote holders
+    /// have signed.
     local_keys: Vec<(KeyPackage, SigningNonces)>,
     signers: Signers,
     /// The signature shares received from remote holders.
@@ -55,8 +52,8 @@ pub enum CeremonyError {
     #[error("invalid request: {0}")]
     Request(#[from] RequestError),
     #[error(
-        "this response is for a different request, possibly an earlier one (that request's verification words: {received}; this \
-         request's: {expected})"
+        "this response is for a different request, possibly an earlier one (that request's \
+         verification words: {received}; this request's: {expected})"
     )]
     RequestMismatch {
         /// The verification words of the request that the response is for.
@@ -66,15 +63,20 @@ pub enum CeremonyError {
     },
     #[error("{0} is not a holder of this kit")]
     UnknownHolder(Name),
-    /// The response claims to be from a holder who signs on this machine. Such a holder never sends a response.
-    #[error("{0} has already approved on this machine, so a response from {0} is either forged or redundant")]
+    /// The response claims to be from a holder who signs on this machine. Such a holder never sends
+    /// a response.
+    #[error(
+        "{0} has already approved on this machine, so a response from {0} is either forged or \
+         redundant"
+    )]
     LocalHolder(Name),
     #[error("{0} has already sent a different response")]
     ConflictingResponse(Name),
     #[error("the quorum is already complete, so the approval of {0} is not needed")]
     NotNeeded(Name),
     #[error(
-        "ignored a response from {0} with a missing or invalid signature; a valid response will still be accepted"
+        "ignored a response from {0} with a missing or invalid signature; a valid response will \
+         still be accepted"
     )]
     InvalidShare(Name),
     #[error("some responses are still missing")]
@@ -173,8 +175,9 @@ impl<'k> Ceremony<'k> {
         })
     }
 
-    /// Adds a response. An attacker can send one in any holder's name, because only the signature share is authenticated. A signature share
-    /// is therefore accepted only if it verifies, and this method never replaces an earlier response.
+    /// Adds a response. An attacker can send one in any holder's name, because only the signature
+    /// share is authenticated. A signature share is therefore accepted only if it verifies, and
+    /// this method never replaces an earlier response.
     pub fn add_response(&mut self, response: &HolderResponse) -> Result<(), CeremonyError> {
         let holder = || response.holder.clone();
         if response.request != self.request.hash() {
@@ -196,8 +199,11 @@ impl<'k> Ceremony<'k> {
         match signers.get(&id) {
             Some(recorded) if *recorded == response.commitments => {}
             None if signers.len() < threshold => drop(signers.insert(id, response.commitments)),
-            // The signature share was made with a different commitment than the one recorded for this holder.
-            Some(_) if response.share.is_some() => return Err(CeremonyError::InvalidShare(holder())),
+            // The signature share was made with a different commitment than the one recorded for
+            // this holder.
+            Some(_) if response.share.is_some() => {
+                return Err(CeremonyError::InvalidShare(holder()));
+            }
             Some(_) => return Err(CeremonyError::ConflictingResponse(holder())),
             None => return Err(CeremonyError::NotNeeded(holder())),
         }
@@ -208,8 +214,8 @@ impl<'k> Ceremony<'k> {
                     .map_err(|_| CeremonyError::InvalidShare(holder()))?;
                 self.shares.insert(id, share);
             }
-            // A response without a signature share is valid only if several remote holders are needed. If only one is needed, that
-            // holder signs in the first response.
+            // A response without a signature share is valid only if several remote holders are
+            // needed. If only one is needed, that holder signs in the first response.
             None if local_signers.len() + 1 < threshold => {}
             _ => return Err(CeremonyError::InvalidShare(holder())),
         }
@@ -217,8 +223,9 @@ impl<'k> Ceremony<'k> {
         Ok(())
     }
 
-    /// Accepts a response that failed with [`CeremonyError::ConflictingResponse`] or [`CeremonyError::NotNeeded`], after the user has
-    /// confirmed it. If round two has started, all other remote holders must then respond again, because nonces are single-use.
+    /// Accepts a response that failed with [`CeremonyError::ConflictingResponse`] or
+    /// [`CeremonyError::NotNeeded`], after the user has confirmed it. If round two has started, all
+    /// other remote holders must then respond again, because nonces are single-use.
     pub fn replace_response(&mut self, response: &HolderResponse) -> Result<(), CeremonyError> {
         if std::mem::take(&mut self.is_round_two) {
             self.signers = self.request.terms().signers.clone();
@@ -244,7 +251,8 @@ impl<'k> Ceremony<'k> {
     }
 }
 
-/// Verifies each signature share and aggregates them. Only the holder of a key share can produce its signature share.
+/// Verifies each signature share and aggregates them. Only the holder of a key share can produce
+/// its signature share.
 pub(crate) fn aggregate_grant(
     kit: &Kit,
     request: Request,
@@ -263,7 +271,10 @@ pub(crate) fn aggregate_grant(
             let der = certificate::assemble(&message, &signature_bytes(&signature))?;
             Some(Certificate {
                 pem: certificate::pem(&der),
-                credential_id: format!("X509SHA256={}", HEXLOWER.encode(digest(&SHA256, &der).as_ref())),
+                credential_id: format!(
+                    "X509SHA256={}",
+                    HEXLOWER.encode(digest(&SHA256, &der).as_ref())
+                ),
             })
         }
     };

@@ -1,31 +1,25 @@
-//! A holder's key share and its file, which contains the public kit and the key share, encrypted so that only the holder can read it.
+//! A holder's key share and its file, which contains the public kit and the key share, encrypted so
+//! that only the holder can read it.
 
-use std::{
-    fmt,
-    io::{Read as _, Write as _},
-    mem,
-    sync::Arc,
-};
+use std::io::{Read as _, Write as _};
+use std::sync::Arc;
+use std::{fmt, mem};
 
-use age::{
-    DecryptError, Decryptor, EncryptError, Encryptor,
-    armor::{ArmoredWriter, Format},
-    scrypt,
-    secrecy::SecretString,
-};
+use age::armor::{ArmoredWriter, Format};
+use age::secrecy::SecretString;
+use age::{DecryptError, Decryptor, EncryptError, Encryptor, scrypt};
 use data_encoding::{BASE64, HEXLOWER};
 use frost_ed25519::keys::{KeyPackage, VerifyingShare};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::{
-    armor::normalize,
-    encryption::{AGE_HEADER, MAX_WORK_FACTOR, Prompter, error_summary},
-    kit::{Hash, Kit, KitError},
-    name::{Escaped, Name},
-};
+use crate::armor::normalize;
+use crate::encryption::{AGE_HEADER, MAX_WORK_FACTOR, Prompter, error_summary};
+use crate::kit::{Hash, Kit, KitError};
+use crate::name::{Escaped, Name};
 
-/// One holder's share, and the kit that it belongs to. The secret part is zeroized when this is dropped.
+/// One holder's share, and the kit that it belongs to. The secret part is zeroized when this is
+/// dropped.
 #[derive(Clone)]
 pub struct Share {
     kit: Kit,
@@ -44,8 +38,8 @@ pub enum ShareError {
     Damaged,
     /// The file is encrypted to another key.
     #[error(
-        "none of the given keys can decrypt this share file; to list each holder's public keys, run: kubectl gatepass break-glass verify \
-         FILE"
+        "none of the given keys can decrypt this share file; to list each holder's public keys, \
+         run: kubectl gatepass break-glass verify FILE"
     )]
     WrongKey,
     /// The passphrase of the holder's private key or of the share file is wrong.
@@ -55,11 +49,13 @@ pub enum ShareError {
     NoPassphrase,
     /// The new passphrase is too short, or its confirmation differs.
     #[error(
-        "the new passphrase must have at least {MIN_PASSPHRASE_LENGTH} characters, and both entries must match"
+        "the new passphrase must have at least {MIN_PASSPHRASE_LENGTH} characters, and both \
+         entries must match"
     )]
     BadPassphrase,
     #[error(
-        "the share file was modified: its key share does not match the kit in the same file; use another copy"
+        "the share file was modified: its key share does not match the kit in the same file; use \
+         another copy"
     )]
     KitMismatch,
     #[error("{0}")]
@@ -78,8 +74,9 @@ struct Plaintext {
 
 const MAX_PLAINTEXT_SIZE: usize = 4096;
 
-/// The scrypt work factor (2^18 takes about a second). By default, age calibrates the factor to the machine that encrypts, and a slower or
-/// busier machine may then refuse to decrypt the file as too expensive.
+/// The scrypt work factor (2^18 takes about a second). By default, age calibrates the factor to the
+/// machine that encrypts, and a slower or busier machine may then refuse to decrypt the file as too
+/// expensive.
 const WORK_FACTOR: u8 = if cfg!(test) { 10 } else { 18 };
 
 /// Minimum passphrase length. An attacker with a copy of the file can guess offline for years.
@@ -148,7 +145,8 @@ impl Share {
         &self.key
     }
 
-    /// Returns the contents of the share file. `prompter` asks for a new passphrase, or for any input that an age plugin needs.
+    /// Returns the contents of the share file. `prompter` asks for a new passphrase, or for any
+    /// input that an age plugin needs.
     pub fn encrypt(&self, prompter: &Arc<dyn Prompter>) -> Result<String, ShareError> {
         let mut holders = self.kit.payload().holders.iter();
         let holder = holders.find(|holder| holder.name == self.holder);
@@ -161,8 +159,8 @@ impl Share {
         } else {
             holder_keys.to_age(prompter).map_err(encrypt_error)?
         };
-        let encryptor =
-            Encryptor::with_recipients(recipients.iter().map(AsRef::as_ref)).map_err(encrypt_error)?;
+        let encryptor = Encryptor::with_recipients(recipients.iter().map(AsRef::as_ref))
+            .map_err(encrypt_error)?;
         let write = || {
             let armor = ArmoredWriter::wrap_output(Vec::new(), Format::AsciiArmor)?;
             let mut file = encryptor.wrap_output(armor)?;
@@ -173,14 +171,16 @@ impl Share {
         let ciphertext = String::from_utf8(ciphertext).expect("armor is ASCII");
         Ok(format!(
             "{INTRODUCTION} {}. Only this holder can decrypt it. Keep this file and its key\n\
-             where you can reach them during an identity provider outage. To approve a request, run:\n\
-             kubectl gatepass break-glass approve --share THIS-FILE\n\n{}\n{ciphertext}",
+             where you can reach them during an identity provider outage. To approve a request, \
+             run:\nkubectl gatepass break-glass approve --share THIS-FILE\n\n\
+             {}\n{ciphertext}",
             self.holder,
             self.kit.armored()
         ))
     }
 
-    /// Decrypts a share file with one of `keys`, or asks `prompter` for the passphrase if the file uses one.
+    /// Decrypts a share file with one of `keys`, or asks `prompter` for the passphrase if the file
+    /// uses one.
     pub fn decrypt(
         file: &str,
         keys: &[Box<dyn age::Identity>],
@@ -211,8 +211,11 @@ impl Share {
             .read_to_end(&mut plaintext)
             .map_err(|error| decrypt_error(error.into()))?;
         // Discard the parser's error, which could quote the secret.
-        let plaintext: Plaintext = serde_json::from_slice(&plaintext).map_err(|_| ShareError::KitMismatch)?;
-        let key = HEXLOWER.decode(plaintext.key.as_bytes()).map(Zeroizing::new);
+        let plaintext: Plaintext =
+            serde_json::from_slice(&plaintext).map_err(|_| ShareError::KitMismatch)?;
+        let key = HEXLOWER
+            .decode(plaintext.key.as_bytes())
+            .map(Zeroizing::new);
         let key = key.ok().and_then(|key| KeyPackage::deserialize(&key).ok());
         let share = Self::new(kit, plaintext.holder, key.ok_or(ShareError::KitMismatch)?);
         match plaintext.kit == share.kit.hash() && share.matches_kit() {
@@ -252,9 +255,13 @@ impl fmt::Debug for Share {
     }
 }
 
-fn prompt_new_passphrase(prompter: &dyn Prompter, holder: &Name) -> Result<SecretString, ShareError> {
+fn prompt_new_passphrase(
+    prompter: &dyn Prompter,
+    holder: &Name,
+) -> Result<SecretString, ShareError> {
     let question = format!(
-        "new passphrase for the share file of {holder} (at least {MIN_PASSPHRASE_LENGTH} characters)"
+        "new passphrase for the share file of {holder} (at least {MIN_PASSPHRASE_LENGTH} \
+         characters)"
     );
     let mut passphrase = prompter
         .prompt_secret(&question)

@@ -9,21 +9,20 @@ use std::sync::{Arc, Mutex};
 
 use data_encoding::BASE64;
 use rand_core::OsRng;
-use time::{OffsetDateTime, macros::datetime};
+use time::OffsetDateTime;
+use time::macros::datetime;
 use zeroize::Zeroizing;
 
-use crate::{
-    approver::{Approval, HolderResponse, approve_request},
-    encryption::{Prompter, RecipientError, Recipients, read_identities},
-    issuers::Issuers,
-    keygen::{KitSpec, generate},
-    kit::{Holder, Kit, Server},
-    log::{Entry, Event, Report, last_drills},
-    name::{Name, Reason},
-    request::{Request, RequestKind},
-    requester::{Ceremony, Grant, NextStep},
-    share::{Share, ShareError},
-};
+use crate::approver::{Approval, HolderResponse, approve_request};
+use crate::encryption::{Prompter, RecipientError, Recipients, read_identities};
+use crate::issuers::Issuers;
+use crate::keygen::{KitSpec, generate};
+use crate::kit::{Holder, Kit, Server};
+use crate::log::{Entry, Event, Report, last_drills};
+use crate::name::{Name, Reason};
+use crate::request::{Request, RequestKind};
+use crate::requester::{Ceremony, Grant, NextStep};
+use crate::share::{Share, ShareError};
 
 const NOW: OffsetDateTime = datetime!(2026-12-11 14:40 UTC);
 const ISSUER: &str = "https://issuer.example";
@@ -182,7 +181,10 @@ fn local_quorum_needs_no_messages() {
     let (kit, shares) = generate_kit(2);
     let mut ceremony = begin_ceremony(&kit, &shares[1..3]);
     assert_eq!(ceremony.step(), NextStep::Finish);
-    assert_eq!(ceremony.finish().unwrap().holders, ["bob", "carol"].map(name));
+    assert_eq!(
+        ceremony.finish().unwrap().holders,
+        ["bob", "carol"].map(name)
+    );
 }
 
 #[test]
@@ -190,7 +192,8 @@ fn multiple_remote_holders_commit_before_signing() {
     let (kit, shares) = generate_kit(2);
     let mut ceremony = begin_ceremony(&kit, &[]);
     let pending = [&shares[1], &shares[3]].map(|share| {
-        let approval = approve_request(share.clone(), ceremony.request().clone(), &mut OsRng).unwrap();
+        let approval =
+            approve_request(share.clone(), ceremony.request().clone(), &mut OsRng).unwrap();
         let Approval::Committed(pending, commitment) = approval else {
             panic!("a holder signed before all had committed");
         };
@@ -203,11 +206,17 @@ fn multiple_remote_holders_commit_before_signing() {
     };
     for pending in pending {
         assert!(matches!(ceremony.step(), NextStep::Wait { .. }));
-        let signed_response = pending.sign(&round_two).map_err(|(_, error)| error).unwrap();
+        let signed_response = pending
+            .sign(&round_two)
+            .map_err(|(_, error)| error)
+            .unwrap();
         ceremony.add_response(&signed_response).unwrap();
     }
     assert_eq!(ceremony.step(), NextStep::Finish);
-    assert_eq!(ceremony.finish().unwrap().holders, ["bob", "dave"].map(name));
+    assert_eq!(
+        ceremony.finish().unwrap().holders,
+        ["bob", "dave"].map(name)
+    );
 }
 
 #[test]
@@ -239,7 +248,12 @@ fn share_decrypts_only_with_its_holders_secret() {
     );
     let [alice_identity, bob_identity] = [alice_identity, bob_identity].map(|key| {
         use age::secrecy::ExposeSecret as _;
-        read_identities("key", key.to_string().expose_secret().as_bytes(), &no_secrets).unwrap()
+        read_identities(
+            "key",
+            key.to_string().expose_secret().as_bytes(),
+            &no_secrets,
+        )
+        .unwrap()
     });
     assert_eq!(
         Share::decrypt(&file, &alice_identity, no_secrets.as_ref())
@@ -282,10 +296,13 @@ fn share_decrypts_only_with_its_holders_secret() {
 
 #[test]
 fn hashes_only_ssh_keys_and_long_keys_for_display() {
-    let ssh = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAID4rEy0QKKyNNfWzLE7r0mhUVbg4JIFbpEaET7Bungtk alice@work";
+    let ssh = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAID4rEy0QKKyNNfWzLE7r0mhUVbg4JIFbpEaET7Bungtk \
+               alice@work";
     let age = age::x25519::Identity::generate().to_public().to_string();
     let long_key = format!("age1fake1{}mpy778", "q".repeat(88));
-    let fingerprints = Recipients::parse(&[ssh, &age, &long_key]).unwrap().fingerprints();
+    let fingerprints = Recipients::parse(&[ssh, &age, &long_key])
+        .unwrap()
+        .fingerprints();
     // The output of `ssh-keygen -lf` for the SSH key.
     let fingerprint = "SHA256:Vfa4y8ZWZ6jAcPuRPv2TDi2PZTn4ooEBiP23OdRaWYg";
     // The output of `sha256sum` for the long key.
@@ -357,12 +374,14 @@ fn detects_forged_log_entries() {
     let genuine_log = log_line(Event::from(&grant));
     let output = report(&genuine_log, &kits).to_string();
     assert!(
-        output.contains("THE GLASS WAS BROKEN") && output.contains("verified: signed by alice, bob, carol"),
+        output.contains("THE GLASS WAS BROKEN")
+            && output.contains("verified: signed by alice, bob, carol"),
         "{output}"
     );
     let report_without_kit = report(&genuine_log, &[]);
     assert!(
-        report_without_kit.findings().is_empty() && report_without_kit.to_string().contains("not verified"),
+        report_without_kit.findings().is_empty()
+            && report_without_kit.to_string().contains("not verified"),
         "{report_without_kit}"
     );
 
@@ -382,7 +401,8 @@ fn detects_forged_log_entries() {
         shares: signature_shares.clone(),
         credential,
     };
-    // Swapped signature shares still add up to a valid signature, so each share must be verified separately.
+    // Swapped signature shares still add up to a valid signature, so each share must be verified
+    // separately.
     let mut swapped = signature_shares.clone();
     let [first, second] = [&shares[0], &shares[1]].map(|share| *share.key().identifier());
     swapped.insert(first, signature_shares[&second]);
@@ -399,7 +419,11 @@ fn detects_forged_log_entries() {
         signers: signers.clone(),
         share: *signature_shares.values().next().unwrap(),
     };
-    assert!(report(&log_line(signed_by("alice")), &kits).findings().is_empty());
+    assert!(
+        report(&log_line(signed_by("alice")), &kits)
+            .findings()
+            .is_empty()
+    );
     for (case, log) in [
         ("signatures under other names", log_line(swapped)),
         (
@@ -412,7 +436,10 @@ fn detects_forged_log_entries() {
         ),
         ("another holder's signature", log_line(signed_by("bob"))),
         ("an unknown holder", log_line(signed_by("mallory"))),
-        ("half a line", genuine_log[..genuine_log.len() / 2].to_owned()),
+        (
+            "half a line",
+            genuine_log[..genuine_log.len() / 2].to_owned(),
+        ),
     ] {
         assert_eq!(report(&log, &kits).findings().len(), 1, "{case}");
     }
@@ -456,5 +483,12 @@ fn last_drills_include_only_this_kits_drills() {
         .is_empty()
     );
     let (other_kit, other_shares) = generate_kit(2);
-    assert!(drilled_holders(&log_line(&other_kit, RequestKind::Drill {}, &other_shares[..2])).is_empty());
+    assert!(
+        drilled_holders(&log_line(
+            &other_kit,
+            RequestKind::Drill {},
+            &other_shares[..2]
+        ))
+        .is_empty()
+    );
 }

@@ -1,14 +1,16 @@
-//! Verification words, which encode the hash of a request or a kit so that two users can compare it in a call.
+//! Verification words, which encode the hash of a request or a kit so that two users can compare it
+//! in a call.
 
 use std::fmt;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bip39::Language;
 
-/// The leading bits of a SHA-256 hash, as words from the BIP-39 English list, at eleven bits per word.
+/// The leading bits of a SHA-256 hash, as words from the BIP-39 English list, at eleven bits per
+/// word.
 ///
-/// A request has six words (66 bits), which resists second-preimage attacks. A kit has twelve (132 bits), which also resists collision
-/// attacks.
+/// A request has six words (66 bits), which resists second-preimage attacks. A kit has twelve (132
+/// bits), which also resists collision attacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Words<const N: usize = 6>([u16; N]);
 
@@ -22,8 +24,8 @@ impl<const N: usize> Words<N> {
         }))
     }
 
-    /// Whether `typed` consists of these words, with any separators. A word may be cut to four or more letters, because its first four are
-    /// unique in the BIP-39 list.
+    /// Whether `typed` consists of these words, with any separators. A word may be cut to four or
+    /// more letters, because its first four are unique in the BIP-39 list.
     pub fn matches(&self, typed: &str) -> bool {
         let typed = typed.to_lowercase();
         let typed = typed.split(|c: char| !c.is_alphabetic());
@@ -44,7 +46,8 @@ impl<const N: usize> fmt::Display for Words<N> {
     }
 }
 
-/// SHA-256 of the concatenated parts. Callers that need a domain separator pass it as the first part.
+/// SHA-256 of the concatenated parts. Callers that need a domain separator pass it as the first
+/// part.
 pub(crate) fn sha256(parts: &[&[u8]]) -> [u8; 32] {
     let hash = digest(&SHA256, &parts.concat());
     hash.as_ref().try_into().expect("SHA-256 has 32 bytes")

@@ -1,4 +1,5 @@
-//! Detects deceptive characters and escapes untrusted strings for terminal output. Shared by the plugin and the issuer.
+//! Detects deceptive characters and escapes untrusted strings for terminal output. Shared by the
+//! plugin and the issuer.
 
 mod sanitize;
 mod typed;
@@ -6,17 +7,17 @@ pub mod yaml;
 
 use std::fmt;
 
-use icu_properties::{
-    CodePointMapData, CodePointSetData,
-    props::{DefaultIgnorableCodePoint, Emoji, GeneralCategory, NoncharacterCodePoint},
+use icu_properties::props::{
+    DefaultIgnorableCodePoint, Emoji, GeneralCategory, NoncharacterCodePoint,
 };
-use unicode_width::UnicodeWidthStr as _;
-
+use icu_properties::{CodePointMapData, CodePointSetData};
 pub use sanitize::sanitize;
 pub use typed::check_typed_name;
+use unicode_width::UnicodeWidthStr as _;
 
-/// Displays an untrusted string. Control, format and invisible characters, such as bidi overrides, appear as `\u{…}`, so that a claim or an
-/// error description cannot move the cursor, reorder a line or hide text. Runs of spaces are collapsed, and long strings are truncated.
+/// Displays an untrusted string. Control, format and invisible characters, such as bidi overrides,
+/// appear as `\u{…}`, so that a claim or an error description cannot move the cursor, reorder a
+/// line or hide text. Runs of spaces are collapsed, and long strings are truncated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Escaped<T>(pub T);
 
@@ -35,7 +36,8 @@ impl<T: AsRef<str>> fmt::Display for Escaped<T> {
             if index == MAX_CHARS {
                 return f.write_str("…");
             }
-            // A run of spaces could push the remaining text onto a new line, where it would look like the program's own output.
+            // A run of spaces could push the remaining text onto a new line, where it would look
+            // like the program's own output.
             let is_space = plain && c.is_whitespace();
             match plain {
                 true if is_space && after_space => {}
@@ -48,8 +50,8 @@ impl<T: AsRef<str>> fmt::Display for Escaped<T> {
     }
 }
 
-/// Makes a whole message safe for a terminal, and keeps its line breaks. Call it just before printing, as a safeguard in case an
-/// untrusted value in the message was not escaped.
+/// Makes a whole message safe for a terminal, and keeps its line breaks. Call it just before
+/// printing, as a safeguard in case an untrusted value in the message was not escaped.
 pub fn message(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for (c, is_safe) in classify_chars(text) {
@@ -62,7 +64,8 @@ pub fn message(text: &str) -> String {
     escaped
 }
 
-/// Makes JSON safe for a terminal. Unsafe characters become JSON escapes, so the value stays the same.
+/// Makes JSON safe for a terminal. Unsafe characters become JSON escapes, so the value stays the
+/// same.
 pub fn json(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for (c, is_safe) in classify_chars(text) {
@@ -77,10 +80,12 @@ pub fn json(text: &str) -> String {
     escaped
 }
 
-/// Quotes a value where needed, for a command that users paste into a shell. Prefers double quotes, which work in sh, PowerShell and cmd,
-/// and falls back to single quotes on Unix. Returns `placeholder` if the value cannot be quoted safely.
+/// Quotes a value where needed, for a command that users paste into a shell. Prefers double quotes,
+/// which work in sh, PowerShell and cmd, and falls back to single quotes on Unix. Returns
+/// `placeholder` if the value cannot be quoted safely.
 pub fn argument(value: &str, placeholder: &str) -> String {
-    // The characters in `bare` need no quoting in any shell. Those in `special` are interpreted within double quotes by at least one shell.
+    // The characters in `bare` need no quoting in any shell. Those in `special` are interpreted
+    // within double quotes by at least one shell.
     let (bare, special) = match cfg!(windows) {
         true => ("/._-+:\\", "\"$`%“”„"),
         false => ("/._-+:", "\"$`%!\\“”„"),
@@ -98,26 +103,31 @@ pub fn argument(value: &str, placeholder: &str) -> String {
     }
 }
 
-/// Whether a string is a single line that cannot be mistaken for several lines when it wraps. It must be non-empty, with no invisible
-/// characters and no leading, trailing or repeated whitespace.
+/// Whether a string is a single line that cannot be mistaken for several lines when it wraps. It
+/// must be non-empty, with no invisible characters and no leading, trailing or repeated whitespace.
 pub fn is_one_line(text: &str) -> bool {
-    classify_chars(text).all(|(_, plain)| plain) && !text.split(char::is_whitespace).any(str::is_empty)
+    classify_chars(text).all(|(_, plain)| plain)
+        && !text.split(char::is_whitespace).any(str::is_empty)
 }
 
-/// Maximum number of combining marks on one letter. No living language needs more, and a tall stack of marks covers adjacent lines.
+/// Maximum number of combining marks on one letter. No living language needs more, and a tall stack
+/// of marks covers adjacent lines.
 const MAX_MARKS: usize = 4;
 
-/// Yields each character with a flag that is true if the character is safe to display unescaped. A safe character satisfies [`is_plain`],
-/// or is the variation selector of an emoji. A combining mark must also follow a non-space character, with at most four marks in a row.
+/// Yields each character with a flag that is true if the character is safe to display unescaped. A
+/// safe character satisfies [`is_plain`], or is the variation selector of an emoji. A combining
+/// mark must also follow a non-space character, with at most four marks in a row.
 pub fn classify_chars(text: &str) -> impl Iterator<Item = (char, bool)> {
     let (mut previous, mut mark_count) = (None, 0);
     text.char_indices().map(move |(offset, c)| {
         let plain = match general_category(c) {
             GeneralCategory::NonspacingMark | GeneralCategory::EnclosingMark => {
                 mark_count += 1;
-                let has_base_char = previous.is_some_and(|previous: char| !previous.is_whitespace());
-                // U+FE0F selects emoji presentation, as in ⚠️. It is invisible, so it is allowed only after an emoji. A digit is treated as
-                // an emoji only in a keycap sequence, as in 1️⃣.
+                let has_base_char =
+                    previous.is_some_and(|previous: char| !previous.is_whitespace());
+                // U+FE0F selects emoji presentation, as in ⚠️. It is invisible, so it is allowed
+                // only after an emoji. A digit is treated as an emoji only in a keycap sequence, as
+                // in 1️⃣.
                 let has_keycap = || text[offset..].starts_with("\u{fe0f}\u{20e3}");
                 let is_emoji_selector = c == '\u{fe0f}'
                     && previous.is_some_and(|previous| {
@@ -136,10 +146,11 @@ pub fn classify_chars(text: &str) -> impl Iterator<Item = (char, bool)> {
     })
 }
 
-/// Whether a character is safe to display unescaped. This excludes [`is_control`] characters, invisible and blank characters, and
-/// private-use characters, which each font draws differently.
+/// Whether a character is safe to display unescaped. This excludes [`is_control`] characters,
+/// invisible and blank characters, and private-use characters, which each font draws differently.
 pub fn is_plain(c: char) -> bool {
-    // Skip the Unicode table lookups for ASCII. They are slow when a user has a thousand group names to check.
+    // Skip the Unicode table lookups for ASCII. They are slow when a user has a thousand group
+    // names to check.
     if c.is_ascii() {
         return !c.is_ascii_control();
     }
@@ -150,7 +161,8 @@ pub fn is_plain(c: char) -> bool {
         && !CodePointSetData::new::<NoncharacterCodePoint>().contains(c)
 }
 
-/// Whether a character changes how the text around it looks: control and format characters, line and paragraph separators.
+/// Whether a character changes how the text around it looks: control and format characters, line
+/// and paragraph separators.
 pub fn is_control(c: char) -> bool {
     matches!(
         general_category(c),
@@ -165,8 +177,9 @@ fn general_category(c: char) -> GeneralCategory {
     CodePointMapData::<GeneralCategory>::new().get(c)
 }
 
-/// Whether a character looks like a space although no Unicode 17 property marks it as blank. These are the blank Braille pattern, the
-/// blank Egyptian hieroglyphs, the Khitan small script filler, and the musical null notehead.
+/// Whether a character looks like a space although no Unicode 17 property marks it as blank. These
+/// are the blank Braille pattern, the blank Egyptian hieroglyphs, the Khitan small script filler,
+/// and the musical null notehead.
 fn is_blank(c: char) -> bool {
     matches!(
         c,
@@ -174,16 +187,25 @@ fn is_blank(c: char) -> bool {
     )
 }
 
-/// Aligns a table for a terminal, with at least `gap` spaces between columns. The cells must already be escaped.
+/// Aligns a table for a terminal, with at least `gap` spaces between columns. The cells must
+/// already be escaped.
 pub fn align_columns<const N: usize>(
     header: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
     gap: usize,
 ) -> String {
-    let rows: Vec<_> = [header.map(str::to_owned)].into_iter().chain(rows).collect();
-    let widths: [usize; N] =
-        std::array::from_fn(|column| rows.iter().map(|row| row[column].width()).max().unwrap_or(0));
-    let pad = |(cell, width): (&String, usize)| cell.clone() + &" ".repeat(width + gap - cell.width());
+    let rows: Vec<_> = [header.map(str::to_owned)]
+        .into_iter()
+        .chain(rows)
+        .collect();
+    let widths: [usize; N] = std::array::from_fn(|column| {
+        rows.iter()
+            .map(|row| row[column].width())
+            .max()
+            .unwrap_or(0)
+    });
+    let pad =
+        |(cell, width): (&String, usize)| cell.clone() + &" ".repeat(width + gap - cell.width());
     let line = |row: &[String; N]| {
         row.iter()
             .zip(widths)

@@ -63,7 +63,12 @@ mod tests {
 
     #[test]
     fn prints_backslash_once() {
-        for name in [r"CORP\admins", r"CORP\users", r"\\host\share\", r"CN=Doe\, Jo"] {
+        for name in [
+            r"CORP\admins",
+            r"CORP\users",
+            r"\\host\share\",
+            r"CN=Doe\, Jo",
+        ] {
             assert_eq!(sanitize(name, 99), name);
         }
     }

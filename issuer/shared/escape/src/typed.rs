@@ -11,7 +11,12 @@ const DELIMITERS: &str = "\"'`‘’“”„<>,;";
 /// Checks a name that is compared exactly, so that a stray character would make it match nothing.
 /// The error quotes the name, identifies the character, and is safe to display.
 pub fn check_typed_name(name: &str) -> Result<(), String> {
-    let error = |problem: String| Err(format!("\"{}\" {problem}", sanitize(name, MAX_QUOTED_BYTES)));
+    let error = |problem: String| {
+        Err(format!(
+            "\"{}\" {problem}",
+            sanitize(name, MAX_QUOTED_BYTES)
+        ))
+    };
 
     for (c, is_plain) in classify_chars(name) {
         let is_unusual_space = c.is_whitespace() && !SPACES.contains(&c);
@@ -50,7 +55,10 @@ mod tests {
     #[test]
     fn identifies_the_stray_character() {
         for (name, expected) in [
-            ("lena\r", r#""lena\u{d}" contains an invisible character (U+000D"#),
+            (
+                "lena\r",
+                r#""lena\u{d}" contains an invisible character (U+000D"#,
+            ),
             ("lena\nomar", "U+000A"),
             ("lena\t", "U+0009"),
             ("\u{feff}lena", "U+FEFF"),

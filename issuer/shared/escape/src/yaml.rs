@@ -1,10 +1,13 @@
-//! Quotes the strings that Go's YAML library writes without quotes, but that serde-saphyr does not read as strings.
+//! Quotes the strings that Go's YAML library writes without quotes, but that serde-saphyr does not
+//! read as strings.
 //!
-//! kubectl writes kubeconfigs with that library, and Helm writes the issuer's configuration with it.
+//! kubectl writes kubeconfigs with that library, and Helm writes the issuer's configuration with
+//! it.
 
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
-/// Returns `yaml` with quotes around those strings. Line numbers stay the same. A syntax error is left for the caller's parser to report.
+/// Returns `yaml` with quotes around those strings. Line numbers stay the same. A syntax error is
+/// left for the caller's parser to report.
 pub fn quote_go_strings(yaml: &str) -> String {
     let mut quoted = String::with_capacity(yaml.len());
     let mut copied = 0;
@@ -23,11 +26,17 @@ pub fn quote_go_strings(yaml: &str) -> String {
 
 fn is_string_only_in_go(text: &str) -> bool {
     const BOOLEANS: [&str; 6] = ["yes", "no", "on", "off", "true", "false"];
-    if BOOLEANS.iter().any(|boolean| text.eq_ignore_ascii_case(boolean)) {
+    if BOOLEANS
+        .iter()
+        .any(|boolean| text.eq_ignore_ascii_case(boolean))
+    {
         // Go accepts only `yes`, `Yes` and `YES`.
         return text.contains(char::is_lowercase) && text[1..].contains(char::is_uppercase);
     }
-    let is_signed_nan = matches!(text.strip_prefix(['+', '-']), Some(".nan" | ".NaN" | ".NAN"));
+    let is_signed_nan = matches!(
+        text.strip_prefix(['+', '-']),
+        Some(".nan" | ".NaN" | ".NAN")
+    );
     // A Git revision such as `83e4721` has the syntax of a float, but is out of range.
     is_signed_nan || text.parse().is_ok_and(f64::is_infinite)
 }

@@ -1,5 +1,6 @@
-//! HTTP client code that the plugin and the issuer share: server verification ([`tls`]), token response parsing ([`oauth`]), diagnosis of
-//! proxies in front of the gateway ([`probe`]), and connection timeouts.
+//! HTTP client code that the plugin and the issuer share: server verification ([`tls`]), token
+//! response parsing ([`oauth`]), diagnosis of proxies in front of the gateway ([`probe`]), and
+//! connection timeouts.
 
 pub mod oauth;
 pub mod probe;
@@ -15,12 +16,15 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for a new connection, including the DNS lookup.
 ///
-/// Resolvers wait 5 s before they retry or move to the next name server, and they use at most three name servers. A slow lookup can
-/// therefore take 10 s and still succeed.
+/// Resolvers wait 5 s before they retry or move to the next name server, and they use at most three
+/// name servers. A slow lookup can therefore take 10 s and still succeed.
 pub const CONNECT_TIMEOUT: Duration = HANDSHAKE_TIMEOUT.saturating_add(Duration::from_secs(10));
 
-/// Iterates over an error and its causes. The `source` of an `io::Error` skips the error that it wraps, but this does not.
-pub fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+/// Iterates over an error and its causes. The `source` of an `io::Error` skips the error that it
+/// wraps, but this does not.
+pub fn causes<'a>(
+    error: &'a (dyn Error + 'static),
+) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     successors(Some(error), |&error| {
         match error.downcast_ref().and_then(io::Error::get_ref) {
             Some(wrapped) => Some(wrapped as _),
@@ -29,7 +33,8 @@ pub fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a 
     })
 }
 
-/// Returns the innermost cause. reqwest's own message, "error sending request", does not give the reason.
+/// Returns the innermost cause. reqwest's own message, "error sending request", does not give the
+/// reason.
 pub fn root_cause<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
     causes(error).last().unwrap_or(error)
 }

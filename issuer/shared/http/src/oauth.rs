@@ -1,16 +1,19 @@
 //! An OAuth client that parses only the parts of a token response that Gatepass uses.
 //!
-//! Identity providers deviate from RFC 6749 in the other parts: `expires_in` may be a string, `scope` may be a list, and `token_type` may
-//! be missing.
+//! Identity providers deviate from RFC 6749 in the other parts: `expires_in` may be a string,
+//! `scope` may be a list, and `token_type` may be missing.
 
-use std::{iter, time::Duration};
+use std::iter;
+use std::time::Duration;
 
 use gatepass_api::Token;
+use oauth2::basic::{
+    BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse,
+    BasicTokenType,
+};
 use oauth2::{
-    AccessToken, ClientId, ClientSecret, EndpointNotSet, RefreshToken, Scope, StandardRevocableToken,
-    basic::{
-        BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
-    },
+    AccessToken, ClientId, ClientSecret, EndpointNotSet, RefreshToken, Scope,
+    StandardRevocableToken,
 };
 use serde::{Deserialize, Serialize};
 
@@ -47,7 +50,8 @@ pub fn scopes(configured: &[String]) -> impl Iterator<Item = Scope> {
 /// A successful response of the token endpoint (RFC 6749 section 5.1).
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct TokenResponse {
-    /// Gatepass never uses the access token, but requires it to tell a token response from other JSON, such as a proxy's error.
+    /// Gatepass never uses the access token, but requires it to tell a token response from other
+    /// JSON, such as a proxy's error.
     access_token: AccessToken,
     refresh_token: Option<RefreshToken>,
     id_token: Option<Token>,
@@ -56,7 +60,9 @@ pub struct TokenResponse {
 impl TokenResponse {
     /// The ID token, neither parsed nor verified. An empty string is treated as absent.
     pub fn id_token(&self) -> Option<&Token> {
-        self.id_token.as_ref().filter(|token| !token.expose().is_empty())
+        self.id_token
+            .as_ref()
+            .filter(|token| !token.expose().is_empty())
     }
 }
 
@@ -102,7 +108,8 @@ mod tests {
             ("scope", json!(["openid"])),
             ("token_type", json!(null)),
         ] {
-            let response = json!({"access_token": "a", "id_token": "i", "refresh_token": "r", name: value});
+            let response =
+                json!({"access_token": "a", "id_token": "i", "refresh_token": "r", name: value});
             let response: TokenResponse = from_value(response).unwrap();
             assert_eq!(response.id_token().unwrap().expose(), "i");
             assert_eq!(response.refresh_token().unwrap().secret(), "r");

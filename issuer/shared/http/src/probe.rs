@@ -1,7 +1,9 @@
-//! Detects how the proxies between a client and the gateway modify or block requests, for `doctor` and `check --online`.
+//! Detects how the proxies between a client and the gateway modify or block requests, for `doctor`
+//! and `check --online`.
 //!
-//! The probe imitates kubectl by sending a client certificate, a large token and protocol upgrades to
-//! [`gatepass_api::gateway::probe::PATH`]. The certificate is self-signed and the token is padding, so no credential is exposed.
+//! The probe imitates kubectl by sending a client certificate, a large token and protocol upgrades
+//! to [`gatepass_api::gateway::probe::PATH`]. The certificate is self-signed and the token is
+//! padding, so no credential is exposed.
 
 mod problem;
 mod signer;
@@ -9,24 +11,21 @@ mod signer;
 use std::sync::Arc;
 
 use gatepass_api::gateway::probe::{CLIENT_NAME, PATH, Received};
+pub use problem::{Problem, estimate_groups, estimate_token_bytes};
 use rcgen::{CertificateParams, DnType, KeyPair};
-use reqwest::{
-    Client, ClientBuilder, RequestBuilder, Response, StatusCode,
-    header::{AUTHORIZATION, CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE},
+use reqwest::header::{
+    AUTHORIZATION, CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE,
 };
-use rustls::{
-    ClientConfig,
-    pki_types::PrivatePkcs8KeyDer,
-    sign::{CertifiedKey, SingleCertAndKey},
-};
-
-use crate::tls::{self, Trust};
+use reqwest::{Client, ClientBuilder, RequestBuilder, Response, StatusCode};
+use rustls::ClientConfig;
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use signer::SignerRecorder;
 
-pub use problem::{Problem, estimate_groups, estimate_token_bytes};
+use crate::tls::{self, Trust};
 
-/// The precision, in bytes, with which a proxy's header size limit is measured. It is also the size of the smallest test token, which
-/// every proxy is assumed to accept.
+/// The precision, in bytes, with which a proxy's header size limit is measured. It is also the size
+/// of the smallest test token, which every proxy is assumed to accept.
 const PRECISION_BYTES: usize = 256;
 /// Maximum size of a response body that is read.
 const MAX_BODY_BYTES: usize = 4096;
@@ -67,12 +66,18 @@ pub struct Probe {
 
 impl Probe {
     /// Creates a probe. `builder` supplies the HTTP client's proxy settings and timeouts.
-    pub fn new(issuer: &str, builder: impl Fn() -> ClientBuilder, trust: Trust<'_>) -> Result<Self, Error> {
+    pub fn new(
+        issuer: &str,
+        builder: impl Fn() -> ClientBuilder,
+        trust: Trust<'_>,
+    ) -> Result<Self, Error> {
         let signer = Arc::new(SignerRecorder::new(trust.verifier()?));
         let tls = tls::config_with_verifier(signer.clone());
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, CLIENT_NAME);
+        params
+            .distinguished_name
+            .push(DnType::CommonName, CLIENT_NAME);
         let chain = vec![params.self_signed(&key)?.der().clone()];
         let key = PrivatePkcs8KeyDer::from(key.serialize_der());
         let identity = CertifiedKey::from_der(chain, key.into(), tls.crypto_provider())?;
@@ -87,7 +92,8 @@ impl Probe {
         })
     }
 
-    /// Connects and returns the unescaped name of the CA that signed the server's certificate, even if that CA is not trusted.
+    /// Connects and returns the unescaped name of the CA that signed the server's certificate, even
+    /// if that CA is not trusted.
     pub async fn signer(&self) -> String {
         let _only_the_handshake_matters = self.anonymous.get(&self.url).send().await;
         self.signer.name()
@@ -99,7 +105,8 @@ impl Probe {
         let response = request.send().await?;
         let status = response.status();
         let received = parse_report(response).await?.ok_or(Error::Status(status))?;
-        // The gateway accepts any certificate in the handshake, so a refusal comes from a proxy that verifies client certificates.
+        // The gateway accepts any certificate in the handshake, so a refusal comes from a proxy
+        // that verifies client certificates.
         let forwards_certificate = match self.with_certificate.get(&self.url).send().await {
             Ok(response) => parse_report(response)
                 .await?
@@ -114,8 +121,9 @@ impl Probe {
         }))
     }
 
-    /// Returns the approximate size of the largest token that reaches the gateway, or `None` if even a token of `max_bytes` reaches it.
-    /// The size is 0 if the proxy removes or replaces the Authorization header.
+    /// Returns the approximate size of the largest token that reaches the gateway, or `None` if
+    /// even a token of `max_bytes` reaches it. The size is 0 if the proxy removes or replaces the
+    /// Authorization header.
     pub async fn token_limit(
         &self,
         proxy: &TerminatingProxy,
@@ -138,12 +146,15 @@ impl Probe {
         Ok(Some(largest_accepted))
     }
 
-    /// Checks the WebSocket and SPDY upgrades that `exec` and `port-forward` use. If WebSocket works, a lack of SPDY is not reported,
-    /// because only old clients need SPDY and many proxies cannot forward it.
+    /// Checks the WebSocket and SPDY upgrades that `exec` and `port-forward` use. If WebSocket
+    /// works, a lack of SPDY is not reported, because only old clients need SPDY and many proxies
+    /// cannot forward it.
     pub async fn upgrade_problem(&self) -> Result<Option<Problem>, Error> {
         let upgrade = |protocol| {
             let request = self.anonymous.get(&self.url);
-            request.header(CONNECTION, "Upgrade").header(UPGRADE, protocol)
+            request
+                .header(CONNECTION, "Upgrade")
+                .header(UPGRADE, protocol)
         };
         // The example key of RFC 6455.
         let websocket = upgrade("websocket")
@@ -152,10 +163,12 @@ impl Probe {
         if switches_protocols(websocket).await? {
             return Ok(None);
         }
-        Ok(Some(match switches_protocols(upgrade("SPDY/3.1")).await? {
-            true => Problem::WebSocketDropped,
-            false => Problem::UpgradesDropped,
-        }))
+        Ok(Some(
+            match switches_protocols(upgrade("SPDY/3.1")).await? {
+                true => Problem::WebSocketDropped,
+                false => Problem::UpgradesDropped,
+            },
+        ))
     }
 
     async fn forwards_token(&self, bytes: usize) -> Result<bool, Error> {
@@ -183,7 +196,8 @@ async fn switches_protocols(request: RequestBuilder) -> Result<bool, Error> {
     }
 }
 
-/// Sends a request. Returns `None` if the connection was closed without a response, which is how some proxies refuse a request.
+/// Sends a request. Returns `None` if the connection was closed without a response, which is how
+/// some proxies refuse a request.
 async fn send(request: RequestBuilder) -> Result<Option<Response>, Error> {
     match request.send().await {
         Ok(response) => Ok(Some(response)),
@@ -192,8 +206,9 @@ async fn send(request: RequestBuilder) -> Result<Option<Response>, Error> {
     }
 }
 
-/// Parses the gateway's report of what it received. Returns `None` if a proxy refused the request. A response from an overloaded proxy or
-/// from an issuer without the probe endpoint is an error, because it does not show whether the request would be forwarded.
+/// Parses the gateway's report of what it received. Returns `None` if a proxy refused the request.
+/// A response from an overloaded proxy or from an issuer without the probe endpoint is an error,
+/// because it does not show whether the request would be forwarded.
 async fn parse_report(mut response: Response) -> Result<Option<Received>, Error> {
     let status = response.status();
     let mut body = Vec::new();
@@ -204,7 +219,9 @@ async fn parse_report(mut response: Response) -> Result<Option<Received>, Error>
     }
     match status.as_u16() {
         429 | 503 | 504 => Err(Error::Status(status)),
-        404 if serde_json::from_slice::<gatepass_api::Problem>(&body).is_ok() => Err(Error::Unsupported),
+        404 if serde_json::from_slice::<gatepass_api::Problem>(&body).is_ok() => {
+            Err(Error::Unsupported)
+        }
         _ => Ok(serde_json::from_slice(&body).ok()),
     }
 }

@@ -1,28 +1,27 @@
 //! Server verification against configured certificates, with the rules of Go's `crypto/x509`.
 //!
-//! Like kubectl and the API server, this module accepts a server certificate that is itself among the trusted certificates. rustls alone
-//! rejects such a certificate if it is marked as a CA, as `openssl req -x509` does by default.
+//! Like kubectl and the API server, this module accepts a server certificate that is itself among
+//! the trusted certificates. rustls alone rejects such a certificate if it is marked as a CA, as
+//! `openssl req -x509` does by default.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::pki_types::pem::{self, PemObject as _};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_name,
-    },
-    crypto::aws_lc_rs::default_provider,
-    pki_types::{
-        CertificateDer, ServerName, UnixTime,
-        pem::{self, PemObject as _},
-    },
-    server::ParsedCertificate,
 };
 use rustls_platform_verifier::Verifier as SystemVerifier;
-use x509_parser::{parse_x509_certificate, time::ASN1Time};
+use x509_parser::parse_x509_certificate;
+use x509_parser::time::ASN1Time;
 
-/// The trusted certificates cannot be used. "It" in a message is the CA bundle, which the caller must name.
+/// The trusted certificates cannot be used. "It" in a message is the CA bundle, which the caller
+/// must name.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("it contains no PEM certificate")]
@@ -40,7 +39,8 @@ pub enum Error {
 pub struct Trust<'a> {
     /// The server's private CA. `None` means the system's CAs.
     pub ca: Option<&'a str>,
-    /// The CA of a proxy that inspects TLS. It is trusted in addition to `ca`, because the proxy may not inspect every host or network.
+    /// The CA of a proxy that inspects TLS. It is trusted in addition to `ca`, because the proxy
+    /// may not inspect every host or network.
     pub proxy_ca: Option<&'a str>,
 }
 
@@ -57,8 +57,9 @@ impl<'a> Trust<'a> {
 
     pub(crate) fn verifier(self) -> Result<Arc<dyn ServerCertVerifier>, Error> {
         let provider = Arc::new(default_provider());
-        let parse_pem =
-            |pem: &str| CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+        let parse_pem = |pem: &str| {
+            CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>()
+        };
         Ok(
             match (
                 self.ca.map(parse_pem).transpose()?,
@@ -69,7 +70,9 @@ impl<'a> Trust<'a> {
                 }
                 (None, proxy_cas) => {
                     let system = match proxy_cas {
-                        Some(proxy_cas) => SystemVerifier::new_with_extra_roots(proxy_cas, provider),
+                        Some(proxy_cas) => {
+                            SystemVerifier::new_with_extra_roots(proxy_cas, provider)
+                        }
                         None => SystemVerifier::new(provider),
                     };
                     Arc::new(system.map_err(Error::System)?)
@@ -95,13 +98,17 @@ pub fn client_config(pem: &str) -> Result<ClientConfig, Error> {
     Trust::only(Some(pem)).client_config()
 }
 
-/// A verifier that accepts a server certificate if it chains to one of `trusted`, or is one of them.
-pub fn verifier(trusted: Vec<CertificateDer<'static>>) -> Result<Arc<dyn ServerCertVerifier>, Error> {
+/// A verifier that accepts a server certificate if it chains to one of `trusted`, or is one of
+/// them.
+pub fn verifier(
+    trusted: Vec<CertificateDer<'static>>,
+) -> Result<Arc<dyn ServerCertVerifier>, Error> {
     let mut roots = RootCertStore::empty();
     for certificate in &trusted {
         roots.add(certificate.clone())?;
     }
-    let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::new(default_provider()));
+    let webpki =
+        WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::new(default_provider()));
     // Without CRLs, this fails only if there are no roots.
     let webpki = webpki.build().map_err(|_| Error::Empty)?;
     Ok(Arc::new(Verifier { trusted, webpki }))
@@ -129,7 +136,8 @@ impl ServerCertVerifier for Verifier {
             .verify_server_cert(end_entity, intermediates, name, ocsp, now)
     }
 
-    // The handshake signature proves that the server holds the certificate's key, whether or not the certificate is pinned.
+    // The handshake signature proves that the server holds the certificate's key, whether or not
+    // the certificate is pinned.
     fn verify_tls12_signature(
         &self,
         message: &[u8],
@@ -155,16 +163,20 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Verifies a certificate that is itself trusted. Only chain validation is skipped: the validity period, the extended key usage and the
-/// host name are still checked.
+/// Verifies a certificate that is itself trusted. Only chain validation is skipped: the validity
+/// period, the extended key usage and the host name are still checked.
 fn verify_pinned(
     der: &CertificateDer<'_>,
     name: &ServerName<'_>,
     time: UnixTime,
 ) -> Result<ServerCertVerified, rustls::Error> {
-    let (_, certificate) = parse_x509_certificate(der).map_err(|_| CertificateError::BadEncoding)?;
+    let (_, certificate) =
+        parse_x509_certificate(der).map_err(|_| CertificateError::BadEncoding)?;
     let validity = certificate.validity();
-    let (not_before, not_after) = (unix_time(validity.not_before), unix_time(validity.not_after));
+    let (not_before, not_after) = (
+        unix_time(validity.not_before),
+        unix_time(validity.not_after),
+    );
     if time < not_before {
         return Err(CertificateError::NotValidYetContext { time, not_before }.into());
     }

@@ -1,12 +1,14 @@
 //! Keeps a statically linked glibc from loading the host's name service (NSS) modules.
 //!
-//! To look up a host or a user, even a static glibc loads the modules that `/etc/nsswitch.conf` names, such as `mdns4_minimal`. They
-//! need the host's glibc, so the program crashes unless that is the version it was built with. This is the workspace's only unsafe code.
+//! To look up a host or a user, even a static glibc loads the modules that `/etc/nsswitch.conf`
+//! names, such as `mdns4_minimal`. They need the host's glibc, so the program crashes unless that
+//! is the version it was built with. This is the workspace's only unsafe code.
 
-/// Restricts a static glibc to its built-in services: files in `/etc`, and DNS. The official kubectl, which is static too, uses the same.
+/// Restricts a static glibc to its built-in services: files in `/etc`, and DNS. The official
+/// kubectl, which is static too, uses the same.
 ///
-/// Call it before starting a thread. It does nothing in other builds. Both services are built in from glibc 2.34, which `make release`
-/// requires.
+/// Call it before starting a thread. It does nothing in other builds. Both services are built in
+/// from glibc 2.34, which `make release` requires.
 pub fn use_builtin_services() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     if cfg!(target_feature = "crt-static") {
@@ -17,7 +19,8 @@ pub fn use_builtin_services() {
             fn __nss_configure_lookup(database: *const c_char, services: *const c_char) -> c_int;
         }
 
-        // The standard library and libdbus look up users. `getaddrinfo` reads `services` for a port that is not a number.
+        // The standard library and libdbus look up users. `getaddrinfo` reads `services` for a port
+        // that is not a number.
         for (database, services) in [
             (c"hosts", c"files dns"),
             (c"services", c"files"),
@@ -25,7 +28,8 @@ pub fn use_builtin_services() {
             (c"group", c"files"),
             (c"initgroups", c"files"),
         ] {
-            // SAFETY: both arguments are static C strings. glibc never frees the previous setting, so no lookup can be left with it dangling.
+            // SAFETY: both arguments are static C strings. glibc never frees the previous setting,
+            // so no lookup can be left with it dangling.
             let status = unsafe { __nss_configure_lookup(database.as_ptr(), services.as_ptr()) };
             assert_eq!(status, 0, "glibc has the database {database:?}");
         }

@@ -14,9 +14,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use zeroize::Zeroizing;
-
 pub use lines::lines;
+use zeroize::Zeroizing;
 
 const MIB: u64 = 1024 * 1024;
 /// Any private key fits, so no reallocation leaves a copy of one in freed memory.
@@ -64,7 +63,9 @@ impl Reader {
     /// Reads an open file or standard input, which may be endless.
     pub fn read_from(self, source: impl Read) -> io::Result<Zeroizing<String>> {
         let mut bytes = Zeroizing::new(Vec::with_capacity(INITIAL_CAPACITY));
-        source.take(self.max_mib * MIB + 1).read_to_end(&mut bytes)?;
+        source
+            .take(self.max_mib * MIB + 1)
+            .read_to_end(&mut bytes)?;
 
         self.decode(&bytes)
     }

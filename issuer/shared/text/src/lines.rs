@@ -19,14 +19,24 @@ pub fn lines(source: impl Read, mut visit: impl FnMut(&str)) -> io::Result<()> {
         Encoding::Utf16Le => Some(UTF_16LE),
         Encoding::Utf16Be => Some(UTF_16BE),
     };
-    let mut utf8 = BufReader::new(DecodeReaderBytesBuilder::new().encoding(encoding).build(source));
+    let mut utf8 = BufReader::new(
+        DecodeReaderBytesBuilder::new()
+            .encoding(encoding)
+            .build(source),
+    );
 
     let max_len = MAX_LINE_MIB * MIB;
     let mut line = Vec::new();
-    while utf8.by_ref().take(max_len + 1).read_until(b'\n', &mut line)? > 0 {
+    while utf8
+        .by_ref()
+        .take(max_len + 1)
+        .read_until(b'\n', &mut line)?
+        > 0
+    {
         if line.len() as u64 > max_len {
-            let message =
-                format!("a line exceeds the limit of {MAX_LINE_MIB} MiB; check that it is the right file");
+            let message = format!(
+                "a line exceeds the limit of {MAX_LINE_MIB} MiB; check that it is the right file"
+            );
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
 

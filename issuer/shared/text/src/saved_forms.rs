@@ -24,8 +24,14 @@ pub(crate) fn encodings(text: &str) -> Vec<(&'static str, Vec<u8>)> {
         ("CRLF converted twice", text.replace('\n', "\r\r\n").into()),
         ("CR", text.replace('\n', "\r").into()),
         ("mixed line ends", text.replacen('\n', "\r\n", 1).into()),
-        ("UTF-16LE with a mark", utf16(&marked_crlf, u16::to_le_bytes)),
-        ("UTF-16BE with a mark", utf16(&marked_crlf, u16::to_be_bytes)),
+        (
+            "UTF-16LE with a mark",
+            utf16(&marked_crlf, u16::to_le_bytes),
+        ),
+        (
+            "UTF-16BE with a mark",
+            utf16(&marked_crlf, u16::to_be_bytes),
+        ),
         ("UTF-16LE", utf16(&crlf, u16::to_le_bytes)),
         ("UTF-16BE", utf16(text, u16::to_be_bytes)),
     ]

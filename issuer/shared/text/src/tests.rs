@@ -31,7 +31,10 @@ fn error_names_the_undecodable_line() {
     ] {
         for reader in [Reader::SMALL, Reader::SMALL.lossy()] {
             let error = reader.decode(bytes).unwrap_err().to_string();
-            assert!(error.starts_with(&format!("line {line} is not UTF-8")), "{form}");
+            assert!(
+                error.starts_with(&format!("line {line} is not UTF-8")),
+                "{form}"
+            );
         }
     }
 }

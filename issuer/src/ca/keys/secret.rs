@@ -16,11 +16,15 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use dropped::{DroppedKeys, Record};
+use entries::{CA_CERTIFICATE, DIRECT_MODE_CA, Entries, SIGNING};
 use gatepass_core::timestamp::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, PostParams, ResourceExt as _};
 use kube::config::InClusterError;
 use kube::{Client, Config};
+use last_good::{LastGood, SaveOutcome, SavedSet, Unavailable};
+use plan::{Action, Candidates, Plan, Problem};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -28,10 +32,6 @@ use super::GenerateError;
 use crate::clock::Clock;
 use crate::kubernetes::store::error_message;
 use crate::sync::lock;
-use dropped::{DroppedKeys, Record};
-use entries::{CA_CERTIFICATE, DIRECT_MODE_CA, Entries, SIGNING};
-use last_good::{LastGood, SaveOutcome, SavedSet, Unavailable};
-use plan::{Action, Candidates, Plan, Problem};
 
 /// The directory in the pod that the Secret is copied to.
 pub(crate) const DIRECTORY: &str = "/run/gatepass";
@@ -43,18 +43,23 @@ pub enum SecretError {
     /// The issuer has no in-cluster service account.
     #[error("--keys requires the issuer to run in a pod: {0}")]
     NoPod(#[from] InClusterError),
-    #[error("failed to read or update the Secret named by --keys, or its record of dropped keys: {}", error_message(.0))]
+    #[error(
+        "failed to read or update the Secret named by --keys, or its record of dropped keys: {}",
+        error_message(.0)
+    )]
     Api(#[from] kube::Error),
     #[error(transparent)]
     Generate(#[from] GenerateError),
     #[error("failed to read or write the key files in {DIRECTORY}: {0}")]
     Io(#[from] io::Error),
     #[error(
-        "neither the Secret named by --keys nor the last good keys can be loaded, so correct the Secret: {0}"
+        "neither the Secret named by --keys nor the last good keys can be loaded, so correct the \
+         Secret: {0}"
     )]
     Unusable(String),
     #[error(
-        "the Secret named by --keys is empty, and the last good keys could not be read; check the API server"
+        "the Secret named by --keys is empty, and the last good keys could not be read; check the \
+         API server"
     )]
     LastGoodUnknown,
 }
@@ -103,7 +108,10 @@ struct Observation {
 impl Observation {
     fn is_in_sync(&self) -> bool {
         let has_keys = !self.local.is_empty() && !self.dropped.is_in(&self.local);
-        let is_saved = self.saved.iter().all(|saved| saved.is_copy_of(&self.secret));
+        let is_saved = self
+            .saved
+            .iter()
+            .all(|saved| saved.is_copy_of(&self.secret));
         has_keys && is_saved && Entries::of(&self.secret) == self.local
     }
 }
@@ -143,9 +151,13 @@ impl KeySecret {
         }
     }
 
-    /// Appends each string to its file in the Secret, and then refreshes the local copy. Appends nothing if the Secret has changed since it
-    /// was last copied, so the caller must check the local files and retry.
-    pub(crate) async fn append_to_files(&self, additions: &[(PathBuf, String)]) -> Result<(), SecretError> {
+    /// Appends each string to its file in the Secret, and then refreshes the local copy. Appends
+    /// nothing if the Secret has changed since it was last copied, so the caller must check the
+    /// local files and retry.
+    pub(crate) async fn append_to_files(
+        &self,
+        additions: &[(PathBuf, String)],
+    ) -> Result<(), SecretError> {
         let mut secret = self.secrets.get(&self.name).await?;
         let mut entries = Entries::read(&self.directory)?;
         if secret.data.as_ref() == Some(&entries.0) {
@@ -177,7 +189,8 @@ impl KeySecret {
         );
     }
 
-    /// Polls until the Secret and the local copy are equal. Returns whether the installation is new.
+    /// Polls until the Secret and the local copy are equal. Returns whether the installation is
+    /// new.
     async fn sync(&self, phase: Phase) -> Result<bool, SecretError> {
         let mut waiting_since = Instant::now();
         let mut version = None;
@@ -185,7 +198,8 @@ impl KeySecret {
             let found = self.observe().await?;
             let stored = Entries::of(&found.secret);
             let now = (self.clock)();
-            self.loader.follow_configuration(&[&found.local, &stored], now);
+            self.loader
+                .follow_configuration(&[&found.local, &stored], now);
             if found.is_in_sync() {
                 self.remember(found.saved.as_ref());
                 return Ok(false);
@@ -202,8 +216,8 @@ impl KeySecret {
             };
             let plan = candidates.plan()?;
 
-            // Changes show that another replica is restoring the Secret. Only one without keys waits
-            // for that, because a running replica must give up dropped keys regardless.
+            // Changes show that another replica is restoring the Secret. Only one without keys
+            // waits for that, because a running replica must give up dropped keys regardless.
             let depends_on_peers = found.local.is_empty() && plan.action != Action::Restore;
             if depends_on_peers && version != found.secret.resource_version() {
                 version = found.secret.resource_version();
@@ -266,7 +280,9 @@ impl KeySecret {
 
         // Of several replicas with different replacements, the first to save its set wins.
         let outcome = match &found.saved {
-            Some(saved) if plan.action != Action::TakeUnusable => self.last_good.save(saved, &secret).await,
+            Some(saved) if plan.action != Action::TakeUnusable => {
+                self.last_good.save(saved, &secret).await
+            }
             _ => SaveOutcome::Unavailable,
         };
         if outcome == SaveOutcome::Conflict && plan.action != Action::Take {
@@ -334,7 +350,10 @@ pub(crate) async fn replace(secrets: &Api<Secret>, secret: &Secret) -> kube::Res
         field_manager: Some(FIELD_MANAGER.into()),
         ..PostParams::default()
     };
-    match secrets.replace(&secret.name_any(), &parameters, secret).await {
+    match secrets
+        .replace(&secret.name_any(), &parameters, secret)
+        .await
+    {
         Err(kube::Error::Api(status)) if status.is_conflict() => Ok(false),
         result => result.map(|_| true),
     }

@@ -12,7 +12,10 @@ use crate::ca::signer::{CaCertificate, LoadError, Signer};
 pub(crate) enum PodCaError {
     #[error(transparent)]
     Load(#[from] LoadError),
-    #[error("this CA also signs user certificates, so pods could authenticate as users: use a separate CA")]
+    #[error(
+        "this CA also signs user certificates, so pods could authenticate as users: use a separate \
+         CA"
+    )]
     SameAsUserCa,
     #[error(transparent)]
     Certificate(#[from] rcgen::Error),
@@ -29,7 +32,8 @@ pub(crate) struct PodCa {
 }
 
 impl PodCa {
-    /// `url` is the issuer's URL, whose host becomes the trust domain. Fails if `key` is also the key of `user_ca`.
+    /// `url` is the issuer's URL, whose host becomes the trust domain. Fails if `key` is also the
+    /// key of `user_ca`.
     pub(crate) fn new(
         certificates: &str,
         key: &str,
@@ -51,7 +55,8 @@ impl PodCa {
         })
     }
 
-    /// Signs a certificate for a service account and returns it as PEM. `key` is a SubjectPublicKeyInfo in DER.
+    /// Signs a certificate for a service account and returns it as PEM. `key` is a
+    /// SubjectPublicKeyInfo in DER.
     pub(super) fn sign(
         &self,
         namespace: &str,
@@ -64,9 +69,16 @@ impl PodCa {
             "spiffe://{}/ns/{namespace}/sa/{service_account}",
             self.trust_domain
         );
-        params.subject_alt_names.push(SanType::URI(spiffe_id.try_into()?));
-        // nginx identifies clients only by subject. The slash stops legacy clients from treating the common name as a hostname.
-        pki::set_name_and_validity(&mut params, &format!("{namespace}/{service_account}"), validity)?;
+        params
+            .subject_alt_names
+            .push(SanType::URI(spiffe_id.try_into()?));
+        // nginx identifies clients only by subject. The slash stops legacy clients from treating
+        // the common name as a hostname.
+        pki::set_name_and_validity(
+            &mut params,
+            &format!("{namespace}/{service_account}"),
+            validity,
+        )?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ServerAuth, ClientAuth];
         params.use_authority_key_identifier_extension = true;

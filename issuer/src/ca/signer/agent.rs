@@ -17,17 +17,20 @@ use super::KeyService;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Agent {
-    /// Path to the PEM CA certificate. `serve` adds a certificate for this key if the file has none.
+    /// Path to the PEM CA certificate. `serve` adds a certificate for this key if the file has
+    /// none.
     pub(crate) certificate: PathBuf,
     /// Path to the SSH agent's socket.
     socket: PathBuf,
-    /// The key's fingerprint, as shown by `ssh-add -l`. May be omitted if the agent has exactly one P-256 key.
+    /// The key's fingerprint, as shown by `ssh-add -l`. May be omitted if the agent has exactly one
+    /// P-256 key.
     key: Option<String>,
 }
 
 #[derive(Debug)]
 struct Client {
-    /// Locked during each call, because an agent signs one message at a time and refuses connections if too many are queued.
+    /// Locked during each call, because an agent signs one message at a time and refuses
+    /// connections if too many are queued.
     socket: Mutex<PathBuf>,
     key: Option<String>,
 }
@@ -51,7 +54,8 @@ impl KeyService for Client {
         "the issuer's SSH agent"
     }
 
-    /// Shorter than the default, because a local socket needs no DNS lookup. This leaves the plugin time for another attempt.
+    /// Shorter than the default, because a local socket needs no DNS lookup. This leaves the plugin
+    /// time for another attempt.
     fn timeout(&self) -> Duration {
         Duration::from_secs(5)
     }
@@ -66,14 +70,22 @@ impl KeyService for Client {
                     .as_ref()
                     .is_none_or(|configured| *configured == key.fingerprint)
             });
-            let point = keys.pop().filter(|_| keys.is_empty()).and_then(|key| key.point);
+            let point = keys
+                .pop()
+                .filter(|_| keys.is_empty())
+                .and_then(|key| key.point);
             Ok(point.ok_or(format!(
-                "cannot select a signing key: set signer.agent.key to the fingerprint of one of the agent's P-256 keys: {fingerprints:?}"
+                "cannot select a signing key: set signer.agent.key to the fingerprint of one of \
+                 the agent's P-256 keys: {fingerprints:?}"
             ))?)
         })
     }
 
-    fn sign<'a>(&'a self, point: &'a [u8], message: &'a [u8]) -> BoxFuture<'a, Result<Vec<u8>, BoxError>> {
+    fn sign<'a>(
+        &'a self,
+        point: &'a [u8],
+        message: &'a [u8],
+    ) -> BoxFuture<'a, Result<Vec<u8>, BoxError>> {
         Box::pin(async {
             let r_and_s = gatepass_agent::sign(&self.socket.lock().await, point, message).await?;
             Ok(vec![UintRef::new(&r_and_s[..32])?, UintRef::new(&r_and_s[32..])?].to_der()?)

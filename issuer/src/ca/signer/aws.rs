@@ -23,21 +23,25 @@ use crate::https;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Aws {
-    /// Path to the PEM CA certificate. `serve` adds a certificate for this key if the file has none.
+    /// Path to the PEM CA certificate. `serve` adds a certificate for this key if the file has
+    /// none.
     pub(crate) certificate: PathBuf,
     /// The key's ARN. Aliases are not supported.
     key: String,
-    /// The ARN of an IAM role to assume with `tokenFile`. If omitted, the issuer uses the environment variables AWS_ACCESS_KEY_ID and
-    /// AWS_SECRET_ACCESS_KEY if they are set, and otherwise EKS Pod Identity.
+    /// The ARN of an IAM role to assume with `tokenFile`. If omitted, the issuer uses the
+    /// environment variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY if they are set, and
+    /// otherwise EKS Pod Identity.
     role: Option<String>,
     /// Path to a service account token with the audience sts.amazonaws.com. Required with `role`.
     #[serde(default)]
     token_file: PathBuf,
     /// The HTTPS URL of AWS KMS. Defaults to the endpoint in the key's region.
     url: Option<String>,
-    /// The HTTPS URL of AWS STS, which is used to assume `role`. Defaults to the endpoint in the key's region.
+    /// The HTTPS URL of AWS STS, which is used to assume `role`. Defaults to the endpoint in the
+    /// key's region.
     sts_url: Option<String>,
-    /// Inline PEM CA certificates to trust for connections to KMS and STS. Defaults to the system's CAs.
+    /// Inline PEM CA certificates to trust for connections to KMS and STS. Defaults to the system's
+    /// CAs.
     certificate_authority: Option<String>,
 }
 
@@ -65,7 +69,9 @@ impl Aws {
         let ["arn", partition, "kms", region, _, "key", _] =
             self.key.split([':', '/']).collect::<Vec<_>>()[..]
         else {
-            return Err("`key` must be a key ARN of the form arn:aws:kms:REGION:ACCOUNT:key/ID".into());
+            return Err(
+                "`key` must be a key ARN of the form arn:aws:kms:REGION:ACCOUNT:key/ID".into(),
+            );
         };
         let domain = dns_suffix(partition);
         let endpoint = |configured_url: &Option<String>, service| {
@@ -110,7 +116,10 @@ impl Client {
         )]
         let env_var = |name| {
             std::env::var(name).map_err(|_| {
-                format!("signer.aws has no `role`, and the environment variable {name} is not set; see docs/keys.md#aws-kms")
+                format!(
+                    "signer.aws has no `role`, and the environment variable {name} is not set; \
+                         see docs/keys.md#aws-kms"
+                )
             })
         };
         if let Some(role) = &self.aws.role {
@@ -188,7 +197,12 @@ impl Client {
     }
 
     /// Calls a KMS action on the key, and decodes the base64 value at `pointer` in the response.
-    async fn call(&self, action: &str, mut body: Value, pointer: &str) -> Result<Vec<u8>, BoxError> {
+    async fn call(
+        &self,
+        action: &str,
+        mut body: Value,
+        pointer: &str,
+    ) -> Result<Vec<u8>, BoxError> {
         body["KeyId"] = self.aws.key.clone().into();
         let response = self.credentials.send(
             || self.log_in(),
@@ -207,8 +221,13 @@ impl KeyService for Client {
         Box::pin(self.call("GetPublicKey", json!({}), "/PublicKey"))
     }
 
-    fn sign<'a>(&'a self, _: &'a [u8], message: &'a [u8]) -> BoxFuture<'a, Result<Vec<u8>, BoxError>> {
-        // Send a digest: KMS limits messages to 4096 bytes, which a certificate with many groups exceeds.
+    fn sign<'a>(
+        &'a self,
+        _: &'a [u8],
+        message: &'a [u8],
+    ) -> BoxFuture<'a, Result<Vec<u8>, BoxError>> {
+        // Send a digest: KMS limits messages to 4096 bytes, which a certificate with many groups
+        // exceeds.
         let message = BASE64.encode(digest(&SHA256, message).as_ref());
         let body = json!({"Message": message, "MessageType": "DIGEST", "SigningAlgorithm": "ECDSA_SHA_256"});
         Box::pin(self.call("Sign", body, "/Signature"))
@@ -229,10 +248,17 @@ mod tests {
             ("aws-eusc", "eusc-de-east-1", "amazonaws.eu"),
         ] {
             let key = format!("arn:{partition}:kms:{region}:123456789012:key/1");
-            let aws: Aws = serde_json::from_value(json!({"certificate": "ca.crt", "key": key})).unwrap();
+            let aws: Aws =
+                serde_json::from_value(json!({"certificate": "ca.crt", "key": key})).unwrap();
             let client = aws.build(Path::new("")).unwrap();
-            assert_eq!(client.kms.as_str(), format!("https://kms.{region}.{domain}/"));
-            assert_eq!(client.sts.as_str(), format!("https://sts.{region}.{domain}/"));
+            assert_eq!(
+                client.kms.as_str(),
+                format!("https://kms.{region}.{domain}/")
+            );
+            assert_eq!(
+                client.sts.as_str(),
+                format!("https://sts.{region}.{domain}/")
+            );
         }
     }
 }

@@ -31,8 +31,8 @@ pub enum LoadError {
     #[error("the key does not match the certificate")]
     KeyMismatch,
     #[error(
-        "the certificate cannot sign client certificates: it needs CA:TRUE, and any key usage extensions must allow keyCertSign and \
-         clientAuth"
+        "the certificate cannot sign client certificates: it needs CA:TRUE, and any key usage \
+         extensions must allow keyCertSign and clientAuth"
     )]
     NotACa,
     #[error("the certificate has expired or is not valid yet")]
@@ -42,7 +42,8 @@ pub enum LoadError {
 impl CaCertificate {
     /// Parses a PEM CA certificate, optionally followed by intermediates.
     pub fn from_pem(pem: &str, now: Timestamp) -> Result<Self, LoadError> {
-        let chain = Certificate::load_pem_chain(pem.as_bytes()).map_err(|_| LoadError::Certificate)?;
+        let chain =
+            Certificate::load_pem_chain(pem.as_bytes()).map_err(|_| LoadError::Certificate)?;
         let ca = chain.first().ok_or(LoadError::Certificate)?;
         check_ca(ca)?;
         let tbs = ca.tbs_certificate();
@@ -95,7 +96,8 @@ where
 
 fn check_ca(certificate: &Certificate) -> Result<(), LoadError> {
     let is_ca = extension::<BasicConstraints>(certificate)?.is_some_and(|basic| basic.ca);
-    let allows_cert_sign = extension::<KeyUsage>(certificate)?.is_none_or(|usage| usage.key_cert_sign());
+    let allows_cert_sign =
+        extension::<KeyUsage>(certificate)?.is_none_or(|usage| usage.key_cert_sign());
     let allows_client_auth = extension::<ExtendedKeyUsage>(certificate)?.is_none_or(|usage| {
         usage.0.contains(&ID_KP_CLIENT_AUTH) || usage.0.contains(&ANY_EXTENDED_KEY_USAGE)
     });

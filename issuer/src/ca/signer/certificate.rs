@@ -10,14 +10,17 @@ use der::oid::db::rfc5912::{ECDSA_WITH_SHA_256, ID_KP_CLIENT_AUTH};
 use der::oid::{AssociatedOid, ObjectIdentifier};
 use der::pem::{LineEnding, encode_string};
 use der::{DateTime, Encode, Sequence};
-use gatepass_core::flows::credential::{CredentialIds, ISSUANCE_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID};
+use gatepass_core::flows::credential::{
+    CredentialIds, ISSUANCE_CONTEXT_OID, PLACEHOLDER_NAME, UID_OID,
+};
 use gatepass_core::flows::exchange::ApprovedCertificate;
 use gatepass_core::timestamp::Timestamp;
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::certificate::Version;
 use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::{
-    AuthorityKeyIdentifier, BasicConstraints, ExtendedKeyUsage, KeyUsage, KeyUsages, SubjectKeyIdentifier,
+    AuthorityKeyIdentifier, BasicConstraints, ExtendedKeyUsage, KeyUsage, KeyUsages,
+    SubjectKeyIdentifier,
 };
 use x509_cert::name::{Name, RdnSequence, RelativeDistinguishedName};
 use x509_cert::serial_number::SerialNumber;
@@ -59,7 +62,8 @@ struct Certificate {
 impl CaCertificate {
     /// Builds the unsigned certificate for `approved`, with a random serial number.
     pub(super) fn draft(&self, approved: &ApprovedCertificate) -> Result<Draft<'_>, SignError> {
-        // The extension is critical on a scoped credential, so verifiers that cannot enforce the scope reject the certificate.
+        // The extension is critical on a scoped credential, so verifiers that cannot enforce the
+        // scope reject the certificate.
         let context_extension = approved.issuance_context().map(|text| {
             Ok::<_, der::Error>(Extension {
                 extn_id: ISSUANCE_CONTEXT_OID,
@@ -70,9 +74,10 @@ impl CaCertificate {
         self.draft_with_subject(approved, subject(approved)?, context_extension.transpose()?)
     }
 
-    /// Builds a certificate that has the key of `approved` but identifies no user. A client with a scoped credential presents it to prove
-    /// possession of the key, because TLS verifiers would reject the scoped certificate's critical extension. It is signed with a throwaway
-    /// key, so it grants no access by itself.
+    /// Builds a certificate that has the key of `approved` but identifies no user. A client with a
+    /// scoped credential presents it to prove possession of the key, because TLS verifiers would
+    /// reject the scoped certificate's critical extension. It is signed with a throwaway key, so it
+    /// grants no access by itself.
     pub fn placeholder_certificate(
         &self,
         approved: &ApprovedCertificate,
@@ -96,7 +101,8 @@ impl CaCertificate {
         let mut serial = [0; 20];
         rand::fill(&mut serial)
             .map_err(|_| SignError("the system's random number generator failed".into()))?;
-        // Set the first two bits to 01, so that the serial number is positive and has a constant length. 158 random bits remain.
+        // Set the first two bits to 01, so that the serial number is positive and has a constant
+        // length. 158 random bits remain.
         serial[0] = serial[0] & 0x7f | 0x40;
         let key = approved.csr().key();
         let constraints = BasicConstraints {
@@ -157,8 +163,8 @@ impl Draft<'_> {
     }
 }
 
-/// Builds the subject with one RDN per value, in the order that the claim mapping produced. DER would sort the values of a multi-valued
-/// RDN, and some parsers would read only one of them.
+/// Builds the subject with one RDN per value, in the order that the claim mapping produced. DER
+/// would sort the values of a multi-valued RDN, and some parsers would read only one of them.
 fn subject(approved: &ApprovedCertificate) -> der::Result<RdnSequence> {
     let identity = approved.identity();
     let mut subject = vec![rdn(COMMON_NAME, identity.username())?];

@@ -24,7 +24,8 @@ use super::CaCertificate;
 use crate::ca::pki;
 use crate::https::error_chain;
 
-/// The length of an uncompressed P-256 point, which forms the end of the key's SubjectPublicKeyInfo.
+/// The length of an uncompressed P-256 point, which forms the end of the key's
+/// SubjectPublicKeyInfo.
 const POINT_LEN: usize = 65;
 
 /// A service that signs with a non-exportable P-256 key.
@@ -32,8 +33,8 @@ pub(crate) trait KeyService: Debug + Send + Sync {
     /// The name to show in messages.
     fn name(&self) -> &'static str;
 
-    /// Timeout for one operation, including DNS lookups and a login. It is shorter than the plugin's request timeout, so that users see a
-    /// signer error instead of a generic timeout.
+    /// Timeout for one operation, including DNS lookups and a login. It is shorter than the
+    /// plugin's request timeout, so that users see a signer error instead of a generic timeout.
     fn timeout(&self) -> Duration {
         CONNECT_TIMEOUT
     }
@@ -41,8 +42,13 @@ pub(crate) trait KeyService: Debug + Send + Sync {
     /// The public key: an uncompressed point, or SubjectPublicKeyInfo in DER.
     fn public_key(&self) -> BoxFuture<'_, Result<Vec<u8>, BoxError>>;
 
-    /// Signs `message` with ECDSA and SHA-256, and returns the signature in DER. `point` is the public key.
-    fn sign<'a>(&'a self, point: &'a [u8], message: &'a [u8]) -> BoxFuture<'a, Result<Vec<u8>, BoxError>>;
+    /// Signs `message` with ECDSA and SHA-256, and returns the signature in DER. `point` is the
+    /// public key.
+    fn sign<'a>(
+        &'a self,
+        point: &'a [u8],
+        message: &'a [u8],
+    ) -> BoxFuture<'a, Result<Vec<u8>, BoxError>>;
 }
 
 /// Requests a signature from the service and verifies it against the CA's public `key`.
@@ -55,10 +61,12 @@ pub(super) async fn verified_signature(
         let public_key = ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
             .map_err(|_| "the key is not ECDSA with P-256")?;
         let signature = service.sign(point(key), message).await?;
-        // If the service signed with the wrong key, fail here, so that the plugin does not replace a working certificate with a broken one.
-        public_key
-            .verify_sig(message, &signature)
-            .map_err(|_| "the signing key does not match the CA certificate; check the key and certificate under `signer`")?;
+        // If the service signed with the wrong key, fail here, so that the plugin does not replace
+        // a working certificate with a broken one.
+        public_key.verify_sig(message, &signature).map_err(|_| {
+            "the signing key does not match the CA certificate; check the key and \
+                certificate under `signer`"
+        })?;
         Ok(signature)
     })
     .await
@@ -82,9 +90,13 @@ fn point(key: &[u8]) -> &[u8] {
     &key[key.len().saturating_sub(POINT_LEN)..]
 }
 
-/// Whether the first certificate in `pem` matches the service's key. Returns `None` if the certificate is unusable or the key cannot be
-/// fetched.
-pub(crate) async fn matches_certificate(service: &dyn KeyService, pem: &str, now: Timestamp) -> Option<bool> {
+/// Whether the first certificate in `pem` matches the service's key. Returns `None` if the
+/// certificate is unusable or the key cannot be fetched.
+pub(crate) async fn matches_certificate(
+    service: &dyn KeyService,
+    pem: &str,
+    now: Timestamp,
+) -> Option<bool> {
     let ca = CaCertificate::from_pem(pem, now).ok()?;
     let key = with_timeout(service, service.public_key()).await.ok()?;
     Some(point(ca.public_key()) == point(&key))
@@ -96,7 +108,8 @@ pub(crate) async fn create_ca(
     name: String,
     now: Timestamp,
 ) -> Result<String, BoxError> {
-    /// Adapts a key service to rcgen. rcgen signs synchronously, so this type must not be used on the runtime's worker threads.
+    /// Adapts a key service to rcgen. rcgen signs synchronously, so this type must not be used on
+    /// the runtime's worker threads.
     struct RcgenKey(Arc<dyn KeyService>, Vec<u8>);
 
     impl rcgen::PublicKeyData for RcgenKey {
@@ -111,13 +124,15 @@ pub(crate) async fn create_ca(
 
     impl rcgen::SigningKey for RcgenKey {
         fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
-            let signature = Handle::current().block_on(verified_signature(&*self.0, &self.1, message));
+            let signature =
+                Handle::current().block_on(verified_signature(&*self.0, &self.1, message));
             signature.map_err(|_| rcgen::Error::RemoteKeyError)
         }
     }
 
     let key = with_timeout(&*service, service.public_key()).await?;
-    // Sign a test message first, to report why signing fails: rcgen's `RemoteKeyError` cannot carry the cause.
+    // Sign a test message first, to report why signing fails: rcgen's `RemoteKeyError` cannot carry
+    // the cause.
     verified_signature(&*service, &key, b"gatepass: a trial").await?;
     let ca = tokio::task::spawn_blocking(move || {
         pki::self_signed_ca(RcgenKey(service, key), &name, &[ClientAuth], now)
@@ -139,8 +154,8 @@ impl<T> CredentialCache<T> {
         Self(Mutex::default())
     }
 
-    /// Sends a request, logging in first if necessary. A 4xx response may mean that the credentials have expired, so in that case this
-    /// method logs in again and retries once.
+    /// Sends a request, logging in first if necessary. A 4xx response may mean that the credentials
+    /// have expired, so in that case this method logs in again and retries once.
     pub(super) async fn send<F: Future<Output = Result<T, BoxError>>>(
         &self,
         log_in: impl Fn() -> F,
@@ -177,7 +192,9 @@ pub(super) enum RequestError {
 }
 
 /// Sends the request and returns the response body if the status is 2xx.
-pub(super) async fn response_body(request: RequestBuilder) -> Result<Zeroizing<String>, RequestError> {
+pub(super) async fn response_body(
+    request: RequestBuilder,
+) -> Result<Zeroizing<String>, RequestError> {
     let response = request.send().await?;
     match (response.status(), response.text().await?) {
         (status, text) if status.is_success() => Ok(text.into()),
@@ -188,7 +205,8 @@ pub(super) async fn response_body(request: RequestBuilder) -> Result<Zeroizing<S
     }
 }
 
-/// Reads a token file. Call this for every login instead of caching the result, because the kubelet rotates the token.
+/// Reads a token file. Call this for every login instead of caching the result, because the kubelet
+/// rotates the token.
 pub(super) fn read_token(file: &Path) -> Result<Zeroizing<String>, String> {
     let text = Reader::SMALL
         .read(file)

@@ -22,7 +22,8 @@ use crate::https;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Vault {
-    /// Path to the PEM CA certificate. `serve` adds a certificate for this key if the file has none.
+    /// Path to the PEM CA certificate. `serve` adds a certificate for this key if the file has
+    /// none.
     pub(crate) certificate: PathBuf,
     /// The HTTPS URL of the Vault server.
     url: String,
@@ -30,9 +31,11 @@ pub struct Vault {
     certificate_authority: Option<String>,
     /// The name of the transit key.
     key: String,
-    /// The key version to sign with. The issuer keeps using this version when the key is rotated in Vault.
+    /// The key version to sign with. The issuer keeps using this version when the key is rotated in
+    /// Vault.
     version: NonZeroU32,
-    /// The mount path of the transit engine, preceded by the namespace if there is one, as in `team/transit`. Defaults to `transit`.
+    /// The mount path of the transit engine, preceded by the namespace if there is one, as in
+    /// `team/transit`. Defaults to `transit`.
     mount: Option<String>,
     /// The Vault role to log in as, using the service account token in `tokenFile`.
     role: Option<String>,
@@ -103,11 +106,20 @@ impl Client {
     }
 
     /// Calls a transit endpoint for the key, and returns the string at `pointer` in the response.
-    async fn call(&self, action: &str, body: Option<Value>, pointer: &str) -> Result<String, BoxError> {
+    async fn call(
+        &self,
+        action: &str,
+        body: Option<Value>,
+        pointer: &str,
+    ) -> Result<String, BoxError> {
         let path = format!("{}/{action}/{}", self.vault.mount(), self.vault.key);
-        let request =
-            |token: &Zeroizing<String>| Ok(self.request(&path, body.as_ref()).bearer_auth(&**token));
-        json_string(&self.credentials.send(|| self.log_in(), request).await?, pointer)
+        let request = |token: &Zeroizing<String>| {
+            Ok(self.request(&path, body.as_ref()).bearer_auth(&**token))
+        };
+        json_string(
+            &self.credentials.send(|| self.log_in(), request).await?,
+            pointer,
+        )
     }
 }
 
@@ -126,11 +138,17 @@ impl KeyService for Client {
                 )
                 .await?;
             let key = SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes());
-            Ok(key.map_err(|_| "the key's type is not ecdsa-p256")?.to_vec())
+            Ok(key
+                .map_err(|_| "the key's type is not ecdsa-p256")?
+                .to_vec())
         })
     }
 
-    fn sign<'a>(&'a self, _: &'a [u8], message: &'a [u8]) -> BoxFuture<'a, Result<Vec<u8>, BoxError>> {
+    fn sign<'a>(
+        &'a self,
+        _: &'a [u8],
+        message: &'a [u8],
+    ) -> BoxFuture<'a, Result<Vec<u8>, BoxError>> {
         Box::pin(async {
             let input = BASE64.encode(digest(&SHA256, message).as_ref());
             let body = json!({"input": input, "prehashed": true, "hash_algorithm": "sha2-256", "key_version": self.vault.version});

@@ -1,4 +1,5 @@
-//! The checks for direct mode: which CAs the API server trusts, and whether it enforces revocations.
+//! The checks for direct mode: which CAs the API server trusts, and whether it enforces
+//! revocations.
 
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
@@ -24,8 +25,10 @@ use crate::kubernetes::webhook_probe::{self, ProbeFailure, ProbeResult, REMEDY};
 const KIT_SUBJECT_PREFIX: &str = "CN=Gatepass break-glass ";
 
 pub(super) async fn check(configuration: &Configuration, cluster: &Cluster) -> Vec<CheckResult> {
-    let (mut results, webhook) =
-        tokio::join!(check_cas(configuration, cluster), check_webhook(configuration));
+    let (mut results, webhook) = tokio::join!(
+        check_cas(configuration, cluster),
+        check_webhook(configuration)
+    );
     results.push(webhook.unwrap_or_else(|error| Failed(format!("webhook: {error}"))));
     results
 }
@@ -35,15 +38,23 @@ async fn check_webhook(configuration: &Configuration) -> Result<CheckResult, Con
     let client = api_server::client(&config)?;
 
     Ok(match webhook_probe::probe(&client).await {
-        ProbeResult::Passed => Passed("webhook: the API server calls it, so revocations take effect".into()),
-        ProbeResult::NotTested => Warning(
-            "webhook: not tested, because the issuer may not create SubjectAccessReviews. To update \
-             its permissions, see docs/upgrades.md#upgrade-the-issuer"
+        ProbeResult::Passed => Passed(
+            "webhook: the API server calls it, so revocations take \
+            effect"
                 .into(),
         ),
-        ProbeResult::Failed(ProbeFailure::NotCalled(_)) if is_before_1_32(&client).await => Warning(
-            "webhook: it needs Kubernetes 1.32, so revoked certificates work until they expire".into(),
+        ProbeResult::NotTested => Warning(
+            "webhook: not tested, because the issuer may not create SubjectAccessReviews. To \
+             update its permissions, see docs/upgrades.md#upgrade-the-issuer"
+                .into(),
         ),
+        ProbeResult::Failed(ProbeFailure::NotCalled(_)) if is_before_1_32(&client).await => {
+            Warning(
+                "webhook: it needs Kubernetes 1.32, so revoked certificates work until they \
+             expire"
+                    .into(),
+            )
+        }
         ProbeResult::Failed(failure) => Failed(format!(
             "webhook: revoked users may still have access, because {failure}. {REMEDY}"
         )),
@@ -51,7 +62,8 @@ async fn check_webhook(configuration: &Configuration) -> Result<CheckResult, Con
 }
 
 async fn is_before_1_32(client: &kube::Client) -> bool {
-    let minor = tokio::time::timeout(webhook_probe::TIMEOUT, api_server::minor_version(client)).await;
+    let minor =
+        tokio::time::timeout(webhook_probe::TIMEOUT, api_server::minor_version(client)).await;
     matches!(minor, Ok(Ok(1..32)))
 }
 
@@ -98,7 +110,13 @@ fn check_client_ca(configuration: &Configuration, url: &str, trusted: &[Name]) -
 }
 
 fn check_kits(trusted: &[Name]) -> CheckResult {
-    let kit_name = |ca: &Name| Some(ca.to_string().strip_prefix(KIT_SUBJECT_PREFIX)?.replace(' ', "-"));
+    let kit_name = |ca: &Name| {
+        Some(
+            ca.to_string()
+                .strip_prefix(KIT_SUBJECT_PREFIX)?
+                .replace(' ', "-"),
+        )
+    };
     let kits: Vec<_> = trusted.iter().filter_map(kit_name).collect();
     if kits.is_empty() {
         return Warning(
@@ -117,11 +135,14 @@ fn check_kits(trusted: &[Name]) -> CheckResult {
 /// The names of the client CAs that the API server lists in the TLS handshake.
 async fn trusted_cas(server: &ApiServer) -> Result<Vec<Name>, Box<dyn Error>> {
     let recorder = Arc::new(CaRecorder::default());
-    let config = api_server::anonymous_config(&server.url, server.certificate_authority.as_deref())?;
+    let config =
+        api_server::anonymous_config(&server.url, server.certificate_authority.as_deref())?;
     let mut tls = api_server::tls_config(&config)?;
     tls.client_auth_cert_resolver = Arc::clone(&recorder) as _;
 
-    let http = https::client_builder().tls_backend_preconfigured(tls).build()?;
+    let http = https::client_builder()
+        .tls_backend_preconfigured(tls)
+        .build()?;
     http.get(&server.url).send().await?;
     Ok(recorder.0.get().cloned().unwrap_or_default())
 }
@@ -131,8 +152,14 @@ async fn trusted_cas(server: &ApiServer) -> Result<Vec<Name>, Box<dyn Error>> {
 struct CaRecorder(OnceLock<Vec<Name>>);
 
 impl ResolvesClientCert for CaRecorder {
-    fn resolve(&self, acceptable_cas: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let names = acceptable_cas.iter().filter_map(|der| Name::from_der(der).ok());
+    fn resolve(
+        &self,
+        acceptable_cas: &[&[u8]],
+        _: &[SignatureScheme],
+    ) -> Option<Arc<CertifiedKey>> {
+        let names = acceptable_cas
+            .iter()
+            .filter_map(|der| Name::from_der(der).ok());
         self.0.get_or_init(|| names.collect());
         None
     }

@@ -19,9 +19,11 @@ use crate::oidc::jwks::{FetchError, Fetcher, supported_scopes};
 
 /// The configuration key of the browser login.
 const WEB_KEY: &str = "web";
-/// The port in the redirect URI if the client has no `redirectPort`. The check does not listen on this port.
+/// The port in the redirect URI if the client has no `redirectPort`. The check does not listen on
+/// this port.
 const ANY_PORT: u16 = 49152;
-/// Replaces the random values in a probe login, which is never completed. It has the length of a PKCE challenge.
+/// Replaces the random values in a probe login, which is never completed. It has the length of a
+/// PKCE challenge.
 const PLACEHOLDER: &str = "gatepass-issuer-check--online-0000000000000";
 
 /// Checks one provider. `key` is its configuration key, such as `authentication.jwt[0]`.
@@ -37,8 +39,9 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
         Ok(fetched) => fetched,
         Err(error) => {
             return vec![Failed(format!(
-                "{name}: {error}. Check {key}.issuer: `url` must exactly match the OIDC issuer URL, and `certificateAuthority` must be \
-                 the provider's CA. The chart values are idp.issuer and idp.ca"
+                "{name}: {error}. Check {key}.issuer: `url` must exactly match the OIDC issuer \
+                 URL, and `certificateAuthority` must be the provider's CA. The chart values are \
+                 idp.issuer and idp.ca"
             ))];
         }
     };
@@ -49,8 +52,9 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
     )];
     if authenticator.mapping.uses_unverified_email() {
         results.push(Failed(format!(
-            "claim email: Entra ID does not verify email addresses, so all logins will be rejected. Set \
-             {key}.claimMappings.username.claim to another claim, such as `preferred_username`"
+            "claim email: Entra ID does not verify email addresses, so all logins will be \
+             rejected. Set {key}.claimMappings.username.claim to another claim, such as \
+             `preferred_username`"
         )));
     }
     for (position, client) in idp.clients.iter().enumerate() {
@@ -90,17 +94,27 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
 }
 
 /// Checks that the issuer could verify the provider's ID tokens.
-async fn check_id_tokens(issuer: &str, metadata: &Map<String, Value>, fetcher: &Fetcher) -> CheckOutcome {
-    const REMEDY: &str = "Give the client an RSA key of at least 2048 bits or an EC key at the provider \
-                          (in authentik: Signing Key)";
+async fn check_id_tokens(
+    issuer: &str,
+    metadata: &Map<String, Value>,
+    fetcher: &Fetcher,
+) -> CheckOutcome {
+    const REMEDY: &str = "Give the client an RSA key of at least 2048 bits or an EC key at the \
+        provider (in authentik: Signing Key)";
 
     let advertised = |name: &str| -> Vec<&str> {
         let values = metadata.get(name).and_then(Value::as_array);
-        values.into_iter().flatten().filter_map(Value::as_str).collect()
+        values
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str)
+            .collect()
     };
 
     let algorithms = advertised("id_token_signing_alg_values_supported");
-    let has_supported_algorithm = algorithms.iter().any(|name| Algorithm::from_name(name).is_some());
+    let has_supported_algorithm = algorithms
+        .iter()
+        .any(|name| Algorithm::from_name(name).is_some());
     if !algorithms.is_empty() && !has_supported_algorithm {
         let names = algorithms.join(", ");
         return Err(format!(
@@ -112,7 +126,9 @@ async fn check_id_tokens(issuer: &str, metadata: &Map<String, Value>, fetcher: &
     // Other providers advertise encryption even if no client uses it.
     let is_authentik = issuer.contains("/application/o/");
     if is_authentik && !advertised("id_token_encryption_alg_values_supported").is_empty() {
-        return Err("it encrypts ID tokens. In authentik, clear the provider's Encryption Key".into());
+        return Err(
+            "it encrypts ID tokens. In authentik, clear the provider's Encryption Key".into(),
+        );
     }
 
     match fetcher.keys(metadata).await {
@@ -121,8 +137,8 @@ async fn check_id_tokens(issuer: &str, metadata: &Map<String, Value>, fetcher: &
             Err(format!("it publishes no signing key that the issuer can use. {REMEDY}").into())
         }
         Err(error) => Err(format!(
-            "its metadata can be read, but not its signing keys: {error}. Check the `jwks_uri` that the \
-             provider publishes, and that the issuer can reach it"
+            "its metadata can be read, but not its signing keys: {error}. Check the `jwks_uri` \
+             that the provider publishes, and that the issuer can reach it"
         )
         .into()),
     }
@@ -158,23 +174,27 @@ pub(super) async fn check_web_login(
     )
 }
 
-/// Reports a claim that is missing from `claims_supported`. Many providers omit custom claims there, so only a likely typo is a
-/// warning.
+/// Reports a claim that is missing from `claims_supported`. Many providers omit custom claims
+/// there, so only a likely typo is a warning.
 fn check_claim(claim: &str, supported_claims: &[&str]) -> Option<CheckResult> {
     if supported_claims.contains(&claim) {
         return None;
     }
-    // Make no suggestion for names of four characters or fewer, because unrelated short names often differ by only two edits. `groups` is
-    // always a candidate, because many providers do not list it.
-    let is_similar = |other: &&&str| claim.len() > 4 && (1..=2).contains(&osa_distance(claim, other));
+    // Make no suggestion for names of four characters or fewer, because unrelated short names often
+    // differ by only two edits. `groups` is always a candidate, because many providers do not list
+    // it.
+    let is_similar =
+        |other: &&&str| claim.len() > 4 && (1..=2).contains(&osa_distance(claim, other));
     Some(
         match supported_claims.iter().chain(&["groups"]).find(is_similar) {
             Some(similar) => Warning(format!(
-                "claim {claim}: the provider does not list it in `claims_supported`. Did you mean `{similar}`?"
+                "claim {claim}: the provider does not list it in `claims_supported`. Did you mean \
+                 `{similar}`?"
             )),
             None => Passed(format!(
-                "claim {claim}: the provider does not list it in `claims_supported`, which is normal for a custom claim. After the first \
-             login, verify it with `kubectl auth whoami`"
+                "claim {claim}: the provider does not list it in `claims_supported`, which is \
+                 normal for a custom claim. After the first login, verify it with `kubectl auth \
+                 whoami`"
             )),
         },
     )
@@ -182,7 +202,8 @@ fn check_claim(claim: &str, supported_claims: &[&str]) -> Option<CheckResult> {
 
 /// Sends the same login requests as the plugin, but never completes the login.
 struct LoginProbe<'a> {
-    /// The client's configuration key, such as `authentication.jwt[0].clients[0]`, or [`WEB_KEY`] for the browser login.
+    /// The client's configuration key, such as `authentication.jwt[0].clients[0]`, or [`WEB_KEY`]
+    /// for the browser login.
     key: &'a str,
     client: &'a Client,
     secret: Option<&'a str>,
@@ -200,8 +221,8 @@ impl LoginProbe<'_> {
             redirect_uri,
             ..
         } = self;
-        // The dashboard's browser login has no scopes or parameters of its own. It takes them from the client whose `flows` include
-        // `browser`.
+        // The dashboard's browser login has no scopes or parameters of its own. It takes them from
+        // the client whose `flows` include `browser`.
         let client_key = if *key == WEB_KEY {
             "authentication.jwt[].clients[]"
         } else {
@@ -210,7 +231,8 @@ impl LoginProbe<'_> {
         // With `prompt=none`, the provider reports errors immediately instead of showing a page.
         let mut request_url = self.authorization_url(Some("none"))?;
         let mut response = self.http.get(request_url.clone()).send().await?;
-        let is_error = |status: reqwest::StatusCode| status.is_client_error() || status.is_server_error();
+        let is_error =
+            |status: reqwest::StatusCode| status.is_client_error() || status.is_server_error();
         if is_error(response.status()) {
             // Retry without `prompt=none`, because some providers fail on it.
             request_url = self.authorization_url(None)?;
@@ -223,12 +245,16 @@ impl LoginProbe<'_> {
                 " (for any port, or for the one in `redirectPort`)"
             };
             Err(format!(
-                "the provider returned {}: it does not recognize the client ID or the redirect URI {redirect_uri}. Fix `clientId` in \
-                 {key}, or register the redirect URI at the provider{port_hint}",
+                "the provider returned {}: it does not recognize the client ID or the redirect URI \
+                 {redirect_uri}. Fix `clientId` in {key}, or register the redirect URI at the \
+                 provider{port_hint}",
                 response.status()
             ))?;
         }
-        let location = response.headers().get(LOCATION).and_then(|url| url.to_str().ok());
+        let location = response
+            .headers()
+            .get(LOCATION)
+            .and_then(|url| url.to_str().ok());
         let location = location
             .and_then(|url| request_url.join(url).ok())
             .unwrap_or(request_url);
@@ -245,21 +271,25 @@ impl LoginProbe<'_> {
                 return Ok(match location.as_str().starts_with(redirect_uri) {
                     true => "the provider accepts the client ID, redirect URI and scopes",
                     false => {
-                        "the provider shows a page instead of redirecting, so the client ID, redirect URI and scopes could not be \
-                         checked. Log in once to verify them"
+                        "the provider shows a page instead of redirecting, so the client ID, \
+                         redirect URI and scopes could not be checked. Log in once to verify them"
                     }
                 });
             }
             "invalid_scope" | "not_allowed" => format!(
-                "Allow the scopes {scopes} for this client at the provider, or fix {client_key}.scopes"
+                "Allow the scopes {scopes} for this client at the provider, or fix \
+                 {client_key}.scopes"
             ),
             _ => format!(
-                "Check {key}.clientId and {client_key}.parameters, and that the client is registered as a public client with the \
-                 authorization code flow and PKCE"
+                "Check {key}.clientId and {client_key}.parameters, and that the client is \
+                 registered as a public client with the authorization code flow and PKCE"
             ),
         };
         let (error, description) = (parameter("error"), parameter("error_description"));
-        Err(format!("the provider rejected the login request ({error}: {description}). {advice}").into())
+        Err(
+            format!("the provider rejected the login request ({error}: {description}). {advice}")
+                .into(),
+        )
     }
 
     fn authorization_url(&self, prompt: Option<&str>) -> Result<Url, Box<dyn Error>> {
@@ -285,7 +315,8 @@ impl LoginProbe<'_> {
         Ok(url)
     }
 
-    /// Tries to redeem a made-up authorization code. The provider's error reveals whether the client secret is missing or wrong.
+    /// Tries to redeem a made-up authorization code. The provider's error reveals whether the
+    /// client secret is missing or wrong.
     async fn check_client_auth(&self) -> Result<(), Box<dyn Error>> {
         let form = [
             ("grant_type", "authorization_code"),
@@ -315,11 +346,13 @@ impl LoginProbe<'_> {
                 Err("the provider rejected the client secret")?;
             } else if self.key == WEB_KEY {
                 Err(
-                    "the provider requires a client secret: set web.clientSecretFile, or the chart value web.clientSecret",
+                    "the provider requires a client secret: set web.clientSecretFile, or the chart \
+                     value web.clientSecret",
                 )?;
             }
             Err(format!(
-                "the provider requires a client secret. Register {:?} as a public client, without client authentication",
+                "the provider requires a client secret. Register {:?} as a public client, without \
+                 client authentication",
                 self.client.id
             ))?;
         }

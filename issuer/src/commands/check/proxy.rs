@@ -1,5 +1,5 @@
-//! Checks how the proxies in front of the gateway affect requests. This check cannot detect TLS inspection on a user's own network;
-//! `kubectl gatepass doctor` does that.
+//! Checks how the proxies in front of the gateway affect requests. This check cannot detect TLS
+//! inspection on a user's own network; `kubectl gatepass doctor` does that.
 
 use gatepass_api::gateway::BearerTokens;
 use gatepass_core::cluster::Cluster;
@@ -9,9 +9,11 @@ use gatepass_http::tls::Trust;
 use super::CheckResult::{self, Failed, Passed, Warning};
 use crate::https::{self, root_cause};
 
-/// The size of the largest bearer token, for a user whose groups reach [`gatepass_api::limit::NAMES`].
+/// The size of the largest bearer token, for a user whose groups reach
+/// [`gatepass_api::limit::NAMES`].
 const MAX_TOKEN_BYTES: usize = 66 * 1024;
-/// A proxy whose header limit is below this size is likely to lock some users out. Entra ID puts up to 200 groups into a token.
+/// A proxy whose header limit is below this size is likely to lock some users out. Entra ID puts up
+/// to 200 groups into a token.
 const COMMON_TOKEN_BYTES: usize = estimate_token_bytes(200);
 
 /// Probes the gateway at its public URL, which must be reachable.
@@ -21,30 +23,44 @@ pub(super) async fn check(cluster: &Cluster) -> Vec<CheckResult> {
         let probe = Probe::new(&cluster.url, https::client_builder, trust)?;
         Ok::<_, Box<dyn std::error::Error>>(diagnose(&probe, cluster.bearer_tokens).await?)
     };
-    results
-        .await
-        .unwrap_or_else(|error| vec![Warning(format!("proxy: not checked: {}", root_cause(&*error)))])
+    results.await.unwrap_or_else(|error| {
+        vec![Warning(format!(
+            "proxy: not checked: {}",
+            root_cause(&*error)
+        ))]
+    })
 }
 
-async fn diagnose(probe: &Probe, bearer_tokens: BearerTokens) -> Result<Vec<CheckResult>, probe::Error> {
+async fn diagnose(
+    probe: &Probe,
+    bearer_tokens: BearerTokens,
+) -> Result<Vec<CheckResult>, probe::Error> {
     let Some(proxy) = probe.terminating_proxy().await? else {
-        return Ok(vec![Passed("proxy: TLS passes through to the gateway".into())]);
+        return Ok(vec![Passed(
+            "proxy: TLS passes through to the gateway".into(),
+        )]);
     };
-    let describe = |problem: &Problem| format!("proxy: {problem}. To fix this, {}", problem.remedy());
+    let describe =
+        |problem: &Problem| format!("proxy: {problem}. To fix this, {}", problem.remedy());
     let signer = proxy.signer.clone();
     let mut results = vec![match bearer_tokens {
         BearerTokens::Always if proxy.is_trusted => Passed(
-            "proxy: TLS is terminated in front of the gateway, and clients use bearer tokens. Break-glass access does not work \
-             through this proxy, because it requires TLS passthrough".into(),
+            "proxy: TLS is terminated in front of the gateway, and clients use bearer tokens. \
+             Break-glass access does not work through this proxy, because it requires TLS \
+             passthrough"
+                .into(),
         ),
         BearerTokens::Always => Warning(
-            "proxy: TLS is terminated by a proxy that is not listed in listen.terminatingProxy.trustedProxies (chart value: \
-             terminatingProxy.trustedProxies). Add the proxy's address to that list. Until then, audit records show the proxy's address \
-             instead of the user's, and revoking one user can disconnect others"
+            "proxy: TLS is terminated by a proxy that is not listed in \
+             listen.terminatingProxy.trustedProxies (chart value: \
+             terminatingProxy.trustedProxies). Add the proxy's address to that list. Until then, \
+             audit records show the proxy's address instead of the user's, and revoking one user \
+             can disconnect others"
                 .into(),
         ),
         _ => Failed(format!(
-            "{}. If the proxy continues to terminate TLS, also add its address to listen.terminatingProxy.trustedProxies",
+            "{}. If the proxy continues to terminate TLS, also add its address to \
+             listen.terminatingProxy.trustedProxies",
             describe(&Problem::NoBearerTokens { signer })
         )),
     }];

@@ -27,13 +27,23 @@ impl Addresses {
             .and_then(Url::port_or_known_default)
             .unwrap_or(8443);
         let listen = options.listen.unwrap_or((ip, port).into());
-        let localhost_url = || Url::parse(&format!("https://localhost:{}", listen.port())).expect("a URL");
+        let localhost_url =
+            || Url::parse(&format!("https://localhost:{}", listen.port())).expect("a URL");
         Self {
             url: options.url.clone().unwrap_or_else(localhost_url),
             listen,
             webhooks: options.webhook_listen.unwrap_or((ip, 8444).into()),
-            // Metrics need no authentication, so never serve them on more addresses than the issuer itself.
-            health: (if ip.is_loopback() { ip.into() } else { listen.ip() }, 8081).into(),
+            // Metrics need no authentication, so never serve them on more addresses than the issuer
+            // itself.
+            health: (
+                if ip.is_loopback() {
+                    ip.into()
+                } else {
+                    listen.ip()
+                },
+                8081,
+            )
+                .into(),
         }
     }
 

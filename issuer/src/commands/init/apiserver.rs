@@ -11,21 +11,27 @@ const DEFAULT_DIRECTORY: &str = "/etc/kubernetes/gatepass";
 
 /// Returns the authorization configuration and the audit policy.
 ///
-/// API servers older than 1.34 fail to start with the keys `cacheAuthorizedRequests` and `cacheUnauthorizedRequests`. If the cluster's
-/// version is unknown, `authorization.yaml` is written with these keys and `authorization-1.32.yaml` without them.
+/// API servers older than 1.34 fail to start with the keys `cacheAuthorizedRequests` and
+/// `cacheUnauthorizedRequests`. If the cluster's version is unknown, `authorization.yaml` is
+/// written with these keys and `authorization-1.32.yaml` without them.
 ///
-/// The `client-ca.crt` bundle is not among these files: the operator assembles it on the control plane nodes. If it were built here, anyone
-/// with write access to the ConfigMap in which Kubernetes publishes client CAs could add a CA to it.
+/// The `client-ca.crt` bundle is not among these files: the operator assembles it on the control
+/// plane nodes. If it were built here, anyone with write access to the ConfigMap in which
+/// Kubernetes publishes client CAs could add a CA to it.
 pub(super) fn files(options: &InitArgs, cluster: Option<&PreparedCluster>) -> Vec<OutputFile> {
     let authorization = |is_before_1_34: bool| {
         let lines = AUTHORIZATION.split_inclusive('\n');
         // The substring matches both `cacheAuthorizedRequests` and `cacheUnauthorizedRequests`.
-        let supported_lines = lines.filter(|line| !is_before_1_34 || !line.contains("orizedRequests:"));
+        let supported_lines =
+            lines.filter(|line| !is_before_1_34 || !line.contains("orizedRequests:"));
         let text = supported_lines.collect::<String>();
-        let text = text.replace(DEFAULT_DIRECTORY, &options.apiserver_dir.display().to_string());
+        let text = text.replace(
+            DEFAULT_DIRECTORY,
+            &options.apiserver_dir.display().to_string(),
+        );
         if options.strict {
-            // Only the first authorizer, which handles users with Gatepass certificates, fails closed. The authorizer for all other users
-            // always fails open.
+            // Only the first authorizer, which handles users with Gatepass certificates, fails
+            // closed. The authorizer for all other users always fails open.
             text.replacen("failurePolicy: NoOpinion", "failurePolicy: Deny", 1)
         } else {
             text
@@ -33,7 +39,10 @@ pub(super) fn files(options: &InitArgs, cluster: Option<&PreparedCluster>) -> Ve
     };
     let is_before_1_34 = cluster.is_some_and(|cluster| cluster.is_before_1_34);
     let mut files = vec![
-        OutputFile::public("apiserver/authorization.yaml", authorization(is_before_1_34)),
+        OutputFile::public(
+            "apiserver/authorization.yaml",
+            authorization(is_before_1_34),
+        ),
         OutputFile::public("apiserver/audit-policy.yaml", AUDIT_POLICY.to_owned()),
     ];
     if cluster.is_none() {

@@ -1,5 +1,6 @@
-//! Prepares a cluster for an issuer that runs outside it. Installs the `Revocation` CRD, creates a service account with a kubeconfig,
-//! and reads the API server's version. The account can read and write revocations and, in gateway mode, impersonate users.
+//! Prepares a cluster for an issuer that runs outside it. Installs the `Revocation` CRD, creates a
+//! service account with a kubeconfig, and reads the API server's version. The account can read and
+//! write revocations and, in gateway mode, impersonate users.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -33,9 +34,11 @@ const BREAK_GLASS_BINDING: &str = include_str!("../../../../deploy/break-glass/b
 const NAMESPACE: &str = "gatepass";
 /// The name of the service account, and the field manager for the objects that `init` applies.
 const ISSUER_NAME: &str = "gatepass-issuer";
-/// The group of the example sudo role in issuer.yaml. No user gets this group while that role is commented out.
+/// The group of the example sudo role in issuer.yaml. No user gets this group while that role is
+/// commented out.
 const SUDO_GROUP: &str = "gatepass:sudo:cluster-admin";
-/// The token lifetime that `init` requests. It matches the lifetime of the CA that signs user certificates.
+/// The token lifetime that `init` requests. It matches the lifetime of the CA that signs user
+/// certificates.
 const TOKEN_LIFETIME: Duration = Duration::from_hours(3650 * 24);
 const MIN_TOKEN_LIFETIME: Duration = Duration::from_hours(365 * 24);
 /// How long to wait for the API server to serve a new CRD.
@@ -46,21 +49,23 @@ pub enum ClusterError {
     #[error("--kubeconfig: {0}")]
     Kubeconfig(#[from] KubeconfigError),
     #[error(
-        "--kubeconfig: the file has no current context with a cluster: select one with `kubectl config use-context`"
+        "--kubeconfig: the file has no current context with a cluster: select one with `kubectl \
+         config use-context`"
     )]
     NoCluster,
     /// TLS verification is disabled, so the service account token could be sent to an impostor.
     #[error(
-        "--kubeconfig: the cluster sets insecure-skip-tls-verify, so an attacker could pose as the API server and hide revocations: set \
-         certificate-authority instead"
+        "--kubeconfig: the cluster sets insecure-skip-tls-verify, so an attacker could pose as the \
+         API server and hide revocations: set certificate-authority instead"
     )]
     InsecureTls,
     #[error("--kubeconfig: failed to read the cluster's CA file {0}: {1}")]
     CaFile(String, io::Error),
     /// The TLS library does not support X.509 version 1 certificates.
     #[error(
-        "{}: the client certificate is X.509 version 1, which `init` does not support. Reissue it with an extension (`openssl x509 -req \
-         -extfile`), or use another administrator's kubeconfig",
+        "{}: the client certificate is X.509 version 1, which `init` does not support. Reissue it \
+         with an extension (`openssl x509 -req -extfile`), or use another administrator's \
+         kubeconfig",
         .0.display()
     )]
     V1Certificate(PathBuf),
@@ -72,8 +77,9 @@ pub enum ClusterError {
     #[error("the API server returned no token for the service account")]
     NoToken,
     #[error(
-        "the API server limits service account tokens to {} hours, after which an issuer outside the cluster would stop working: run the \
-         issuer in the cluster, where its token is renewed automatically (see docs/quick-start.md)",
+        "the API server limits service account tokens to {} hours, after which an issuer outside \
+         the cluster would stop working: run the issuer in the cluster, where its token is renewed \
+         automatically (see docs/quick-start.md)",
         .0.as_secs() / 3600
     )]
     ShortTokenLifetime(Duration),
@@ -90,8 +96,8 @@ pub(super) struct PreparedCluster {
     pub(super) admin_groups: Vec<&'static str>,
 }
 
-/// Prepares the current cluster of `admin_kubeconfig`. A repeated call updates the objects and issues another token; earlier tokens stay
-/// valid.
+/// Prepares the current cluster of `admin_kubeconfig`. A repeated call updates the objects and
+/// issues another token; earlier tokens stay valid.
 pub(super) async fn prepare(
     admin_kubeconfig: &Path,
     options: &InitArgs,
@@ -99,7 +105,10 @@ pub(super) async fn prepare(
 ) -> Result<PreparedCluster, ClusterError> {
     let kubeconfig = kubeconfig::read(admin_kubeconfig)?;
     let cluster = current_cluster(&kubeconfig)?;
-    let ca = cluster.certificate_authority_data.as_deref().unwrap_or_default();
+    let ca = cluster
+        .certificate_authority_data
+        .as_deref()
+        .unwrap_or_default();
     let ca = BASE64.decode(ca.as_bytes()).unwrap_or_default();
     let api_server = ApiServer {
         url: cluster.server.clone().unwrap_or_default(),
@@ -113,7 +122,8 @@ pub(super) async fn prepare(
         }
     })?;
     let minor = api_server::minor_version(&client).await?;
-    // Keep existing impersonation permissions, because another issuer that shares this service account may be the cluster's gateway.
+    // Keep existing impersonation permissions, because another issuer that shares this service
+    // account may be the cluster's gateway.
     let is_gateway = options.gateway || issuer_can_impersonate(&client).await?;
     let is_constrained = options.constrained_impersonation.unwrap_or(minor >= 36);
     let gateway_rule_set = is_gateway.then_some(if is_constrained {
@@ -125,8 +135,8 @@ pub(super) async fn prepare(
         apply(&client, object).await?;
     }
     let mut admin_groups = Vec::from_iter(is_gateway.then_some(SUDO_GROUP));
-    // Bind the break-glass group, so that the operator can enable emergency access by editing only issuer.yaml. An existing binding may
-    // grant fewer permissions on purpose.
+    // Bind the break-glass group, so that the operator can enable emergency access by editing only
+    // issuer.yaml. An existing binding may grant fewer permissions on purpose.
     if is_gateway && !is_break_glass_bound(&client).await? {
         let binding = serde_saphyr::from_str(BREAK_GLASS_BINDING).expect("the file is YAML");
         apply(&client, binding).await?;
@@ -174,12 +184,16 @@ async fn issuer_can_impersonate(client: &Client) -> Result<bool, kube::Error> {
     Ok(verbs.any(|verb| verb.starts_with("impersonate")))
 }
 
-/// Builds the CRDs, the service account and the RBAC objects. `gateway_rule_set` selects an additional rule set from `rules.yaml`.
+/// Builds the CRDs, the service account and the RBAC objects. `gateway_rule_set` selects an
+/// additional rule set from `rules.yaml`.
 fn manifests(gateway_rule_set: Option<&str>) -> Vec<Value> {
-    let parse_yaml = |text| serde_saphyr::from_str::<Value>(text).expect("the chart's files are YAML");
+    let parse_yaml =
+        |text| serde_saphyr::from_str::<Value>(text).expect("the chart's files are YAML");
     let (rules, rbac) = (parse_yaml(RULES), "rbac.authorization.k8s.io");
     let rules_of = |name: &str| rules[name].as_array().cloned().unwrap_or_default();
-    let rule_sets = ["issuer", "notifications"].into_iter().chain(gateway_rule_set);
+    let rule_sets = ["issuer", "notifications"]
+        .into_iter()
+        .chain(gateway_rule_set);
     let issuer_rules = rule_sets.flat_map(rules_of).collect();
     let role = |name: &str, rules: Vec<Value>| {
         json!({
@@ -225,7 +239,8 @@ async fn is_break_glass_bound(client: &Client) -> Result<bool, kube::Error> {
 }
 
 async fn apply(client: &Client, object: Value) -> Result<(), ClusterError> {
-    let object: DynamicObject = serde_json::from_value(object).expect("the manifest is a Kubernetes object");
+    let object: DynamicObject =
+        serde_json::from_value(object).expect("the manifest is a Kubernetes object");
     let types = object.types.as_ref().expect("the manifest has a kind");
     let kind = GroupVersionKind::try_from(types).expect("the manifest has a version");
     let resource = ApiResource::from_gvk(&kind);
@@ -233,7 +248,11 @@ async fn apply(client: &Client, object: Value) -> Result<(), ClusterError> {
         Some(namespace) => Api::namespaced_with(client.clone(), namespace, &resource),
         None => Api::all_with(client.clone(), &resource),
     };
-    let name = object.metadata.name.clone().expect("the manifest has a name");
+    let name = object
+        .metadata
+        .name
+        .clone()
+        .expect("the manifest has a name");
     // Force the server-side apply, to take ownership of fields that an earlier `kubectl apply` set.
     let params = PatchParams::apply(ISSUER_NAME).force();
     api.patch(&name, &params, &Patch::Apply(object)).await?;
@@ -246,7 +265,8 @@ async fn wait_for_crd(client: &Client) -> Result<(), ClusterError> {
     let poll = async {
         loop {
             match revocations.list(&ListParams::default().limit(1)).await {
-                // Compare only the status code: until the API group exists, the response is plain text, not a Status.
+                // Compare only the status code: until the API group exists, the response is plain
+                // text, not a Status.
                 Err(kube::Error::Api(status)) if status.code == 404 => {
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }

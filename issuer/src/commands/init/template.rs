@@ -13,7 +13,8 @@ fn quoted(text: &str) -> String {
 pub(super) fn render(options: &InitArgs, discovered: &Discovered) -> String {
     let api_server = match &discovered.api_server {
         None => {
-            "# apiServer: {url: https://…, certificateAuthority: FILE} # defaults to the gateway, if enabled"
+            "# apiServer: {url: https://…, certificateAuthority: FILE} # defaults to the gateway, \
+             if enabled"
                 .into()
         }
         Some(server) => {
@@ -29,7 +30,8 @@ pub(super) fn render(options: &InitArgs, discovered: &Discovered) -> String {
     let kubeconfig = if options.kubeconfig.is_some() {
         "kubeconfig: issuer.kubeconfig # how the issuer reaches the API server"
     } else {
-        "# kubeconfig: FILE        # how the issuer reaches the API server; `gatepass-issuer init --kubeconfig` creates one"
+        "# kubeconfig: FILE        # how the issuer reaches the API server; `gatepass-issuer init \
+         --kubeconfig` creates one"
     };
     format!(
         r#"# Configuration of gatepass-issuer. Paths are relative to this file. `gatepass-issuer check --config FILE` checks it.
@@ -102,7 +104,11 @@ audit:
             webhooks_section(&discovered.addresses.webhooks.to_string())
         },
         providers = jwt_section(options, discovered).unwrap_or_else(|| NO_PROVIDER.to_owned()),
-        mode = if options.strict { "strict" } else { "best-effort" },
+        mode = if options.strict {
+            "strict"
+        } else {
+            "best-effort"
+        },
         findings = if options.gateway {
             String::new()
         } else {
@@ -111,7 +117,8 @@ audit:
     )
 }
 
-/// The keys of `audit` that apply to the API servers' audit events, which only direct mode receives.
+/// The keys of `audit` that apply to the API servers' audit events, which only direct mode
+/// receives.
 fn findings_keys(options: &InitArgs) -> String {
     format!(
         r#"  # Regular expressions for all usernames and groups that your mapping produces. The issuer reports certificates with any
@@ -141,15 +148,22 @@ fn prefix_pattern(prefix: &str) -> String {
 fn jwt_section(options: &InitArgs, discovered: &Discovered) -> Option<String> {
     let client = quoted(options.client_id.as_ref()?);
     let ca = discovered.idp_ca.as_ref().map_or(String::new(), |pem| {
-        let lines: String = pem.lines().map(|line| format!("\n        {line}")).collect();
+        let lines: String = pem
+            .lines()
+            .map(|line| format!("\n        {line}"))
+            .collect();
         format!(
-            "\n      # The only CAs that are trusted for this provider.\n      certificateAuthority: |{lines}"
+            "\n      # The only CAs that are trusted for this provider.\n      \
+             certificateAuthority: |{lines}"
         )
     });
-    let groups = options.groups_claim.as_ref().map_or(String::new(), |claim| {
-        let (claim, prefix) = (quoted(claim), quoted(&options.groups_prefix));
-        format!("\n      groups: {{claim: {claim}, prefix: {prefix}}}")
-    });
+    let groups = options
+        .groups_claim
+        .as_ref()
+        .map_or(String::new(), |claim| {
+            let (claim, prefix) = (quoted(claim), quoted(&options.groups_prefix));
+            format!("\n      groups: {{claim: {claim}, prefix: {prefix}}}")
+        });
     Some(format!(
         r#"  jwt:
   - issuer:
@@ -175,7 +189,8 @@ fn jwt_section(options: &InitArgs, discovered: &Discovered) -> Option<String> {
 }
 
 fn gateway_sections(groups_prefix: &str) -> String {
-    let [requesters, approvers] = ["dev", "oncall"].map(|group| quoted(&format!("{groups_prefix}{group}")));
+    let [requesters, approvers] =
+        ["dev", "oncall"].map(|group| quoted(&format!("{groups_prefix}{group}")));
     format!(
         r"# Users reach the API server through the issuer's gateway.
 gateway: {{}}
@@ -247,23 +262,23 @@ pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line
         .iter()
         .map(|group| format!("Bound the group {group} to the ClusterRole cluster-admin.\n"))
         .collect();
-    // Without a kubeconfig, `init` does not know the cluster's version and writes both variants of the authorization configuration.
+    // Without a kubeconfig, `init` does not know the cluster's version and writes both variants of
+    // the authorization configuration.
     let version_note = match options.kubeconfig {
         Some(_) => "",
         None => "   (before Kubernetes 1.34: authorization-1.32.yaml)",
     };
     let api_server_step = format!(
-        "2. Copy the files in {dir}/apiserver to {apiserver_dir} on each control plane machine. With kubeadm, follow\n   \
-            docs/direct-mode.md. On each machine, combine the current --client-ca-file with Gatepass's CA:\n     \
-              cd {apiserver_dir_arg}\n     \
-              cat /etc/kubernetes/pki/ca.crt gatepass-*.crt >client-ca.new && mv client-ca.new client-ca.crt\n   \
-            Then set these kube-apiserver flags, and remove --authorization-mode:\n     \
-              --client-ca-file={apiserver_dir}/client-ca.crt\n     \
-              --authorization-config={apiserver_dir}/authorization.yaml{version_note}\n     \
-              --audit-policy-file={apiserver_dir}/audit-policy.yaml\n     \
-              --audit-webhook-config-file={apiserver_dir}/audit.kubeconfig\n   \
-            If the API server has an audit policy or an audit webhook, omit the flag that would replace it.\n   \
-            Then check"
+        "2. Copy the files in {dir}/apiserver to {apiserver_dir} on each control plane machine. \
+         With kubeadm, follow\n   docs/direct-mode.md. On each machine, combine the current \
+         --client-ca-file with Gatepass's CA:\n     cd {apiserver_dir_arg}\n     cat \
+         /etc/kubernetes/pki/ca.crt gatepass-*.crt >client-ca.new && mv client-ca.new \
+         client-ca.crt\n   Then set these kube-apiserver flags, and remove \
+         --authorization-mode:\n     --client-ca-file={apiserver_dir}/client-ca.crt\n     \
+         --authorization-config={apiserver_dir}/authorization.yaml{version_note}\n     \
+         --audit-policy-file={apiserver_dir}/audit-policy.yaml\n     \
+         --audit-webhook-config-file={apiserver_dir}/audit.kubeconfig\n   If the API server has an \
+         audit policy or an audit webhook, omit the flag that would replace it.\n   Then check"
     );
     let second_step = if options.gateway {
         "2. Check"
@@ -271,15 +286,13 @@ pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line
         &api_server_step
     };
     format!(
-        "Wrote a configuration, keys and certificates to {dir}. Anyone with {secret_files} can act as any user in the cluster.\n\
-         {bindings}\n\
-         {fill_in_step}\
-         1. Start the issuer, in production with deploy/direct/gatepass-issuer.service:\n     \
-              gatepass-issuer serve --config {config_arg}\n\
-         {second_step} that all services are reachable:\n     \
-              gatepass-issuer check --online --config {config_arg}\n\
-         3. Bind your groups to RBAC roles, and send your users this command:\n     \
-              {setup_line}\n",
+        "Wrote a configuration, keys and certificates to {dir}. Anyone with {secret_files} can act \
+         as any user in the cluster.\n\
+         {bindings}\n{fill_in_step}1. Start the issuer, in production with \
+         deploy/direct/gatepass-issuer.service:\n     gatepass-issuer serve --config {config_arg}\n\
+         {second_step} that all services are reachable:\n     gatepass-issuer check --online \
+         --config {config_arg}\n3. Bind your groups to RBAC roles, and send your users this \
+         command:\n     {setup_line}\n",
         secret_files = if options.gateway {
             "marker.key or issuer.kubeconfig"
         } else {

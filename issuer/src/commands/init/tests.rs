@@ -12,7 +12,10 @@ const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 fn parse_args(dir: &Path, flags: &[&str]) -> InitArgs {
     let arguments = ["gatepass-issuer", "init", "--dir", dir.to_str().unwrap()];
     let arguments = arguments.into_iter().chain(flags.iter().copied());
-    let Command::Init(options) = <Cli as clap::Parser>::try_parse_from(arguments).unwrap().command else {
+    let Command::Init(options) = <Cli as clap::Parser>::try_parse_from(arguments)
+        .unwrap()
+        .command
+    else {
         panic!()
     };
     *options
@@ -63,7 +66,10 @@ fn url_option_sets_addresses_and_setup_command() {
         let origin = url.trim_end_matches('/').trim_end_matches(":9443");
         assert_eq!(cluster["server"], format!("{origin}:8444/v1/authorize"));
         let authorization = fs::read_to_string(dir.join("apiserver/authorization.yaml")).unwrap();
-        assert!(authorization.contains("kubeConfigFile: /etc/kubernetes/gatepass/authorize.kubeconfig\n"));
+        assert!(
+            authorization
+                .contains("kubeConfigFile: /etc/kubernetes/gatepass/authorize.kubeconfig\n")
+        );
 
         let runtime_cluster = RuntimeConfig::load(&dir.join("issuer.yaml"), NOW)
             .unwrap()
@@ -143,7 +149,8 @@ fn writes_nothing_if_cluster_setup_fails() {
     let kubeconfig = dir.path().join("admin");
     let error_for = |text: &str| {
         fs::write(&kubeconfig, text).unwrap();
-        let error = run_init(&output_dir, &["--kubeconfig", kubeconfig.to_str().unwrap()]).unwrap_err();
+        let error =
+            run_init(&output_dir, &["--kubeconfig", kubeconfig.to_str().unwrap()]).unwrap_err();
         assert!(error.to_string().starts_with("--kubeconfig: "), "{error}");
         assert!(!output_dir.exists());
         error
@@ -159,8 +166,8 @@ fn writes_nothing_if_cluster_setup_fails() {
         "{error}"
     );
     let error = error_for(
-        "{current-context: x, contexts: [{name: x, context: {cluster: c, user: u}}], clusters: [{name: c, cluster: {server: \
-         \"https://c.test\", insecure-skip-tls-verify: true}}]}",
+        "{current-context: x, contexts: [{name: x, context: {cluster: c, user: u}}], clusters: \
+         [{name: c, cluster: {server: \"https://c.test\", insecure-skip-tls-verify: true}}]}",
     );
     assert!(
         matches!(error, InitError::Cluster(ClusterError::InsecureTls)),
@@ -173,7 +180,10 @@ fn never_overwrites_files() {
     let dir = tempfile::tempdir().unwrap();
     run_init(dir.path(), &[]).unwrap();
     let before = fs::read(dir.path().join("ca.key")).unwrap();
-    assert!(matches!(run_init(dir.path(), &[]), Err(InitError::NotEmpty(_))));
+    assert!(matches!(
+        run_init(dir.path(), &[]),
+        Err(InitError::NotEmpty(_))
+    ));
     assert_eq!(fs::read(dir.path().join("ca.key")).unwrap(), before);
 }
 
@@ -260,7 +270,10 @@ fn audit_policy_exempts_no_user_or_group() {
     run_init(dir.path(), &[]).unwrap();
     let policy = read_yaml(dir.path(), "apiserver/audit-policy.yaml");
     for rule in policy["rules"].as_array().unwrap() {
-        assert!(rule["users"].is_null() && rule["userGroups"].is_null(), "{rule}");
+        assert!(
+            rule["users"].is_null() && rule["userGroups"].is_null(),
+            "{rule}"
+        );
     }
     assert_eq!(policy["omitStages"], json!(["RequestReceived"]));
 }

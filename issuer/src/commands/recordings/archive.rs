@@ -14,7 +14,8 @@ use crate::recordings::cast::{Entry, Header, decode};
 use crate::recordings::keys::{Identities, hash};
 use crate::recordings::storage::{Location, RecordingId, Storage, StorageError};
 
-/// The reason why a segment is unusable. Each message completes a sentence that begins with the segment's name.
+/// The reason why a segment is unusable. Each message completes a sentence that begins with the
+/// segment's name.
 #[derive(Debug, thiserror::Error)]
 pub enum Damage {
     #[error("is missing")]
@@ -42,11 +43,16 @@ pub(super) fn missing_between(previous: u32, next: u32) -> Option<String> {
     match next - previous {
         0 | 1 => None,
         2 => Some(Damage::Missing.describe(previous + 1)),
-        _ => Some(format!("segments {} to {} are missing", previous + 1, next - 1)),
+        _ => Some(format!(
+            "segments {} to {} are missing",
+            previous + 1,
+            next - 1
+        )),
     }
 }
 
-/// Describes a segment that cannot follow the previous one, whose last entry was at `previous_time`.
+/// Describes a segment that cannot follow the previous one, whose last entry was at
+/// `previous_time`.
 pub(super) fn out_of_order(
     number: u32,
     entries: &[Entry],
@@ -71,12 +77,16 @@ impl Archive {
         for path in &source.identity {
             identities.add_file(path).map_err(file_error(path))?;
         }
-        // Fail if the directory does not exist, so that a mistyped path is not reported as having no recordings.
+        // Fail if the directory does not exist, so that a mistyped path is not reported as having
+        // no recordings.
         if let Location::Directory(path) = &source.storage {
             path.read_dir().map_err(file_error(path))?;
         }
         let storage = Storage::open(&source.storage, Path::new(""))?;
-        Ok(Self { storage, identities })
+        Ok(Self {
+            storage,
+            identities,
+        })
     }
 
     pub(super) async fn read_header(
@@ -100,8 +110,8 @@ impl Archive {
         decode(&self.read_segment(id, number, hashes).await?).ok_or(Damage::Invalid)
     }
 
-    /// Whether the last of a recording's segments is encrypted to other keys. If the first one is too, the auditor lacks the key. If not,
-    /// the first one is damaged.
+    /// Whether the last of a recording's segments is encrypted to other keys. If the first one is
+    /// too, the auditor lacks the key. If not, the first one is damaged.
     pub(super) async fn lacks_key(&self, id: &RecordingId, numbers: &BTreeSet<u32>) -> bool {
         let last = numbers.last().copied().unwrap_or(0);
         matches!(
@@ -116,24 +126,31 @@ impl Archive {
         number: u32,
         hashes: Option<&Hashes>,
     ) -> Result<Vec<u8>, Damage> {
-        let segment = self.storage.read(id, number).await.map_err(|error| match error {
-            StorageError::Store(object_store::Error::NotFound { .. }) => Damage::Missing,
-            other => Damage::Storage(other),
-        })?;
+        let segment = self
+            .storage
+            .read(id, number)
+            .await
+            .map_err(|error| match error {
+                StorageError::Store(object_store::Error::NotFound { .. }) => Damage::Missing,
+                other => Damage::Storage(other),
+            })?;
         if let Some(hashes) = hashes
             && *hashes.get(&number).ok_or(Damage::NotAudited)? != hash(&segment)
         {
             return Err(Damage::Altered);
         }
-        self.identities.decrypt(&segment).map_err(|error| match error {
-            age::DecryptError::NoMatchingKeys => Damage::NoMatchingKey,
-            _ => Damage::Invalid,
-        })
+        self.identities
+            .decrypt(&segment)
+            .map_err(|error| match error {
+                age::DecryptError::NoMatchingKeys => Damage::NoMatchingKey,
+                _ => Damage::Invalid,
+            })
     }
 }
 
-/// Reads the recording's segment hashes from the `recording.segment` records in an audit log. Ignores other lines, and any text before a
-/// record, such as the prefix that `kubectl logs --prefix` adds.
+/// Reads the recording's segment hashes from the `recording.segment` records in an audit log.
+/// Ignores other lines, and any text before a record, such as the prefix that
+/// `kubectl logs --prefix` adds.
 pub(super) fn read_audited_hashes(path: &Path, id: &RecordingId) -> io::Result<Hashes> {
     let mut hashes = Hashes::new();
     gatepass_text::lines(File::open(path)?, |line| {

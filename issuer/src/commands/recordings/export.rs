@@ -27,7 +27,10 @@ impl<'a> Exporter<'a> {
             ExportFormat::Asciicast => writeln!(out, "{}", json(header))?,
             ExportFormat::Json => {
                 let (session, started) = (json(&header.metadata), header.timestamp.to_rfc3339());
-                write!(out, r#"{{"session":{session},"started":"{started}","events":["#)?;
+                write!(
+                    out,
+                    r#"{{"session":{session},"started":"{started}","events":["#
+                )?;
             }
             ExportFormat::RawOutput | ExportFormat::RawInput | ExportFormat::RawStderr => {}
         }
@@ -41,7 +44,9 @@ impl<'a> Exporter<'a> {
 
     pub(super) fn write(&mut self, entry: Entry) -> io::Result<()> {
         match (self.format, &entry.1) {
-            (ExportFormat::Text, content) => self.out.write_all(self.lines.push(content).as_bytes()),
+            (ExportFormat::Text, content) => {
+                self.out.write_all(self.lines.push(content).as_bytes())
+            }
             (ExportFormat::Asciicast | ExportFormat::Json, _) => self.write_event(entry),
             (format, Content::Data(stream, bytes)) if raw_stream(format) == Some(*stream) => {
                 self.out.write_all(bytes)
@@ -53,7 +58,9 @@ impl<'a> Exporter<'a> {
     /// Writes an entry as one of asciicast's own event types.
     fn write_event(&mut self, Entry(time, content): Entry) -> io::Result<()> {
         let (kind, data) = match content {
-            Content::Data(stream, bytes) => (stream.kind(), String::from_utf8_lossy(&bytes).into_owned()),
+            Content::Data(stream, bytes) => {
+                (stream.kind(), String::from_utf8_lossy(&bytes).into_owned())
+            }
             Content::Resize(size) => (Kind::Resize, size),
             Content::Marker(text) => (Kind::Marker, text),
             Content::End(end) => (Kind::Marker, end_label(&end)),

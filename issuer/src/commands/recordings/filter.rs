@@ -10,7 +10,8 @@ use crate::clock::parse_duration;
 use crate::recordings::cast::Metadata;
 
 const DAY: Duration = Duration::from_hours(24);
-/// The longest time that a shell can stay open, which is the largest allowed value of `session.maxAge`.
+/// The longest time that a shell can stay open, which is the largest allowed value of
+/// `session.maxAge`.
 const MAX_SESSION_AGE: Duration = Duration::from_hours(30 * 24);
 
 pub(super) struct Conditions {
@@ -22,9 +23,8 @@ pub(super) struct Conditions {
 impl Conditions {
     pub(super) fn new(filter: Filter, now: Timestamp) -> Result<Self, RecordingsError> {
         let parse_bound = |flag, text: &Option<String>, time_of_day, default| match text {
-            Some(text) => {
-                parse_time(text, time_of_day, now).ok_or_else(|| RecordingsError::Time(flag, text.clone()))
-            }
+            Some(text) => parse_time(text, time_of_day, now)
+                .ok_or_else(|| RecordingsError::Time(flag, text.clone())),
             None => Ok(default),
         };
         let since = parse_bound("--since", &filter.since, "00:00:00", Timestamp::MIN)?;
@@ -33,7 +33,11 @@ impl Conditions {
         if since > until {
             return Err(RecordingsError::EmptyRange);
         }
-        Ok(Self { filter, since, until })
+        Ok(Self {
+            filter,
+            since,
+            until,
+        })
     }
 
     /// Whether a session that began on this day could match. `day` is the start of the day.
@@ -46,8 +50,8 @@ impl Conditions {
         started <= self.until && self.matches_end_time(started + MAX_SESSION_AGE)
     }
 
-    /// Whether a segment that was stored at `modified` may be from the time range. Allows one day of clock skew, because `modified` comes
-    /// from the storage's clock.
+    /// Whether a segment that was stored at `modified` may be from the time range. Allows one day
+    /// of clock skew, because `modified` comes from the storage's clock.
     pub(super) fn may_match_modified(&self, modified: Timestamp) -> bool {
         self.matches_end_time(modified + DAY)
     }
@@ -57,10 +61,14 @@ impl Conditions {
         let matches_user =
             |name: &String| session.username == *name || session.acting_as.as_ref() == Some(name);
         let matches_pod = |pattern: &String| {
-            let (namespace, name) = pattern.split_once('/').unwrap_or((&session.namespace, pattern));
+            let (namespace, name) = pattern
+                .split_once('/')
+                .unwrap_or((&session.namespace, pattern));
             let prefix = name.strip_suffix('*');
             namespace == session.namespace
-                && prefix.map_or(session.pod == name, |prefix| session.pod.starts_with(prefix))
+                && prefix.map_or(session.pod == name, |prefix| {
+                    session.pod.starts_with(prefix)
+                })
         };
         filter.user.as_ref().is_none_or(matches_user)
             && filter.pod.as_ref().is_none_or(matches_pod)

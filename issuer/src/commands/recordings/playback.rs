@@ -14,7 +14,8 @@ use super::terminal::escape;
 use crate::recordings::cast::{Content, Entry, GAP_PREFIX, Header, Metadata};
 use crate::recordings::storage::RecordingId;
 
-const NO_END: &str = "the recording has no end: the session is still open, or its last segments were lost";
+const NO_END: &str =
+    "the recording has no end: the session is still open, or its last segments were lost";
 
 /// What is known about a session.
 #[derive(Serialize)]
@@ -27,8 +28,8 @@ pub(super) enum Details {
     },
 }
 
-/// The entries of one recording. Only one segment is in memory at a time. A marker stands in for each unreadable segment, for each run of
-/// missing ones, and for a missing end.
+/// The entries of one recording. Only one segment is in memory at a time. A marker stands in for
+/// each unreadable segment, for each run of missing ones, and for a missing end.
 pub(super) struct Playback {
     pub(super) header: Header<Details>,
     archive: Archive,
@@ -54,7 +55,12 @@ impl Playback {
     ) -> Result<Self, RecordingsError> {
         let hashes = audit_log.map(|path| read_audited_hashes(path, &id).map_err(file_error(path)));
         let hashes = hashes.transpose()?;
-        let mut numbers = archive.storage.segments(&id).await?.unwrap_or_default().numbers;
+        let mut numbers = archive
+            .storage
+            .segments(&id)
+            .await?
+            .unwrap_or_default()
+            .numbers;
         let header = archive.read_header(&id, hashes.as_ref()).await;
         if matches!(header, Err(Damage::NoMatchingKey)) && archive.lacks_key(&id, &numbers).await {
             return Err(RecordingsError::Header(id, Damage::NoMatchingKey));
@@ -80,7 +86,8 @@ impl Playback {
         };
         match header {
             Ok(header) => {
-                playback.header = Header::new(header.timestamp, Details::Known(Box::new(header.metadata)))
+                playback.header =
+                    Header::new(header.timestamp, Details::Known(Box::new(header.metadata)))
             }
             Err(damage) => playback.add_gap(damage.describe(0)),
         }
@@ -97,7 +104,8 @@ impl Playback {
         self.entries.pop_front()
     }
 
-    /// Puts the terminal size that the client reported at the start into the header. Call this before [`Self::next`].
+    /// Puts the terminal size that the client reported at the start into the header. Call this
+    /// before [`Self::next`].
     pub(super) async fn read_initial_size(&mut self) {
         self.read_next_segment().await;
         let first_resize = self.entries.iter().find_map(|entry| match &entry.1 {
@@ -105,7 +113,8 @@ impl Playback {
             _ => None,
         });
         if let Some((columns, rows)) = first_resize
-            && let (Ok(width @ 1..), Ok(height @ 1..)) = (columns.parse::<u16>(), rows.parse::<u16>())
+            && let (Ok(width @ 1..), Ok(height @ 1..)) =
+                (columns.parse::<u16>(), rows.parse::<u16>())
         {
             self.header.width = width;
             self.header.height = height;
@@ -140,7 +149,10 @@ impl Playback {
             match entry.1 {
                 Content::End(_) => self.has_ended = true,
                 Content::Unknown => {
-                    self.caveats.insert("the recording has events that this version of gatepass-issuer cannot show; upgrade it");
+                    self.caveats.insert(
+                        "the recording has events that this version of \
+                        gatepass-issuer cannot show; upgrade it",
+                    );
                 }
                 _ => {}
             }
@@ -155,12 +167,15 @@ impl Playback {
         self.problems.push(problem);
     }
 
-    /// Adds a warning unless the recording is known to keep standard error apart from standard output. A terminal has only one stream.
+    /// Adds a warning unless the recording is known to keep standard error apart from standard
+    /// output. A terminal has only one stream.
     pub(super) fn warn_if_stderr_is_mixed(&mut self) {
-        if !matches!(&self.header.metadata, Details::Known(session) if session.stderr_marked || session.tty) {
+        if !matches!(&self.header.metadata, Details::Known(session) if session.stderr_marked || session.tty)
+        {
             self.caveats.insert(
-                "this recording may have standard error mixed into standard output, as earlier versions stored them together; an archive \
-                 from `kubectl cp` can then unpack to wrong contents",
+                "this recording may have standard error mixed into standard output, as earlier \
+                 versions stored them together; an archive from `kubectl cp` can then unpack to \
+                 wrong contents",
             );
         }
     }

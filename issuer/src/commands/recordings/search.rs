@@ -15,7 +15,8 @@ use crate::recordings::storage::{RecordingId, Segments};
 
 /// How many recordings a search reads at once.
 const CONCURRENCY: usize = 64;
-/// How many of a recording's last segments a search reads by default. Reading all of them would download the whole storage.
+/// How many of a recording's last segments a search reads by default. Reading all of them would
+/// download the whole storage.
 pub(super) const CHECKED_SEGMENTS: usize = 8;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -55,7 +56,8 @@ impl Search<'_> {
         let days = self.archive.storage.days().await?.into_iter().rev();
         'days: for day in days.filter(|day| self.conditions.may_match_day(*day)) {
             let recordings = self.archive.storage.list_day(day).await?.into_iter().rev();
-            let outcomes = stream::iter(recordings).map(|(id, segments)| self.examine(id, segments));
+            let outcomes =
+                stream::iter(recordings).map(|(id, segments)| self.examine(id, segments));
             let mut outcomes = outcomes.buffered(CONCURRENCY);
             while let Some(outcome) = outcomes.next().await {
                 match outcome {
@@ -85,8 +87,9 @@ impl Search<'_> {
         if with_other_key > 0 {
             writeln!(
                 warnings,
-                "warning: {with_other_key} of the recordings from before --since cannot be decrypted with any of the --identity keys, and \
-                 may belong to shells that were still open"
+                "warning: {with_other_key} of the recordings from before --since cannot be \
+                 decrypted with any of the --identity keys, and may belong to shells that were \
+                 still open"
             )?;
         }
         found.sessions.reverse();
@@ -97,8 +100,9 @@ impl Search<'_> {
         if !self.conditions.may_match_start(id.started()) {
             return Outcome::NoMatch;
         }
-        // Most recordings that began before the time range have also ended before it, which their last segment alone shows. Without an
-        // end, a shell may have been open for as long as a session can last.
+        // Most recordings that began before the time range have also ended before it, which their
+        // last segment alone shows. Without an end, a shell may have been open for as long as a
+        // session can last.
         if !self.conditions.matches_end_time(id.started())
             && let Some(last @ 1..) = segments.numbers.last().copied()
             && let Ok([.., Entry(seconds, Content::End(_))]) = self.archive.read_entries(&id, last, None).await.as_deref()
@@ -110,7 +114,9 @@ impl Search<'_> {
         let header = match self.archive.read_header(&id, None).await {
             Ok(header) if self.conditions.matches_session(&header.metadata) => header,
             Ok(_) => return Outcome::NoMatch,
-            Err(Damage::NoMatchingKey) if !self.conditions.may_match_modified(segments.modified) => {
+            Err(Damage::NoMatchingKey)
+                if !self.conditions.may_match_modified(segments.modified) =>
+            {
                 return Outcome::EarlierWithOtherKey;
             }
             Err(damage) => return Outcome::Unreadable(RecordingsError::Header(id, damage)),

@@ -52,8 +52,12 @@ impl Summary {
     }
 
     pub(super) fn add_segment(&mut self, number: u32, entries: Vec<Entry>) {
-        self.problems
-            .extend(out_of_order(number, &entries, self.time, self.end.is_some()));
+        self.problems.extend(out_of_order(
+            number,
+            &entries,
+            self.time,
+            self.end.is_some(),
+        ));
         for entry in entries {
             self.has_gaps |= entry.gap_reason().is_some();
             self.time = entry.0;
@@ -75,7 +79,12 @@ impl Summary {
             }) => format!("exit {code}"),
             Some(_) => "closed".to_owned(),
         };
-        if self.has_gaps || self.end.as_ref().is_some_and(|end| end.unrecorded_bytes > 0) {
+        if self.has_gaps
+            || self
+                .end
+                .as_ref()
+                .is_some_and(|end| end.unrecorded_bytes > 0)
+        {
             result.push_str(", gaps");
         }
         if !self.problems.is_empty() {
@@ -88,7 +97,11 @@ impl Summary {
             format!("{}/{}", session.namespace, session.pod),
             result,
             role_label(session).unwrap_or("-").to_owned(),
-            session.sudo.as_ref().map_or("-", |sudo| &sudo.reason).to_owned(),
+            session
+                .sudo
+                .as_ref()
+                .map_or("-", |sudo| &sudo.reason)
+                .to_owned(),
             command_label(session),
         ];
         cells.map(|cell| sanitize(&cell, MAX_CELL_LEN).into_owned())
@@ -109,7 +122,8 @@ pub(super) fn details(header: &Header<Details>) -> String {
         Details::Lost { id } => {
             let started = header.timestamp.to_rfc3339();
             return format!(
-                "Recording: {id}\nStarted:   {started}\nThe user, pod and command are lost. The audit log has them under this ID.\n"
+                "Recording: {id}\nStarted:   {started}\n\
+                 The user, pod and command are lost. The audit log has them under this ID.\n"
             );
         }
     };
@@ -121,7 +135,11 @@ pub(super) fn details(header: &Header<Details>) -> String {
         ("Started:", Some(&*header.timestamp.to_rfc3339())),
         (
             "User:",
-            Some(&*format!("{}, from {}", user_label(session), session.remote)),
+            Some(&*format!(
+                "{}, from {}",
+                user_label(session),
+                session.remote
+            )),
         ),
         ("Role:", role_label(session)),
         ("Reason:", sudo.map(|sudo| &*sudo.reason)),
@@ -129,7 +147,10 @@ pub(super) fn details(header: &Header<Details>) -> String {
             "Approvers:",
             approvers.as_deref().filter(|names| !names.is_empty()),
         ),
-        ("Pod:", Some(&*format!("{}/{}", session.namespace, session.pod))),
+        (
+            "Pod:",
+            Some(&*format!("{}/{}", session.namespace, session.pod)),
+        ),
         ("Container:", session.container.as_deref()),
         ("Command:", Some(&*command_label(session))),
     ] {
@@ -169,6 +190,8 @@ fn command_label(session: &Metadata) -> String {
     let Some(command) = &session.command else {
         return "(attach)".to_owned();
     };
-    let quoted = command.iter().map(|word| argument(word, &format!("{word:?}")));
+    let quoted = command
+        .iter()
+        .map(|word| argument(word, &format!("{word:?}")));
     quoted.collect::<Vec<_>>().join(" ")
 }

@@ -1,8 +1,8 @@
 //! Makes recorded output safe for an auditor's terminal.
 //!
-//! Escape sequences can write to the clipboard, set the title, or make the terminal type a response into the auditor's shell. Recorded
-//! sequences are therefore never copied verbatim. Sequences that only draw on the screen are parsed and re-encoded, and all others are
-//! dropped.
+//! Escape sequences can write to the clipboard, set the title, or make the terminal type a response
+//! into the auditor's shell. Recorded sequences are therefore never copied verbatim. Sequences that
+//! only draw on the screen are parsed and re-encoded, and all others are dropped.
 
 use std::mem::take;
 
@@ -10,15 +10,17 @@ use anstyle_parse::{Params, Parser, Perform};
 use gatepass_escape::is_control;
 use serde::Serialize;
 
-/// Undoes everything that [`Sanitizer`] lets a recording change: colors, character set, cursor, wrapping, screen and scrolling region.
+/// Undoes everything that [`Sanitizer`] lets a recording change: colors, character set, cursor,
+/// wrapping, screen and scrolling region.
 pub(super) const RESET: &str = "\x1b[0m\x1b(B\x1b[?25h\x1b[?7h\x1b[?1047l\x1b7\x1b[r\x1b8";
 
-/// The final bytes of the control sequences that move the cursor, erase, insert, scroll and set colors.
+/// The final bytes of the control sequences that move the cursor, erase, insert, scroll and set
+/// colors.
 const DRAWING_FINAL_BYTES: &[u8] = b"@ABCDEFGHKLMPSXbdfmr";
 /// The private modes for wrapping, the cursor's visibility and the alternate screen.
 const ALLOWED_MODES: [u16; 5] = [7, 25, 47, 1047, 1049];
-/// The largest numeric parameter of a control sequence. No screen has more rows or columns than this, and a larger repeat count could flood
-/// the terminal.
+/// The largest numeric parameter of a control sequence. No screen has more rows or columns than
+/// this, and a larger repeat count could flood the terminal.
 const MAX_PARAMETER: u16 = 1000;
 /// Aborts an escape sequence.
 const CANCEL: u8 = 0x18;
@@ -32,12 +34,14 @@ pub(super) struct Sanitizer {
 
 #[derive(Default)]
 struct Screen {
-    /// Whether to keep the escape sequences that draw on the screen. If false, printed text is never erased or overwritten.
+    /// Whether to keep the escape sequences that draw on the screen. If false, printed text is
+    /// never erased or overwritten.
     allows_drawing: bool,
     is_mid_line: bool,
     /// Whether the next character would overwrite the current line.
     has_pending_carriage_return: bool,
-    /// How far the cursor has moved to the right since the last character. Programs such as `top` and `tmux` write spaces that way.
+    /// How far the cursor has moved to the right since the last character. Programs such as `top`
+    /// and `tmux` write spaces that way.
     pending_spaces: usize,
     output: String,
 }
@@ -60,11 +64,13 @@ impl Sanitizer {
     /// Filters the next piece of output. A sequence may continue in a later piece.
     pub(super) fn filter(&mut self, text: &str) -> String {
         for byte in text.bytes() {
-            // Cancel any open sequence at a newline, so that an unterminated sequence cannot hide the rest of the session.
+            // Cancel any open sequence at a newline, so that an unterminated sequence cannot hide
+            // the rest of the session.
             if byte == b'\n' {
                 self.parser.advance(&mut self.screen, CANCEL);
             }
-            // In a text export, print the body of a string sequence (such as OSC or DCS), because a user could hide a command in it.
+            // In a text export, print the body of a string sequence (such as OSC or DCS), because a
+            // user could hide a command in it.
             if self.is_after_escape && !self.screen.allows_drawing && b"]PX^_".contains(&byte) {
                 self.parser.advance(&mut self.screen, CANCEL);
                 self.screen.print('␛');
@@ -86,7 +92,8 @@ impl Screen {
         }
     }
 
-    /// Shows a cursor movement in a text export, so that the words before and after it are not joined.
+    /// Shows a cursor movement in a text export, so that the words before and after it are not
+    /// joined.
     fn move_in_text(&mut self, action: u8, count: u16) {
         match action {
             b'A' | b'B' | b'E' | b'F' | b'H' | b'd' | b'e' | b'f' => self.end_line(),
@@ -131,7 +138,13 @@ impl Perform for Screen {
         }
     }
 
-    fn csi_dispatch(&mut self, params: &Params, intermediates: &[u8], _is_truncated: bool, action: u8) {
+    fn csi_dispatch(
+        &mut self,
+        params: &Params,
+        intermediates: &[u8],
+        _is_truncated: bool,
+        action: u8,
+    ) {
         if !self.allows_drawing {
             let count = params.iter().flatten().next().copied().unwrap_or(0);
             return self.move_in_text(action, count);
@@ -139,7 +152,8 @@ impl Perform for Screen {
         let params: Vec<&[u16]> = params.iter().collect();
         let prefix = match (intermediates, action, &params[..]) {
             ([], _, _) if DRAWING_FINAL_BYTES.contains(&action) => "",
-            // Exclude `CSI 3 J`, which erases the scrollback, and `CSI T` with several parameters, which starts mouse tracking.
+            // Exclude `CSI 3 J`, which erases the scrollback, and `CSI T` with several parameters,
+            // which starts mouse tracking.
             ([], b'J', [[0..=2]]) | ([], b'T', [[_]]) => "",
             (b"?", b'h' | b'l', [[mode]]) if ALLOWED_MODES.contains(mode) => "?",
             _ => return,
@@ -165,7 +179,8 @@ impl Perform for Screen {
         if !self.allows_drawing && matches!((intermediates, byte), ([], b'D' | b'E' | b'M')) {
             self.end_line();
         }
-        // Keep only the sequences that save or restore the cursor, scroll, or select line-drawing characters.
+        // Keep only the sequences that save or restore the cursor, scroll, or select line-drawing
+        // characters.
         if self.allows_drawing
             && matches!(
                 (intermediates, byte),
@@ -173,8 +188,12 @@ impl Perform for Screen {
             )
         {
             self.output.push('\x1b');
-            self.output
-                .extend(intermediates.iter().chain([&byte]).map(|byte| char::from(*byte)));
+            self.output.extend(
+                intermediates
+                    .iter()
+                    .chain([&byte])
+                    .map(|byte| char::from(*byte)),
+            );
         }
     }
 }
@@ -228,11 +247,17 @@ mod tests {
             "\x05\x07\x0e",
         ] {
             let (mut sanitizer, text) = (Sanitizer::for_terminal(), format!("a{sequence}b"));
-            let output: String = text.chars().map(|c| sanitizer.filter(&c.to_string())).collect();
+            let output: String = text
+                .chars()
+                .map(|c| sanitizer.filter(&c.to_string()))
+                .collect();
             assert_eq!(output, "ab", "{sequence:?}");
             assert!(!Sanitizer::for_text().filter(&text).contains(is_control));
         }
-        assert_eq!(Sanitizer::for_terminal().filter("x\x1b[65535b"), "x\x1b[1000b");
+        assert_eq!(
+            Sanitizer::for_terminal().filter("x\x1b[65535b"),
+            "x\x1b[1000b"
+        );
     }
 
     #[test]
@@ -243,7 +268,8 @@ mod tests {
 
     #[test]
     fn text_hides_nothing_that_was_printed() {
-        let output = "rm -rf /\r\x1b[Kls\x08\r\n\x1b]0;never ends\n$ \x1b\x07_id\n\x1b[8mnext\x1b[Aup\u{202e}\u{9b}\r\n";
+        let output = "rm -rf /\r\x1b[Kls\x08\r\n\x1b]0;never ends\n\
+            $ \x1b\x07_id\n\x1b[8mnext\x1b[Aup\u{202e}\u{9b}\r\n";
         assert_eq!(
             Sanitizer::for_text().filter(output),
             "rm -rf /\nls␈\n␛]0;never ends\n$ ␛_id\nnext\nup\\u{202e}\\u{9b}\n"

@@ -13,10 +13,14 @@ use crate::recordings::keys::{Recipient, encrypt, hash};
 const NOON: Timestamp = Timestamp::from_unix(1_742_299_200);
 const DAY: i64 = 86_400;
 
-/// Runs `recordings` with `--storage DIR/store --identity DIR/key`, where DIR is `dir`. Returns the result, standard output and standard
-/// error.
-async fn run_recordings(dir: &Path, arguments: &str) -> (Result<(), RecordingsError>, Vec<u8>, String) {
-    let line = format!("gatepass-issuer recordings {arguments} --storage DIR/store --identity DIR/key");
+/// Runs `recordings` with `--storage DIR/store --identity DIR/key`, where DIR is `dir`. Returns the
+/// result, standard output and standard error.
+async fn run_recordings(
+    dir: &Path,
+    arguments: &str,
+) -> (Result<(), RecordingsError>, Vec<u8>, String) {
+    let line =
+        format!("gatepass-issuer recordings {arguments} --storage DIR/store --identity DIR/key");
     let words = line
         .split(' ')
         .map(|word| word.replace("DIR", dir.to_str().unwrap()));
@@ -47,18 +51,25 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let (dir, key) = (tempfile::tempdir().unwrap(), age::x25519::Identity::generate());
+        let (dir, key) = (
+            tempfile::tempdir().unwrap(),
+            age::x25519::Identity::generate(),
+        );
         std::fs::write(dir.path().join("key"), key.to_string().expose_secret()).unwrap();
         let recipient = key.to_public().to_string();
         Self { dir, recipient }
     }
 
     /// Stores a recording with one segment per event.
-    fn add_recording(&self, started: Timestamp, mut metadata: Value, events: &[Value]) -> RecordingId {
+    fn add_recording(
+        &self,
+        started: Timestamp,
+        mut metadata: Value,
+        events: &[Value],
+    ) -> RecordingId {
         let id = RecordingId::new(started);
         metadata["id"] = id.as_str().into();
-        let header =
-            json!({"version": 2, "width": 80, "height": 24, "timestamp": started, "gatepass": metadata});
+        let header = json!({"version": 2, "width": 80, "height": 24, "timestamp": started, "gatepass": metadata});
         let mut log = std::fs::File::options()
             .append(true)
             .create(true)
@@ -76,7 +87,8 @@ impl Fixture {
         id
     }
 
-    /// Stores a recording whose segments print the letters of `output`, followed by an end with exit code 0.
+    /// Stores a recording whose segments print the letters of `output`, followed by an end with
+    /// exit code 0.
     fn add_finished(&self, output: &str) -> RecordingId {
         let events = output
             .chars()
@@ -85,7 +97,11 @@ impl Fixture {
         let events: Vec<_> = events
             .chain([json!([output.len(), "e", r#"{"exitCode":0}"#])])
             .collect();
-        self.add_recording(NOON, json!({"username": "ann", "stderrMarked": true}), &events)
+        self.add_recording(
+            NOON,
+            json!({"username": "ann", "stderrMarked": true}),
+            &events,
+        )
     }
 
     /// Returns whether the command succeeded, its standard output and its standard error.
@@ -105,7 +121,12 @@ impl Fixture {
     }
 
     /// Stores a segment and returns its hash.
-    fn write_segment(&self, id: &RecordingId, number: usize, line: &impl std::fmt::Display) -> String {
+    fn write_segment(
+        &self,
+        id: &RecordingId,
+        number: usize,
+        line: &impl std::fmt::Display,
+    ) -> String {
         let recipients = [Recipient::parse(&self.recipient).unwrap()];
         let (segment, path) = (
             encrypt(&recipients, format!("{line}\n").as_bytes(), Vec::new()).unwrap(),
@@ -128,11 +149,26 @@ async fn filters_by_user_pod_and_time() {
     let fixture = Fixture::new();
     for (started, seconds, user, acting_as, namespace, pod) in [
         (NOON.add_seconds(-2 * DAY), 60, "ann", None, "shop", "web"),
-        (NOON.add_seconds(-DAY), DAY, "bob", None, "shop", "payments-1"),
+        (
+            NOON.add_seconds(-DAY),
+            DAY,
+            "bob",
+            None,
+            "shop",
+            "payments-1",
+        ),
         (NOON, 60, "cem", Some("ann"), "bank", "payments-1"),
-        (NOON.add_seconds(DAY - 60), 30, "dee", None, "shop", "payments-2"),
+        (
+            NOON.add_seconds(DAY - 60),
+            30,
+            "dee",
+            None,
+            "shop",
+            "payments-2",
+        ),
     ] {
-        let metadata = json!({"username": user, "actingAs": acting_as, "namespace": namespace, "pod": pod});
+        let metadata =
+            json!({"username": user, "actingAs": acting_as, "namespace": namespace, "pod": pod});
         fixture.add_recording(started, metadata, &[json!([seconds, "e", "{}"])]);
     }
     for (filter, expected) in [
@@ -171,7 +207,8 @@ async fn hostile_recording_sends_no_escape_sequence() {
         "username": payload, "remote": payload, "namespace": payload, "pod": payload, "container": payload, "command": [payload],
         "sudo": {"role": payload, "reason": payload, "approvedBy": [payload]},
     });
-    let mut events = Vec::from(["o", "i", "r", "m", "future"].map(|kind| json!([0, kind, payload])));
+    let mut events =
+        Vec::from(["o", "i", "r", "m", "future"].map(|kind| json!([0, kind, payload])));
     events.push(json!([1e300, "e", json!({"error": payload}).to_string()]));
     events.insert(0, json!([0, "m", format!("gap: {payload}")]));
     fixture.add_recording(NOON, metadata, &events);
@@ -216,12 +253,18 @@ async fn reports_forged_and_missing_segments() {
     let events = ["a", "b", "c", "d"].map(|text| json!([1, "o", text]));
     let id = fixture.add_recording(NOON, json!({"stderrMarked": true}), &events);
     let export = async |flags: &str| {
-        let (result, out, err) =
-            run_recordings(fixture.dir.path(), &format!("export {id} -o raw-output{flags}")).await;
+        let (result, out, err) = run_recordings(
+            fixture.dir.path(),
+            &format!("export {id} -o raw-output{flags}"),
+        )
+        .await;
         (result.is_ok(), String::from_utf8(out).unwrap(), err)
     };
     let (is_ok, out, err) = export(" --audit-log DIR/audit").await;
-    assert!(is_ok && out == "abcd" && err.contains("has no end"), "{err}");
+    assert!(
+        is_ok && out == "abcd" && err.contains("has no end"),
+        "{err}"
+    );
 
     fixture.write_segment(&id, 1, &json!([1, "o", "X"]));
     fixture.write_segment(&id, 6, &json!([1, "o", "Y"]));
@@ -252,7 +295,8 @@ async fn lists_others_if_one_recording_is_unreadable() {
     let (result, out, err) = run_recordings(fixture.dir.path(), "list").await;
     assert!(matches!(result, Err(RecordingsError::Unreadable(1))));
     assert!(
-        err.contains(replaced_id.as_str()) && String::from_utf8(out).unwrap().contains(intact_id.as_str())
+        err.contains(replaced_id.as_str())
+            && String::from_utf8(out).unwrap().contains(intact_id.as_str())
     );
 }
 
@@ -270,8 +314,10 @@ async fn shell_without_end_may_still_be_open() {
         let id = fixture.add_recording(started, json!({"username": user}), &events);
         for number in 0..=events.len() {
             let file = std::fs::File::open(fixture.segment_path(&id, number)).unwrap();
-            file.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(started.to_unix() as u64))
-                .unwrap();
+            file.set_modified(
+                std::time::UNIX_EPOCH + Duration::from_secs(started.to_unix() as u64),
+            )
+            .unwrap();
         }
     }
     assert_eq!(fixture.listed_users("--since 3s").await, "quiet silent");
@@ -336,7 +382,10 @@ async fn list_reports_missing_and_damaged_segments() {
                 .contains(&format!(r#""problems":["{problem}"#))
         );
         let (is_ok, text, _) = fixture.run("export").await;
-        assert!(!is_ok && text.contains(&format!("\n[gap: {problem}")), "{text}");
+        assert!(
+            !is_ok && text.contains(&format!("\n[gap: {problem}")),
+            "{text}"
+        );
     }
 }
 
@@ -399,7 +448,9 @@ async fn exports_the_rest_without_header() {
     assert!(matches!(result, Err(RecordingsError::Unreadable(1))));
 
     std::fs::remove_dir_all(header.parent().unwrap()).unwrap();
-    let (is_ok, _, err) = fixture.run(&format!("export {id} --audit-log DIR/audit")).await;
+    let (is_ok, _, err) = fixture
+        .run(&format!("export {id} --audit-log DIR/audit"))
+        .await;
     assert!(!is_ok && err.contains("segment 3 is missing"), "{err}");
 }
 
@@ -455,7 +506,10 @@ async fn raw_output_leaves_out_standard_error() {
     write_data(&mut lines, 0.0, StdStream::Stdout, b"archive");
     fixture.write_segment(&id, 1, &String::from_utf8(lines).unwrap());
     let (result, out, err) = run_recordings(fixture.dir.path(), "export -o raw-output").await;
-    assert_eq!((result.is_ok(), &*out, &*err), (true, &b"tar\xffarchive"[..], ""));
+    assert_eq!(
+        (result.is_ok(), &*out, &*err),
+        (true, &b"tar\xffarchive"[..], "")
+    );
     assert_eq!(fixture.run("export -o raw-stderr").await.1, "warning\n");
     assert_eq!(fixture.run("play").await.1, "tar\u{fffd}warning\narchive");
     let cast = fixture.run("export -o asciicast").await.1;
@@ -465,8 +519,8 @@ async fn raw_output_leaves_out_standard_error() {
     );
 }
 
-/// The sample is a `kubectl exec -it` under `sudo`, stored in the first version of the format. Never regenerate it: auditors keep
-/// recordings for years, so that version must stay readable.
+/// The sample is a `kubectl exec -it` under `sudo`, stored in the first version of the format.
+/// Never regenerate it: auditors keep recordings for years, so that version must stay readable.
 #[tokio::test]
 async fn reads_stored_sample() {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/commands/recordings/tests/sample");
@@ -491,15 +545,18 @@ async fn reads_stored_sample() {
         text.contains("\nReason:    INC-42\n")
             && text.ends_with("Password: 7 characters\n[end: exit code 7]\n")
     );
-    let exported: Value = serde_json::from_str(&stdout_of(&sample, "export -o json").await).unwrap();
+    let exported: Value =
+        serde_json::from_str(&stdout_of(&sample, "export -o json").await).unwrap();
     assert_eq!(exported["events"].as_array().unwrap().len(), 7);
 }
 
-/// The sample is a `kubectl exec -i` with binary data, from a version that stored such data twice and did not mark standard error. That
-/// version also wrote `list.json` and `export.cast`. Never regenerate it.
+/// The sample is a `kubectl exec -i` with binary data, from a version that stored such data twice
+/// and did not mark standard error. That version also wrote `list.json` and `export.cast`. Never
+/// regenerate it.
 #[tokio::test]
 async fn reads_stored_sample_with_binary_data() {
-    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/commands/recordings/tests/sample-binary");
+    let sample =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("src/commands/recordings/tests/sample-binary");
     for (arguments, file) in [
         ("list -o json", "list.json"),
         ("export -o asciicast --audit-log DIR/audit", "export.cast"),
@@ -512,7 +569,10 @@ async fn reads_stored_sample_with_binary_data() {
     assert_eq!((result.is_ok(), &input, &*err), (true, &bytes, ""));
     let (result, output, err) = run_recordings(&sample, "export -o raw-output").await;
     assert_eq!(output, [b"warning\n", &bytes[..], b"caf\xe9\n"].concat());
-    assert!(result.is_ok() && err.contains("standard error mixed"), "{err}");
+    assert!(
+        result.is_ok() && err.contains("standard error mixed"),
+        "{err}"
+    );
 }
 
 #[tokio::test]
@@ -553,7 +613,9 @@ async fn reads_saved_forms_of_identity_and_audit_log() {
     fixture.add_finished("ab");
     for name in ["key", "audit"] {
         let path = fixture.dir.path().join(name);
-        for (form, bytes) in gatepass_text::saved_forms::of(&std::fs::read_to_string(&path).unwrap()) {
+        for (form, bytes) in
+            gatepass_text::saved_forms::of(&std::fs::read_to_string(&path).unwrap())
+        {
             std::fs::write(&path, bytes).unwrap();
             let (is_ok, output, _) = fixture.run("play --audit-log DIR/audit").await;
             assert_eq!((is_ok, &*output), (true, "ab"), "{name}: {form}");

@@ -1,5 +1,5 @@
-//! The lines of a text export. Each stream's lines stay whole, however its data was split or interleaved with that of other streams. Only
-//! Gatepass's own labels can start a line with `[`.
+//! The lines of a text export. Each stream's lines stay whole, however its data was split or
+//! interleaved with that of other streams. Only Gatepass's own labels can start a line with `[`.
 
 use std::mem::take;
 
@@ -31,8 +31,12 @@ impl TextLines {
                 self.input.push(&String::from_utf8_lossy(bytes), input_line)
             }
             Content::Data(stream, bytes) => {
-                let (sanitizer, buffer) = &mut self.outputs[usize::from(*stream == StdStream::Stderr)];
-                buffer.push(&sanitizer.filter(&String::from_utf8_lossy(bytes)), output_line)
+                let (sanitizer, buffer) =
+                    &mut self.outputs[usize::from(*stream == StdStream::Stderr)];
+                buffer.push(
+                    &sanitizer.filter(&String::from_utf8_lossy(bytes)),
+                    output_line,
+                )
             }
             Content::Marker(text) => format!("{}[{}]\n", self.flush(), escape(text)),
             Content::End(end) => format!("{}[{}]\n", self.flush(), escape(&end_label(end))),
@@ -51,13 +55,15 @@ impl TextLines {
     }
 }
 
-/// Input is escaped rather than filtered, so that a user cannot hide part of a script inside an escape sequence.
+/// Input is escaped rather than filtered, so that a user cannot hide part of a script inside an
+/// escape sequence.
 fn input_line(line: &str) -> String {
     format!("[input] {}\n", escape(line))
 }
 
 fn output_line(line: &str) -> String {
-    // A search for the label must find only input, even if it is not anchored to the start of a line.
+    // A search for the label must find only input, even if it is not anchored to the start of a
+    // line.
     let line = line.replace("[input]", r"\u{5b}input]");
     let label = if line.trim_start().starts_with('[') {
         "[output] "

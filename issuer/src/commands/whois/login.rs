@@ -26,14 +26,17 @@ struct CallbackQuery {
     error: Option<String>,
 }
 
-/// Logs in at the provider with this OIDC issuer URL, or at the only configured provider, and returns the ID token's claims.
+/// Logs in at the provider with this OIDC issuer URL, or at the only configured provider, and
+/// returns the ID token's claims.
 pub(crate) async fn log_in(
     authenticators: &[JwtAuthenticator],
     issuer: Option<&str>,
 ) -> Result<Map<String, Value>, WhoisError> {
     let login_error = |problem: &dyn ToString| WhoisError::Login(problem.to_string());
     let authenticator = authenticator_for(authenticators, issuer).ok_or_else(|| {
-        login_error(&"pass --idp with the URL of one of the identity providers in authentication.jwt")
+        login_error(
+            &"pass --idp with the URL of one of the identity providers in authentication.jwt",
+        )
     })?;
     let token = obtain_id_token(authenticator)
         .await
@@ -55,7 +58,10 @@ async fn obtain_id_token(authenticator: &JwtAuthenticator) -> Result<Token, Box<
         http: fetcher.client,
         client_id: &client.id,
         secret: client.public_secret.as_deref(),
-        redirect: format!("http://127.0.0.1:{}/callback", listener.local_addr()?.port()),
+        redirect: format!(
+            "http://127.0.0.1:{}/callback",
+            listener.local_addr()?.port()
+        ),
     };
     let scopes = authenticator.scopes(client, supported_scopes(&flow.metadata).as_deref());
     let (authorization_url, flow_state) = flow.begin(scopes, &client.parameters, None)?;
@@ -82,7 +88,9 @@ async fn obtain_id_token(authenticator: &JwtAuthenticator) -> Result<Token, Box<
     };
     let code = query.code.ok_or_else(|| {
         let error = query.error.unwrap_or_default();
-        format!("the identity provider returned the error {error:?} instead of an authorization code")
+        format!(
+            "the identity provider returned the error {error:?} instead of an authorization code"
+        )
     })?;
     Ok(flow.redeem(code, flow_state).await?)
 }

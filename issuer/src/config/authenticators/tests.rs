@@ -2,7 +2,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// Builds authenticators from `jwt` entries with these members and a default `issuer`, or returns the error message.
+/// Builds authenticators from `jwt` entries with these members and a default `issuer`, or returns
+/// the error message.
 fn build(providers: &[Value]) -> Result<Vec<JwtAuthenticator>, String> {
     let section = |(position, members): (usize, &Value)| {
         let mut section = json!({
@@ -49,12 +50,13 @@ fn rejects_sections_that_api_server_would_reject() {
         ),
         (
             provider_with_mappings(json!({"username": {"expression": "claims.email"}})),
-            "[0].claimMappings.username.expression: uses `claims.email`, so this expression or a validation rule must check \
-             `claims.email_verified`",
+            "[0].claimMappings.username.expression: uses `claims.email`, so this expression or a \
+             validation rule must check `claims.email_verified`",
         ),
         (
             provider_with_mappings(json!({"username": {"expression": "claims.sub.foo()"}})),
-            "[0].claimMappings.username.expression: \"claims.sub.foo()\" is not a valid expression here",
+            "[0].claimMappings.username.expression: \"claims.sub.foo()\" is not a valid expression \
+             here",
         ),
         (
             provider_with_mappings(
@@ -74,7 +76,8 @@ fn rejects_sections_that_api_server_would_reject() {
         ),
         (
             json!({"userValidationRules": [{"expression": "claims.hd == 'x'"}]}),
-            "[0].userValidationRules[0].expression: \"claims.hd == 'x'\" is not a valid expression here",
+            "[0].userValidationRules[0].expression: \"claims.hd == 'x'\" is not a valid expression \
+             here",
         ),
     ] {
         let error = build(std::slice::from_ref(&section)).map(drop).unwrap_err();
@@ -89,13 +92,15 @@ fn rejects_sections_that_api_server_would_reject() {
 
 #[test]
 fn rejects_colliding_username_expressions() {
-    let username = |expression: &str| provider_with_mappings(json!({"username": {"expression": expression}}));
+    let username =
+        |expression: &str| provider_with_mappings(json!({"username": {"expression": expression}}));
     let problem = build(&[username("claims.sub"), username("claims.upn")]).unwrap_err();
     assert!(
         problem.contains("each identity provider needs its own prefix"),
         "{problem}"
     );
-    let authenticators = build(&[username("claims.sub"), username("'okta:' + claims.upn")]).unwrap();
+    let authenticators =
+        build(&[username("claims.sub"), username("'okta:' + claims.upn")]).unwrap();
     // A user of the first provider cannot obtain a username with the second provider's prefix.
     let result = authenticators[0].identity(json!({"sub": "okta:alice"}).as_object().unwrap());
     assert!(
@@ -125,17 +130,20 @@ fn rejects_mismatched_example() {
         (
             "username",
             json!("bob"),
-            "examples[0]: the example does not match the mapping: these claims map to username \"alice\" with groups [\"staff\"]",
+            "examples[0]: the example does not match the mapping: these claims map to username \
+             \"alice\" with groups [\"staff\"]",
         ),
         (
             "groups",
             json!([]),
-            "examples[0]: the example does not match the mapping: these claims map to username \"alice\"",
+            "examples[0]: the example does not match the mapping: these claims map to username \
+             \"alice\"",
         ),
         (
             "claims",
             json!({"email": "a@b", "email_verified": false}),
-            "map to no user (the login is rejected: verify your address (from claimValidationRules[0]",
+            "map to no user (the login is rejected: verify your address (from \
+             claimValidationRules[0]",
         ),
     ] {
         let mut example = valid_example.clone();

@@ -41,7 +41,12 @@ impl Configuration {
         file.clone_into(&mut configuration.file);
         let is_in_pod =
             configuration.revocation.kubeconfig.is_none() && Path::new(IN_CLUSTER_CA_FILE).exists();
-        if let Some(server) = configuration.cluster.api_server.as_mut().filter(|_| is_in_pod) {
+        if let Some(server) = configuration
+            .cluster
+            .api_server
+            .as_mut()
+            .filter(|_| is_in_pod)
+        {
             let cluster_ca = || PathBuf::from(IN_CLUSTER_CA_FILE).into();
             server.certificate_authority.get_or_insert_with(cluster_ca);
         }
@@ -56,7 +61,8 @@ impl Configuration {
     /// Parses the configuration without reading the files that it refers to.
     pub(in crate::config) fn parse_without_files(text: &str) -> Result<Self, InvalidSetting> {
         let text = gatepass_escape::yaml::quote_go_strings(text);
-        // Omit the source snippet from the parser's error, because the quoted lines could contain a private key.
+        // Omit the source snippet from the parser's error, because the quoted lines could contain a
+        // private key.
         let value = serde_saphyr::from_str(&text).map_err(|error| {
             let error = error.without_snippet();
             InvalidSetting::without_key(format!(
@@ -96,14 +102,26 @@ impl Configuration {
             );
             add("podCertificates.key", Some(&mut pods.key), Secret);
         }
-        add("listen.tls.certificate", tls.certificate.as_mut(), Certificates);
+        add(
+            "listen.tls.certificate",
+            tls.certificate.as_mut(),
+            Certificates,
+        );
         add("listen.tls.authority", tls.authority.as_mut(), Certificates);
         let proxy = self.listen.terminating_proxy.as_mut();
         let proxy_ca = proxy.and_then(|proxy| proxy.public_authority.as_mut());
-        add("listen.terminatingProxy.publicAuthority", proxy_ca, Certificates);
+        add(
+            "listen.terminatingProxy.publicAuthority",
+            proxy_ca,
+            Certificates,
+        );
         let api_server = self.cluster.api_server.as_mut();
         let cluster_ca = api_server.and_then(|server| server.certificate_authority.as_mut());
-        add("cluster.apiServer.certificateAuthority", cluster_ca, Certificates);
+        add(
+            "cluster.apiServer.certificateAuthority",
+            cluster_ca,
+            Certificates,
+        );
         for entry in &mut self.break_glass {
             add("breakGlass", Some(&mut entry.kit), Text);
         }
@@ -115,7 +133,10 @@ impl Configuration {
             self.revocation.kubeconfig.as_mut(),
             Secret,
         );
-        let client_secret = self.web.as_mut().and_then(|web| web.client_secret_file.as_mut());
+        let client_secret = self
+            .web
+            .as_mut()
+            .and_then(|web| web.client_secret_file.as_mut());
         add("web.clientSecretFile", client_secret, Secret);
         if let Some(Webhooks { clients, tls, .. }) = &mut self.webhooks {
             add("webhooks.clients.ca", Some(&mut clients.ca), Certificates);
@@ -130,7 +151,8 @@ impl Configuration {
     }
 }
 
-/// Removes PEM data from an error message, in case the operator pasted a private key. Keeps serde's trailing ", expected …".
+/// Removes PEM data from an error message, in case the operator pasted a private key. Keeps serde's
+/// trailing ", expected …".
 pub(in crate::config) fn redact_pem(problem: InvalidSetting) -> InvalidSetting {
     const BEGIN: &str = "-----BEGIN";
     // Search the whole message, because the pasted PEM may also be part of the key path.

@@ -46,7 +46,11 @@ impl Fixture {
         let jwks = Arc::new(JwksSources::new(config.cluster.idps()).unwrap());
         let read_clock = Arc::new(move || Timestamp::from_unix(now.load(Ordering::Relaxed)));
         let reloader = Reloader::new(ReloadTargets::new(configuration, config, jwks, read_clock));
-        Self { dir, clock, reloader }
+        Self {
+            dir,
+            clock,
+            reloader,
+        }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -128,7 +132,10 @@ async fn ignores_unchanged_files() {
         fixture.replace("ttl: 10m", "ttl: 10m");
         assert_eq!(fixture.reloader.read_once(is_sighup).await, POLL_INTERVAL);
     }
-    assert!(Arc::ptr_eq(&before, &fixture.reloader.targets.config.load()));
+    assert!(Arc::ptr_eq(
+        &before,
+        &fixture.reloader.targets.config.load()
+    ));
 }
 
 #[tokio::test]
@@ -145,11 +152,13 @@ async fn rejects_invalid_config_until_fixed() {
     assert_eq!((fixture.ttl(), fixture.status().refused), (300, false));
 }
 
-/// Older versions accepted conflicting group prefixes, so a conflict that is already active must not block reloads.
+/// Older versions accepted conflicting group prefixes, so a conflict that is already active must
+/// not block reloads.
 #[tokio::test]
 async fn rejects_only_new_group_prefix_conflicts() {
-    let second_provider = "  - issuer: {url: https://other.test, audiences: [gatepass]}\n    claimMappings:\n      \
-                  username: {claim: sub, prefix: 'other:'}\n      groups: {claim: groups, prefix: ''}\n\n# Signs client";
+    let second_provider = "  - issuer: {url: https://other.test, audiences: [gatepass]}\n    \
+        claimMappings:\n      username: {claim: sub, prefix: 'other:'}\n      groups: {claim: \
+        groups, prefix: ''}\n\n# Signs client";
     let mut fixture = Fixture::new();
     fixture.replace(
         "username: {",
@@ -182,10 +191,13 @@ async fn reports_rejection_once_per_change_or_sighup() {
     let mut fixture = Fixture::new();
     fixture.replace("ttl: 10m", "ttl: 2h");
     fixture.settle().await;
-    // The reloader sets `refused` whenever it logs a rejection, so the flag stands in for the log line.
+    // The reloader sets `refused` whenever it logs a rejection, so the flag stands in for the log
+    // line.
     let take_refused_flag = |fixture: &mut Fixture| {
         let was_reported = fixture.status().refused;
-        fixture.reloader.update_status(|status| status.refused = false);
+        fixture
+            .reloader
+            .update_status(|status| status.refused = false);
         was_reported
     };
     assert!(take_refused_flag(&mut fixture));
@@ -250,12 +262,18 @@ async fn waits_for_matching_key_pair() {
         fixture.copy_from(&other, first);
         fixture.settle().await;
         assert!(fixture.status().refused, "{first}");
-        assert!(Arc::ptr_eq(&before, &fixture.reloader.targets.config.load()));
+        assert!(Arc::ptr_eq(
+            &before,
+            &fixture.reloader.targets.config.load()
+        ));
         assert!(Arc::ptr_eq(&tls, &fixture.reloader.targets.tls.load()));
         fixture.copy_from(&other, second);
         fixture.settle().await;
         assert!(!fixture.status().refused);
-        assert!(!Arc::ptr_eq(&before, &fixture.reloader.targets.config.load()));
+        assert!(!Arc::ptr_eq(
+            &before,
+            &fixture.reloader.targets.config.load()
+        ));
         assert!(!Arc::ptr_eq(&tls, &fixture.reloader.targets.tls.load()));
     }
 }
@@ -267,12 +285,18 @@ async fn reloads_hmac_key_only_if_valid() {
     std::fs::write(fixture.path("marker.key"), "c2hvcnQ=\n").unwrap();
     fixture.settle().await;
     assert!(fixture.status().refused);
-    assert!(Arc::ptr_eq(&before, &fixture.reloader.targets.config.load()));
+    assert!(Arc::ptr_eq(
+        &before,
+        &fixture.reloader.targets.config.load()
+    ));
     let other = fixture.generate_other_keys();
     fixture.copy_from(&other, "marker.key");
     fixture.settle().await;
     assert!(!fixture.status().refused);
-    assert!(!Arc::ptr_eq(&before, &fixture.reloader.targets.config.load()));
+    assert!(!Arc::ptr_eq(
+        &before,
+        &fixture.reloader.targets.config.load()
+    ));
 }
 
 #[tokio::test]
@@ -300,7 +324,12 @@ async fn reports_keys_that_need_restart() {
     fixture.replace("apiVersion:", limits);
     fixture.settle().await;
     assert_eq!(fixture.ttl(), 300);
-    let restart_keys = ["listen.address", "listen.healthAddress", "audit.file", "limits"];
+    let restart_keys = [
+        "listen.address",
+        "listen.healthAddress",
+        "audit.file",
+        "limits",
+    ];
     assert_eq!(fixture.status().needs_restart, restart_keys);
     fixture.replace(limits, "limits: {shutdownTimeout: 3s}\napiVersion:");
     fixture.replace("127.0.0.1:8444", "127.0.0.1:8443");
@@ -338,8 +367,8 @@ async fn warns_before_serving_certificate_expires() {
     assert!(fixture.reloader.warning.is_some());
 }
 
-/// Kubernetes mounts files as symlinks through `..data`, which it repoints to a new directory. The new files may have earlier
-/// modification times than the old ones.
+/// Kubernetes mounts files as symlinks through `..data`, which it repoints to a new directory. The
+/// new files may have earlier modification times than the old ones.
 #[tokio::test]
 async fn detects_swapped_volume_mount() {
     use std::os::unix::fs::symlink;
@@ -364,14 +393,26 @@ async fn detects_swapped_volume_mount() {
     symlink("..2", fixture.path("..data_tmp")).unwrap();
     std::fs::rename(fixture.path("..data_tmp"), fixture.path("..data")).unwrap();
     fixture.settle().await;
-    assert!(!Arc::ptr_eq(&before, &fixture.reloader.targets.config.load()));
+    assert!(!Arc::ptr_eq(
+        &before,
+        &fixture.reloader.targets.config.load()
+    ));
     assert!(!fixture.status().refused);
 }
 
 #[tokio::test]
 async fn reloads_detection_rules() {
     let mut fixture = Fixture::new();
-    let unset_key_count = |fixture: &Fixture| fixture.reloader.targets.config.load().rules.unset_keys().len();
+    let unset_key_count = |fixture: &Fixture| {
+        fixture
+            .reloader
+            .targets
+            .config
+            .load()
+            .rules
+            .unset_keys()
+            .len()
+    };
     assert_eq!(unset_key_count(&fixture), 2);
     fixture.replace(
         "  # expected:\n",
@@ -382,8 +423,8 @@ async fn reloads_detection_rules() {
     assert!(fixture.status().needs_restart.is_empty());
 }
 
-/// After `webhooks` is removed, the listener must keep accepting the API servers. They would otherwise deny every request that depends on
-/// the authorization webhook.
+/// After `webhooks` is removed, the listener must keep accepting the API servers. They would
+/// otherwise deny every request that depends on the authorization webhook.
 #[tokio::test]
 async fn keeps_webhook_clients_until_restart() {
     let mut fixture = Fixture::new();
@@ -420,6 +461,9 @@ async fn bearer_token_mode_changes_without_a_restart() {
         fixture.replace(old, new);
         fixture.settle().await;
         assert_eq!(fixture.status().needs_restart, needs_restart);
-        assert_eq!(fixture.reloader.targets.config.load().cluster.bearer_tokens, mode);
+        assert_eq!(
+            fixture.reloader.targets.config.load().cluster.bearer_tokens,
+            mode
+        );
     }
 }

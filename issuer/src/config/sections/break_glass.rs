@@ -1,5 +1,5 @@
-//! The `breakGlass` setting, which lists the kits whose certificates the gateway accepts. A kit is the public file that identifies a
-//! break-glass CA, its cluster and the holders of its key shares.
+//! The `breakGlass` setting, which lists the kits whose certificates the gateway accepts. A kit is
+//! the public file that identifies a break-glass CA, its cluster and the holders of its key shares.
 
 use std::path::PathBuf;
 
@@ -14,13 +14,14 @@ use crate::config::{InvalidSetting, at_key};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct BreakGlassKit {
-    /// Path to the public kit file from `kubectl gatepass break-glass init`. The kit must have been created for `cluster.url`, or for a fleet.
+    /// Path to the public kit file from `kubectl gatepass break-glass init`. The kit must have been
+    /// created for `cluster.url`, or for a fleet.
     pub kit: File,
-    /// Set this to `cluster.url` to confirm that the kit is for this cluster. Needed only if the kit contains no issuer URL and was created
-    /// for a server other than this gateway.
+    /// Set this to `cluster.url` to confirm that the kit is for this cluster. Needed only if the
+    /// kit contains no issuer URL and was created for a server other than this gateway.
     pub issuer: Option<String>,
-    /// Set this to `true` to accept a kit from `break-glass init --fleet`. Its holders can then sign for this cluster, as for every other
-    /// cluster that accepts the kit.
+    /// Set this to `true` to accept a kit from `break-glass init --fleet`. Its holders can then
+    /// sign for this cluster, as for every other cluster that accepts the kit.
     #[serde(default)]
     pub fleet: bool,
 }
@@ -31,23 +32,23 @@ enum KitError {
     #[error("{}: {}", .0.display(), .1)]
     Invalid(PathBuf, String),
     #[error(
-        "this break-glass kit is for the issuer {issuer}, not for {url}: create a kit for this cluster with `kubectl gatepass \
-         break-glass init`"
+        "this break-glass kit is for the issuer {issuer}, not for {url}: create a kit for this \
+         cluster with `kubectl gatepass break-glass init`"
     )]
     OtherIssuer { issuer: String, url: String },
     #[error(
-        "this break-glass kit was created for the API server {server}, without an issuer URL: if that is this cluster's API server, \
-         confirm it by adding `issuer: {url}` to this entry"
+        "this break-glass kit was created for the API server {server}, without an issuer URL: if \
+         that is this cluster's API server, confirm it by adding `issuer: {url}` to this entry"
     )]
     NoIssuer { server: String, url: String },
     #[error(
-        "this break-glass kit is for the fleet {0}: to give its holders emergency access to this cluster too, add `fleet: true` to this \
-         entry"
+        "this break-glass kit is for the fleet {0}: to give its holders emergency access to this \
+         cluster too, add `fleet: true` to this entry"
     )]
     NoOptIn(String),
     #[error(
-        "this break-glass kit is for the single cluster {0}: remove `fleet: true` from this entry, or create a kit with `kubectl \
-         gatepass break-glass init --fleet NAME`"
+        "this break-glass kit is for the single cluster {0}: remove `fleet: true` from this entry, \
+         or create a kit with `kubectl gatepass break-glass init --fleet NAME`"
     )]
     NotForFleet(String),
 }
@@ -61,8 +62,8 @@ pub(in crate::config) fn verify_kits(
     if !entries.is_empty() && !has_gateway {
         return Err(InvalidSetting::new(
             "breakGlass",
-            "requires `gateway`. Without the gateway, remove this key and make the API servers trust the kit: see \
-             docs/direct-mode.md#4-set-up-break-glass",
+            "requires `gateway`. Without the gateway, remove this key and make the API servers \
+             trust the kit: see docs/direct-mode.md#4-set-up-break-glass",
         ));
     }
     let verify = |(position, entry): (usize, &BreakGlassKit)| {
@@ -74,8 +75,9 @@ pub(in crate::config) fn verify_kits(
 }
 
 impl BreakGlassKit {
-    /// Parses the kit and checks that it is for the issuer at `url`. Without this check, a configuration that several clusters share would
-    /// give one kit's holders emergency access to all of those clusters. A fleet kit is meant to do that, so the entry must opt in.
+    /// Parses the kit and checks that it is for the issuer at `url`. Without this check, a
+    /// configuration that several clusters share would give one kit's holders emergency access to
+    /// all of those clusters. A fleet kit is meant to do that, so the entry must opt in.
     fn verify(&self, url: &str) -> Result<Kit, KitError> {
         let kit = Kit::parse(&self.kit.text)
             .map_err(|error| KitError::Invalid(self.kit.path.clone(), error.to_string()))?;
@@ -85,8 +87,9 @@ impl BreakGlassKit {
             (false, true) => return Err(KitError::NotForFleet(payload.cluster.clone())),
             (true, true) | (false, false) => {}
         }
-        let is_own_url =
-            |candidate: &str| Url::parse(candidate).is_ok_and(|candidate| Url::parse(url) == Ok(candidate));
+        let is_own_url = |candidate: &str| {
+            Url::parse(candidate).is_ok_and(|candidate| Url::parse(url) == Ok(candidate))
+        };
         let kit_issuer = kit.server().and_then(|server| server.issuer.as_ref());
         match (kit_issuer.or(self.issuer.as_ref()), kit.server()) {
             (Some(issuer), _) if !is_own_url(issuer) => Err(KitError::OtherIssuer {
@@ -130,7 +133,10 @@ mod tests {
         for issuer in [None, Some(THIS_ISSUER.into())] {
             entry.issuer = issuer;
             entry.fleet = false;
-            assert!(matches!(entry.verify(THIS_ISSUER), Err(KitError::NoOptIn(_))));
+            assert!(matches!(
+                entry.verify(THIS_ISSUER),
+                Err(KitError::NoOptIn(_))
+            ));
             entry.fleet = true;
             assert!(entry.verify(THIS_ISSUER).is_ok());
         }
@@ -147,7 +153,10 @@ mod tests {
                 fleet: true,
                 ..entry(server, None, None)
             };
-            assert!(matches!(entry.verify(THIS_ISSUER), Err(KitError::NotForFleet(_))));
+            assert!(matches!(
+                entry.verify(THIS_ISSUER),
+                Err(KitError::NotForFleet(_))
+            ));
         }
     }
 
@@ -181,7 +190,10 @@ mod tests {
                 matches!(entry.verify(THIS_ISSUER), Err(KitError::OtherIssuer { issuer, .. }) if issuer == OTHER_ISSUER)
             );
             assert_eq!(
-                verify_kits(&[entry], THIS_ISSUER, true).unwrap_err().key.unwrap(),
+                verify_kits(&[entry], THIS_ISSUER, true)
+                    .unwrap_err()
+                    .key
+                    .unwrap(),
                 "breakGlass[0]"
             );
         }

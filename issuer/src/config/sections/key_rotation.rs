@@ -28,23 +28,25 @@ pub struct KeyRotation {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsupported {
     #[error(
-        "in direct mode, the API servers must trust a new client CA before the issuer signs with it: see \
-         docs/direct-mode.md#replace-the-client-ca"
+        "in direct mode, the API servers must trust a new client CA before the issuer signs with \
+         it: see docs/direct-mode.md#replace-the-client-ca"
     )]
     DirectMode,
     #[error(
-        "the CA key is in an external signer, or ca.crt still lists one. Create a new key there, and configure it together with \
-         signer.switchedAt: see docs/keys.md#change-the-signer"
+        "the CA key is in an external signer, or ca.crt still lists one. Create a new key there, \
+         and configure it together with signer.switchedAt: see docs/keys.md#change-the-signer"
     )]
     ExternalSigner,
     #[error(
-        "the keys are not the entries ca.crt, ca.key and marker.key of the Helm chart's Secret. Make every replica trust new keys, sign \
-         with them, and remove the old ones after session.maxAge: see docs/keys.md#rotate-keys-by-hand"
+        "the keys are not the entries ca.crt, ca.key and marker.key of the Helm chart's Secret. \
+         Make every replica trust new keys, sign with them, and remove the old ones after \
+         session.maxAge: see docs/keys.md#rotate-keys-by-hand"
     )]
     OtherFiles,
     #[error(
-        "{0:?} writes the keys in the Secret, and would undo a rotation. At their source, make every replica trust new keys, sign with \
-         them, and remove the old ones after session.maxAge: see docs/keys.md#rotate-keys-by-hand. If it no longer writes them, see \
+        "{0:?} writes the keys in the Secret, and would undo a rotation. At their source, make \
+         every replica trust new keys, sign with them, and remove the old ones after \
+         session.maxAge: see docs/keys.md#rotate-keys-by-hand. If it no longer writes them, see \
          docs/reference/keys.md#a-secret-that-another-tool-writes"
     )]
     OtherManager(String),
@@ -70,8 +72,9 @@ impl LoadedKeys {
 }
 
 impl Configuration {
-    /// Reads the state of the rotation and the dropped keys from `directory`, which holds the copy of the Secret. The configuration does
-    /// not name those files, because replicas before 4af98a7a must be able to read the same configuration.
+    /// Reads the state of the rotation and the dropped keys from `directory`, which holds the copy
+    /// of the Secret. The configuration does not name those files, because replicas before 4af98a7a
+    /// must be able to read the same configuration.
     pub(crate) fn read_rotation(&mut self, directory: &Path) -> Result<(), InvalidSetting> {
         self.dropped_keys = DroppedKeys::read(directory).map_err(at_key("dropped keys"))?;
         self.rotation = File::from(directory.join(entries::ROTATION));
@@ -87,7 +90,10 @@ impl Configuration {
         if self.gateway.is_none() || self.webhooks.is_some() || self.cluster.api_server.is_some() {
             return Err(Unsupported::DirectMode);
         }
-        let (certificate, key) = self.signer.only_files().ok_or(Unsupported::ExternalSigner)?;
+        let (certificate, key) = self
+            .signer
+            .only_files()
+            .ok_or(Unsupported::ExternalSigner)?;
         let is_entry = |file: &File, name| file.path == self.rotation.path.with_file_name(name);
         match &self.marker.keys[..] {
             [marker_key]
@@ -95,7 +101,11 @@ impl Configuration {
                     && is_entry(key, entries::CA_KEY)
                     && is_entry(marker_key, entries::MARKER_KEY) =>
             {
-                Ok(fingerprint(&[&key.text, &marker_key.text, &self.rotation.text]))
+                Ok(fingerprint(&[
+                    &key.text,
+                    &marker_key.text,
+                    &self.rotation.text,
+                ]))
             }
             _ => Err(Unsupported::OtherFiles),
         }
@@ -112,12 +122,15 @@ impl Configuration {
         let mut rotation = rotation.unwrap_or_default();
         // The configuration may name other files than the Secret's usual entries.
         let (_, cas, _) = self.signer.certificates();
-        let files = cas.iter().chain(self.marker.keys.iter().map(|key| &*key.text));
+        let files = cas
+            .iter()
+            .chain(self.marker.keys.iter().map(|key| &*key.text));
         let files = files.map(String::as_str).chain(rotation.key_files());
         let fingerprints = files.flat_map(entries::fingerprints);
         if self.dropped_keys.contains_any(fingerprints) {
             return Err(InvalidSetting::without_key(
-                "`signer` or `marker.keys` names a key that `rotate --emergency` dropped: use a new key",
+                "`signer` or `marker.keys` names a key that `rotate --emergency` dropped: use a \
+                 new key",
             ));
         }
         // No replica would complete the rotation, so its other keys would stay trusted forever.
@@ -131,7 +144,9 @@ impl Configuration {
             created_at,
             timing: Timing {
                 session_max_age: self.session.max_age.0,
-                due_at: self.key_rotation.map(|section| created_at + section.interval.0),
+                due_at: self
+                    .key_rotation
+                    .map(|section| created_at + section.interval.0),
             },
             fingerprint,
         })

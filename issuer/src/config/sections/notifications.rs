@@ -1,7 +1,8 @@
 //! The `notifications` section, and the webhook that it describes.
 //!
-//! Unlike other files, the webhook's secrets are read for each delivery attempt. A missing or invalid one therefore fails only
-//! notifications, and cannot keep the issuer from starting or reloading.
+//! Unlike other files, the webhook's secrets are read for each delivery attempt. A missing or
+//! invalid one therefore fails only notifications, and cannot keep the issuer from starting or
+//! reloading.
 
 use std::path::Path;
 
@@ -27,11 +28,12 @@ const MIN_KEY_BYTES: usize = 24;
 pub struct Notifications {
     /// The message format that the receiver expects.
     pub(crate) format: NotificationFormat,
-    /// Path to a file that contains the webhook's HTTPS URL. It is read for each message. If it is missing or invalid, only notifications
-    /// fail.
+    /// Path to a file that contains the webhook's HTTPS URL. It is read for each message. If it is
+    /// missing or invalid, only notifications fail.
     url_file: File,
-    /// Path to a file that contains the key that signs messages: at least 24 random bytes in base64, optionally prefixed with `whsec_`.
-    /// Required for the format `json`, and not allowed for the others.
+    /// Path to a file that contains the key that signs messages: at least 24 random bytes in
+    /// base64, optionally prefixed with `whsec_`. Required for the format `json`, and not allowed
+    /// for the others.
     signing_key_file: Option<File>,
     /// Inline PEM CA certificates that verify the receiver. Defaults to the system's CAs.
     #[serde(default, deserialize_with = "values::certificates")]
@@ -60,14 +62,18 @@ pub(crate) struct WebhookSecrets {
 impl Notifications {
     /// Validates the section, and resolves its paths against the configuration's `directory`.
     pub(in crate::config) fn build(&self, directory: &Path) -> Result<Self, InvalidSetting> {
-        match (self.format == NotificationFormat::Json, &self.signing_key_file) {
+        match (
+            self.format == NotificationFormat::Json,
+            &self.signing_key_file,
+        ) {
             (true, None) => Err(InvalidSetting::new(
                 SIGNING_KEY_SETTING,
                 "is required for the format `json`",
             )),
             (false, Some(_)) => Err(InvalidSetting::new(
                 SIGNING_KEY_SETTING,
-                "is allowed only with the format `json`, because messages in other formats are not signed",
+                "is allowed only with the format `json`, because messages in other formats are not \
+                 signed",
             )),
             _ => {
                 let resolve = |file: &File| File::from(directory.join(&file.path));
@@ -91,7 +97,11 @@ impl Notifications {
                 "the file must contain one https URL",
             ));
         }
-        let signing_key = self.signing_key_file.as_ref().map(read_signing_key).transpose()?;
+        let signing_key = self
+            .signing_key_file
+            .as_ref()
+            .map(read_signing_key)
+            .transpose()?;
         Ok(WebhookSecrets { url, signing_key })
     }
 }
@@ -111,8 +121,8 @@ fn read_signing_key(file: &File) -> Result<hmac::Key, InvalidSetting> {
         _ => Err(InvalidSetting::new(
             SIGNING_KEY_SETTING,
             format!(
-                "the file must contain one line of base64 that encodes at least {MIN_KEY_BYTES} bytes: `openssl rand -base64 32` \
-                 generates one"
+                "the file must contain one line of base64 that encodes at least {MIN_KEY_BYTES} \
+                 bytes: `openssl rand -base64 32` generates one"
             ),
         )),
     }
@@ -130,7 +140,9 @@ mod tests {
     const URL: &str = "https://chat.test/hooks/s3cret";
 
     fn build(section: Value, directory: &Path) -> Result<Notifications, InvalidSetting> {
-        from_value::<Notifications>(section).unwrap().build(directory)
+        from_value::<Notifications>(section)
+            .unwrap()
+            .build(directory)
     }
 
     fn read_secrets(url: &str, key: &str, mode: u32) -> Result<WebhookSecrets, InvalidSetting> {
@@ -171,9 +183,15 @@ mod tests {
         let url_as_path = build(json!({"format": "slack", "urlFile": URL}), Path::new(""));
         for (result, expected) in [
             (url_as_path.unwrap().read_secrets(), URL_SETTING),
-            (read_secrets("http://chat.test/s3cret", &key, 0o600), URL_SETTING),
+            (
+                read_secrets("http://chat.test/s3cret", &key, 0o600),
+                URL_SETTING,
+            ),
             (read_secrets("chat.test/s3cret", &key, 0o600), URL_SETTING),
-            (read_secrets(&format!("{URL}\n{URL}"), &key, 0o600), URL_SETTING),
+            (
+                read_secrets(&format!("{URL}\n{URL}"), &key, 0o600),
+                URL_SETTING,
+            ),
             (read_secrets("", &key, 0o600), URL_SETTING),
             (read_secrets(URL, &key, 0o644), URL_SETTING),
             (read_secrets(URL, "s3cret!", 0o600), SIGNING_KEY_SETTING),

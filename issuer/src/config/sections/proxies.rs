@@ -13,8 +13,9 @@ use crate::server::TrustedProxies;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ProxyProtocol {
-    /// The IP addresses or CIDR ranges of the load balancers. Only these peers may send a PROXY protocol header; any other peer that sends
-    /// one is disconnected. Every listed load balancer must send the header. If one does not, its clients can forge the header.
+    /// The IP addresses or CIDR ranges of the load balancers. Only these peers may send a PROXY
+    /// protocol header; any other peer that sends one is disconnected. Every listed load balancer
+    /// must send the header. If one does not, its clients can forge the header.
     #[serde(deserialize_with = "trusted_proxies")]
     #[cfg_attr(test, schemars(with = "Vec<String>"))]
     pub trusted_proxies: TrustedProxies,
@@ -24,14 +25,15 @@ pub struct ProxyProtocol {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TerminatingProxy {
-    /// The IP addresses or CIDR ranges of all proxies between users and the issuer. The client's address is the last entry in
-    /// X-Forwarded-For that is not listed, so every proxy must append to that header or replace it. Listed peers cannot use client
-    /// certificates, including break-glass certificates.
+    /// The IP addresses or CIDR ranges of all proxies between users and the issuer. The client's
+    /// address is the last entry in X-Forwarded-For that is not listed, so every proxy must append
+    /// to that header or replace it. Listed peers cannot use client certificates, including
+    /// break-glass certificates.
     #[serde(deserialize_with = "trusted_proxies")]
     #[cfg_attr(test, schemars(with = "Vec<String>"))]
     pub trusted_proxies: TrustedProxies,
-    /// Path to the PEM certificate of the private CA that signs the proxy's certificate for `cluster.url`. `kubectl gatepass setup`
-    /// downloads it. Omit it if the CA is publicly trusted.
+    /// Path to the PEM certificate of the private CA that signs the proxy's certificate for
+    /// `cluster.url`. `kubectl gatepass setup` downloads it. Omit it if the CA is publicly trusted.
     pub public_authority: Option<File>,
 }
 
@@ -51,11 +53,13 @@ fn trusted_proxies<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Trusted
 }
 
 fn network<'de, D: Deserializer<'de>>(deserializer: D) -> Result<IpNet, D::Error> {
-    let expected = "a proxy's IP address or a CIDR range such as 10.0.0.0/16, but not /0, which would let any client choose its address";
+    let expected = "a proxy's IP address or a CIDR range such as 10.0.0.0/16, but not /0, which \
+        would let any client choose its address";
     values::parse_string(deserializer, expected, |text| {
         let single_address = || text.parse::<IpAddr>().ok().map(IpNet::from);
         let network = text.parse().ok().or_else(single_address)?;
-        // Reject IPv4-mapped IPv6 ranges. They would never match, because such peer addresses are converted to IPv4 before the comparison.
+        // Reject IPv4-mapped IPv6 ranges. They would never match, because such peer addresses are
+        // converted to IPv4 before the comparison.
         let is_canonical = network.addr() == network.addr().to_canonical();
         (network.prefix_len() > 0 && is_canonical).then_some(network)
     })

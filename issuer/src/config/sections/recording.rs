@@ -14,20 +14,23 @@ use crate::recordings::storage::Storage;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RecordingSection {
-    /// Where recordings are stored: a directory, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`. An s3 URL accepts
-    /// the query parameters `region`, `endpoint` and `checksum_algorithm`, and an az URL accepts `account_name` and `endpoint`. Credentials
-    /// come from the cloud provider's standard environment variables or from workload identity.
+    /// Where recordings are stored: a directory, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or
+    /// `az://CONTAINER/PREFIX`. An s3 URL accepts the query parameters `region`, `endpoint` and
+    /// `checksum_algorithm`, and an az URL accepts `account_name` and `endpoint`. Credentials come
+    /// from the cloud provider's standard environment variables or from workload identity.
     storage: String,
-    /// The public keys of the auditors: `age1…` from age-keygen, or SSH public keys. Each can decrypt every recording. Keep the private
-    /// keys out of the cluster.
+    /// The public keys of the auditors: `age1…` from age-keygen, or SSH public keys. Each can
+    /// decrypt every recording. Keep the private keys out of the cluster.
     recipients: Vec<String>,
-    /// Records only the shells that match at least one of these conditions. By default, all shells are recorded.
+    /// Records only the shells that match at least one of these conditions. By default, all shells
+    /// are recorded.
     only: Option<Only>,
-    /// The failure policy for a shell that cannot be recorded because the storage fails or `maxSize` is reached. Defaults to `required`.
-    /// Break-glass sessions are always `bestEffort`.
+    /// The failure policy for a shell that cannot be recorded because the storage fails or
+    /// `maxSize` is reached. Defaults to `required`. Break-glass sessions are always `bestEffort`.
     #[serde(default)]
     mode: RecordingMode,
-    /// The maximum amount of input and output that is recorded per session, from 1Mi to 100Gi. Defaults to 256Mi.
+    /// The maximum amount of input and output that is recorded per session, from 1Mi to 100Gi.
+    /// Defaults to 256Mi.
     max_size: Option<String>,
 }
 
@@ -66,20 +69,26 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// Whether this user's shells in `namespace` are recorded. If `namespace` is `None`, returns whether they are recorded in at least one
-    /// namespace.
-    pub(crate) fn applies_to(&self, credential: &GatewayCredential, namespace: Option<&str>) -> bool {
+    /// Whether this user's shells in `namespace` are recorded. If `namespace` is `None`, returns
+    /// whether they are recorded in at least one namespace.
+    pub(crate) fn applies_to(
+        &self,
+        credential: &GatewayCredential,
+        namespace: Option<&str>,
+    ) -> bool {
         self.only.as_ref().is_none_or(|only| {
             let is_selected = match credential.origin {
                 Origin::Login(_) => only.sudo && credential.elevation().is_some(),
                 Origin::Emergency(_) => only.break_glass,
             };
-            is_selected || (only.namespaces.iter()).any(|listed| namespace.is_none_or(|name| name == listed))
+            is_selected
+                || (only.namespaces.iter())
+                    .any(|listed| namespace.is_none_or(|name| name == listed))
         })
     }
 
-    /// Returns the failure policy for this credential's shells. Break-glass always gets `BestEffort`, because the outage that it is used
-    /// for may also affect the storage.
+    /// Returns the failure policy for this credential's shells. Break-glass always gets
+    /// `BestEffort`, because the outage that it is used for may also affect the storage.
     pub(crate) fn mode(&self, credential: &GatewayCredential) -> RecordingMode {
         match credential.origin {
             Origin::Login(_) => self.mode,
@@ -98,7 +107,8 @@ impl RecordingSection {
         if !has_gateway {
             return Err(InvalidSetting::new(
                 "recording",
-                "requires `gateway`, because without it `exec` and `attach` sessions do not pass through the issuer",
+                "requires `gateway`, because without it `exec` and `attach` sessions do not pass \
+                 through the issuer",
             ));
         }
         if let Some(only) = &self.only {
@@ -109,15 +119,17 @@ impl RecordingSection {
         let recipients = recipients.filter(|keys| !keys.is_empty()).ok_or_else(|| {
             InvalidSetting::new(
                 "recording.recipients",
-                "must list one or more public keys: `age1…` as printed by age-keygen, `ssh-ed25519 …` or `ssh-rsa …`, each on its own line",
+                "must list one or more public keys: `age1…` as printed by age-keygen, `ssh-ed25519 \
+                 …` or `ssh-rsa …`, each on its own line",
             )
         })?;
-        let max_size = parse_size(self.max_size.as_deref().unwrap_or("256Mi")).ok_or_else(|| {
-            InvalidSetting::new(
-                "recording.maxSize",
-                "expected a whole number of Mi or Gi, from 1Mi to 100Gi",
-            )
-        })?;
+        let max_size =
+            parse_size(self.max_size.as_deref().unwrap_or("256Mi")).ok_or_else(|| {
+                InvalidSetting::new(
+                    "recording.maxSize",
+                    "expected a whole number of Mi or Gi, from 1Mi to 100Gi",
+                )
+            })?;
         let location = self.storage.parse().map_err(at_key("recording.storage"))?;
         Ok(Arc::new(Recording {
             storage: Storage::open(&location, directory).map_err(at_key("recording.storage"))?,
@@ -130,17 +142,20 @@ impl RecordingSection {
 }
 
 impl Only {
-    /// Rejects conditions that can never match, because the operator would otherwise not notice that nothing is recorded.
+    /// Rejects conditions that can never match, because the operator would otherwise not notice
+    /// that nothing is recorded.
     fn validate(&self) -> Result<(), InvalidSetting> {
         if *self == Self::default() {
             return Err(InvalidSetting::new(
                 "recording.only",
-                "has no condition, so nothing would be recorded: set `sudo`, `breakGlass` or `namespaces`, or remove `only` to record all \
-                 sessions",
+                "has no condition, so nothing would be recorded: set `sudo`, `breakGlass` or \
+                 `namespaces`, or remove `only` to record all sessions",
             ));
         }
-        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-        let is_namespace_name = |name: &str| (1..=63).contains(&name.len()) && name.bytes().all(is_allowed);
+        let is_allowed =
+            |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+        let is_namespace_name =
+            |name: &str| (1..=63).contains(&name.len()) && name.bytes().all(is_allowed);
         match self.namespaces.iter().find(|name| !is_namespace_name(name)) {
             Some(name) => Err(InvalidSetting::new(
                 "recording.only.namespaces",
@@ -195,6 +210,9 @@ mod tests {
         }
         let without_gateway = build("maxSize", json!("1Gi"), false).unwrap_err();
         assert_eq!(without_gateway.key.unwrap(), "recording");
-        assert_eq!(build("maxSize", json!("1Gi"), true).unwrap().max_size, 1 << 30);
+        assert_eq!(
+            build("maxSize", json!("1Gi"), true).unwrap().max_size,
+            1 << 30
+        );
     }
 }

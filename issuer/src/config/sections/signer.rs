@@ -1,11 +1,14 @@
 //! The `signer` section: which key signs, and which keys are trusted for gateway tokens.
 //!
-//! The CA key is in a file or in a key service: an SSH agent, Vault or AWS KMS. One file holds the certificates of all keys that the
-//! cluster has used, oldest first. A [`key_header`] precedes the certificate of each key in a key service. With these headers, a replica
-//! can find its signing key's certificate without calling the service, and can trust a new key before any replica signs with it.
+//! The CA key is in a file or in a key service: an SSH agent, Vault or AWS KMS. One file holds the
+//! certificates of all keys that the cluster has used, oldest first. A [`key_header`] precedes the
+//! certificate of each key in a key service. With these headers, a replica can find its signing
+//! key's certificate without calling the service, and can trust a new key before any replica signs
+//! with it.
 //!
-//! To add a key service, put its settings and its [`KeyService`] in a module of `ca/signer/`. Here, add a field to `Signer` and a
-//! variant to `Key`; the compiler then points to each place that needs it.
+//! To add a key service, put its settings and its [`KeyService`] in a module of `ca/signer/`. Here,
+//! add a field to `Signer` and a variant to `Key`; the compiler then points to each place that
+//! needs it.
 
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
@@ -25,8 +28,8 @@ use crate::config::{InvalidSetting, at_key};
 
 /// The time allowed for all replicas to restart.
 const ROLLOUT_TIMEOUT: Duration = Duration::from_mins(5);
-/// How long replicas trust a new key that they do not sign with yet. After this time, the rotation should be complete or
-/// abandoned.
+/// How long replicas trust a new key that they do not sign with yet. After this time, the rotation
+/// should be complete or abandoned.
 const NEXT_KEY_MAX_AGE: Duration = Duration::from_hours(24);
 
 /// The validated `signer` section.
@@ -48,9 +51,10 @@ enum Key {
     Aws(Aws),
 }
 
-// The `signer` section as it is written in the file. The type's name appears in the schema and in error messages.
-/// The location of the CA key. Set exactly one of `file`, `agent`, `vault` and `aws`. Use a separate key for each cluster: only this
-/// cluster's API server may trust it.
+// The `signer` section as it is written in the file. The type's name appears in the schema and in
+// error messages.
+/// The location of the CA key. Set exactly one of `file`, `agent`, `vault` and `aws`. Use a
+/// separate key for each cluster: only this cluster's API server may trust it.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -63,8 +67,9 @@ pub(in crate::config) struct Signer {
     vault: Option<Vault>,
     /// Signs with a key in AWS KMS. Changes require a restart.
     aws: Option<Aws>,
-    /// The time of the switch to this key, such as 2027-01-31T09:00:00Z. It may be at most one day in the future. The gateway accepts
-    /// credentials from the previous key for `certificate.ttl` plus 5 minutes after this time. If omitted, they are rejected immediately.
+    /// The time of the switch to this key, such as 2027-01-31T09:00:00Z. It may be at most one day
+    /// in the future. The gateway accepts credentials from the previous key for `certificate.ttl`
+    /// plus 5 minutes after this time. If omitted, they are rejected immediately.
     switched_at: Option<String>,
 }
 
@@ -113,7 +118,8 @@ impl TryFrom<Signer> for SignerConfig {
 }
 
 impl SignerConfig {
-    /// The name of the key in the key service, and the path of the certificate file as configured. `None` for a key in a file.
+    /// The name of the key in the key service, and the path of the certificate file as configured.
+    /// `None` for a key in a file.
     pub(crate) fn external_key(&self) -> Option<(String, &PathBuf)> {
         match &self.key {
             Key::File(_) => None,
@@ -124,7 +130,10 @@ impl SignerConfig {
     }
 
     /// A client for the key service. `None` for a key in a file.
-    pub(crate) fn service(&self, directory: &Path) -> Result<Option<Arc<dyn KeyService>>, InvalidSetting> {
+    pub(crate) fn service(
+        &self,
+        directory: &Path,
+    ) -> Result<Option<Arc<dyn KeyService>>, InvalidSetting> {
         Ok(Some(match &self.key {
             Key::File(_) => return Ok(None),
             Key::Agent(agent) => Arc::new(agent.client(directory)),
@@ -133,13 +142,14 @@ impl SignerConfig {
         }))
     }
 
-    /// Whether a reload can switch to `other`. One key file can replace another, but any change that involves a key service needs a
-    /// restart.
+    /// Whether a reload can switch to `other`. One key file can replace another, but any change
+    /// that involves a key service needs a restart.
     pub(crate) fn can_reload_to(&self, other: &Self) -> bool {
         matches!((&self.key, &other.key), (Key::File(_), Key::File(_))) || self.key == other.key
     }
 
-    /// The certificate file and the key file, unless a key service signs or has a certificate in that file.
+    /// The certificate file and the key file, unless a key service signs or has a certificate in
+    /// that file.
     pub(in crate::config) fn only_files(&self) -> Option<(&File, &File)> {
         match &self.key {
             Key::File(key) if !self.certificates.text.contains(KEY_HEADER_PREFIX) => {
@@ -181,8 +191,9 @@ impl SignerConfig {
         Ok(reloaded)
     }
 
-    /// Returns the certificate file's path, the PEM of each section, and the index of the signing key's section. Section 0 precedes the
-    /// first header and is for keys in files; it may be empty.
+    /// Returns the certificate file's path, the PEM of each section, and the index of the signing
+    /// key's section. Section 0 precedes the first header and is for keys in files; it may be
+    /// empty.
     pub(crate) fn certificates(&self) -> (&Path, Vec<String>, usize) {
         let File { path, text } = &self.certificates;
         let sections: Vec<_> = text.split(KEY_HEADER_PREFIX).collect();
@@ -211,7 +222,10 @@ impl SignerConfig {
     }
 
     /// Loads the CA certificate, and its key if that is in a file. Involves no key service.
-    pub(in crate::config) fn load_ca(&self, now: Timestamp) -> Result<CaCertificate, InvalidSetting> {
+    pub(in crate::config) fn load_ca(
+        &self,
+        now: Timestamp,
+    ) -> Result<CaCertificate, InvalidSetting> {
         if let Key::File(key) = &self.key {
             return Ok(self.file_signer(key, now)?.ca().clone());
         }
@@ -222,10 +236,12 @@ impl SignerConfig {
 
     fn file_signer(&self, key: &File, now: Timestamp) -> Result<signer::Signer, InvalidSetting> {
         let ca_pem = self.certificates.text.split(KEY_HEADER_PREFIX).next();
-        signer::Signer::from_pem(ca_pem.unwrap_or_default(), &key.text, now).map_err(at_key("signer.file"))
+        signer::Signer::from_pem(ca_pem.unwrap_or_default(), &key.text, now)
+            .map_err(at_key("signer.file"))
     }
 
-    /// Returns the certificates of the previous, the current and all newer keys, each with its position relative to the current key.
+    /// Returns the certificates of the previous, the current and all newer keys, each with its
+    /// position relative to the current key.
     fn trusted_certificates(&self) -> Vec<(Ordering, Certificate)> {
         let (_, pems, current_index) = self.certificates();
         let trusted_pems = pems
@@ -235,8 +251,8 @@ impl SignerConfig {
             .filter(|(_, pem)| !pem.is_empty());
         let certificates = trusted_pems.flat_map(|(index, pem)| {
             let mut chain = Certificate::load_pem_chain(pem.as_bytes()).unwrap_or_default();
-            // The first section is for file-based keys, and lists several CAs during a rotation. In a key service's section, only the first
-            // certificate belongs to that key.
+            // The first section is for file-based keys, and lists several CAs during a rotation. In
+            // a key service's section, only the first certificate belongs to that key.
             if index > 0 {
                 chain.truncate(1);
             }
@@ -247,8 +263,8 @@ impl SignerConfig {
         certificates.collect()
     }
 
-    /// Returns the subjects, in DER, of all CAs that may have signed a valid certificate. Java presents its certificate only if the TLS
-    /// handshake names that certificate's CA.
+    /// Returns the subjects, in DER, of all CAs that may have signed a valid certificate. Java
+    /// presents its certificate only if the TLS handshake names that certificate's CA.
     pub(in crate::config) fn ca_names(&self) -> Vec<Vec<u8>> {
         let certificates = self.trusted_certificates().into_iter();
         certificates
@@ -256,15 +272,16 @@ impl SignerConfig {
             .collect()
     }
 
-    /// Returns the keys whose gateway tokens are accepted: the current key, any newer key for 24 hours, and the previous key for a short
-    /// time after a switch.
+    /// Returns the keys whose gateway tokens are accepted: the current key, any newer key for 24
+    /// hours, and the previous key for a short time after a switch.
     pub(in crate::config) fn trusted_keys(
         &self,
         ttl: Duration,
         now: Timestamp,
     ) -> Result<TrustedKeys, InvalidSetting> {
         let switched_at = self.switched_at.as_deref().map(|text| {
-            let time = Timestamp::parse_rfc3339(text).filter(|time| *time < now + Duration::from_hours(24));
+            let time = Timestamp::parse_rfc3339(text)
+                .filter(|time| *time < now + Duration::from_hours(24));
             time.ok_or_else(|| {
                 InvalidSetting::new(
                     "signer.switchedAt",
@@ -292,7 +309,8 @@ impl SignerConfig {
                 };
                 Some((certificate.subject_public_key_info().to_der().ok()?, expiry))
             });
-        // Tokens with only a MAC are issued while the CA key is in a file, so they are accepted for as long as that key is trusted.
+        // Tokens with only a MAC are issued while the CA key is in a file, so they are accepted for
+        // as long as that key is trusted.
         let mac_until = match current_index {
             _ if matches!(self.key, Key::File(_)) => TrustedKeys::ALWAYS,
             0 | 1 => previous_until,
@@ -320,18 +338,21 @@ mod tests {
         }
     }
 
-    /// Returns the times at which trust expires for MAC-protected tokens and for each CA key. The keys were added in this order: the file
-    /// key, `a`, `b`.
+    /// Returns the times at which trust expires for MAC-protected tokens and for each CA key. The
+    /// keys were added in this order: the file key, `a`, `b`.
     fn trusted_until(
         key: &str,
         switched_at: Option<&str>,
     ) -> Result<(Timestamp, Vec<Timestamp>), InvalidSetting> {
-        let section =
-            json!({"agent": {"certificate": "ca.crt", "socket": "s", "key": key}, "switchedAt": switched_at});
+        let section = json!({"agent": {"certificate": "ca.crt", "socket": "s", "key": key}, "switchedAt": switched_at});
         let mut signer: SignerConfig = serde_json::from_value(section).unwrap();
         let sections = [String::new(), key_header("agent a"), key_header("agent b")];
-        let sections =
-            sections.map(|header| format!("{header}\r\n{}", pki::generate_ca("ca", &[], NOW).unwrap().pem()));
+        let sections = sections.map(|header| {
+            format!(
+                "{header}\r\n{}",
+                pki::generate_ca("ca", &[], NOW).unwrap().pem()
+            )
+        });
         signer.files()[0].1.text = sections.concat().into();
         let trust = signer.trusted_keys(Duration::from_mins(10), NOW)?;
         Ok((
@@ -371,7 +392,8 @@ mod tests {
 
     #[test]
     fn names_every_ca_during_a_rotation() {
-        let mut signer = parse(&json!({"file": {"certificate": "ca.crt", "key": "ca.key"}})).unwrap();
+        let mut signer =
+            parse(&json!({"file": {"certificate": "ca.crt", "key": "ca.key"}})).unwrap();
         let pems = ["new", "old"].map(|name| pki::generate_ca(name, &[], NOW).unwrap().pem());
         signer.files()[0].1.text = pems.concat().into();
         let subjects = pems.map(|pem| {
@@ -399,7 +421,8 @@ mod tests {
 
     #[test]
     fn key_service_change_requires_restart() {
-        let file_signer = |key: &str| parse(&json!({"file": {"certificate": "ca.crt", "key": key}})).unwrap();
+        let file_signer =
+            |key: &str| parse(&json!({"file": {"certificate": "ca.crt", "key": key}})).unwrap();
         let agent_signer = |key: &str| {
             parse(&json!({"agent": {"certificate": "ca.crt", "socket": "s", "key": key}})).unwrap()
         };

@@ -15,7 +15,8 @@ const HOUR: i64 = 3600;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SudoRole {
-    /// The role's name: 1 to 63 of the characters a-z, 0-9 and `-`. It grants the group `gatepass:sudo:NAME`, which you bind to RBAC roles.
+    /// The role's name: 1 to 63 of the characters a-z, 0-9 and `-`. It grants the group
+    /// `gatepass:sudo:NAME`, which you bind to RBAC roles.
     #[serde(deserialize_with = "values::role_name")]
     role: String,
     /// The groups whose members may request the role, including any group prefix.
@@ -23,7 +24,8 @@ pub struct SudoRole {
     eligible_groups: Vec<String>,
     /// The maximum duration of a grant, from 1m to 1h. Defaults to 30m.
     longest: Option<BoundedDuration<60, HOUR>>,
-    /// A regular expression that must match the whole reason that the requester gives. By default, any reason is accepted.
+    /// A regular expression that must match the whole reason that the requester gives. By default,
+    /// any reason is accepted.
     reason: Option<String>,
     /// Re-authentication requirements for requesters and approvers.
     #[serde(default)]
@@ -36,14 +38,16 @@ pub struct SudoRole {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 struct SudoLogin {
-    /// The authentication context that the provider uses for multi-factor logins. The ID token must contain it in `acr`, `acrs` or `amr`.
-    /// If you list several values, the first is requested and any of them is accepted. By default, no authentication context is required.
+    /// The authentication context that the provider uses for multi-factor logins. The ID token must
+    /// contain it in `acr`, `acrs` or `amr`. If you list several values, the first is requested and
+    /// any of them is accepted. By default, no authentication context is required.
     #[serde(deserialize_with = "values::acr")]
     #[cfg_attr(test, schemars(extend("type" = ["string", "integer", "array"], "items" = {"type": ["string", "integer"]})))]
     acr: Vec<String>,
-    /// The maximum time since the requester last authenticated at the provider, from 0s to 1h. Defaults to 5m. Approvers must authenticate
-    /// again regardless of this duration. `off` is for providers that send no `auth_time`. It skips re-authentication for requesters and
-    /// approvers, so single sign-on can complete their logins without any interaction.
+    /// The maximum time since the requester last authenticated at the provider, from 0s to 1h.
+    /// Defaults to 5m. Approvers must authenticate again regardless of this duration. `off` is for
+    /// providers that send no `auth_time`. It skips re-authentication for requesters and approvers,
+    /// so single sign-on can complete their logins without any interaction.
     #[serde(deserialize_with = "values::none_if_off")]
     max_age: Option<BoundedDuration<0, HOUR>>,
 }
@@ -76,7 +80,8 @@ pub(in crate::config) fn build_roles(
     if !sections.is_empty() && !has_gateway {
         return Err(InvalidSetting::new(
             "sudo",
-            "requires `gateway`, because only the gateway can close an open shell when the role expires",
+            "requires `gateway`, because only the gateway can close an open shell when the role \
+             expires",
         ));
     }
     let roles = sections.iter().enumerate().map(|(position, role)| {
@@ -96,8 +101,9 @@ pub(in crate::config) fn build_roles(
 
 impl SudoRole {
     fn build(&self, key: &str) -> Result<Role, InvalidSetting> {
-        let to_seconds =
-            |duration: Duration| u32::try_from(duration.as_secs()).expect("the duration is at most an hour");
+        let to_seconds = |duration: Duration| {
+            u32::try_from(duration.as_secs()).expect("the duration is at most an hour")
+        };
         let approval = self.approval.as_ref().map(|approval| Approval {
             by: approval.by.clone(),
             count: approval.count.unwrap_or(1),
@@ -115,7 +121,10 @@ impl SudoRole {
         Ok(Role {
             name: self.role.clone(),
             eligible_groups: self.eligible_groups.clone(),
-            max_seconds: to_seconds(self.longest.map_or(Duration::from_mins(30), |longest| longest.0)),
+            max_seconds: to_seconds(
+                self.longest
+                    .map_or(Duration::from_mins(30), |longest| longest.0),
+            ),
             reason_pattern: reason.map_err(at_key(format!("{key}.reason")))?,
             step_up: StepUpRule {
                 acr: self.login.acr.clone(),
@@ -133,7 +142,10 @@ mod tests {
 
     fn parse_roles(section: &str, has_gateway: bool) -> Result<Roles, InvalidSetting> {
         let text = format!("{}\nsudo: [{section}]", include_str!("../tests/first.yaml"));
-        build_roles(&Configuration::parse_without_files(&text)?.sudo, has_gateway)
+        build_roles(
+            &Configuration::parse_without_files(&text)?.sudo,
+            has_gateway,
+        )
     }
 
     #[test]
@@ -147,7 +159,10 @@ mod tests {
             ),
             ("approvals: {by: [a]}", "unknown field `approvals`"),
             ("login: {acr: }", "sudo[0].login.acr: has no value"),
-            ("login: {acr: []}", "sudo[0].login.acr: must be an `acr` value"),
+            (
+                "login: {acr: []}",
+                "sudo[0].login.acr: must be an `acr` value",
+            ),
             (
                 "login: {acr: [phr, '']}",
                 "sudo[0].login.acr: must be an `acr` value",

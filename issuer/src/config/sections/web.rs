@@ -14,18 +14,21 @@ use crate::config::values::File;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct WebSection {
-    /// The directory that contains Headlamp's frontend files. If omitted, only the active-users and approval pages are served.
+    /// The directory that contains Headlamp's frontend files. If omitted, only the active-users and
+    /// approval pages are served.
     headlamp: Option<PathBuf>,
-    /// The OIDC issuer URL of the provider for browser logins. Defaults to the first provider that has a client with the `browser` flow.
+    /// The OIDC issuer URL of the provider for browser logins. Defaults to the first provider that
+    /// has a client with the `browser` flow.
     identity_provider: Option<String>,
-    /// A separate OAuth client ID for browser logins. Defaults to the plugin's client. The redirect URI is `cluster.url` followed by
-    /// /v1/callback.
+    /// A separate OAuth client ID for browser logins. Defaults to the plugin's client. The redirect
+    /// URI is `cluster.url` followed by /v1/callback.
     client_id: Option<String>,
     /// Path to a file that contains the client secret, if the client has one.
     pub(in crate::config) client_secret_file: Option<File>,
 }
 
-/// The dashboard's files and the OAuth client secret for browser access. The login rules are in [`BrowserAuth`].
+/// The dashboard's files and the OAuth client secret for browser access. The login rules are in
+/// [`BrowserAuth`].
 #[derive(Debug, Default)]
 pub struct Web {
     pub(crate) headlamp: Option<Headlamp>,
@@ -59,7 +62,8 @@ impl WebSection {
         let (provider, mut authenticator, mut client) = browser_client.ok_or_else(|| {
             InvalidSetting::new(
                 "web.identityProvider",
-                "no matching identity provider in authentication.jwt has a client with the `browser` flow",
+                "no matching identity provider in authentication.jwt has a client with the \
+                 `browser` flow",
             )
         })?;
         if let Some(id) = self.client_id.clone().filter(|id| *id != client.id) {
@@ -76,8 +80,9 @@ impl WebSection {
         authenticator.idp.clients = vec![client];
         let headlamp = self.headlamp.as_ref().map(|path| {
             let path = directory.join(path);
-            Headlamp::open(&path)
-                .map_err(|error| InvalidSetting::new("web.headlamp", format!("{}: {error}", path.display())))
+            Headlamp::open(&path).map_err(|error| {
+                InvalidSetting::new("web.headlamp", format!("{}: {error}", path.display()))
+            })
         });
         Ok((
             BrowserAuth {

@@ -40,17 +40,25 @@ fn replica_server_name_matches_backend_certificate() {
     let fixture = Fixture::new();
     for (names, expected) in [
         (&["other.test", "*.example.com"][..], "gatepass.example.com"),
-        (&["10.0.0.1", "gatepass.gatepass.svc"], "gatepass.gatepass.svc"),
+        (
+            &["10.0.0.1", "gatepass.gatepass.svc"],
+            "gatepass.gatepass.svc",
+        ),
         (&["*.gatepass.svc"], "replica.gatepass.svc"),
     ] {
         let names: Vec<_> = names.iter().map(ToString::to_string).collect();
         let backend = rcgen::generate_simple_self_signed(names).unwrap();
         let dir = fixture.dir.path();
         std::fs::write(dir.join("backend.crt"), backend.cert.pem()).unwrap();
-        std::fs::write(dir.join("serving-ca.key"), backend.signing_key.serialize_pem()).unwrap();
+        std::fs::write(
+            dir.join("serving-ca.key"),
+            backend.signing_key.serialize_pem(),
+        )
+        .unwrap();
         let loaded = load(&fixture, |config| {
             config["cluster"]["url"] = "https://gatepass.example.com".into();
-            config["listen"]["tls"] = json!({"certificate": "backend.crt", "key": "serving-ca.key"});
+            config["listen"]["tls"] =
+                json!({"certificate": "backend.crt", "key": "serving-ca.key"});
         });
         assert_eq!(loaded.unwrap().cluster.replicas.server_name, expected);
     }
@@ -69,7 +77,10 @@ fn dashboard_behind_proxy_needs_no_tls_certificate() {
 fn gateway_behind_terminating_proxy_needs_bearer_tokens() {
     let fixture = Fixture::new();
     for mode in ["off", "whenNeeded"] {
-        let error = load(&fixture, |config| config["gateway"]["bearerTokens"] = mode.into()).unwrap_err();
+        let error = load(&fixture, |config| {
+            config["gateway"]["bearerTokens"] = mode.into()
+        })
+        .unwrap_err();
         assert!(
             error.starts_with("listen.terminatingProxy: requires `gateway.bearerTokens"),
             "{error}"
@@ -96,7 +107,10 @@ fn rejects_unusable_proxy_lists() {
                 config["listen"][section] = json!({"trustedProxies": list})
             });
             let error = loaded.unwrap_err();
-            assert!(error.starts_with(&format!("listen.{section}")), "{list}: {error}");
+            assert!(
+                error.starts_with(&format!("listen.{section}")),
+                "{list}: {error}"
+            );
         }
     }
 }

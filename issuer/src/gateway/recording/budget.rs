@@ -1,4 +1,5 @@
-//! Limits the memory that recorded shells use, so that they cannot cause a replica to be OOM-killed.
+//! Limits the memory that recorded shells use, so that they cannot cause a replica to be
+//! OOM-killed.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -8,7 +9,8 @@ use crate::sync::lock;
 /// The memory, in bytes, that a shell with continuous output needs for its buffers.
 const BYTES_PER_SHELL: usize = 2 << 20;
 const MAX_SHELLS_PER_USER: usize = 32;
-/// This many shells use 400 MiB. The rest of the chart's default memory limit of 1 GiB is needed for connections.
+/// This many shells use 400 MiB. The rest of the chart's default memory limit of 1 GiB is needed
+/// for connections.
 const MAX_SHELLS: usize = 200;
 
 /// The limit that a new shell would exceed. Users see these messages.
@@ -30,7 +32,8 @@ pub(crate) enum Limit {
 #[derive(Clone, Default)]
 pub(crate) struct Budget(Arc<Mutex<HashMap<String, usize>>>);
 
-/// The memory that is reserved for one recording. Dropping the reservation returns the memory to the budget.
+/// The memory that is reserved for one recording. Dropping the reservation returns the memory to
+/// the budget.
 pub(crate) struct Reservation {
     budget: Budget,
     username: String,
@@ -90,8 +93,10 @@ mod tests {
             .map(|_| budget.reserve("alice").unwrap())
             .collect();
         assert_eq!(budget.reserve("alice").err(), Some(Limit::User));
-        reservations
-            .extend((MAX_SHELLS_PER_USER..MAX_SHELLS).map(|user| budget.reserve(&user.to_string()).unwrap()));
+        reservations.extend(
+            (MAX_SHELLS_PER_USER..MAX_SHELLS)
+                .map(|user| budget.reserve(&user.to_string()).unwrap()),
+        );
         assert_eq!(budget.reserve("bob").err(), Some(Limit::Replica));
         reservations[0].shrink_to(usize::MAX);
         reservations[0].shrink_to(BYTES_PER_SHELL / 2);

@@ -1,8 +1,9 @@
 //! Stores a recording in segments, and decides whether the shell is closed when the storage fails.
 //!
-//! The relay appends events to a buffer, without waiting for each write. A background task takes the buffer when it is full or
-//! [`FLUSH_INTERVAL`] old, encrypts it and stores it. A session therefore needs at most three buffers, regardless of its traffic: one for
-//! new events, and two for the plaintext and the ciphertext of the previous segment.
+//! The relay appends events to a buffer, without waiting for each write. A background task takes
+//! the buffer when it is full or [`FLUSH_INTERVAL`] old, encrypts it and stores it. A session
+//! therefore needs at most three buffers, regardless of its traffic: one for new events, and two
+//! for the plaintext and the ciphertext of the previous segment.
 
 use std::io;
 use std::mem::{swap, take};
@@ -29,19 +30,21 @@ use crate::recordings::storage::{RecordingId, StorageError};
 
 /// The size at which a segment is full.
 pub(super) const SEGMENT_LEN: usize = 512 << 10;
-/// The minimum number of bytes that a message counts toward `maxSize`, because each event also stores a timestamp.
+/// The minimum number of bytes that a message counts toward `maxSize`, because each event also
+/// stores a timestamp.
 const MIN_EVENT_LEN: usize = 32;
 /// How long events are buffered before an incomplete segment is stored.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(2);
-/// If a write takes longer than this, a `required` session is paused. A `bestEffort` session continues, and its recording has a gap while
-/// the buffer is full.
+/// If a write takes longer than this, a `required` session is paused. A `bestEffort` session
+/// continues, and its recording has a gap while the buffer is full.
 const SLOW_WRITE_THRESHOLD: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long failed writes are retried after the shell has closed.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The memory, in bytes, that a closed session uses in addition to its header and events.
 const ENDED_SESSION_OVERHEAD: usize = 64 << 10;
-/// The maximum memory use per byte of session data. Encoding turns one byte into fewer than eight, and the buffer may be half empty.
+/// The maximum memory use per byte of session data. Encoding turns one byte into fewer than eight,
+/// and the buffer may be half empty.
 const MAX_EXPANSION: usize = 16;
 /// The maximum recorded length of an error message from the server, in bytes.
 const MAX_ERROR_LEN: usize = 1024;
@@ -53,7 +56,8 @@ pub(super) enum Side {
     Server,
 }
 
-/// An open recording. Dropping it ends the recording, and its last segment is stored in the background.
+/// An open recording. Dropping it ends the recording, and its last segment is stored in the
+/// background.
 pub(super) struct Recorder {
     shared: Arc<Shared>,
     started: Instant,
@@ -65,7 +69,8 @@ pub(super) struct Recorder {
     phase: Phase,
 }
 
-/// How far the shell has got. A cancelled request just drops the recorder, so the phase at that moment shows how the shell ended.
+/// How far the shell has got. A cancelled request just drops the recorder, so the phase at that
+/// moment shows how the shell ended.
 enum Phase {
     Opening,
     Refused(String),
@@ -96,7 +101,8 @@ struct State {
     /// The failures that were reported, so that each is reported once.
     reported_failures: Vec<Failure>,
     is_ended: bool,
-    /// Held until the last segment is stored or discarded. `None` for break-glass sessions, which are exempt from the limits.
+    /// Held until the last segment is stored or discarded. `None` for break-glass sessions, which
+    /// are exempt from the limits.
     reservation: Option<Reservation>,
 }
 
@@ -106,8 +112,9 @@ impl State {
     }
 }
 
-/// The buffers of the segment that is being stored. A shell with continuous output reuses them. Without reuse, the allocator would keep
-/// freed buffers for each thread that has handled a segment, and the issuer's memory use would rise with the amount of output.
+/// The buffers of the segment that is being stored. A shell with continuous output reuses them.
+/// Without reuse, the allocator would keep freed buffers for each thread that has handled a
+/// segment, and the issuer's memory use would rise with the amount of output.
 #[derive(Default)]
 struct Buffers {
     plaintext: Vec<u8>,
@@ -177,19 +184,31 @@ impl Recorder {
                         .is_some_and(|since| since.elapsed() >= SLOW_WRITE_THRESHOLD)
                 };
                 shared
-                    .wait_until(|state| state.stop_reason.is_some() || !state.is_full() && !is_slow(state))
+                    .wait_until(|state| {
+                        state.stop_reason.is_some() || !state.is_full() && !is_slow(state)
+                    })
                     .await;
             }
             RecordingMode::BestEffort => {
-                let since = shared.state.borrow().writing_since.unwrap_or_else(Instant::now);
+                let since = shared
+                    .state
+                    .borrow()
+                    .writing_since
+                    .unwrap_or_else(Instant::now);
                 let has_room = shared.wait_until(|state| !state.is_full());
                 let _timed_out = timeout_at(since + SLOW_WRITE_THRESHOLD, has_room).await;
             }
         }
     }
 
-    /// Records bytes that one side has sent. The caller must not forward them if this returns an error.
-    pub(super) fn record(&self, side: Side, decoder: &mut Decoder, bytes: &[u8]) -> Result<(), Failure> {
+    /// Records bytes that one side has sent. The caller must not forward them if this returns an
+    /// error.
+    pub(super) fn record(
+        &self,
+        side: Side,
+        decoder: &mut Decoder,
+        bytes: &[u8],
+    ) -> Result<(), Failure> {
         let (shared, mut result) = (&self.shared, Ok(()));
         let max_size = shared.settings.max_size;
         shared.state.send_if_modified(|state| {
@@ -202,7 +221,9 @@ impl Recorder {
             state.transcript.now = self.started.elapsed();
             let decoded = decoder.decode(bytes, |channel, data| match skip_reason {
                 _ if !self.is_recorded(side, channel) => match (side, channel) {
-                    (Side::Client, Channel::Stdin) => state.transcript.unechoed_bytes += data.len() as u64,
+                    (Side::Client, Channel::Stdin) => {
+                        state.transcript.unechoed_bytes += data.len() as u64
+                    }
                     (Side::Server, Channel::Status) => state.status.extend(data),
                     _ => {}
                 },
@@ -223,25 +244,32 @@ impl Recorder {
                 }
                 Ok(()) => {}
             }
-            // Wake waiting tasks only if one of their conditions may have changed, which is not the case for most keystrokes.
-            was_empty != state.transcript.lines.is_empty() || state.is_full() || state.stop_reason.is_some()
+            // Wake waiting tasks only if one of their conditions may have changed, which is not the
+            // case for most keystrokes.
+            was_empty != state.transcript.lines.is_empty()
+                || state.is_full()
+                || state.stop_reason.is_some()
         });
         result
     }
 
-    /// Whether data from `side` on `channel` is recorded. Each side ignores data on channels that its peer should not write to, and
-    /// recording such data would let a client forge output.
+    /// Whether data from `side` on `channel` is recorded. Each side ignores data on channels that
+    /// its peer should not write to, and recording such data would let a client forge output.
     fn is_recorded(&self, side: Side, channel: Channel) -> bool {
         match (side, channel) {
             (Side::Client, Channel::Stdin) => self.records_input,
-            (Side::Client, Channel::Resize) | (Side::Server, Channel::Stdout | Channel::Stderr) => true,
+            (Side::Client, Channel::Resize) | (Side::Server, Channel::Stdout | Channel::Stderr) => {
+                true
+            }
             _ => false,
         }
     }
 
     /// Waits until the shell must be closed.
     pub(super) async fn stopped(&self) -> Failure {
-        self.shared.wait_until(|state| state.stop_reason.is_some()).await;
+        self.shared
+            .wait_until(|state| state.stop_reason.is_some())
+            .await;
         self.shared
             .state
             .borrow()
@@ -300,8 +328,8 @@ impl Drop for Recorder {
             state.transcript.now = self.started.elapsed();
             state.transcript.end(exit_code, error);
             state.is_ended = true;
-            // Release the memory that is no longer needed. Otherwise, a script that runs many short commands during a storage outage would
-            // exhaust the budget.
+            // Release the memory that is no longer needed. Otherwise, a script that runs many short
+            // commands during a storage outage would exhaust the budget.
             let size = usize::try_from(state.size).unwrap_or(usize::MAX);
             let len = size
                 .saturating_mul(MAX_EXPANSION)
@@ -319,10 +347,12 @@ impl Shared {
         let _is_ok = self.state.subscribe().wait_for(condition).await.is_ok();
     }
 
-    /// Reports a failure once, and closes the shell in `required` mode. A stream that cannot be decoded is closed in both modes, because a
-    /// client could otherwise send invalid frames to avoid being recorded.
+    /// Reports a failure once, and closes the shell in `required` mode. A stream that cannot be
+    /// decoded is closed in both modes, because a client could otherwise send invalid frames to
+    /// avoid being recorded.
     fn fail(&self, state: &mut State, failure: Failure) {
-        let closes_shell = self.mode == RecordingMode::Required || matches!(failure, Failure::Frame(_));
+        let closes_shell =
+            self.mode == RecordingMode::Required || matches!(failure, Failure::Frame(_));
         if closes_shell {
             state.stop_reason.get_or_insert(failure);
         }
@@ -364,7 +394,8 @@ impl Shared {
             sleep(RETRY_TIMEOUT).await;
             tracing::error!(
                 recording = %self.id,
-                "discarded the end of a recording, because the storage was still failing after the shell closed; check recording.storage"
+                "discarded the end of a recording, because the storage was still failing after the \
+                 shell closed; check recording.storage"
             );
         };
         tokio::select! {
@@ -383,9 +414,14 @@ impl Shared {
                 .filter(|_| !state.transcript.lines.is_empty())
                 .map_or(buffered_for, |since| since.elapsed());
         });
-        self.wait_until(|state| !state.transcript.lines.is_empty()).await;
+        self.wait_until(|state| !state.transcript.lines.is_empty())
+            .await;
         let segment_complete = self.wait_until(|state| state.is_full() || state.is_ended);
-        let _timed_out = timeout(FLUSH_INTERVAL.saturating_sub(buffered_for), segment_complete).await;
+        let _timed_out = timeout(
+            FLUSH_INTERVAL.saturating_sub(buffered_for),
+            segment_complete,
+        )
+        .await;
         let mut is_last = false;
         buffer.clear();
         self.state.send_modify(|state| {
@@ -404,7 +440,8 @@ impl Shared {
             ciphertext,
         } = take(buffers);
         let task = move || {
-            let ciphertext: Bytes = encrypt(&settings.recipients, &plaintext, ciphertext.into())?.into();
+            let ciphertext: Bytes =
+                encrypt(&settings.recipients, &plaintext, ciphertext.into())?.into();
             io::Result::Ok((
                 hash(&ciphertext),
                 Buffers {
@@ -427,8 +464,8 @@ impl Shared {
         let Err(error) = storage.write(&self.id, number, segment.into()).await else {
             return Ok(());
         };
-        // If the storage refuses this write but accepts new objects, an earlier attempt that seemed to fail has stored the segment. The
-        // storage client makes several attempts itself.
+        // If the storage refuses this write but accepts new objects, an earlier attempt that seemed
+        // to fail has stored the segment. The storage client makes several attempts itself.
         let may_be_stored = error.already_exists() || is_retry && error.is_forbidden();
         if may_be_stored && storage.probe(self.reporter.now()).await.is_ok() {
             return Ok(());
@@ -436,8 +473,8 @@ impl Shared {
         Err(error)
     }
 
-    /// Retries until the segment is stored. It does so even if the failure closes the shell, because the segment's data has already been
-    /// forwarded and must be recorded.
+    /// Retries until the segment is stored. It does so even if the failure closes the shell,
+    /// because the segment's data has already been forwarded and must be recorded.
     async fn write_with_retries(&self, number: u32, segment: Bytes) {
         let Err(error) = self.write(number, segment.clone(), false).await else {
             return;

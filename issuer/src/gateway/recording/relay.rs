@@ -1,4 +1,5 @@
-//! Copies a recorded stream in both directions. Bytes are forwarded unchanged, and only after the recorder has seen them.
+//! Copies a recorded stream in both directions. Bytes are forwarded unchanged, and only after the
+//! recorder has seen them.
 
 use std::io;
 use std::time::Duration;
@@ -12,10 +13,12 @@ use super::recorder::{Recorder, Side};
 use super::report::Failure;
 
 const BUFFER_LEN: usize = 16 << 10;
-/// How long the gateway waits for the client's first message before it sends a message of its own. kubectl discards messages that arrive
-/// before it has set up its channels. With a terminal, kubectl's first message is the terminal size.
+/// How long the gateway waits for the client's first message before it sends a message of its own.
+/// kubectl discards messages that arrive before it has set up its channels. With a terminal,
+/// kubectl's first message is the terminal size.
 const CLIENT_SETUP_TIMEOUT: Duration = Duration::from_millis(200);
-/// How long the connection stays open after a shell is closed, so that the client can read the reason.
+/// How long the connection stays open after a shell is closed, so that the client can read the
+/// reason.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until both sides have closed the stream, or the recorder stops it.
@@ -31,7 +34,8 @@ pub(super) async fn run(
         tokio::select! {
             biased;
             _ = recorder.stopped() => {}
-            // Ignore the result: whether the input was closed or failed, the server may still have output for the client.
+            // Ignore the result: whether the input was closed or failed, the server may still have
+            // output for the client.
             _result = copy_input(&mut from_client, to_server, recorder, &client_has_sent) => {}
         }
         drain(&mut from_client).await;
@@ -98,7 +102,8 @@ struct Output<'a, R, W> {
 }
 
 impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Output<'_, R, W> {
-    /// Shows a message in the user's terminal. The message is also recorded, so that the replay matches what the user saw.
+    /// Shows a message in the user's terminal. The message is also recorded, so that the replay
+    /// matches what the user saw.
     async fn show_notice(&mut self, notice: &str) -> io::Result<()> {
         let frame = Channel::Stdout.frame(notice.as_bytes());
         self.buffer[..frame.len()].copy_from_slice(&frame);
@@ -120,8 +125,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Output<'_, R, W> {
         }
     }
 
-    /// Records the remaining output after the client has disconnected. Otherwise, a user could keep a command's echo out of the recording
-    /// by disconnecting right after typing it.
+    /// Records the remaining output after the client has disconnected. Otherwise, a user could keep
+    /// a command's echo out of the recording by disconnecting right after typing it.
     async fn record_rest(&mut self) {
         let record_until_eof = async {
             while let Ok(len @ 1..) = self.from_server.read(&mut self.buffer).await {
@@ -138,7 +143,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Output<'_, R, W> {
         }
     }
 
-    /// Closes the shell with an error message. Completes the current frame first, because the client could not otherwise parse the message.
+    /// Closes the shell with an error message. Completes the current frame first, because the
+    /// client could not otherwise parse the message.
     async fn stop(&mut self, failure: Failure) -> io::Result<()> {
         while let missing @ 1.. = self.decoder.min_bytes_to_frame_end() {
             if missing > MAX_LAST_FRAME_LEN {
@@ -150,7 +156,8 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Output<'_, R, W> {
                 .await?;
             self.forward(len).await?;
         }
-        let message = format!("Gatepass: the shell was closed because it must be recorded, but {failure}");
+        let message =
+            format!("Gatepass: the shell was closed because it must be recorded, but {failure}");
         close_with_error(&mut self.to_client, &message).await
     }
 
@@ -174,8 +181,8 @@ async fn close_with_error(client: &mut (impl AsyncWrite + Unpin), message: &str)
     client.shutdown().await
 }
 
-/// Discards the client's remaining input. Closing a socket with unread data resets the connection, and the client could then miss the error
-/// message.
+/// Discards the client's remaining input. Closing a socket with unread data resets the connection,
+/// and the client could then miss the error message.
 async fn drain(client: &mut (impl AsyncRead + Unpin)) {
     let _timed_out = timeout(CLOSE_TIMEOUT, copy(client, &mut sink())).await;
 }

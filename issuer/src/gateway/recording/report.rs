@@ -20,31 +20,34 @@ pub(super) enum Failure {
     Storage,
     #[error("the storage for recordings is too slow")]
     SlowStorage,
-    #[error("the session has exceeded the limit of {} MiB of input and output (recording.maxSize)", .0 >> 20)]
+    #[error("the session has exceeded the limit of {} MiB of input and output \
+             (recording.maxSize)", .0 >> 20)]
     Size(u64),
     #[error(transparent)]
     Limit(Limit),
     #[error(
-        "only the binary WebSocket protocols can be recorded, not SPDY or base64; use kubectl 1.30 or later, without \
-         KUBECTL_REMOTE_COMMAND_WEBSOCKETS=false"
+        "only the binary WebSocket protocols can be recorded, not SPDY or base64; use kubectl 1.30 \
+         or later, without KUBECTL_REMOTE_COMMAND_WEBSOCKETS=false"
     )]
     Protocol,
     /// The user may open this subresource only with SPDY's POST request.
     #[error(
-        "a recorded shell uses WebSocket, which needs the `get` permission on pods/{0} in addition to `create`; ask your platform team \
-         to add it to your role"
+        "a recorded shell uses WebSocket, which needs the `get` permission on pods/{0} in addition \
+         to `create`; ask your platform team to add it to your role"
     )]
     Permission(&'static str),
     #[error(transparent)]
     Frame(#[from] frames::Error),
     #[error(
-        "the gateway cannot record a request that uses nodes/proxy or has `.` or `..` in its path; use kubectl exec"
+        "the gateway cannot record a request that uses nodes/proxy or has `.` or `..` in its path; \
+         use kubectl exec"
     )]
     IndirectShell,
 }
 
 impl Failure {
-    /// Logs a storage error and returns a generic failure. Users must not see the error itself, because it names the bucket.
+    /// Logs a storage error and returns a generic failure. Users must not see the error itself,
+    /// because it names the bucket.
     pub(super) fn storage(error: &(dyn std::error::Error + 'static)) -> Self {
         tracing::error!(%error, cause = %root_cause(error), "failed to store a recording");
         Self::Storage
@@ -60,12 +63,14 @@ pub(super) enum Outcome {
 }
 
 pub(super) struct Reporter {
-    /// `App` contains a handle to the audit log. Shutdown waits until all handles are dropped, so it also waits for the last segment.
+    /// `App` contains a handle to the audit log. Shutdown waits until all handles are dropped, so
+    /// it also waits for the last segment.
     app: App,
     remote: String,
     username: String,
     path: String,
-    /// The gateway also uses this as the request's audit ID, so that all audit records of a session have the same ID.
+    /// The gateway also uses this as the request's audit ID, so that all audit records of a session
+    /// have the same ID.
     pub(super) request_id: String,
     pub(super) recording: Option<RecordingId>,
 }
@@ -90,7 +95,8 @@ impl Reporter {
         self.app.metrics.recording_started();
     }
 
-    /// Writes a segment's hash to the audit log. Call this before the segment is stored, so that every stored segment has a hash.
+    /// Writes a segment's hash to the audit log. Call this before the segment is stored, so that
+    /// every stored segment has a hash.
     pub(super) fn report_segment(&self, id: &RecordingId, number: u32, sha256: &str) {
         let segment = RecordingSegment {
             recording: id.as_str(),
@@ -106,10 +112,14 @@ impl Reporter {
             Outcome::Closed => "closed",
             Outcome::Continued => "continued",
         };
-        // The metric omits unsupported requests, invalid frames and the per-user limit, because operators need no alert for those.
+        // The metric omits unsupported requests, invalid frames and the per-user limit, because
+        // operators need no alert for those.
         if matches!(
             failure,
-            Failure::Storage | Failure::SlowStorage | Failure::Size(_) | Failure::Limit(Limit::Replica)
+            Failure::Storage
+                | Failure::SlowStorage
+                | Failure::Size(_)
+                | Failure::Limit(Limit::Replica)
         ) {
             self.app.metrics.recording_failed(outcome);
         }

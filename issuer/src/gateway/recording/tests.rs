@@ -1,4 +1,5 @@
-//! Tests the relay and the recorder with in-memory streams and a paused clock. `routes/tests/gateway/recording.rs` tests the handshake.
+//! Tests the relay and the recorder with in-memory streams and a paused clock.
+//! `routes/tests/gateway/recording.rs` tests the handshake.
 
 mod create_only;
 
@@ -64,11 +65,13 @@ impl Fixture {
         let mut identities = Identities::default();
         identities.add_file(file.path()).unwrap();
 
-        let section =
-            json!({"storage": "/unused", "recipients": [key.to_public().to_string()], "maxSize": max_size});
+        let section = json!({"storage": "/unused", "recipients": [key.to_public().to_string()], "maxSize": max_size});
         let section: RecordingSection = serde_json::from_value(section).unwrap();
         let mut settings = section.build(Path::new(""), true).unwrap();
-        let store = Arc::new(ThrottledStore::new(InMemory::new(), ThrottleConfig::default()));
+        let store = Arc::new(ThrottledStore::new(
+            InMemory::new(),
+            ThrottleConfig::default(),
+        ));
         Arc::get_mut(&mut settings).unwrap().storage =
             storage.unwrap_or_else(|| Storage::new(Arc::clone(&store) as _));
 
@@ -127,7 +130,8 @@ impl Fixture {
     }
 
     fn delay_writes(&self, delay: Duration) {
-        self.store.config_mut(|config| config.wait_put_per_call = delay);
+        self.store
+            .config_mut(|config| config.wait_put_per_call = delay);
     }
 
     /// Sends a frame as the client, and checks that it arrives unchanged.
@@ -150,7 +154,8 @@ impl Fixture {
         self.server.shutdown().await.unwrap();
     }
 
-    /// Sends `len` bytes of output as the server, and closes the stream. Returns the output and the status that the client received.
+    /// Sends `len` bytes of output as the server, and closes the stream. Returns the output and the
+    /// status that the client received.
     async fn run_to_end(&mut self, len: usize) -> (String, String) {
         let (frame, mut received) = (Channel::Stdout.frame(&[b'x'; 32 << 10]), Vec::new());
         let Self { client, server, .. } = self;
@@ -164,7 +169,11 @@ impl Fixture {
             client.read_to_end(&mut received).await.unwrap();
             client.shutdown().await
         };
-        drop(timeout(HOUR, async { tokio::join!(write, read) }).await.unwrap());
+        drop(
+            timeout(HOUR, async { tokio::join!(write, read) })
+                .await
+                .unwrap(),
+        );
         assert!(received.ends_with(&CLOSE_FRAME));
         let (mut output, mut status) = (String::new(), String::new());
         let decoded = Decoder::default().decode(&received, |channel, data| match channel {
@@ -202,9 +211,9 @@ impl Fixture {
     #[track_caller]
     fn assert_failure_metric(&self, outcome: &str) {
         let metrics = self.app.metrics.render(&self.app.revocations, NOW);
-        let failures = metrics
-            .lines()
-            .filter(|line| line.starts_with("gatepass_recording_failures") && !line.ends_with(" 0"));
+        let failures = metrics.lines().filter(|line| {
+            line.starts_with("gatepass_recording_failures") && !line.ends_with(" 0")
+        });
         let failures: Vec<_> = failures.collect();
         assert!(
             matches!(failures[..], [line] if line.contains(outcome)),
@@ -243,9 +252,13 @@ async fn records_terminal_output_but_not_keystrokes() {
         .await;
     let mut notice = Channel::Stdout.frame(b"recorded\r\n");
     shell.client.read_exact(&mut notice).await.unwrap();
-    shell.server_sends(Channel::Stdout, b"Password \xe2\x82").await;
+    shell
+        .server_sends(Channel::Stdout, b"Password \xe2\x82")
+        .await;
     shell.client_sends(Channel::Stdin, b"hunter2\r").await;
-    shell.client_sends(Channel::Stdout, b"forged by the client").await;
+    shell
+        .client_sends(Channel::Stdout, b"forged by the client")
+        .await;
     shell.server_sends(Channel::Stdout, b"\xac").await;
 
     let events = shell.stored_events(Duration::from_secs(3)).await;
@@ -361,10 +374,13 @@ async fn required_mode_pauses_then_closes_when_storage_hangs() {
         .await
         .unwrap();
     let mut forwarded = Vec::new();
-    timeout(Duration::from_secs(20), shell.server.read_to_end(&mut forwarded))
-        .await
-        .unwrap()
-        .unwrap();
+    timeout(
+        Duration::from_secs(20),
+        shell.server.read_to_end(&mut forwarded),
+    )
+    .await
+    .unwrap()
+    .unwrap();
     assert_eq!(forwarded, b"");
     let (_, status) = shell.run_to_end(0).await;
     assert!(status.contains(&Failure::Storage.to_string()), "{status}");
@@ -390,7 +406,10 @@ async fn best_effort_mode_continues_and_marks_gap() {
     let events = shell.stored_events(HOUR).await;
     let unrecorded = end_event(&events).unrecorded_bytes as usize;
     assert!(unrecorded > MIB && event_data(&events, Kind::Marker).starts_with("gap: "));
-    assert_eq!(event_data(&events, Kind::Output).len() + unrecorded, 3 * MIB);
+    assert_eq!(
+        event_data(&events, Kind::Output).len() + unrecorded,
+        3 * MIB
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -416,7 +435,8 @@ async fn best_effort_mode_leaves_gap_at_size_limit() {
 async fn undecodable_input_closes_shell_in_both_modes() {
     for mode in [RecordingMode::Required, RecordingMode::BestEffort] {
         let mut shell = Fixture::new(mode, "1Mi", false).await;
-        // RFC 6455 reads this as one resize message. Kubernetes passes the second fragment to stdin.
+        // RFC 6455 reads this as one resize message. Kubernetes passes the second fragment to
+        // stdin.
         let fragments = [0x02, 1, 4, 0x80, 3, 0, b'l', b's'];
         shell.client.write_all(&fragments).await.unwrap();
         let mut forwarded = Vec::new();
@@ -436,10 +456,17 @@ async fn closed_shell_keeps_memory_only_for_unstored_data() {
         let mut reservations: Vec<_> = std::iter::from_fn(|| budget.reserve("alice").ok())
             .take(1000)
             .collect();
-        let mut shell =
-            Fixture::with_options(RecordingMode::BestEffort, "1Gi", false, None, reservations.pop()).await;
+        let mut shell = Fixture::with_options(
+            RecordingMode::BestEffort,
+            "1Gi",
+            false,
+            None,
+            reservations.pop(),
+        )
+        .await;
         assert!(budget.reserve("alice").is_err());
-        // Release half of one shell's memory, so that a new shell fits only if the closed shell releases at least as much.
+        // Release half of one shell's memory, so that a new shell fits only if the closed shell
+        // releases at least as much.
         reservations[0].shrink_to(MIB);
         shell.delay_writes(HOUR);
         shell.run_to_end(len).await;
@@ -459,6 +486,9 @@ fn rejects_response_with_unknown_protocol() {
     };
     assert!(is_decodable("sec-websocket-protocol", "v4.channel.k8s.io"));
     assert!(!is_decodable("sec-websocket-protocol", "v6.channel.k8s.io"));
-    assert!(!is_decodable("sec-websocket-extensions", "permessage-deflate"));
+    assert!(!is_decodable(
+        "sec-websocket-extensions",
+        "permessage-deflate"
+    ));
     assert!(!is_decodable("upgrade", "SPDY/3.1"));
 }

@@ -1,4 +1,5 @@
-//! Turns the data of a shell's channels into asciicast events, and buffers them until they are stored.
+//! Turns the data of a shell's channels into asciicast events, and buffers them until they are
+//! stored.
 
 use std::mem::take;
 use std::time::Duration;
@@ -52,7 +53,8 @@ impl Transcript {
         self.partial[channel as usize] = bytes[consumed..].to_vec();
     }
 
-    /// Counts bytes that are not recorded. The start of a gap is marked immediately, in case its end is never written.
+    /// Counts bytes that are not recorded. The start of a gap is marked immediately, in case its
+    /// end is never written.
     pub(super) fn skip(&mut self, len: usize, reason: impl std::fmt::Display) {
         if self.gap_len.is_none() {
             self.flush_partial();
@@ -84,7 +86,10 @@ impl Transcript {
     fn end_gap(&mut self) {
         if let Some(len) = self.gap_len.take() {
             self.unrecorded_bytes += len;
-            self.write_event(Kind::Marker, format!("end of gap: {len} bytes were not recorded"));
+            self.write_event(
+                Kind::Marker,
+                format!("end of gap: {len} bytes were not recorded"),
+            );
         }
     }
 
@@ -108,7 +113,8 @@ impl Transcript {
         write_data(&mut self.lines, seconds, stream, bytes);
     }
 
-    /// Records the complete resize messages in `bytes`. Returns the number of bytes that were consumed or discarded.
+    /// Records the complete resize messages in `bytes`. Returns the number of bytes that were
+    /// consumed or discarded.
     fn record_resizes(&mut self, bytes: &[u8]) -> usize {
         let mut sizes = serde_json::Deserializer::from_slice(bytes).into_iter();
         loop {
@@ -138,7 +144,8 @@ impl Transcript {
 /// The length of the incomplete UTF-8 character at the end of `bytes`, if there is one.
 fn incomplete_len(bytes: &[u8]) -> usize {
     let is_incomplete_character = |tail: &[u8]| {
-        str::from_utf8(tail).is_err_and(|error| error.valid_up_to() == 0 && error.error_len().is_none())
+        str::from_utf8(tail)
+            .is_err_and(|error| error.valid_up_to() == 0 && error.error_len().is_none())
     };
     let mut lengths = 1..=bytes.len().min(3);
     lengths
@@ -205,7 +212,10 @@ mod tests {
     #[test]
     fn discards_oversized_resize_message() {
         let mut transcript = Transcript::default();
-        transcript.record(Channel::Resize, format!("{{\"{}", "a".repeat(1000)).as_bytes());
+        transcript.record(
+            Channel::Resize,
+            format!("{{\"{}", "a".repeat(1000)).as_bytes(),
+        );
         assert!(transcript.partial.iter().all(Vec::is_empty));
     }
 }

@@ -1,7 +1,8 @@
 //! Buffers responses that contain one object or list, and forwards them in large batches.
 //!
-//! The API server writes a list item by item. Forwarding each item as it arrives would cost a system call, a TLS record and a wakeup of the
-//! client, which cannot use a partial list anyway. Watches, logs and other streams are never batched.
+//! The API server writes a list item by item. Forwarding each item as it arrives would cost a
+//! system call, a TLS record and a wakeup of the client, which cannot use a partial list anyway.
+//! Watches, logs and other streams are never batched.
 
 use std::future::poll_fn;
 use std::mem;
@@ -15,14 +16,16 @@ use tokio::time::{Sleep, sleep};
 
 /// A batch is sent once it has this many bytes.
 const BATCH_SIZE: usize = 48 * 1024;
-/// An incomplete batch is sent after this time, in case an aggregated API streams from a path that looks like a list.
+/// An incomplete batch is sent after this time, in case an aggregated API streams from a path that
+/// looks like a list.
 const MAX_DELAY: Duration = Duration::from_millis(250);
 
 type Item = Option<Result<Frame<Bytes>, axum::Error>>;
 
 /// Returns once the first batch is ready, so that the response headers are sent together with it.
 pub(crate) async fn batched(body: Body) -> Body {
-    // A body of known length needs no batching, because the API server sets `Content-Length` only if it writes the body all at once.
+    // A body of known length needs no batching, because the API server sets `Content-Length` only
+    // if it writes the body all at once.
     if body.size_hint().exact().is_some() {
         return body;
     }
@@ -67,7 +70,9 @@ impl Batched {
     }
 
     fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(MAX_DELAY)));
+        let deadline = self
+            .deadline
+            .get_or_insert_with(|| Box::pin(sleep(MAX_DELAY)));
         deadline.as_mut().poll(context)
     }
 }
@@ -109,7 +114,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns a body that is pending before each piece, like the body of a response from hyper's client.
+    /// Returns a body that is pending before each piece, like the body of a response from hyper's
+    /// client.
     fn chunked_body(pieces: Vec<io::Result<Vec<u8>>>) -> Body {
         Body::from_stream(stream::iter(pieces).then(|piece| async {
             yield_now().await;

@@ -4,10 +4,12 @@
 //!
 //! Requests never block each other:
 //!
-//! - A connection carries only as many requests as the API server allows. Further requests open another connection.
-//! - A client that stops reading fills only its own stream's flow-control window. The connection window is larger than all stream
-//!   windows combined.
-//! - If a shared connection fails or the API server is closing it, the request falls back to a dedicated connection.
+//! - A connection carries only as many requests as the API server allows. Further requests open
+//!   another connection.
+//! - A client that stops reading fills only its own stream's flow-control window. The connection
+//!   window is larger than all stream windows combined.
+//! - If a shared connection fails or the API server is closing it, the request falls back to a
+//!   dedicated connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,13 +30,14 @@ use tokio_rustls::TlsConnector;
 use tower::{BoxError, ServiceExt as _};
 
 use super::{
-    KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_RETRIES, TcpConnector, connect_timeout, shared_body,
-    tcp_connector,
+    KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_RETRIES, TcpConnector, connect_timeout,
+    shared_body, tcp_connector,
 };
 use crate::https::error_chain;
 use crate::workers::PerWorker;
 
-/// The maximum number of requests per connection, unless the API server allows fewer. This limits how many fail if a connection breaks.
+/// The maximum number of requests per connection, unless the API server allows fewer. This limits
+/// how many fail if a connection breaks.
 const MAX_REQUESTS: usize = 100;
 /// The flow-control window of one response, in bytes.
 const WINDOW: u32 = 256 * 1024;
@@ -57,7 +60,8 @@ pub(super) struct Http2Pool {
     connect_timeout: Duration,
     /// Set to false once the peer declines HTTP/2, as some proxies do.
     supports_http2: AtomicBool,
-    /// Locked while a connection is being opened, so that a burst of requests opens no more connections than it needs.
+    /// Locked while a connection is being opened, so that a burst of requests opens no more
+    /// connections than it needs.
     connections: PerWorker<Mutex<Vec<Connection>>>,
 }
 
@@ -68,7 +72,8 @@ struct Connection {
     ref_count: Arc<()>,
 }
 
-/// Copies the request head if the request may share a connection. Such a request is read-only and has no body, so it is safe to retry.
+/// Copies the request head if the request may share a connection. Such a request is read-only and
+/// has no body, so it is safe to retry.
 pub(super) fn replayable_head(request: &Request<Body>) -> Option<Request<()>> {
     let may_share = request.extensions().get::<AllowMultiplexing>().is_some()
         && request.method() == Method::GET
@@ -82,15 +87,20 @@ pub(super) fn replayable_head(request: &Request<Body>) -> Option<Request<()>> {
     })
 }
 
-/// Whether a header name is safe to send on a shared connection. h2 accepts some names that Go's server rejects, possibly by closing the
-/// whole connection. See `readMetaFrame` in golang.org/x/net/http2.
+/// Whether a header name is safe to send on a shared connection. h2 accepts some names that Go's
+/// server rejects, possibly by closing the whole connection. See `readMetaFrame` in
+/// golang.org/x/net/http2.
 fn is_safe_header_name(name: &HeaderName) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.%".contains(c);
     name.as_str().chars().all(is_allowed)
 }
 
 impl Http2Pool {
-    pub(super) fn new(config: &Config, mut tls: ClientConfig, server_name: ServerName<'static>) -> Self {
+    pub(super) fn new(
+        config: &Config,
+        mut tls: ClientConfig,
+        server_name: ServerName<'static>,
+    ) -> Self {
         tls.alpn_protocols = vec![H2.into(), b"http/1.1".into()];
         let url = config.cluster_url.clone();
         Self {
@@ -104,7 +114,8 @@ impl Http2Pool {
         }
     }
 
-    /// Sends the request on a shared connection. Returns `None` if it needs a dedicated connection instead.
+    /// Sends the request on a shared connection. Returns `None` if it needs a dedicated connection
+    /// instead.
     pub(super) async fn send(&self, head: Request<()>) -> Option<Response<Body>> {
         let connection = timeout(self.connect_timeout, self.connection_with_room())
             .await
@@ -132,11 +143,17 @@ impl Http2Pool {
 
     async fn connect(&self) -> Result<Connection, BoxError> {
         const NO_HTTP2: &str = "the API server does not support HTTP/2";
-        const TIMED_OUT: &str = "a connection to the API server timed out: closing its watches; new watches will use another connection";
+        const TIMED_OUT: &str = "a connection to the API server timed out: closing its watches; \
+            new watches will use another connection";
         if !self.supports_http2.load(Ordering::Relaxed) {
             return Err(NO_HTTP2.into());
         }
-        let tcp = self.tcp.clone().oneshot(self.url.clone()).await?.into_inner();
+        let tcp = self
+            .tcp
+            .clone()
+            .oneshot(self.url.clone())
+            .await?
+            .into_inner();
         let tls = self.tls.connect(self.server_name.clone(), tcp).await?;
         if tls.get_ref().1.alpn_protocol() != Some(H2) {
             if self.supports_http2.swap(false, Ordering::Relaxed) {
@@ -148,7 +165,8 @@ impl Http2Pool {
         let mut pings = connection
             .ping_pong()
             .expect("the ping handle is taken only once");
-        // Wait for a ping response, so that the stream limit is known: the API server sends its settings before it acknowledges a ping.
+        // Wait for a ping response, so that the stream limit is known: the API server sends its
+        // settings before it acknowledges a ping.
         tokio::select! {
             pong = pings.ping(Ping::opaque()) => pong?,
             _ = &mut connection => return Err("the API server closed a new connection".into()),
@@ -173,7 +191,8 @@ fn client_builder() -> Builder {
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(MAX_HEADER_LEN)
         .enable_push(false)
-        // h2 counts late frames of cancelled requests as errors. Cancelled watches must not close the shared connection.
+        // h2 counts late frames of cancelled requests as errors. Cancelled watches must not close
+        // the shared connection.
         .max_local_error_reset_streams(None);
     builder
 }
@@ -185,22 +204,29 @@ impl Connection {
 
     fn has_room(&self) -> bool {
         // The comparison is `<=` because the count includes the pool's own clone.
-        Arc::strong_count(&self.ref_count) <= self.sender.current_max_send_streams().min(MAX_REQUESTS)
+        Arc::strong_count(&self.ref_count)
+            <= self.sender.current_max_send_streams().min(MAX_REQUESTS)
     }
 
     async fn send(mut self, head: Request<()>) -> Result<Response<Body>, h2::Error> {
         let (response, _) = self.sender.send_request(head, true)?;
-        Ok(response.await?.map(|response| shared_body::new(response, self)))
+        Ok(response
+            .await?
+            .map(|response| shared_body::new(response, self)))
     }
 }
 
-/// Returns when a ping times out. TCP keepalive is not enough, because its probes stop while a request is unacknowledged.
+/// Returns when a ping times out. TCP keepalive is not enough, because its probes stop while a
+/// request is unacknowledged.
 async fn until_ping_timeout(mut pings: PingPong) {
     loop {
         sleep(KEEPALIVE_IDLE).await;
-        if timeout(KEEPALIVE_INTERVAL * KEEPALIVE_RETRIES, pings.ping(Ping::opaque()))
-            .await
-            .is_err()
+        if timeout(
+            KEEPALIVE_INTERVAL * KEEPALIVE_RETRIES,
+            pings.ping(Ping::opaque()),
+        )
+        .await
+        .is_err()
         {
             return;
         }
@@ -291,7 +317,9 @@ mod tests {
         let (sender, connection) = client_builder().handshake(client_io).await.unwrap();
         tokio::spawn(connection);
         let (ref_count, request) = (Arc::default(), Request::get("https://api.test/").body(()));
-        let response = Connection { sender, ref_count }.send(request.unwrap()).await;
+        let response = Connection { sender, ref_count }
+            .send(request.unwrap())
+            .await;
         let (mut chunks, mut received_len) = (response.unwrap().into_body().into_data_stream(), 0);
         while received_len < 4 * WINDOW as usize {
             // The paused clock advances once all tasks are idle.
@@ -302,7 +330,11 @@ mod tests {
                 "{buffered_len} bytes are buffered"
             );
             let chunk = chunks.next().await.unwrap().unwrap();
-            assert!(chunk.len() <= MAX_CHUNK, "a chunk has {} bytes", chunk.len());
+            assert!(
+                chunk.len() <= MAX_CHUNK,
+                "a chunk has {} bytes",
+                chunk.len()
+            );
             received_len += chunk.len();
         }
     }

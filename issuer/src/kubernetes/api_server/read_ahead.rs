@@ -1,4 +1,5 @@
-//! Reads from a socket in large blocks. rustls reads 4 KiB at a time, which would take 250,000 system calls per gigabyte.
+//! Reads from a socket in large blocks. rustls reads 4 KiB at a time, which would take 250,000
+//! system calls per gigabyte.
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};
@@ -122,7 +123,10 @@ mod tests {
         let (socket, mut peer) = duplex(100);
         let mut reader = ReadAhead::new(socket);
         peer.write_all(b"event").await.unwrap();
-        assert_eq!(reader.read(&mut [0; 100]).now_or_never().unwrap().unwrap(), 5);
+        assert_eq!(
+            reader.read(&mut [0; 100]).now_or_never().unwrap().unwrap(),
+            5
+        );
         assert_eq!(reader.buffer.capacity(), 0);
         assert!(reader.read(&mut [0; 100]).now_or_never().is_none());
         assert_eq!(reader.buffer.capacity(), 0);

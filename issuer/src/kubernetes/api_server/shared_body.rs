@@ -1,8 +1,9 @@
 //! The body of a response on a shared connection.
 //!
-//! While the client is waiting for data, its own task reads from h2 and receives the data immediately. While the client is not reading, a
-//! background task, the collector, copies the data into a few buffers. If the data stayed in h2, each line of a pod's log would retain
-//! kilobytes of memory.
+//! While the client is waiting for data, its own task reads from h2 and receives the data
+//! immediately. While the client is not reading, a background task, the collector, copies the data
+//! into a few buffers. If the data stayed in h2, each line of a pod's log would retain kilobytes of
+//! memory.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -15,11 +16,13 @@ use h2::RecvStream;
 
 use crate::sync::lock;
 
-/// The maximum chunk size passed to a client. This limits the memory that a slow client uses beyond the flow-control window, because a
-/// delivered chunk no longer counts against the window but may still be in memory.
+/// The maximum chunk size passed to a client. This limits the memory that a slow client uses beyond
+/// the flow-control window, because a delivered chunk no longer counts against the window but may
+/// still be in memory.
 pub(super) const MAX_CHUNK: usize = 32 * 1024;
 
-/// Returns a body that releases flow-control capacity as the client consumes it. `guard` is dropped with the body.
+/// Returns a body that releases flow-control capacity as the client consumes it. `guard` is dropped
+/// with the body.
 pub(super) fn new(response: RecvStream, guard: impl Send + 'static) -> Body {
     let backlog = Backlog::start(response);
     Body::from_stream(stream::poll_fn(move |context| {
@@ -28,8 +31,8 @@ pub(super) fn new(response: RecvStream, guard: impl Send + 'static) -> Body {
     }))
 }
 
-/// The data that the client has not read yet. h2 wakes only the task that polled it last, which must be the client's task while the client
-/// is waiting, and the collector at all other times.
+/// The data that the client has not read yet. h2 wakes only the task that polled it last, which
+/// must be the client's task while the client is waiting, and the collector at all other times.
 struct Backlog {
     response: RecvStream,
     chunks: VecDeque<Vec<u8>>,
@@ -70,7 +73,8 @@ impl Backlog {
         };
         // Ignore the error, which is possible once the stream has ended.
         let _result = self.response.flow_control().release_capacity(chunk.len());
-        // Make h2 wake the collector from here on, because the client may never poll for another chunk.
+        // Make h2 wake the collector from here on, because the client may never poll for another
+        // chunk.
         self.is_client_waiting = false;
         self.receive(&self.collector_waker.clone());
         Poll::Ready(Some(Ok(chunk.into())))
@@ -84,14 +88,17 @@ impl Backlog {
         Poll::Pending
     }
 
-    /// Moves all available data from h2 into `chunks`, and registers `waker` to be woken when more arrives.
+    /// Moves all available data from h2 into `chunks`, and registers `waker` to be woken when more
+    /// arrives.
     fn receive(&mut self, waker: &Waker) {
         while !self.has_ended
             && let Poll::Ready(frame) = self.response.poll_data(&mut Context::from_waker(waker))
         {
             match frame {
                 Some(Ok(data)) => match self.chunks.back_mut() {
-                    Some(last) if last.len() + data.len() <= MAX_CHUNK => last.extend_from_slice(&data),
+                    Some(last) if last.len() + data.len() <= MAX_CHUNK => {
+                        last.extend_from_slice(&data)
+                    }
                     _ => self.chunks.push_back(data.to_vec()),
                 },
                 end => (self.has_ended, self.error) = (true, end.and_then(Result::err)),
@@ -156,7 +163,8 @@ mod tests {
         let (mut api_server, response, _connection) = open_response().await;
         let backlog = Backlog::start(response);
         let read = || poll_fn(|context| lock(&backlog).poll_chunk(context));
-        // In the first round, the client has not started reading. In the second round, it has stopped reading.
+        // In the first round, the client has not started reading. In the second round, it has
+        // stopped reading.
         for _ in 0..2 {
             for _ in 0..20 {
                 api_server.send_data("line\n".into(), false).unwrap();

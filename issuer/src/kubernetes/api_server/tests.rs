@@ -5,8 +5,8 @@ use tokio_rustls::TlsAcceptor;
 
 use super::*;
 
-/// Starts a server that responds to every request with these headers. Returns its URL and its certificate, which is self-signed and
-/// marked as a CA.
+/// Starts a server that responds to every request with these headers. Returns its URL and its
+/// certificate, which is self-signed and marked as a CA.
 async fn serve(headers: String) -> (String, String) {
     drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
@@ -34,7 +34,11 @@ async fn serve(headers: String) -> (String, String) {
                 .unwrap()
                 .is_some_and(|line| !line.is_empty())
             {}
-            lines.get_mut().write_all(response.as_bytes()).await.unwrap();
+            lines
+                .get_mut()
+                .write_all(response.as_bytes())
+                .await
+                .unwrap();
             lines.get_mut().shutdown().await.unwrap();
         }
     });
@@ -51,7 +55,9 @@ async fn accepts_maximum_number_of_warnings() {
     // The total length of these warnings is the API server's limit of 4,096 characters.
     let warnings = (0..1024).map(|number| format!("warning: 299 - \"{number:04}\"\r\n"));
     let (url, ca) = serve(warnings.collect()).await;
-    let response = post(&anonymous_config(&url, Some(&ca)).unwrap()).await.unwrap();
+    let response = post(&anonymous_config(&url, Some(&ca)).unwrap())
+        .await
+        .unwrap();
     assert_eq!(response.headers().get_all("warning").iter().count(), 1024);
 }
 
@@ -61,7 +67,11 @@ async fn trusts_self_signed_certificate_only_if_pinned() {
     for (trusted_ca, is_accepted) in [(&ca, true), (&other_ca, false)] {
         let response = post(&anonymous_config(&url, Some(trusted_ca)).unwrap()).await;
         assert_eq!(response.is_ok(), is_accepted);
-        let response = https::client(Some(trusted_ca)).unwrap().get(&url).send().await;
+        let response = https::client(Some(trusted_ca))
+            .unwrap()
+            .get(&url)
+            .send()
+            .await;
         assert_eq!(response.is_ok(), is_accepted);
     }
     let mut config = anonymous_config(&url, Some(&ca)).unwrap();

@@ -1,7 +1,8 @@
 //! Lets replicas agree on which of them reports a break-glass certificate.
 //!
-//! A replica claims the notification by creating an Event whose name is the same on all replicas, so only one of them succeeds. By default,
-//! the API server deletes the Event after an hour, by which time the certificate has expired.
+//! A replica claims the notification by creating an Event whose name is the same on all replicas,
+//! so only one of them succeeds. By default, the API server deletes the Event after an hour, by
+//! which time the certificate has expired.
 
 use gatepass_break_glass::certificate::GROUP;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
@@ -19,7 +20,8 @@ pub(crate) enum Claim {
 }
 
 impl Store {
-    /// Claims the notification with this ID. The Event names no user, because many users can read Events.
+    /// Claims the notification with this ID. The Event names no user, because many users can read
+    /// Events.
     pub(crate) async fn claim_break_glass_notification(&self, id: &str) -> Result<Claim, String> {
         let client = self.resource.client.clone();
         let event = Event {

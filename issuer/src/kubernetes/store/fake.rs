@@ -42,7 +42,8 @@ pub(crate) struct FakeState {
     /// Watch events, each with its resource version.
     events: Vec<(u64, Bytes)>,
     new_event: watch::Sender<()>,
-    /// The number of upcoming PUT and DELETE requests for which another client updates the object first.
+    /// The number of upcoming PUT and DELETE requests for which another client updates the object
+    /// first.
     pub(crate) conflicts: usize,
     /// Fails every request except watches, like an API server that cannot reach etcd.
     pub(crate) broken: bool,
@@ -52,9 +53,11 @@ pub(crate) struct FakeState {
     pub(crate) denied: Vec<&'static str>,
     /// Another client, which acts after each request and is given its description.
     pub(crate) after_request: Option<OtherClient>,
-    /// Rejects watches and selectors, like an API server whose cache is not ready after startup or after a CRD is installed.
+    /// Rejects watches and selectors, like an API server whose cache is not ready after startup or
+    /// after a CRD is installed.
     pub(crate) initializing: bool,
-    /// Makes reads take two seconds: one before the objects are read, and one before the response arrives.
+    /// Makes reads take two seconds: one before the objects are read, and one before the response
+    /// arrives.
     pub(crate) slow: bool,
     /// While a test holds this lock, objects are created but the responses are delayed.
     pub(crate) create_gate: Arc<tokio::sync::Mutex<()>>,
@@ -62,7 +65,8 @@ pub(crate) struct FakeState {
     pub(crate) review_status: Value,
     /// Ends watches with an error.
     pub(crate) interrupts_watches: bool,
-    /// The replica's clock, if responses should have a `Date` header. It is `clock_skew` seconds ahead of the API server's clock.
+    /// The replica's clock, if responses should have a `Date` header. It is `clock_skew` seconds
+    /// ahead of the API server's clock.
     pub(crate) clock: Option<Clock>,
     pub(crate) clock_skew: i64,
 }
@@ -91,7 +95,8 @@ impl FakeState {
         self.version += 1;
         object["metadata"]["resourceVersion"] = self.version.to_string().into();
         let event = json!({"type": kind, "object": object});
-        self.events.push((self.version, format!("{event}\n").into()));
+        self.events
+            .push((self.version, format!("{event}\n").into()));
         self.new_event.send_replace(());
     }
 
@@ -127,14 +132,22 @@ impl FakeState {
         response
     }
 
-    fn execute(&mut self, method: &str, path: &str, name: String, query: &str, body: Value) -> (u16, Value) {
+    fn execute(
+        &mut self,
+        method: &str,
+        path: &str,
+        name: String,
+        query: &str,
+        body: Value,
+    ) -> (u16, Value) {
         if let Some(&code) = self.failures.get(&*name) {
             return failure_status(code, "the request failed");
         }
         let existing = self.objects.get(&name).cloned();
         match (method, existing) {
             ("GET", _) if name == PLURAL || name == "sudorequests" => {
-                let is_listed = |object: &&Value| (object["kind"] == "SudoRequest") == (name != PLURAL);
+                let is_listed =
+                    |object: &&Value| (object["kind"] == "SudoRequest") == (name != PLURAL);
                 let selector = parameter(query, "fieldSelector");
                 let is_selected = |name| {
                     selector
@@ -142,7 +155,10 @@ impl FakeState {
                         .is_none_or(|selector| *selector == format!("metadata.name={name}"))
                 };
                 let selected = self.objects.iter().filter(|(name, _)| is_selected(*name));
-                let items: Vec<_> = selected.map(|(_, object)| object).filter(is_listed).collect();
+                let items: Vec<_> = selected
+                    .map(|(_, object)| object)
+                    .filter(is_listed)
+                    .collect();
                 (
                     200,
                     json!({"metadata": {"resourceVersion": self.version.to_string()}, "items": items}),
@@ -156,9 +172,10 @@ impl FakeState {
                     .collect();
                 (200, json!({"metadata": {}, "items": items}))
             }
-            ("POST", _) if name == "subjectaccessreviews" => {
-                (201, json!({"spec": body["spec"], "status": self.review_status}))
-            }
+            ("POST", _) if name == "subjectaccessreviews" => (
+                201,
+                json!({"spec": body["spec"], "status": self.review_status}),
+            ),
             ("POST", _) => {
                 let name = body["metadata"]["name"].as_str().unwrap().to_owned();
                 if self.objects.contains_key(&name) {
@@ -223,8 +240,7 @@ pub(crate) fn merge_status(object: &mut Value, patch: &Value) {
 }
 
 fn failure_status(code: u16, reason: &str) -> (u16, Value) {
-    let status =
-        json!({"kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": reason});
+    let status = json!({"kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": reason});
     (code, status)
 }
 
@@ -256,7 +272,10 @@ impl FakeApiServer {
                     return Ok(Response::builder().status(code).body(body).unwrap());
                 }
                 if is_watch {
-                    let version = parameter(query, "resourceVersion").unwrap().parse().unwrap();
+                    let version = parameter(query, "resourceVersion")
+                        .unwrap()
+                        .parse()
+                        .unwrap();
                     return Ok(Response::new(server.watch(version)));
                 }
                 let body = body.collect().await.unwrap().to_bytes();
@@ -272,7 +291,8 @@ impl FakeApiServer {
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
                 // Server-side apply creates objects too.
-                if head.method == "POST" || head.method == "PATCH" && query.contains("fieldManager") {
+                if head.method == "POST" || head.method == "PATCH" && query.contains("fieldManager")
+                {
                     let gate = Arc::clone(&server.state().create_gate);
                     drop(gate.lock().await);
                 }

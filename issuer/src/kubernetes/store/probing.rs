@@ -1,5 +1,5 @@
-//! Probes the authorization webhook in direct mode: regularly, and before a revocation is confirmed.
-//! The result affects only statuses, the log and a metric.
+//! Probes the authorization webhook in direct mode: regularly, and before a revocation is
+//! confirmed. The result affects only statuses, the log and a metric.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, OnceLock};
@@ -49,7 +49,8 @@ impl Probes {
             }
             ProbeResult::NotTested => tracing::warn!(
                 next = "update the issuer's permissions: see docs/upgrades.md#upgrade-the-issuer",
-                "the authorization webhook is not tested: the issuer may not create SubjectAccessReviews"
+                "the authorization webhook is not tested: the issuer may not create \
+                 SubjectAccessReviews"
             ),
         }
     }
@@ -74,7 +75,11 @@ impl Store {
         let mut unconfirmed = BTreeSet::new();
         loop {
             let mut waiting = Vec::new();
-            let _elapsed = timeout(PROBE_INTERVAL, queue.recv_many(&mut waiting, STATUS_QUEUE_SIZE)).await;
+            let _elapsed = timeout(
+                PROBE_INTERVAL,
+                queue.recv_many(&mut waiting, STATUS_QUEUE_SIZE),
+            )
+            .await;
 
             let result = webhook_probe::probe(&self.resource.client).await;
             self.probes.record(&result);
@@ -133,7 +138,8 @@ mod tests {
         }
 
         fn close_port(&self) {
-            self.api_server.state().review_status = json!({"allowed": false, "evaluationError": "refused"});
+            self.api_server.state().review_status =
+                json!({"allowed": false, "evaluationError": "refused"});
         }
 
         async fn revoke(&self, name: &str) -> Status {

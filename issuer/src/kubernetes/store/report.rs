@@ -1,4 +1,5 @@
-//! Records what this replica sees, and writes it to the status of revocations. The watch never waits for these writes.
+//! Records what this replica sees, and writes it to the status of revocations. The watch never
+//! waits for these writes.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,11 +23,13 @@ use super::status::{Replica, StatusUpdate};
 use super::{Store, error_message};
 use crate::sync::lock;
 
-/// The maximum number of queued status updates. If an update is dropped, it is queued again when its object is next read.
+/// The maximum number of queued status updates. If an update is dropped, it is queued again when
+/// its object is next read.
 pub(super) const STATUS_QUEUE_SIZE: usize = 1024;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The queue of revocations whose status may need an update, each with the time at which it was read.
+/// The queue of revocations whose status may need an update, each with the time at which it was
+/// read.
 pub(super) type StatusQueue = mpsc::Sender<(Instant, RevocationObject)>;
 
 /// The state behind the statuses that this replica writes.
@@ -55,9 +58,12 @@ impl Observations {
 }
 
 impl Store {
-    /// Records that revocations are enforced, either through the authorization webhook or by the gateway.
+    /// Records that revocations are enforced, either through the authorization webhook or by the
+    /// gateway.
     pub(crate) fn mark_enforced(&self) {
-        self.observations.is_enforcing.store(true, Ordering::Relaxed);
+        self.observations
+            .is_enforcing
+            .store(true, Ordering::Relaxed);
     }
 
     /// Records that an API server enforces revocations through the authorization webhook.
@@ -86,8 +92,9 @@ impl Store {
         }
     }
 
-    /// Remembers the user of a login that a revocation refused. Only a blocked username is recorded. Otherwise, an attempt under a
-    /// new name would make the account a bystander to the next block on its old name.
+    /// Remembers the user of a login that a revocation refused. Only a blocked username is
+    /// recorded. Otherwise, an attempt under a new name would make the account a bystander to the
+    /// next block on its old name.
     pub(crate) fn record_refused_user(&self, sighting: &Sighting<'_>, cluster: &Cluster) {
         if !self.blocks_of(sighting.username).is_empty() {
             self.record_user(sighting, cluster);
@@ -95,13 +102,18 @@ impl Store {
     }
 
     /// Remembers a certificate that this replica has issued, and its user.
-    pub(crate) fn record_issuance(&self, credential_id: &str, sighting: &Sighting<'_>, cluster: &Cluster) {
+    pub(crate) fn record_issuance(
+        &self,
+        credential_id: &str,
+        sighting: &Sighting<'_>,
+        cluster: &Cluster,
+    ) {
         self.observations.seen().add_id(credential_id);
         self.record_user(sighting, cluster);
     }
 
-    /// Remembers a credential that was presented to the gateway, and its user. Another replica may have issued it, or this one before a
-    /// restart.
+    /// Remembers a credential that was presented to the gateway, and its user. Another replica may
+    /// have issued it, or this one before a restart.
     pub(crate) fn record_credential(&self, credential: &GatewayCredential, cluster: &Cluster) {
         let is_new = self.observations.seen().add_id(&credential.credential_id);
         let login = match &credential.origin {
@@ -118,7 +130,10 @@ impl Store {
             session: &login.session,
             login_time: login.login_time,
             issued_at: login.issued.unwrap_or(login.login_time),
-            claims_time: login.claims_time.or(login.issued).unwrap_or(login.login_time),
+            claims_time: login
+                .claims_time
+                .or(login.issued)
+                .unwrap_or(login.login_time),
         };
         if is_new {
             self.record_user(&sighting, cluster);
@@ -131,7 +146,8 @@ impl Store {
             .inspect(|view| view.blocks_of(username, now).map(str::to_owned).collect())
     }
 
-    /// Waits until the replicas have written a new revocation's status, and returns it. The status is empty if none wrote it in time.
+    /// Waits until the replicas have written a new revocation's status, and returns it. The status
+    /// is empty if none wrote it in time.
     pub(crate) async fn settled_status(&self, name: &str) -> Result<Status, String> {
         let read = async || {
             let object = self.resource.api.get(name).await;
@@ -146,7 +162,8 @@ impl Store {
         read().await
     }
 
-    /// Whether to check the status of a revocation from a list. A list can have more revocations than the queue holds.
+    /// Whether to check the status of a revocation from a list. A list can have more revocations
+    /// than the queue holds.
     pub(super) fn may_need_status(&self, object: &RevocationObject) -> bool {
         let Ok(revocation) = object.validate() else {
             return true;
@@ -157,8 +174,12 @@ impl Store {
     }
 
     /// Updates the status of each queued revocation, and of each that is marked as outdated.
-    pub(super) async fn write_statuses(&self, mut queue: mpsc::Receiver<(Instant, RevocationObject)>) {
-        // Delayed updates have their own queue, so that they do not hold up an update that a client is waiting for.
+    pub(super) async fn write_statuses(
+        &self,
+        mut queue: mpsc::Receiver<(Instant, RevocationObject)>,
+    ) {
+        // Delayed updates have their own queue, so that they do not hold up an update that a client
+        // is waiting for.
         let (delayed_sender, mut delayed) = mpsc::channel(STATUS_QUEUE_SIZE);
         let (probe_sender, awaiting_probe) = mpsc::channel(STATUS_QUEUE_SIZE);
 
@@ -193,7 +214,9 @@ impl Store {
         delayed: &StatusQueue,
     ) {
         match self.status_update(&object) {
-            Some(update) if update.delay.is_zero() => self.patch_status(&object, update.patch).await,
+            Some(update) if update.delay.is_zero() => {
+                self.patch_status(&object, update.patch).await
+            }
             Some(update) => drop(delayed.try_send((read_at + update.delay, object))),
             None => {}
         }
@@ -243,14 +266,20 @@ impl Store {
         }
         let api = &self.resource.api;
         let parameters = PatchParams::default();
-        match api.patch_status(name, &parameters, &Patch::Merge(patch)).await {
+        match api
+            .patch_status(name, &parameters, &Patch::Merge(patch))
+            .await
+        {
             Ok(stored) => {
-                self.observations.is_error_logged.store(false, Ordering::Relaxed);
+                self.observations
+                    .is_error_logged
+                    .store(false, Ordering::Relaxed);
                 if RevocationObject::new(stored).status.are_accounts_pruned() {
                     tracing::warn!(
                         name,
                         next = "apply the chart's CRDs, then repeat the revocation",
-                        "the Revocation CRD is too old to store accounts, so this revocation does not follow a renamed account"
+                        "the Revocation CRD is too old to store accounts, so this revocation does \
+                         not follow a renamed account"
                     );
                 }
             }
@@ -261,7 +290,11 @@ impl Store {
     }
 
     fn log_status_error(&self, error: &kube::Error) {
-        if !self.observations.is_error_logged.swap(true, Ordering::Relaxed) {
+        if !self
+            .observations
+            .is_error_logged
+            .swap(true, Ordering::Relaxed)
+        {
             tracing::warn!(
                 error = error_message(error),
                 "failed to update the status of revocations; they are still enforced"

@@ -7,11 +7,11 @@ use kube::api::{Api, ApiResource, DynamicObject, ListParams, WatchEvent, WatchPa
 use kube::core::{GroupVersionKind, ObjectList, Request};
 use serde_json::value::RawValue;
 
-/// The default number of objects in a list response. It is small, because the allocator keeps as much memory for each thread as the largest
-/// response needed.
+/// The default number of objects in a list response. It is small, because the allocator keeps as
+/// much memory for each thread as the largest response needed.
 const SMALL_PAGE: u32 = 100;
-/// The page size if more than `LONG_LIST` items remain after the first page. The API server is slower to return each page of a long list,
-/// so small pages would take too long.
+/// The page size if more than `LONG_LIST` items remain after the first page. The API server is
+/// slower to return each page of a long list, so small pages would take too long.
 const LARGE_PAGE: u32 = 1000;
 const LONG_LIST: i64 = 2000;
 
@@ -37,7 +37,8 @@ impl ResourceClient {
         }
     }
 
-    /// Lists page by page and passes each object to `on_object`. Returns the list's resource version.
+    /// Lists page by page and passes each object to `on_object`. Returns the list's resource
+    /// version.
     pub(crate) async fn list(
         &self,
         parameters: ListParams,
@@ -47,7 +48,8 @@ impl ResourceClient {
         loop {
             let request = Request::new(self.api.resource_url()).list(&page_params);
             let request = request.map_err(kube::Error::BuildRequest)?;
-            // Keep one copy of the body. kube's own list makes three, and parsing all objects at once takes ten times the memory.
+            // Keep one copy of the body. kube's own list makes three, and parsing all objects at
+            // once takes ten times the memory.
             let mut body = Box::pin(self.client.request_stream(request).await?);
             buffer.clear();
             let read_result = body.read_to_end(&mut buffer).await;
@@ -55,8 +57,12 @@ impl ResourceClient {
             let list: ObjectList<&RawValue> =
                 serde_json::from_slice(&buffer).map_err(kube::Error::SerdeError)?;
             let is_long = list.metadata.remaining_item_count > Some(LONG_LIST);
-            if is_long && page_params.limit == Some(SMALL_PAGE) && page_params.continue_token.is_none() {
-                // Start over, because Kubernetes requires the same parameters for all pages of a list.
+            if is_long
+                && page_params.limit == Some(SMALL_PAGE)
+                && page_params.continue_token.is_none()
+            {
+                // Start over, because Kubernetes requires the same parameters for all pages of a
+                // list.
                 page_params = page_params.limit(LARGE_PAGE);
                 continue;
             }
@@ -70,13 +76,14 @@ impl ResourceClient {
         }
     }
 
-    /// Streams the changes after `version` until the API server closes the watch. An interrupted connection yields an error, which
-    /// kube's own watch would hide.
+    /// Streams the changes after `version` until the API server closes the watch. An interrupted
+    /// connection yields an error, which kube's own watch would hide.
     pub(crate) async fn watch(
         &self,
         parameters: &WatchParams,
         version: &str,
-    ) -> Result<impl Stream<Item = Result<WatchChange, kube::Error>> + Unpin + use<>, kube::Error> {
+    ) -> Result<impl Stream<Item = Result<WatchChange, kube::Error>> + Unpin + use<>, kube::Error>
+    {
         let request = Request::new(self.api.resource_url()).watch(parameters, version);
         let body = self
             .client
@@ -84,7 +91,9 @@ impl ResourceClient {
         Ok(Box::pin(body.await?).lines().map(|line| {
             let line = line.map_err(kube::Error::ReadEvents)?;
             match serde_json::from_str(&line).map_err(kube::Error::SerdeError)? {
-                WatchEvent::Added(object) | WatchEvent::Modified(object) => Ok(WatchChange::Applied(object)),
+                WatchEvent::Added(object) | WatchEvent::Modified(object) => {
+                    Ok(WatchChange::Applied(object))
+                }
                 WatchEvent::Deleted(object) => Ok(WatchChange::Deleted(object)),
                 WatchEvent::Bookmark(bookmark) => {
                     Ok(WatchChange::Bookmark(bookmark.metadata.resource_version))

@@ -12,7 +12,8 @@ use serde_json::Value;
 /// The maximum number of bytes shown of a parser error, which may quote the object.
 const MAX_ERROR_LEN: usize = 300;
 
-/// A parsed `Revocation`. An invalid `spec` is stored as an error, so that one bad object does not stop the issuer from reading the others.
+/// A parsed `Revocation`. An invalid `spec` is stored as an error, so that one bad object does not
+/// stop the issuer from reading the others.
 #[derive(Debug)]
 pub(super) struct RevocationObject {
     pub(super) name: String,
@@ -29,10 +30,17 @@ pub(super) struct RevocationObject {
 impl RevocationObject {
     pub(super) fn new(mut object: DynamicObject) -> Self {
         let metadata = object.metadata;
-        let mut take = |key| object.data.get_mut(key).map(Value::take).unwrap_or_default();
+        let mut take = |key| {
+            object
+                .data
+                .get_mut(key)
+                .map(Value::take)
+                .unwrap_or_default()
+        };
         let spec = serde_json::from_value(take("spec")).map_err(|error| format!("spec: {error}"));
         let reported = metadata.annotations.unwrap_or_default().remove(ANNOTATION);
-        let reported = reported.filter(|_| spec.as_ref().is_ok_and(RevocationSpec::blocks_username));
+        let reported =
+            reported.filter(|_| spec.as_ref().is_ok_and(RevocationSpec::blocks_username));
         Self {
             name: metadata.name.unwrap_or_default(),
             uid: metadata.uid.unwrap_or_default(),
@@ -42,7 +50,8 @@ impl RevocationObject {
                 .creation_timestamp
                 .map(|time| Timestamp::from_unix(time.0.as_second())),
             spec,
-            reported_accounts: reported.map_or(Vec::new(), |value| ReportedAccount::from_annotation(&value)),
+            reported_accounts: reported
+                .map_or(Vec::new(), |value| ReportedAccount::from_annotation(&value)),
             status: serde_json::from_value(take("status")).unwrap_or_default(),
         }
     }

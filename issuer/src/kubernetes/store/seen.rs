@@ -1,5 +1,5 @@
-//! Remembers the users and credentials that this replica has seen, so that it can tell whether a revocation hit its target. This is in
-//! memory only.
+//! Remembers the users and credentials that this replica has seen, so that it can tell whether a
+//! revocation hit its target. This is in memory only.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
@@ -12,9 +12,11 @@ use gatepass_core::token::ids;
 
 use super::spelling::{Spelling, similarity};
 
-/// How long a name or an account is remembered. It must be longer than a weekend, during which most users get no certificates.
+/// How long a name or an account is remembered. It must be longer than a weekend, during which most
+/// users get no certificates.
 const MAX_AGE: Duration = Duration::from_hours(7 * 24);
-/// At least this many of the latest session IDs and credential IDs are remembered, and at most twice as many.
+/// At least this many of the latest session IDs and credential IDs are remembered, and at most
+/// twice as many.
 const MIN_IDS: usize = 50_000;
 /// The maximum number of similar names to suggest.
 const MAX_SUGGESTIONS: usize = 5;
@@ -30,9 +32,11 @@ pub(crate) struct Sighting<'a> {
     pub(crate) is_workload: bool,
     pub(crate) session: &'a str,
     pub(crate) login_time: Timestamp,
-    /// When the claims were mapped to this username. A credential keeps its username after the account is renamed.
+    /// When the claims were mapped to this username. A credential keeps its username after the
+    /// account is renamed.
     pub(crate) issued_at: Timestamp,
-    /// When the provider issued the ID token. This orders an account's names, because a client may reuse a token from before a rename.
+    /// When the provider issued the ID token. This orders an account's names, because a client may
+    /// reuse a token from before a rename.
     pub(crate) claims_time: Timestamp,
 }
 
@@ -42,13 +46,15 @@ pub(super) struct Seen {
     started_at: Timestamp,
     /// Usernames, groups and UIDs. A subject ID is stored as the UID that it is by default.
     names: HashMap<Target, Name>,
-    /// The latest sighting of each user's account, by subject ID. Workloads are left out, because several can share a subject.
+    /// The latest sighting of each user's account, by subject ID. Workloads are left out, because
+    /// several can share a subject.
     accounts: HashMap<String, NamedAccount>,
     /// The configured username and group prefixes, in lower case.
     prefixes: BTreeSet<String>,
     /// The identity providers that were trusted at the latest sighting.
     pub(super) providers: Vec<String>,
-    /// Hashes of the latest session IDs and credential IDs. When `ids` is full, it replaces `older_ids`.
+    /// Hashes of the latest session IDs and credential IDs. When `ids` is full, it replaces
+    /// `older_ids`.
     ids: HashSet<u64>,
     older_ids: HashSet<u64>,
     hasher: RandomState,
@@ -75,7 +81,8 @@ impl Seen {
         }
     }
 
-    /// Remembers a user, and the configured `prefixes` of names. Returns whether this adds to what is known about their account.
+    /// Remembers a user, and the configured `prefixes` of names. Returns whether this adds to what
+    /// is known about their account.
     pub(super) fn add<'a>(
         &mut self,
         sighting: &Sighting<'_>,
@@ -88,7 +95,13 @@ impl Seen {
             Target::Uid(subject_id.into()),
         ];
         let count_before = self.names.len();
-        for name in sighting.groups.iter().cloned().map(Target::Group).chain(names) {
+        for name in sighting
+            .groups
+            .iter()
+            .cloned()
+            .map(Target::Group)
+            .chain(names)
+        {
             let name = self.names.entry(name).or_default();
             name.last_issued = name.last_issued.max(sighting.issued_at);
             name.last_login = name.last_login.max(sighting.login_time);
@@ -106,9 +119,11 @@ impl Seen {
         if old.is_some_and(|old| old.account.seen > seen) {
             return false;
         }
-        // Newer claims matter even with the same name, because another replica may have seen the account with another name in between.
+        // Newer claims matter even with the same name, because another replica may have seen the
+        // account with another name in between.
         let is_new = old.is_none_or(|old| {
-            (&*old.username, &*old.account.uid, &old.account.seen) != (sighting.username, sighting.uid, &seen)
+            (&*old.username, &*old.account.uid, &old.account.seen)
+                != (sighting.username, sighting.uid, &seen)
         });
         let account = NamedAccount {
             username: sighting.username.into(),
@@ -133,7 +148,8 @@ impl Seen {
     }
 
     pub(super) fn forget_old(&mut self, now: Timestamp) {
-        self.names.retain(|_, name| now.since(name.last_issued) < MAX_AGE);
+        self.names
+            .retain(|_, name| now.since(name.last_issued) < MAX_AGE);
         self.accounts
             .retain(|_, account| now.since(account.issued_at) < MAX_AGE);
     }
@@ -150,9 +166,9 @@ impl Seen {
 
     fn name(&self, target: &Target) -> Option<&Name> {
         match target {
-            Target::Subject(Subject { issuer, subject }) => {
-                self.names.get(&Target::Uid(ids::subject_id(issuer, subject)))
-            }
+            Target::Subject(Subject { issuer, subject }) => self
+                .names
+                .get(&Target::Uid(ids::subject_id(issuer, subject))),
             _ => self.names.get(target),
         }
     }
@@ -161,7 +177,8 @@ impl Seen {
         self.accounts.values()
     }
 
-    /// The targets that probably mean the same user or group as `target`, each with the time of its latest login.
+    /// The targets that probably mean the same user or group as `target`, each with the time of its
+    /// latest login.
     pub(super) fn other_spellings(&self, target: &Target) -> Vec<(Target, Timestamp)> {
         let candidates = match target {
             Target::Session(_) | Target::CredentialId(_) => Vec::new(),

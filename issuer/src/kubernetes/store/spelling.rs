@@ -7,9 +7,11 @@ const PREFIX_ENDS: [char; 3] = [':', '/', '#'];
 
 /// A name without its letter case and prefix.
 pub(super) struct Spelling {
-    /// The name before its `@domain`: once whole, and once without each configured prefix that it has.
+    /// The name before its `@domain`: once whole, and once without each configured prefix that it
+    /// has.
     names: Vec<String>,
-    /// Those names or, if it has no configured prefix, also the name without one such as `okta:`. None starts with a separator.
+    /// Those names or, if it has no configured prefix, also the name without one such as `okta:`.
+    /// None starts with a separator.
     stems: Vec<String>,
     domain: Option<String>,
 }
@@ -28,29 +30,40 @@ impl Spelling {
             .into_iter()
             .filter_map(|prefix| local.strip_prefix(prefix.as_str()));
         let names: Vec<_> = unprefixed.chain([local]).collect();
-        // A name has one prefix. A further segment tells names apart, and so does the start of a path such as `payments/admins`.
+        // A name has one prefix. A further segment tells names apart, and so does the start of a
+        // path such as `payments/admins`.
         let split = local
             .split_once([':', '#'])
             .filter(|(prefix, _)| names.len() == 1 && !prefix.contains('/'));
         let stems = names.iter().copied().chain(split.map(|(_, stem)| stem));
         let stems = stems.map(|stem| stem.trim_start_matches(PREFIX_ENDS));
         Self {
-            stems: stems.filter(|stem| !stem.is_empty()).map(str::to_owned).collect(),
+            stems: stems
+                .filter(|stem| !stem.is_empty())
+                .map(str::to_owned)
+                .collect(),
             names: names.into_iter().map(str::to_owned).collect(),
             domain,
         }
     }
 
-    /// Whether the names differ at most in letter case, a prefix, or a domain that one of them omits. Two domains are two users.
+    /// Whether the names differ at most in letter case, a prefix, or a domain that one of them
+    /// omits. Two domains are two users.
     pub(super) fn matches(&self, other: &Self) -> bool {
-        let has_same_domain = self.domain.is_none() || other.domain.is_none() || self.domain == other.domain;
+        let has_same_domain =
+            self.domain.is_none() || other.domain.is_none() || self.domain == other.domain;
         let has_same_stem = self.stems.iter().any(|stem| other.stems.contains(stem));
-        has_same_domain && (has_same_stem || self.adds_prefix_to(other) || other.adds_prefix_to(self))
+        has_same_domain
+            && (has_same_stem || self.adds_prefix_to(other) || other.adds_prefix_to(self))
     }
 
-    /// A long prefix may be left out, but not replaced: pipelines and nested groups often differ only in the middle.
+    /// A long prefix may be left out, but not replaced: pipelines and nested groups often differ
+    /// only in the middle.
     fn adds_prefix_to(&self, other: &Self) -> bool {
-        let whole = self.names.last().expect("the whole name is always included");
+        let whole = self
+            .names
+            .last()
+            .expect("the whole name is always included");
         let mut prefixes = other
             .names
             .iter()
@@ -60,17 +73,19 @@ impl Spelling {
     }
 }
 
-/// If the names are similar, returns their edit distance. They are similar if one contains the other, or if `revoked` is one typo away from
-/// `seen` or a part of it. For example, `alcie` is similar to `idp:alice` and `alice@example.com`.
+/// If the names are similar, returns their edit distance. They are similar if one contains the
+/// other, or if `revoked` is one typo away from `seen` or a part of it. For example, `alcie` is
+/// similar to `idp:alice` and `alice@example.com`.
 pub(super) fn similarity(seen: &str, revoked: &str) -> Option<usize> {
     let seen = seen.to_lowercase();
     let revoked = revoked.to_lowercase();
     let mut parts = seen.split([':', '/', '#', '@']).chain([seen.as_str()]);
-    // Compare lengths first, because the edit distance to a very long name is slow to compute. One typo changes the length by at most four
-    // bytes.
+    // Compare lengths first, because the edit distance to a very long name is slow to compute. One
+    // typo changes the length by at most four bytes.
     let is_one_typo_away =
         |part: &str| part.len().abs_diff(revoked.len()) <= 4 && osa_distance(part, &revoked) <= 1;
-    let is_similar = seen.contains(&revoked) || revoked.contains(&seen) || parts.any(is_one_typo_away);
+    let is_similar =
+        seen.contains(&revoked) || revoked.contains(&seen) || parts.any(is_one_typo_away);
     is_similar.then(|| osa_distance(&seen, &revoked))
 }
 

@@ -1,14 +1,16 @@
 //! Adds what this replica knows to the status of a revocation.
 //!
-//! Replicas do not query each other. Each one that reads a revocation adds the names and accounts that it has seen, and none takes back what
-//! another has added, so the status converges on their combined knowledge. A write fails if another replica wrote first. The watch then
-//! delivers the new version, and the replica tries again.
+//! Replicas do not query each other. Each one that reads a revocation adds the names and accounts
+//! that it has seen, and none takes back what another has added, so the status converges on their
+//! combined knowledge. A write fails if another replica wrote first. The watch then delivers the
+//! new version, and the replica tries again.
 
 use std::time::Duration;
 
 use gatepass_api::revocation::spread::ReportedAccount;
 use gatepass_api::revocation::status::{
-    ACCEPTED, ACCOUNTS_REVOKED, Account, Condition, MAX_ACCOUNTS, OTHER_SPELLINGS, STREAMS_CLOSED, Status,
+    ACCEPTED, ACCOUNTS_REVOKED, Account, Condition, MAX_ACCOUNTS, OTHER_SPELLINGS, STREAMS_CLOSED,
+    Status,
 };
 use gatepass_api::revocation::{CHECKED, NOT_ASKED, Target, UNKNOWN_NAME};
 use gatepass_core::policy::revocation::{RevocationCache, ValidRevocation};
@@ -19,10 +21,12 @@ use super::revocation_object::RevocationObject;
 use super::seen::{NamedAccount, Seen};
 use crate::kubernetes::webhook_probe::{ProbeResult, REMEDY};
 
-/// How long a replica that knows nothing about the target waits before it writes the first status. One that does not enforce revocations
-/// waits twice as long. This keeps clients that read only the first status from showing a warning that another replica would withdraw.
+/// How long a replica that knows nothing about the target waits before it writes the first status.
+/// One that does not enforce revocations waits twice as long. This keeps clients that read only the
+/// first status from showing a warning that another replica would withdraw.
 const STAGGER: Duration = Duration::from_secs(1);
-/// The maximum number of other spellings in a status. Together they must fit into one condition's message.
+/// The maximum number of other spellings in a status. Together they must fit into one condition's
+/// message.
 const MAX_SPELLINGS: usize = 10;
 
 pub(super) struct Replica<'a> {
@@ -63,7 +67,9 @@ impl Replica<'_> {
         };
         let revocation = object.validate().and_then(|revocation| {
             if revocation.is_expired(self.now) && !object.status.is_accepted() {
-                return Err("it has already expired; check the clock of the machine that created it".into());
+                return Err(
+                    "it has already expired; check the clock of the machine that created it".into(),
+                );
             }
             Ok(revocation)
         });
@@ -97,8 +103,9 @@ impl Replica<'_> {
         }
 
         Some(format!(
-            "No API server has called this issuer's authorization webhook since {}, so this revocation may have no effect. Check the \
-             API server's --authorization-config flag and its log.",
+            "No API server has called this issuer's authorization webhook since {}, so this \
+             revocation may have no effect. Check the API server's --authorization-config flag and \
+             its log.",
             self.seen.started_at().to_rfc3339()
         ))
     }
@@ -116,7 +123,10 @@ impl Replica<'_> {
             let message = "The revocation is enforced until it expires or is deleted.";
             (CHECKED, message.to_owned())
         } else {
-            let mut message = format!("Not seen here since {}.", self.seen.since(self.now).to_rfc3339());
+            let mut message = format!(
+                "Not seen here since {}.",
+                self.seen.since(self.now).to_rfc3339()
+            );
             let similar_names = self.seen.similar_names(target);
             if !similar_names.is_empty() {
                 message += &format!(" Similar names: {}.", similar_names.join(", "));
@@ -129,17 +139,20 @@ impl Replica<'_> {
         // Add this condition only to a status that is written anyway.
         if self.is_direct && draft.is_changed {
             let mut message =
-                "Watches and shells that are open at the API server are not closed (direct mode).".to_owned();
+                "Watches and shells that are open at the API server are not closed (direct mode)."
+                    .to_owned();
             // `revoke` prints this message when it succeeds.
             if self.probe == Some(ProbeResult::NotTested) {
-                message += " The authorization webhook was not tested: run `gatepass-issuer check --online`.";
+                message += " The authorization webhook was not tested: run `gatepass-issuer check \
+                            --online`.";
             }
             draft.set(STREAMS_CLOSED, false, "DirectMode", message);
         }
         if old.condition(ACCEPTED).is_some() {
             return Duration::ZERO;
         }
-        // Let a replica that knows a reported account by another name say so first, or its user would be locked out for a moment.
+        // Let a replica that knows a reported account by another name say so first, or its user
+        // would be locked out for a moment.
         if !draft.object.reported_accounts.is_empty() && draft.status.renamed_accounts.is_empty() {
             return delay.max(STAGGER);
         }
@@ -149,7 +162,8 @@ impl Replica<'_> {
     fn add_spellings(&self, draft: &mut Draft<'_>, revocation: &ValidRevocation<'_>) {
         let mut spellings = draft.status.other_spellings();
         let mut added = self.seen.other_spellings(&revocation.spec().target);
-        // An account from another cluster that is not blocked here keeps access under its other name.
+        // An account from another cluster that is not blocked here keeps access under its other
+        // name.
         let reported = draft.object.reported_accounts.iter();
         for skipped in reported.filter(|reported| !reported.is_among(&draft.status.accounts)) {
             for seen in self.renamed(draft.object, skipped.account()) {
@@ -171,7 +185,12 @@ impl Replica<'_> {
         spellings.sort_by(|a, b| a.value().cmp(b.value()));
         spellings.truncate(MAX_SPELLINGS);
         draft.remove(OTHER_SPELLINGS);
-        draft.set(OTHER_SPELLINGS, true, "NotRevoked", json!(spellings).to_string());
+        draft.set(
+            OTHER_SPELLINGS,
+            true,
+            "NotRevoked",
+            json!(spellings).to_string(),
+        );
     }
 
     fn add_accounts(&self, draft: &mut Draft<'_>, revocation: &ValidRevocation<'_>) {
@@ -185,8 +204,9 @@ impl Replica<'_> {
         let (accounts, renamed) = self.merge_accounts(draft.object, revocation);
         if accounts.len() > MAX_ACCOUNTS {
             let message = format!(
-                "More than {MAX_ACCOUNTS} accounts were seen with this name, so the revocation does not extend to all of them. If users \
-                 share the name, fix the claim mapping, and revoke the account with --subject."
+                "More than {MAX_ACCOUNTS} accounts were seen with this name, so the revocation \
+                 does not extend to all of them. If users share the name, fix the claim mapping, \
+                 and revoke the account with --subject."
             );
             draft.set(ACCOUNTS_REVOKED, false, "TooManyAccounts", message);
             return;
@@ -196,7 +216,10 @@ impl Replica<'_> {
         }
         draft.remove(ACCOUNTS_REVOKED);
         if !accounts.is_empty() {
-            let mut uids: Vec<_> = accounts.iter().map(|account| account.uid.as_str()).collect();
+            let mut uids: Vec<_> = accounts
+                .iter()
+                .map(|account| account.uid.as_str())
+                .collect();
             uids.dedup();
             draft.set(ACCOUNTS_REVOKED, true, CHECKED, uids.join(","));
         }
@@ -204,8 +227,8 @@ impl Replica<'_> {
         draft.status.renamed_accounts = renamed;
     }
 
-    /// Combines the accounts in the status with those of this replica, of earlier revocations and of other clusters. Returns those to
-    /// revoke, and those that now have another name.
+    /// Combines the accounts in the status with those of this replica, of earlier revocations and
+    /// of other clusters. Returns those to revoke, and those that now have another name.
     fn merge_accounts(
         &self,
         object: &RevocationObject,
@@ -216,17 +239,28 @@ impl Replica<'_> {
             .accounts()
             .filter(|seen| match &revocation.spec().target {
                 Target::User(username) => seen.username == *username,
-                target => seen.account.uid == target.value() && seen.account.subject_id != target.value(),
+                target => {
+                    seen.account.uid == target.value() && seen.account.subject_id != target.value()
+                }
             });
         let mut earlier = self
             .revocations
             .inspect(|view| view.earlier_accounts(&object.name, revocation, self.now));
-        // These accounts were revoked when this revocation was created, so no rename until then makes them bystanders.
+        // These accounts were revoked when this revocation was created, so no rename until then
+        // makes them bystanders.
         for account in &mut earlier {
             account.seen = object.created_at.unwrap_or(self.now).to_rfc3339();
         }
-        let reported = object.reported_accounts.iter().map(ReportedAccount::account);
-        let others = object.status.accounts.iter().chain(&earlier).chain(reported);
+        let reported = object
+            .reported_accounts
+            .iter()
+            .map(ReportedAccount::account);
+        let others = object
+            .status
+            .accounts
+            .iter()
+            .chain(&earlier)
+            .chain(reported);
         let mut accounts = latest(own.map(|seen| &seen.account).chain(others));
         let mut renamed = object.status.renamed_accounts.clone();
         for account in &accounts {
@@ -246,9 +280,13 @@ impl Replica<'_> {
         (accounts, renamed)
     }
 
-    /// The sightings of `account` with another name than the blocked one. Only a rename before the revocation makes the account a
-    /// bystander. A later one is what the block must follow.
-    fn renamed(&self, object: &RevocationObject, account: &Account) -> impl Iterator<Item = &NamedAccount> {
+    /// The sightings of `account` with another name than the blocked one. Only a rename before the
+    /// revocation makes the account a bystander. A later one is what the block must follow.
+    fn renamed(
+        &self,
+        object: &RevocationObject,
+        account: &Account,
+    ) -> impl Iterator<Item = &NamedAccount> {
         let is_reported = object
             .reported_accounts
             .iter()
@@ -263,7 +301,8 @@ impl Replica<'_> {
         self.seen.accounts().filter(move |seen| {
             matches!(object.target(), Some(Target::User(name)) if *name != seen.username)
                 && Some(seen.issued_at) <= object.created_at
-                && (seen.account.is_same_user(account) || is_reported && would_be_denied(&seen.account))
+                && (seen.account.is_same_user(account)
+                    || is_reported && would_be_denied(&seen.account))
         })
     }
 }
@@ -281,11 +320,17 @@ fn latest<'a>(accounts: impl Iterator<Item = &'a Account>) -> Vec<Account> {
 }
 
 impl Draft<'_> {
-    /// Sets a condition, unless only its message would change. Replicas word a message differently, and would overwrite each other forever.
+    /// Sets a condition, unless only its message would change. Replicas word a message differently,
+    /// and would overwrite each other forever.
     fn set(&mut self, kind: &str, is_true: bool, reason: &str, message: String) {
         let status = if is_true { "True" } else { "False" };
-        let old = self.status.condition(kind).filter(|old| old.status == status);
-        if old.is_some_and(|old| old.reason == reason && old.observed_generation == self.object.generation) {
+        let old = self
+            .status
+            .condition(kind)
+            .filter(|old| old.status == status);
+        if old.is_some_and(|old| {
+            old.reason == reason && old.observed_generation == self.object.generation
+        }) {
             return;
         }
         let condition = Condition {
@@ -293,8 +338,10 @@ impl Draft<'_> {
             status: status.into(),
             reason: reason.into(),
             message,
-            last_transition_time: old
-                .map_or_else(|| self.now.to_rfc3339(), |old| old.last_transition_time.clone()),
+            last_transition_time: old.map_or_else(
+                || self.now.to_rfc3339(),
+                |old| old.last_transition_time.clone(),
+            ),
             observed_generation: self.object.generation,
         };
         self.remove(kind);
@@ -304,7 +351,9 @@ impl Draft<'_> {
 
     fn remove(&mut self, kind: &str) {
         self.is_changed |= self.status.condition(kind).is_some();
-        self.status.conditions.retain(|condition| condition.kind != kind);
+        self.status
+            .conditions
+            .retain(|condition| condition.kind != kind);
     }
 
     fn into_patch(mut self) -> Value {

@@ -1,4 +1,5 @@
-//! Stores role requests as `SudoRequest` objects. Nothing is cached: every call goes to the API server.
+//! Stores role requests as `SudoRequest` objects. Nothing is cached: every call goes to the API
+//! server.
 
 use std::future::ready;
 
@@ -20,7 +21,8 @@ use super::resource::{ResourceClient, WatchChange};
 const KIND: &str = "SudoRequest";
 /// The label that holds the requester's subject ID.
 const REQUESTER_LABEL: &str = "gatepass.dev/asker";
-/// How long a call waits for a change, in seconds. It must be shorter than the connection's read timeout.
+/// How long a call waits for a change, in seconds. It must be shorter than the connection's read
+/// timeout.
 const WATCH_TIMEOUT: u32 = 3;
 
 pub(crate) struct SudoRequests(ResourceClient);
@@ -51,19 +53,21 @@ impl SudoRequests {
         }
         let object = self.0.api.get_opt(id).await.map_err(to_refusal)?;
         let object = object.ok_or(Error::NotFound)?;
-        let request = verify_request(&object, cluster, &cluster.hmac_keys).ok_or(Error::NotFound)?;
+        let request =
+            verify_request(&object, cluster, &cluster.hmac_keys).ok_or(Error::NotFound)?;
         Ok(StoredRequest { request, object })
     }
 
-    /// Lists the requests of one user, or of all users. This includes those of retired keys, which [`Self::get`] rejects, so they can be
-    /// neither approved nor used.
+    /// Lists the requests of one user, or of all users. This includes those of retired keys, which
+    /// [`Self::get`] rejects, so they can be neither approved nor used.
     pub(crate) async fn list(
         &self,
         requester: Option<&UserSession>,
         cluster: &Cluster,
     ) -> Result<Vec<RoleRequest>, Refusal> {
         let parameters = ListParams {
-            label_selector: requester.map(|user| format!("{REQUESTER_LABEL}={}", user.subject_id())),
+            label_selector: requester
+                .map(|user| format!("{REQUESTER_LABEL}={}", user.subject_id())),
             ..ListParams::default()
         };
         let mut requests = Vec::new();
@@ -75,7 +79,11 @@ impl SudoRequests {
         Ok(requests)
     }
 
-    pub(crate) async fn create(&self, request: &RoleRequest, cluster: &Cluster) -> Result<(), Refusal> {
+    pub(crate) async fn create(
+        &self,
+        request: &RoleRequest,
+        cluster: &Cluster,
+    ) -> Result<(), Refusal> {
         let types = TypeMeta {
             api_version: gatepass_api::revocation::API_VERSION.into(),
             kind: KIND.into(),
@@ -86,9 +94,10 @@ impl SudoRequests {
             data: request.to_object(&cluster.hmac_keys),
         };
         object.metadata.name = Some(request.id());
-        object
-            .labels_mut()
-            .insert(REQUESTER_LABEL.into(), request.requester().subject_id().into());
+        object.labels_mut().insert(
+            REQUESTER_LABEL.into(),
+            request.requester().subject_id().into(),
+        );
         let created = self.0.api.create(&PostParams::default(), &object).await;
         created.map(drop).map_err(to_refusal)
     }
@@ -114,8 +123,10 @@ impl SudoRequests {
 
     /// Returns when any replica changes the request, or after a few seconds.
     pub(crate) async fn wait_for_change(&self, stored: &StoredRequest) -> Result<(), Refusal> {
-        let parameters = WatchParams::default().fields(&format!("metadata.name={}", stored.request.id()));
-        // Watch from the current state: after a few minutes, the object's own resource version is too old for the API server.
+        let parameters =
+            WatchParams::default().fields(&format!("metadata.name={}", stored.request.id()));
+        // Watch from the current state: after a few minutes, the object's own resource version is
+        // too old for the API server.
         let changes = self
             .0
             .watch(&parameters.timeout(WATCH_TIMEOUT), "0")
@@ -155,12 +166,16 @@ async fn wait_for_newer_generation(
     changes.map_ok(is_newer).try_any(ready).await.map(drop)
 }
 
-fn verify_request(object: &DynamicObject, cluster: &Cluster, keys: &MarkerKeys) -> Option<RoleRequest> {
+fn verify_request(
+    object: &DynamicObject,
+    cluster: &Cluster,
+    keys: &MarkerKeys,
+) -> Option<RoleRequest> {
     RoleRequest::from_object(&object.name_any(), &object.data, &cluster.id, keys)
 }
 
-/// Whether the object, its CRD or the permission to access it is missing. The CRD can be missing after an upgrade, because Helm does not
-/// install new CRDs then.
+/// Whether the object, its CRD or the permission to access it is missing. The CRD can be missing
+/// after an upgrade, because Helm does not install new CRDs then.
 fn is_missing(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if [403, 404].contains(&status.code))
 }
@@ -188,10 +203,11 @@ mod tests {
 
     #[test]
     fn wakes_on_change_before_watch_ends() {
-        let object = |generation: &i64| from_value(json!({"metadata": {"generation": generation}})).unwrap();
+        let object =
+            |generation: &i64| from_value(json!({"metadata": {"generation": generation}})).unwrap();
         let wakes_after = |generations: &[i64]| {
-            let changes =
-                stream::iter(generations).map(|generation| Ok(WatchChange::Applied(object(generation))));
+            let changes = stream::iter(generations)
+                .map(|generation| Ok(WatchChange::Applied(object(generation))));
             wait_for_newer_generation(&object(&1), changes.chain(stream::pending()))
                 .now_or_never()
                 .is_some()

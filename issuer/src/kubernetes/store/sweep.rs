@@ -15,7 +15,8 @@ use super::{Store, error_message};
 /// The interval between sweeps. It can be long, because an expired revocation has no effect.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 const SWEEPS_PER_HOUR: u64 = 3600 / SWEEP_INTERVAL.as_secs();
-/// The maximum skew between the local clock and the API server's. With a larger skew, nothing is deleted.
+/// The maximum skew between the local clock and the API server's. With a larger skew, nothing is
+/// deleted.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
@@ -26,7 +27,8 @@ pub(crate) enum SweepError {
     MissingDate,
     /// The local time minus the API server's time, in seconds.
     #[error(
-        "this machine's clock is {} s {} the API server's clock; check time synchronization on both machines",
+        "this machine's clock is {} s {} the API server's clock; check time synchronization on \
+         both machines",
         .0.abs(),
         if .0.is_positive() { "ahead of" } else { "behind" }
     )]
@@ -79,8 +81,9 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the API server's time, or an error if the local clock differs too much. If the sweep relied on one clock and
-    /// that clock ran ahead, it would delete revocations for all replicas before they expire.
+    /// Returns the API server's time, or an error if the local clock differs too much. If the sweep
+    /// relied on one clock and that clock ran ahead, it would delete revocations for all replicas
+    /// before they expire.
     async fn verified_server_time(&self) -> Result<Timestamp, SweepError> {
         let request = Request::get("/version").body(Body::empty());
         let response = self

@@ -29,8 +29,9 @@ fn revocation_object(spec: serde_json::Value) -> RevocationObject {
 fn defaults_cutoff_to_creation_time() {
     let without_cutoff = revocation_object(json!({"target": {"user": "alice"}}));
     assert_eq!(without_cutoff.validate().unwrap().logged_in_before(), NOW);
-    let with_cutoff =
-        revocation_object(json!({"target": {"user": "alice"}, "loggedInBefore": "2026-09-21T14:13:19Z"}));
+    let with_cutoff = revocation_object(
+        json!({"target": {"user": "alice"}, "loggedInBefore": "2026-09-21T14:13:19Z"}),
+    );
     assert_eq!(
         with_cutoff.validate().unwrap().logged_in_before(),
         NOW.add_seconds(-1)
@@ -129,11 +130,19 @@ async fn cache_goes_stale_without_etcd() {
     fixture.advance_clocks(10).await;
     fixture.api_server.state().broken = true;
     fixture.advance_clocks(60).await;
-    assert!(fixture.cache_age().unwrap() >= 59, "{:?}", fixture.cache_age());
+    assert!(
+        fixture.cache_age().unwrap() >= 59,
+        "{:?}",
+        fixture.cache_age()
+    );
     assert_eq!(fixture.revocations.count(), 1, "known revocations are kept");
     fixture.api_server.state().broken = false;
     fixture.advance_clocks(5).await;
-    assert!(fixture.cache_age().unwrap() <= 5, "{:?}", fixture.cache_age());
+    assert!(
+        fixture.cache_age().unwrap() <= 5,
+        "{:?}",
+        fixture.cache_age()
+    );
     watch_task.abort();
 }
 
@@ -155,8 +164,8 @@ async fn relists_after_interrupted_watch() {
     take_list_count(&fixture);
     fixture.api_server.state().interrupts_watches = true;
     fixture.advance_clocks(30).await;
-    // Each round has two lists: the consistent read during the watch, and the relist after the failure. A list this large is followed
-    // by the long retry delay.
+    // Each round has two lists: the consistent read during the watch, and the relist after the
+    // failure. A list this large is followed by the long retry delay.
     let list_count = take_list_count(&fixture);
     assert!((9..=17).contains(&list_count), "{list_count}");
     {
@@ -165,7 +174,11 @@ async fn relists_after_interrupted_watch() {
         state.interrupts_watches = true;
     }
     fixture.advance_clocks(30).await;
-    assert!(fixture.cache_age().unwrap() >= 28, "{:?}", fixture.cache_age());
+    assert!(
+        fixture.cache_age().unwrap() >= 28,
+        "{:?}",
+        fixture.cache_age()
+    );
     let cause = fixture
         .store
         .revocations
@@ -214,7 +227,8 @@ async fn sees_revocations_while_watches_are_rejected() {
 async fn logs_only_persistent_errors() {
     let log = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_writer(Arc::new(log.reopen().unwrap()));
-    // Register a second dispatcher. With only one, tracing caches a log statement as disabled if another test's thread reaches it first.
+    // Register a second dispatcher. With only one, tracing caches a log statement as disabled if
+    // another test's thread reaches it first.
     let _second_dispatcher = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _logging = tracing::subscriber::set_default(subscriber.finish());
     let error_count = || {
@@ -258,7 +272,10 @@ async fn counts_invalid_revocations() {
     let watch_task = tokio::spawn(Arc::clone(&fixture.store).watch_forever());
     fixture.advance_clocks(1).await;
     assert_eq!(
-        (fixture.revocations.invalid_count(), fixture.revocations.count()),
+        (
+            fixture.revocations.invalid_count(),
+            fixture.revocations.count()
+        ),
         (1, 0)
     );
     fixture.insert("b", json!(7));
@@ -267,7 +284,10 @@ async fn counts_invalid_revocations() {
     fixture.insert("b", json!({"target": {"user": "b"}}));
     fixture.advance_clocks(3).await;
     assert_eq!(
-        (fixture.revocations.invalid_count(), fixture.revocations.count()),
+        (
+            fixture.revocations.invalid_count(),
+            fixture.revocations.count()
+        ),
         (1, 1)
     );
     fixture.api_server.state().delete("reserved");
@@ -291,7 +311,13 @@ async fn put_applies_immediately_and_merges() {
         revocations,
         ..
     } = Fixture::new();
-    let stored_cutoff = || api_server.revocations()[0].spec.logged_in_before.clone().unwrap();
+    let stored_cutoff = || {
+        api_server.revocations()[0]
+            .spec
+            .logged_in_before
+            .clone()
+            .unwrap()
+    };
     store.put("a", &spec_for_alice(EARLIER)).await.unwrap();
     assert_eq!(
         revocations.count(),
@@ -311,7 +337,10 @@ async fn put_applies_immediately_and_merges() {
     store.put("a", &spec_for_alice(LATER)).await.unwrap();
     let requests = api_server.take_requests();
     assert_eq!(
-        requests.iter().filter(|request| *request == "PUT a").count(),
+        requests
+            .iter()
+            .filter(|request| *request == "PUT a")
+            .count(),
         3,
         "{requests:?}"
     );
@@ -321,7 +350,8 @@ async fn put_applies_immediately_and_merges() {
     assert_eq!(revocations.count(), 1);
 
     // The write fails if an object with that name has a different target.
-    let spec_for_bob: RevocationSpec = serde_json::from_value(json!({"target": {"user": "bob"}})).unwrap();
+    let spec_for_bob: RevocationSpec =
+        serde_json::from_value(json!({"target": {"user": "bob"}})).unwrap();
     let error = store.put("a", &spec_for_bob).await.unwrap_err();
     assert!(matches!(error, WriteError::TargetMismatch(_)), "{error}");
     // It also fails if every attempt conflicts.
@@ -345,7 +375,11 @@ async fn relist_reconciles_concurrent_writes() {
         fixture.api_server.state().delete("deleted");
         // After 1.5 s, the API server has read the list, but its response has not arrived.
         tokio::time::sleep(Duration::from_millis(1500)).await;
-        fixture.store.put("late", &spec_for_alice(EARLIER)).await.unwrap();
+        fixture
+            .store
+            .put("late", &spec_for_alice(EARLIER))
+            .await
+            .unwrap();
     };
     let (relist_result, ()) = tokio::join!(fixture.store.relist(&status_queue), write);
     relist_result.unwrap();
@@ -377,7 +411,10 @@ fn merge_never_narrows_a_revocation() {
         None
     );
     let widened = merge_with("2026-09-21T14:13:20Z", Some("2026-09-21T14:30:00Z")).unwrap();
-    assert_eq!(widened.logged_in_before.as_deref(), Some("2026-09-21T14:13:20Z"));
+    assert_eq!(
+        widened.logged_in_before.as_deref(),
+        Some("2026-09-21T14:13:20Z")
+    );
     assert_eq!(widened.expires_at.as_deref(), Some("2026-09-21T15:00:00Z"));
     assert!(widened.block_issuance);
     assert_eq!(widened.reason.as_deref(), Some("old"));
@@ -390,8 +427,14 @@ async fn sweep_deletes_only_expired_unchanged_objects() {
     let fixture = Fixture::new();
     let (soon, session) = ("2026-09-21T14:14:20Z", format!("{ID}-{ID}"));
     for (name, spec) in [
-        ("expiring", json!({"target": {"user": "a"}, "expiresAt": soon})),
-        ("extended", json!({"target": {"user": "b"}, "expiresAt": soon})),
+        (
+            "expiring",
+            json!({"target": {"user": "a"}, "expiresAt": soon}),
+        ),
+        (
+            "extended",
+            json!({"target": {"user": "b"}, "expiresAt": soon}),
+        ),
         (
             "later",
             json!({"target": {"user": "c"}, "expiresAt": "2026-09-22T14:14:20Z"}),
@@ -426,7 +469,9 @@ async fn sweep_deletes_only_expired_unchanged_objects() {
     sweep_at(60).await;
     assert_eq!(
         fixture.stored_names(),
-        ["expiring", "extended", "ignored", "later", "never", "session"]
+        [
+            "expiring", "extended", "ignored", "later", "never", "session"
+        ]
     );
     sweep_at(60).await;
     assert_eq!(

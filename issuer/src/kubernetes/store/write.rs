@@ -22,7 +22,9 @@ pub enum WriteError {
     Invalid(String),
     #[error("{ERROR_PREFIX}: a Revocation named {0} already exists with a different target")]
     TargetMismatch(String),
-    #[error("{ERROR_PREFIX}: the Revocation {0} was modified concurrently on every attempt; try again")]
+    #[error(
+        "{ERROR_PREFIX}: the Revocation {0} was modified concurrently on every attempt; try again"
+    )]
     Conflict(String),
 }
 
@@ -33,16 +35,19 @@ impl From<WriteError> for Refusal {
 }
 
 impl Store {
-    /// Writes the revocation for a logout, unless the user has reached the limit on logouts. Logouts at other replicas count toward the
-    /// limit once the watch has delivered them.
+    /// Writes the revocation for a logout, unless the user has reached the limit on logouts.
+    /// Logouts at other replicas count toward the limit once the watch has delivered them.
     pub(crate) async fn log_out(&self, logout: &Logout) -> Result<(), Refusal> {
         let Logout {
-            session, revocation, ..
+            session,
+            revocation,
+            ..
         } = logout;
         let _lock;
         // A repeated logout of the same session creates no new object, so the limit does not apply.
         if self.revocations.count_sessions(session) == 0 {
-            // A session ID starts with the user's subject ID, so all logouts of one user select the same lock.
+            // A session ID starts with the user's subject ID, so all logouts of one user select the
+            // same lock.
             let first_byte = session.bytes().next().unwrap_or_default();
             _lock = self.logout_locks[usize::from(first_byte) % self.logout_locks.len()]
                 .lock()
@@ -52,16 +57,22 @@ impl Store {
         Ok(self.put(&revocation.name, &revocation.spec).await?)
     }
 
-    /// Writes a revocation. On success, it is stored in the cluster and in effect on this replica. An existing revocation with the same
-    /// name and target is merged with it, so that no user regains access.
+    /// Writes a revocation. On success, it is stored in the cluster and in effect on this replica.
+    /// An existing revocation with the same name and target is merged with it, so that no user
+    /// regains access.
     pub async fn put(&self, name: &str, spec: &RevocationSpec) -> Result<(), WriteError> {
         for _ in 0..MAX_WRITE_ATTEMPTS {
             let object = json!({
                 "apiVersion": format!("{GROUP}/{VERSION}"), "kind": KIND, "metadata": {"name": name}, "spec": spec,
             });
-            let object =
-                serde_json::from_value(object).map_err(|error| WriteError::Invalid(error.to_string()))?;
-            match self.resource.api.create(&PostParams::default(), &object).await {
+            let object = serde_json::from_value(object)
+                .map_err(|error| WriteError::Invalid(error.to_string()))?;
+            match self
+                .resource
+                .api
+                .create(&PostParams::default(), &object)
+                .await
+            {
                 Ok(stored) => return self.apply_locally(stored),
                 Err(kube::Error::Api(status)) if status.is_already_exists() => {}
                 Err(error) => return Err(error.into()),
@@ -73,15 +84,16 @@ impl Store {
             if existing.target() != Some(&spec.target) {
                 return Err(WriteError::TargetMismatch(name.to_owned()));
             }
-            let new =
-                ValidRevocation::new(spec, None).map_err(|error| WriteError::Invalid(error.to_string()))?;
+            let new = ValidRevocation::new(spec, None)
+                .map_err(|error| WriteError::Invalid(error.to_string()))?;
             let merged = existing
                 .validate()
                 .map_or(Some(spec.clone()), |old| merge(&old, &new));
             let Some(merged) = merged else {
                 return self.apply_locally(old);
             };
-            // `old` carries its resource version, so this write fails if another client has changed the object.
+            // `old` carries its resource version, so this write fails if another client has changed
+            // the object.
             old.data["spec"] = json!(merged);
             match self
                 .resource
@@ -111,8 +123,12 @@ impl Store {
     }
 }
 
-/// Returns a revocation that denies everything that `old` or `new` denies, or `None` if `old` already does.
-pub(super) fn merge(old: &ValidRevocation<'_>, new: &ValidRevocation<'_>) -> Option<RevocationSpec> {
+/// Returns a revocation that denies everything that `old` or `new` denies, or `None` if `old`
+/// already does.
+pub(super) fn merge(
+    old: &ValidRevocation<'_>,
+    new: &ValidRevocation<'_>,
+) -> Option<RevocationSpec> {
     let cutoff = old.logged_in_before().max(new.logged_in_before());
     let expiry = old
         .expires_at()
@@ -132,7 +148,11 @@ pub(super) fn merge(old: &ValidRevocation<'_>, new: &ValidRevocation<'_>) -> Opt
         target: new.spec().target.clone(),
         logged_in_before: Some(cutoff.to_rfc3339()),
         block_issuance: blocks_issuance,
-        reason: new.spec().reason.clone().or_else(|| old.spec().reason.clone()),
+        reason: new
+            .spec()
+            .reason
+            .clone()
+            .or_else(|| old.spec().reason.clone()),
         expires_at: expiry.map(Timestamp::to_rfc3339),
     })
 }

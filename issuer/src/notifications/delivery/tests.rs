@@ -13,10 +13,14 @@ fn status_failure(code: u16, retry_after: Option<u64>) -> Failure {
     }
 }
 
-/// Delivers a new message to a receiver that returns `failures` in order and then succeeds. Returns the time of each attempt in seconds,
-/// and the result.
-async fn deliver(schedule: &mut Schedule, failures: &[Failure]) -> (Vec<u64>, Result<(), DeliveryError>) {
-    let (start, mut attempt_times, mut failures) = (Instant::now(), Vec::new(), failures.iter().cloned());
+/// Delivers a new message to a receiver that returns `failures` in order and then succeeds. Returns
+/// the time of each attempt in seconds, and the result.
+async fn deliver(
+    schedule: &mut Schedule,
+    failures: &[Failure],
+) -> (Vec<u64>, Result<(), DeliveryError>) {
+    let (start, mut attempt_times, mut failures) =
+        (Instant::now(), Vec::new(), failures.iter().cloned());
     let attempt = || {
         attempt_times.push(start.elapsed().as_secs());
         ready(failures.next().map_or(Ok(()), Err))
@@ -36,7 +40,10 @@ async fn sends_one_message_a_second() {
 async fn backs_off_and_gives_up() {
     let failure = Failure::NoResponse("connection refused".into());
     let (attempt_times, result) = deliver(&mut Schedule::new(), &vec![failure.clone(); 99]).await;
-    assert_eq!(attempt_times, [0, 1, 3, 7, 15, 31, 63, 123, 183, 243, 303, 363]);
+    assert_eq!(
+        attempt_times,
+        [0, 1, 3, 7, 15, 31, 63, 123, 183, 243, 303, 363]
+    );
     assert_eq!(result, Err(DeliveryError::TooManyAttempts(failure)));
 }
 
@@ -68,7 +75,10 @@ async fn bounds_retry_after_and_applies_it_to_later_messages() {
 #[tokio::test(start_paused = true)]
 async fn does_not_retry_rejections_or_redirects() {
     for code in [302, 400, 403, 404, 410] {
-        let expected = (vec![0], Err(DeliveryError::Rejected(status_failure(code, None))));
+        let expected = (
+            vec![0],
+            Err(DeliveryError::Rejected(status_failure(code, None))),
+        );
         assert_eq!(
             deliver(&mut Schedule::new(), &[status_failure(code, None)]).await,
             expected
@@ -102,7 +112,10 @@ async fn role_requests_cannot_displace_break_glass() {
     let metrics = app.metrics.render(&app.revocations, NOW);
     assert!(metrics.contains("gatepass_notifications_total{outcome=\"failed\"} 1\n"));
     let queued = issuer.outbox.drain();
-    assert_eq!((queued[0], queued.len()), ("break_glass.used", QUEUE_SIZE + 1));
+    assert_eq!(
+        (queued[0], queued.len()),
+        ("break_glass.used", QUEUE_SIZE + 1)
+    );
 }
 
 #[tokio::test]
@@ -116,7 +129,9 @@ async fn skips_break_glass_message_only_if_already_claimed() {
         );
     }
     issuer.api_server.state().broken = true;
-    assert!(!is_claimed_by_other_replica(&issuer.app.store, &break_glass_message(&issuer, "a")).await);
+    assert!(
+        !is_claimed_by_other_replica(&issuer.app.store, &break_glass_message(&issuer, "a")).await
+    );
 }
 
 #[tokio::test]

@@ -1,11 +1,12 @@
 //! Keeps untrusted strings from becoming mentions, links or markup in a chat.
 //!
-//! Escaping is not enough: chat clients turn anything that looks like a URL or a domain into a link, even in code spans. So strings are
-//! visibly defanged, as in `https[:]//example[.]com`.
+//! Escaping is not enough: chat clients turn anything that looks like a URL or a domain into a
+//! link, even in code spans. So strings are visibly defanged, as in `https[:]//example[.]com`.
 
 use gatepass_core::encoding::escape::sanitize;
 
-/// The maximum length before defanging, in bytes. It fits the longest reason, and keeps a card well below the 28 KB that Teams accepts.
+/// The maximum length before defanging, in bytes. It fits the longest reason, and keeps a card well
+/// below the 28 KB that Teams accepts.
 const MAX_LEN: usize = 1000;
 /// The characters that separate the labels of a domain name (RFC 3490, section 3.1).
 const DOTS: [char; 4] = ['.', '\u{3002}', '\u{ff0e}', '\u{ff61}'];
@@ -33,7 +34,8 @@ impl Inert {
                 '<' => inert.push('‹'),
                 '>' => inert.push('›'),
                 '`' => inert.push('\''),
-                // Insert a space to break up `](` in Markdown links, and `{{` in Adaptive Cards functions.
+                // Insert a space to break up `](` in Markdown links, and `{{` in Adaptive Cards
+                // functions.
                 '(' if inert.ends_with(']') => inert.push_str(" ("),
                 '{' if previous == '{' => inert.push_str(" {"),
                 _ => inert.push(c),
@@ -43,8 +45,9 @@ impl Inert {
         Self(inert)
     }
 
-    /// Defangs a name only if it has unusual characters, so that names such as `idp:alice.smith@example.com` stay readable. A chat client
-    /// may turn such a name into a link, but the link cannot have a path, or a target that differs from its text.
+    /// Defangs a name only if it has unusual characters, so that names such as
+    /// `idp:alice.smith@example.com` stay readable. A chat client may turn such a name into a link,
+    /// but the link cannot have a path, or a target that differs from its text.
     pub(super) fn name(name: &str) -> Self {
         let is_ordinary = |(previous, c): (char, char)| match c {
             '@' => previous.is_ascii_alphanumeric(),
@@ -69,9 +72,15 @@ mod tests {
     #[test]
     fn defangs_mentions_links_and_markup() {
         for (text, expected) in [
-            ("<!channel> <@U1> <at>bob</at>", "‹!channel› ‹[@]U1› ‹at›bob‹/at›"),
+            (
+                "<!channel> <@U1> <at>bob</at>",
+                "‹!channel› ‹[@]U1› ‹at›bob‹/at›",
+            ),
             ("@here hi@everyone", "[@]here hi[@]everyone"),
-            ("<https://evil.test|Approve>", "‹https[:]//evil[.]test|Approve›"),
+            (
+                "<https://evil.test|Approve>",
+                "‹https[:]//evil[.]test|Approve›",
+            ),
             ("[Approve](//evil.test)", "[Approve] (//evil[.]test)"),
             ("www.evil.test evil。test", "www[.]evil[.]test evil[。]test"),
             (

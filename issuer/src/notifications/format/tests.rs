@@ -17,7 +17,9 @@ fn role_message(changes: Value) -> Message {
         request[name] = value.clone();
     }
     let request: SudoRequest = serde_json::from_value(request).unwrap();
-    with_prod_cluster(Message::for_role(&request, &TestIssuer::new().app.config.load().cluster, NOW).unwrap())
+    with_prod_cluster(
+        Message::for_role(&request, &TestIssuer::new().app.config.load().cluster, NOW).unwrap(),
+    )
 }
 
 fn with_prod_cluster(mut message: Message) -> Message {
@@ -67,8 +69,13 @@ async fn slack_shows_decisions() {
     Approved by: `bob`
     Expires: `2026-09-21T14:43:20Z`
     ");
-    let denial_text = slack_text(&role_message(json!({"state": "denied", "deniedBy": "@here"})));
-    assert!(denial_text.ends_with("Denied by: `[@]here`"), "{denial_text}");
+    let denial_text = slack_text(&role_message(
+        json!({"state": "denied", "deniedBy": "@here"}),
+    ));
+    assert!(
+        denial_text.ends_with("Denied by: `[@]here`"),
+        "{denial_text}"
+    );
 }
 
 #[tokio::test]

@@ -33,7 +33,8 @@ pub enum FetchError {
     #[error("the OIDC discovery document is malformed: {0}")]
     Metadata(strict_json::Error),
     #[error(
-        "the OIDC discovery document's `issuer` is {0}; the configured OIDC issuer URL must match it exactly"
+        "the OIDC discovery document's `issuer` is {0}; the configured OIDC issuer URL must match \
+         it exactly"
     )]
     WrongIssuer(Value),
     #[error("the OIDC discovery document's `jwks_uri` is missing or not an https URL")]
@@ -74,7 +75,8 @@ impl Fetcher {
             .get(&format!("{base}/.well-known/openid-configuration"))
             .await?;
         let metadata = strict_json::parse_object(&metadata).map_err(FetchError::Metadata)?;
-        // Section 4.3 requires `issuer` to match. Otherwise, another provider on the same host could supply its own keys.
+        // Section 4.3 requires `issuer` to match. Otherwise, another provider on the same host
+        // could supply its own keys.
         match metadata.get("issuer") {
             Some(issuer) if *issuer == self.issuer => Ok(metadata),
             other => Err(FetchError::WrongIssuer(other.cloned().unwrap_or_default())),
@@ -91,8 +93,9 @@ impl Fetcher {
     }
 
     async fn get(&self, url: &str) -> Result<Vec<u8>, FetchError> {
-        let http_error =
-            |error: reqwest::Error| FetchError::Http(format!("{url}: {}", https::root_cause(&error)));
+        let http_error = |error: reqwest::Error| {
+            FetchError::Http(format!("{url}: {}", https::root_cause(&error)))
+        };
         let mut response = self.client.get(url).send().await.map_err(http_error)?;
         if response.status() != reqwest::StatusCode::OK {
             return Err(FetchError::Status {

@@ -45,17 +45,22 @@ impl FakeProvider {
         let issuer = format!("https://{}", listener.local_addr().unwrap());
         let (responses, discovery_requests) = (Responses::default(), Arc::new(AtomicUsize::new(0)));
         let router = {
-            let (responses, discovery_requests) = (Arc::clone(&responses), Arc::clone(&discovery_requests));
+            let (responses, discovery_requests) =
+                (Arc::clone(&responses), Arc::clone(&discovery_requests));
             axum::Router::new().fallback(move |uri: axum::http::Uri| {
-                // A path registered with `?prompt=none` matches only requests that have this parameter.
-                let is_silent = uri.query().is_some_and(|query| query.contains("prompt=none"));
+                // A path registered with `?prompt=none` matches only requests that have this
+                // parameter.
+                let is_silent = uri
+                    .query()
+                    .is_some_and(|query| query.contains("prompt=none"));
                 let silent_path = is_silent.then(|| format!("{}?prompt=none", uri.path()));
                 let responses = responses.lock().unwrap();
                 let response = silent_path
                     .and_then(|path| responses.get(&path))
                     .or(responses.get(uri.path()))
                     .cloned();
-                discovery_requests.fetch_add(usize::from(uri.path() == METADATA), Ordering::Relaxed);
+                discovery_requests
+                    .fetch_add(usize::from(uri.path() == METADATA), Ordering::Relaxed);
                 async move {
                     let (status, header, body) = response.unwrap_or((404, None, Vec::new()));
                     let mut response = axum::http::Response::builder().status(status);
@@ -167,7 +172,9 @@ async fn fetches_keys_through_discovery() {
 #[tokio::test]
 async fn caches_supported_scopes() {
     let provider = FakeProvider::start().await;
-    let mut metadata = provider.idp.metadata(&format!("{}/jwks", provider.idp.issuer()));
+    let mut metadata = provider
+        .idp
+        .metadata(&format!("{}/jwks", provider.idp.issuer()));
     metadata["scopes_supported"] = json!(["openid", "groups"]);
     provider.respond(METADATA, &metadata.to_string());
     let sources = provider.sources();
@@ -199,7 +206,9 @@ async fn assert_no_keys_after(change: impl FnOnce(&FakeProvider)) {
 #[tokio::test]
 async fn rejects_metadata_of_another_issuer() {
     assert_no_keys_after(|provider| {
-        let mut metadata = provider.idp.metadata(&format!("{}/jwks", provider.idp.issuer()));
+        let mut metadata = provider
+            .idp
+            .metadata(&format!("{}/jwks", provider.idp.issuer()));
         metadata["issuer"] = json!(format!("{}/", provider.idp.issuer()));
         provider.respond(METADATA, &metadata.to_string());
     })
@@ -256,7 +265,13 @@ async fn concurrent_refreshes_fetch_once() {
         let sources = Arc::clone(&sources);
         refreshes.spawn(async move { sources.refresh(0).await });
     }
-    assert!(refreshes.join_all().await.into_iter().all(|succeeded| succeeded));
+    assert!(
+        refreshes
+            .join_all()
+            .await
+            .into_iter()
+            .all(|succeeded| succeeded)
+    );
     assert_eq!(provider.discovery_request_count(), 1);
 }
 
@@ -334,7 +349,8 @@ async fn wait_until(condition: impl Fn() -> bool) {
 #[tokio::test]
 async fn reload_keeps_cache_of_unchanged_provider() {
     let (first, second) = (FakeProvider::start().await, FakeProvider::start().await);
-    let idps = [&first, &second].map(|provider| provider.config_trusting(Some(provider.ca.clone())));
+    let idps =
+        [&first, &second].map(|provider| provider.config_trusting(Some(provider.ca.clone())));
     let old = JwksSources::new(&idps).unwrap();
     assert!(old.refresh(0).await && old.refresh(1).await);
     let [unchanged_idp, mut changed_idp] = idps;

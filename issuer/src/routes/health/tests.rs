@@ -1,10 +1,11 @@
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
 use axum::body::Body;
 use axum::http::Request;
 use gatepass_core::timestamp::Timestamp;
 use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
 use tower::ServiceExt as _;
 
 use super::super::tests::{NOW, TestIssuer};
@@ -49,7 +50,10 @@ fn start_replica(mode: Mode) -> Replica {
 impl Replica {
     async fn get(&self, path: &str) -> (u16, String, Vec<u8>) {
         let request = Request::get(path).body(Body::empty()).unwrap();
-        let response = health_router(self.health.clone()).oneshot(request).await.unwrap();
+        let response = health_router(self.health.clone())
+            .oneshot(request)
+            .await
+            .unwrap();
         let (parts, body) = response.into_parts();
         let media_type = parts.headers["content-type"].to_str().unwrap().to_owned();
         let body = body.collect().await.unwrap().to_bytes();
@@ -71,10 +75,12 @@ impl Replica {
 async fn not_ready_until_revocations_are_loaded() {
     for (mode, name) in [(Mode::BestEffort, "best-effort"), (Mode::Strict, "strict")] {
         let replica = start_replica(mode);
-        let revocation = json!({"mode": name, "ageSeconds": null, "count": 0, "problems": 0, "stale": true});
+        let revocation =
+            json!({"mode": name, "ageSeconds": null, "count": 0, "problems": 0, "stale": true});
         assert_eq!(replica.readyz_at(0).await, (503, revocation));
         replica.health.revocations.mark_synced(NOW);
-        let revocation = json!({"mode": name, "ageSeconds": 3, "count": 0, "problems": 0, "stale": false});
+        let revocation =
+            json!({"mode": name, "ageSeconds": 3, "count": 0, "problems": 0, "stale": false});
         assert_eq!(replica.readyz_at(3).await, (200, revocation));
         replica.health.revocations.set_invalid_count(2);
         assert_eq!(replica.readyz_at(3).await.1["problems"], 2);
@@ -91,7 +97,11 @@ async fn stale_cache_fails_readiness_only_in_strict_mode() {
         assert_eq!(replica.readyz_at(10).await.0, 200);
         let (actual_status, revocation) = replica.readyz_at(11).await;
         assert_eq!(
-            (actual_status, &revocation["stale"], &revocation["ageSeconds"]),
+            (
+                actual_status,
+                &revocation["stale"],
+                &revocation["ageSeconds"]
+            ),
             (status, &json!(true), &json!(11))
         );
         replica.health.revocations.mark_synced(NOW.add_seconds(11));
@@ -114,7 +124,10 @@ async fn only_new_installation_waits_for_providers() {
     };
     remove_keys();
     assert_eq!(replica.readyz_at(0).await.0, 200);
-    replica.health.is_new_installation.store(true, Ordering::Relaxed);
+    replica
+        .health
+        .is_new_installation
+        .store(true, Ordering::Relaxed);
     assert_eq!(replica.readyz_at(0).await.0, 503);
     replica.health.config.store(Arc::clone(&active));
     assert_eq!(replica.readyz_at(0).await.0, 200);
@@ -130,7 +143,11 @@ async fn only_new_installation_waits_for_providers() {
 async fn break_glass_kit_skips_waiting_for_providers() {
     let kit = tempfile::NamedTempFile::new().unwrap();
     let url = TestIssuer::new().app.config.load().cluster.url.clone();
-    std::fs::write(&kit, fakes::quorum::Quorum::new(&url, None).kit.file_contents()).unwrap();
+    std::fs::write(
+        &kit,
+        fakes::quorum::Quorum::new(&url, None).kit.file_contents(),
+    )
+    .unwrap();
     let issuer = TestIssuer::configured(|config| {
         format!(
             "{config}\ngateway: {{}}\nbreakGlass: [{{kit: {:?}}}]\n",
@@ -140,7 +157,10 @@ async fn break_glass_kit_skips_waiting_for_providers() {
     let active = issuer.app.config.load_full();
     let replica = start_replica(Mode::BestEffort);
     replica.health.revocations.mark_synced(NOW);
-    replica.health.is_new_installation.store(true, Ordering::Relaxed);
+    replica
+        .health
+        .is_new_installation
+        .store(true, Ordering::Relaxed);
     replica.health.config.store(Arc::new(ActiveConfig {
         jwks: Arc::new(JwksSources::with_keys(active.cluster.idps(), |_| None)),
         ..ActiveConfig::clone(&active)

@@ -6,7 +6,8 @@ use gatepass_core::policy::revocation::ValidRevocation;
 use super::*;
 use crate::server::ClientName;
 
-const CREDENTIAL_ID: &str = "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+const CREDENTIAL_ID: &str =
+    "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 fn event(user: &str, groups: &[&str]) -> Value {
     json!({
@@ -17,11 +18,17 @@ fn event(user: &str, groups: &[&str]) -> Value {
 }
 
 fn event_list(events: &[Value]) -> String {
-    json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": events}).to_string()
+    json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": events})
+        .to_string()
 }
 
-async fn post_as(issuer: &TestIssuer, client_name: Option<&str>, body: impl Into<Body>) -> Response {
-    let mut request = Request::post("/v1/audit?timeout=30s").header("Content-Type", "application/json");
+async fn post_as(
+    issuer: &TestIssuer,
+    client_name: Option<&str>,
+    body: impl Into<Body>,
+) -> Response {
+    let mut request =
+        Request::post("/v1/audit?timeout=30s").header("Content-Type", "application/json");
     if let Some(client_name) = client_name {
         request = request.extension(ClientName(client_name.into()));
     }
@@ -117,7 +124,8 @@ async fn invalid_utf8_does_not_hide_events() {
     ));
 }
 
-/// A client controls the size of its own audit events, so large events must not cause other events to be lost.
+/// A client controls the size of its own audit events, so large events must not cause other events
+/// to be lost.
 #[tokio::test]
 async fn limits_event_size_but_not_batch_size() {
     let event_of_length = |length: usize| json!({"requestURI": "x".repeat(length)});
@@ -150,13 +158,18 @@ async fn handles_utf8_split_across_chunks() {
     let mut foreign_event = event("idp:mällory😀", &["system:authenticated"]);
     foreign_event["requestObject"] = json!("PATCH");
     let mut body = event_list(&[foreign_event]).into_bytes();
-    let offset = body.windows(5).position(|window| window == b"PATCH").unwrap();
+    let offset = body
+        .windows(5)
+        .position(|window| window == b"PATCH")
+        .unwrap();
     body[offset] = 0xf0;
     for length in 1..7 {
         let issuer = TestIssuer::new();
         let chunks: Vec<_> = body
             .chunks(length)
-            .map(|chunk| Ok::<_, std::convert::Infallible>(axum::body::Bytes::copy_from_slice(chunk)))
+            .map(|chunk| {
+                Ok::<_, std::convert::Infallible>(axum::body::Bytes::copy_from_slice(chunk))
+            })
             .collect();
         let body = Body::from_stream(futures_util::stream::iter(chunks));
         assert_eq!(post_events(&issuer, body).await, 200, "{length}");
@@ -197,14 +210,20 @@ async fn reads_at_most_four_bodies_concurrently() {
     tokio::task::yield_now().await;
     let fifth_response = send(Body::from(event_list(&[]))).await.unwrap();
     assert_eq!(
-        (fifth_response.status().as_u16(), started.elapsed().as_secs()),
+        (
+            fifth_response.status().as_u16(),
+            started.elapsed().as_secs()
+        ),
         (429, 10)
     );
     for request in stalled_requests {
         assert_eq!(request.await.unwrap().unwrap().status(), 400);
     }
     assert_eq!(started.elapsed().as_secs(), 30);
-    assert_eq!(send(Body::from(event_list(&[]))).await.unwrap().status(), 200);
+    assert_eq!(
+        send(Body::from(event_list(&[]))).await.unwrap().status(),
+        200
+    );
 }
 
 #[tokio::test]
@@ -212,17 +231,22 @@ async fn accepts_only_configured_clients() {
     let issuer = TestIssuer::new();
     for name in [None, Some("kube-apiserver2"), Some("")] {
         let response = post_as(&issuer, name, event_list(&[])).await;
-        Outcome::read(response).await.assert_refused(403, "not_permitted");
+        Outcome::read(response)
+            .await
+            .assert_refused(403, "not_permitted");
     }
     // The main listener does not serve this path, even to the API server.
     let request = Request::post("/v1/audit").extension(ClientName("kube-apiserver".into()));
     let response = issuer.send(request.body(Body::empty()).unwrap()).await;
-    Outcome::read(response).await.assert_refused(404, "not_found");
+    Outcome::read(response)
+        .await
+        .assert_refused(404, "not_found");
 }
 
 #[tokio::test]
 async fn notifies_only_of_first_break_glass_use() {
-    let mut issuer = TestIssuer::configured(|yaml| yaml + "\nnotifications: {format: teams, urlFile: url}\n");
+    let mut issuer =
+        TestIssuer::configured(|yaml| yaml + "\nnotifications: {format: teams, urlFile: url}\n");
     let break_glass_event = event("break-glass:bob", &["gatepass:break-glass"]);
     let body = event_list(&[
         event("idp:mallory", &[]),

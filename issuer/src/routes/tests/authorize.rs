@@ -8,7 +8,8 @@ use gatepass_core::policy::revocation::ValidRevocation;
 use super::*;
 use crate::server::ClientName;
 
-const CREDENTIAL_ID: &str = "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+const CREDENTIAL_ID: &str =
+    "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 fn review() -> Value {
     json!({
@@ -22,13 +23,19 @@ fn review() -> Value {
     })
 }
 
-async fn send_review(issuer: &TestIssuer, client_name: Option<&str>, body: impl Into<Body>) -> Outcome {
+async fn send_review(
+    issuer: &TestIssuer,
+    client_name: Option<&str>,
+    body: impl Into<Body>,
+) -> Outcome {
     let mut request = Request::post("/v1/authorize?timeout=3s")
         .header("Content-Type", "application/json")
         .body(body.into())
         .unwrap();
     if let Some(client_name) = client_name {
-        request.extensions_mut().insert(ClientName(client_name.into()));
+        request
+            .extensions_mut()
+            .insert(ClientName(client_name.into()));
     }
     let router = webhooks_router(issuer.app.clone());
     Outcome::read(router.oneshot(request).await.unwrap()).await
@@ -47,7 +54,10 @@ fn revoke(issuer: &TestIssuer, target: Target) {
         expires_at: None,
     };
     let validated = ValidRevocation::new(&spec, Some(NOW)).unwrap();
-    issuer.app.revocations.update(|view| view.insert("r", &validated));
+    issuer
+        .app
+        .revocations
+        .update(|view| view.insert("r", &validated));
 }
 
 #[tokio::test]
@@ -85,9 +95,16 @@ async fn tolerates_unknown_or_missing_fields() {
     let mut review = review();
     review["spec"]["conditionsMode"] = json!({"new": [1, 2, {"deep": null}]});
     review["future"] = json!("x");
-    assert_eq!(post_review(&issuer, &review).await.body["status"]["denied"], true);
-    review["spec"] = json!({"user": "mallory", "nonResourceAttributes": {"path": "/version", "verb": "get"}});
-    assert_eq!(post_review(&issuer, &review).await.body["status"]["denied"], true);
+    assert_eq!(
+        post_review(&issuer, &review).await.body["status"]["denied"],
+        true
+    );
+    review["spec"] =
+        json!({"user": "mallory", "nonResourceAttributes": {"path": "/version", "verb": "get"}});
+    assert_eq!(
+        post_review(&issuer, &review).await.body["status"]["denied"],
+        true
+    );
 }
 
 #[tokio::test]
@@ -126,7 +143,9 @@ async fn accepts_only_configured_clients() {
             .await
             .assert_refused(403, "not_permitted");
     }
-    let unknown_path_request = Request::get("/v1/certificates").body(Body::empty()).unwrap();
+    let unknown_path_request = Request::get("/v1/certificates")
+        .body(Body::empty())
+        .unwrap();
     let router = webhooks_router(issuer.app.clone());
     Outcome::read(router.oneshot(unknown_path_request).await.unwrap())
         .await
@@ -149,8 +168,12 @@ async fn is_not_served_on_the_user_listener() {
 
 #[tokio::test]
 async fn fails_when_revocations_are_unknown() {
-    let stale_issuer = TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", "mode: strict"));
-    stale_issuer.app.revocations.mark_synced(NOW.add_seconds(-11));
+    let stale_issuer =
+        TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", "mode: strict"));
+    stale_issuer
+        .app
+        .revocations
+        .mark_synced(NOW.add_seconds(-11));
     post_review(&stale_issuer, &review())
         .await
         .assert_refused(503, "revocation_view_stale");
@@ -178,7 +201,10 @@ async fn treats_null_as_empty_list() {
         let mut review = review();
         review["spec"]["groups"] = groups;
         review["spec"]["extra"] = extra;
-        assert_eq!(post_review(&issuer, &review).await.body["status"]["denied"], true);
+        assert_eq!(
+            post_review(&issuer, &review).await.body["status"]["denied"],
+            true
+        );
     }
 }
 
@@ -188,7 +214,8 @@ fn long_review(length: usize) -> String {
     " ".repeat(length - text.len()) + &text
 }
 
-/// These cases share one test, because the `LONG_REVIEWS` semaphore is global and parallel tests would compete for its permits.
+/// These cases share one test, because the `LONG_REVIEWS` semaphore is global and parallel tests
+/// would compete for its permits.
 #[tokio::test(start_paused = true)]
 async fn denies_reviews_above_size_limits() {
     const MIB: usize = 1024 * 1024;
@@ -207,7 +234,8 @@ async fn denies_reviews_above_size_limits() {
         let response = send_review(&issuer, Some("kube-apiserver"), Body::from_stream(body)).await;
         assert!(
             end_receiver.await.is_ok(),
-            "the body was not read to the end, so the API server would see a TCP reset instead of the response"
+            "the body was not read to the end, so the API server would see a TCP reset instead of \
+             the response"
         );
         response.body["status"]["denied"].as_bool().unwrap()
     };
@@ -215,7 +243,8 @@ async fn denies_reviews_above_size_limits() {
     assert!(!is_denied(&long_body).await);
     assert!(is_denied(&long_review(MIB + 1)).await);
     assert!(is_denied(&long_review(20 * MIB)).await);
-    // `LONG_REVIEWS` has 32 permits. Once they are taken, a long review is denied, but a short one is still evaluated.
+    // `LONG_REVIEWS` has 32 permits. Once they are taken, a long review is denied, but a short one
+    // is still evaluated.
     let (long_denials, is_short_denied) =
         tokio::join!(biased; join_all([&*long_body; 33].map(&is_denied)), is_denied(&short_body));
     assert!(long_denials.contains(&true) && !is_short_denied);
@@ -231,7 +260,10 @@ async fn certificate_with_a_probes_name_counts_as_denied() {
     probe["spec"]["extra"].take();
 
     for (review, count) in [(probe, 0), (certificate, 1)] {
-        assert_eq!(post_review(&issuer, &review).await.body["status"]["denied"], true);
+        assert_eq!(
+            post_review(&issuer, &review).await.body["status"]["denied"],
+            true
+        );
 
         let metrics = issuer.app.metrics.render(&issuer.app.revocations, NOW);
         assert!(

@@ -1,4 +1,5 @@
-//! `POST /v1/backchannel-logout`: sessions are revoked only for a valid logout token from the identity provider.
+//! `POST /v1/backchannel-logout`: sessions are revoked only for a valid logout token from the
+//! identity provider.
 
 use std::fmt::Display;
 
@@ -80,11 +81,17 @@ async fn assert_accepted(token: &str) -> Revocation {
 #[tokio::test]
 async fn revokes_subject_for_session_lifetime() {
     let issuer = TestIssuer::new();
-    let uid = issuer.exchange(&ExchangeRequest::new()).await.assert_issued()["uid"]
+    let uid = issuer
+        .exchange(&ExchangeRequest::new())
+        .await
+        .assert_issued()["uid"]
         .as_str()
         .unwrap()
         .to_owned();
-    assert_eq!(post_token(&issuer, &sign(&claims())).await, (200, Value::Null));
+    assert_eq!(
+        post_token(&issuer, &sign(&claims())).await,
+        (200, Value::Null)
+    );
     let [revocation] = &issuer.stored_revocations()[..] else {
         panic!()
     };
@@ -95,7 +102,10 @@ async fn revokes_subject_for_session_lifetime() {
         subject: "subject-1".into(),
     };
     assert_eq!(spec.target, Target::Subject(subject));
-    assert_eq!(spec.logged_in_before.as_deref(), Some("2026-09-21T14:13:20Z"));
+    assert_eq!(
+        spec.logged_in_before.as_deref(),
+        Some("2026-09-21T14:13:20Z")
+    );
     assert_eq!(spec.expires_at.as_deref(), Some("2026-09-22T02:14:50Z"));
     assert!(!spec.block_issuance);
 }
@@ -142,7 +152,8 @@ async fn accepts_provider_variations() {
     assert_accepted(&sign(&claims_with(&json!({"sid": null})))).await;
     assert_accepted(&sign(&claims_with(&json!({"aud": ["another", CLIENT]})))).await;
     assert_accepted(&IDP.sign("RS256", &claims())).await;
-    assert_accepted(&IDP.sign_with_header(&json!({"alg": "EdDSA", "kid": "ed25519"}), &claims())).await;
+    assert_accepted(&IDP.sign_with_header(&json!({"alg": "EdDSA", "kid": "ed25519"}), &claims()))
+        .await;
 }
 
 #[tokio::test]
@@ -195,7 +206,11 @@ async fn rejects_unknown_provider() {
 
 #[tokio::test]
 async fn rejects_bad_signature() {
-    assert_token_refused(&OTHER_IDP.sign("ES256", &claims()), id_token::Error::BadSignature).await;
+    assert_token_refused(
+        &OTHER_IDP.sign("ES256", &claims()),
+        id_token::Error::BadSignature,
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -271,7 +286,11 @@ async fn rejects_id_token() {
 async fn requires_subject() {
     assert_claims_refused(json!({"sub": null}), logout_token::Error::Subject).await;
     assert_claims_refused(json!({"sub": ""}), logout_token::Error::Subject).await;
-    assert_claims_refused(json!({"sub": "s".repeat(1025)}), logout_token::Error::Subject).await;
+    assert_claims_refused(
+        json!({"sub": "s".repeat(1025)}),
+        logout_token::Error::Subject,
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -284,7 +303,10 @@ async fn returns_503_without_provider_keys() {
         ..ActiveConfig::clone(&active)
     }));
     let (status, body) = post_token(&issuer, &sign(&claims())).await;
-    assert_eq!((status, &body["error"]), (503, &json!("temporarily_unavailable")));
+    assert_eq!(
+        (status, &body["error"]),
+        (503, &json!("temporarily_unavailable"))
+    );
 }
 
 #[tokio::test]

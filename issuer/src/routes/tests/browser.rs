@@ -1,4 +1,5 @@
-//! Issuing gateway tokens for browser logins. `tests/tests/web.rs` tests the pages in a real browser.
+//! Issuing gateway tokens for browser logins. `tests/tests/web.rs` tests the pages in a real
+//! browser.
 
 use gatepass_api::revocation::Target;
 use gatepass_core::audit_context::AuditContext;
@@ -18,15 +19,16 @@ pub(super) fn issuer() -> TestIssuer {
     })
 }
 
-/// Returns the gateway token for a login that started with `nonce`. `changes` is merged into the ID token's claims. `previous` is the
-/// credential in the browser's existing cookie.
+/// Returns the gateway token for a login that started with `nonce`. `changes` is merged into the ID
+/// token's claims. `previous` is the credential in the browser's existing cookie.
 pub(super) async fn log_in(
     issuer: &TestIssuer,
     nonce: &str,
     changes: Value,
     previous: Option<&GatewayCredential>,
 ) -> Result<String, Refusal> {
-    let mut claims = ExchangeRequest::with_claims(json!({"aud": "browsers", "nonce": nonce})).claims;
+    let mut claims =
+        ExchangeRequest::with_claims(json!({"aud": "browsers", "nonce": nonce})).claims;
     merge(&mut claims, &changes);
     let active = issuer.app.config.load_full();
     let browser_auth = active.cluster.browser_auth.as_ref().unwrap();
@@ -38,8 +40,18 @@ pub(super) async fn log_in(
         csr: VerifiedCsr::verify(&CSR, &[]).unwrap(),
     };
     let ca_validity = active.signer.ca().validity();
-    let approved = browser_auth.decide(&active.cluster, login, &issuer.app.revocations, ca_validity, NOW)?;
-    Ok(active.signer.sign(&approved).await?.to_token(&Audited::FOR_TESTS))
+    let approved = browser_auth.decide(
+        &active.cluster,
+        login,
+        &issuer.app.revocations,
+        ca_validity,
+        NOW,
+    )?;
+    Ok(active
+        .signer
+        .sign(&approved)
+        .await?
+        .to_token(&Audited::FOR_TESTS))
 }
 
 async fn browser_credential(
@@ -83,7 +95,9 @@ async fn login_continues_only_own_unrevoked_session() {
     };
     assert!(continues_session(json!({})).await);
     assert!(!continues_session(json!({"sub": "bob"})).await);
-    issuer.revoke(Target::Session(first.session_id().into())).await;
+    issuer
+        .revoke(Target::Session(first.session_id().into()))
+        .await;
     assert!(!continues_session(json!({})).await);
 }
 

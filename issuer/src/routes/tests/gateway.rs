@@ -56,17 +56,26 @@ async fn echo(headers: HeaderMap) -> (StatusCode, Json<Value>) {
     let status = headers
         .get("x-status")
         .map_or(&b"200"[..], |status| status.as_bytes());
-    (StatusCode::from_bytes(status).unwrap(), Json(echoed_headers))
+    (
+        StatusCode::from_bytes(status).unwrap(),
+        Json(echoed_headers),
+    )
 }
 
 /// The ID of the key in the tests' CSR.
 pub(super) fn csr_key_id() -> String {
     let (_, pem) = parse_x509_pem(CSR.as_bytes()).unwrap();
     let (_, csr) = X509CertificationRequest::from_der(&pem.contents).unwrap();
-    key_id(&csr.certification_request_info.subject_pki.subject_public_key.data)
+    key_id(
+        &csr.certification_request_info
+            .subject_pki
+            .subject_public_key
+            .data,
+    )
 }
 
-/// A connection whose client proved possession of `key` in the TLS handshake. Its certificate is empty and authenticates no user.
+/// A connection whose client proved possession of `key` in the TLS handshake. Its certificate is
+/// empty and authenticates no user.
 fn connection_with_key(key: Option<&str>) -> Connection {
     let certificate = key.map(|key| ClientCertificate {
         der: Box::default(),
@@ -116,7 +125,8 @@ impl GatewayFixture {
         }
     }
 
-    /// Sends a GET request with the gateway token and `headers`. `client_key_id` is the ID of the client's key in the TLS handshake.
+    /// Sends a GET request with the gateway token and `headers`. `client_key_id` is the ID of the
+    /// client's key in the TLS handshake.
     async fn get_with_key(
         &self,
         path: &str,
@@ -129,8 +139,13 @@ impl GatewayFixture {
 
     async fn post(&self, path: &str, headers: &[(&str, &str)], body: &Value) -> (u16, Value) {
         let request = Request::post(path).header("content-type", "application/json");
-        self.send_and_read(request, Some(&self.key_id), headers, Body::from(body.to_string()))
-            .await
+        self.send_and_read(
+            request,
+            Some(&self.key_id),
+            headers,
+            Body::from(body.to_string()),
+        )
+        .await
     }
 
     async fn send_and_read(
@@ -143,7 +158,8 @@ impl GatewayFixture {
         read_json(self.send(request, client_key_id, headers, body).await).await
     }
 
-    /// Sends a request and returns the unread response. The request stays open until the response body is read.
+    /// Sends a request and returns the unread response. The request stays open until the response
+    /// body is read.
     async fn start_request(&self, request: Builder, headers: &[(&str, &str)]) -> Response {
         self.send(request, Some(&self.key_id), headers, Body::empty())
             .await
@@ -183,7 +199,9 @@ impl GatewayFixture {
 async fn only_short_requests_hold_dedicated_slots() {
     let fixture = GatewayFixture::new().await;
     let free_slots = || fixture.gateway.dedicated_slots.available_permits();
-    let list = fixture.start_request(Request::get("/api/v1/pods"), &[]).await;
+    let list = fixture
+        .start_request(Request::get("/api/v1/pods"), &[])
+        .await;
     assert_eq!(free_slots(), 63);
     list.into_body().collect().await.unwrap();
     assert_eq!(free_slots(), 64);
@@ -201,7 +219,10 @@ async fn forwards_only_verified_identity_headers() {
     assert_eq!(baseline["impersonate-user"], json!(["idp:alice"]));
     assert_eq!(baseline["impersonate-group"], json!(["sre", "dev"]));
     assert_eq!(baseline["x-forwarded-for"], json!(["203.0.113.9"]));
-    assert!(baseline["authorization"].is_null(), "the token is not forwarded");
+    assert!(
+        baseline["authorization"].is_null(),
+        "the token is not forwarded"
+    );
     for name in ["credential-id", "session"] {
         let matching_headers = baseline
             .as_object()
@@ -259,7 +280,10 @@ async fn forwards_only_verified_identity_headers() {
         json!(["v5.channel.k8s.io"])
     );
     assert_eq!(
-        (&upstream_headers["connection"], &upstream_headers["upgrade"]),
+        (
+            &upstream_headers["connection"],
+            &upstream_headers["upgrade"]
+        ),
         (&json!(["upgrade"]), &json!(["websocket"]))
     );
 }
@@ -287,8 +311,12 @@ async fn rejects_unbound_forged_or_expired_token() {
         );
     }
     let (payload, mac) = fixture.gateway_token.split_once('.').unwrap();
-    let mut claims: Value =
-        serde_json::from_slice(&data_encoding::BASE64URL_NOPAD.decode(payload.as_bytes()).unwrap()).unwrap();
+    let mut claims: Value = serde_json::from_slice(
+        &data_encoding::BASE64URL_NOPAD
+            .decode(payload.as_bytes())
+            .unwrap(),
+    )
+    .unwrap();
     claims["groups"] = json!(["admins"]);
     let changed_payload = data_encoding::BASE64URL_NOPAD.encode(claims.to_string().as_bytes());
     let other_cluster = GatewayFixture::new().await;
@@ -314,14 +342,20 @@ async fn rejects_unbound_forged_or_expired_token() {
         .issuer
         .clock
         .store(NOW.add_seconds(600).to_unix(), Ordering::Relaxed);
-    fixture.issuer.app.revocations.mark_synced(NOW.add_seconds(600));
+    fixture
+        .issuer
+        .app
+        .revocations
+        .mark_synced(NOW.add_seconds(600));
     assert_unauthorized(fixture.list_pods(&[]).await, "has expired");
 }
 
 /// Revokes `dev`, one of Alice's groups.
 fn revoke_dev(revocations: &RevocationCache) -> Target {
-    let spec = serde_json::from_value(json!({"target": {"group": "dev"}, "reason": "team closed"})).unwrap();
-    let revocation = gatepass_core::policy::revocation::ValidRevocation::new(&spec, Some(NOW)).unwrap();
+    let spec = serde_json::from_value(json!({"target": {"group": "dev"}, "reason": "team closed"}))
+        .unwrap();
+    let revocation =
+        gatepass_core::policy::revocation::ValidRevocation::new(&spec, Some(NOW)).unwrap();
     revocations.update(|view| view.insert("dev", &revocation));
     spec.target
 }
@@ -336,7 +370,10 @@ async fn rechecks_revocation_after_impersonation_review() {
         };
         Router::new().route(SELF_ACCESS_REVIEWS, post(review))
     });
-    let (status, body) = fixture.await.list_pods(&[("impersonate-user", "bob")]).await;
+    let (status, body) = fixture
+        .await
+        .list_pods(&[("impersonate-user", "bob")])
+        .await;
     assert_eq!(status, 401, "{body}");
     assert!(
         body["message"].as_str().unwrap().contains("team closed"),
@@ -352,7 +389,10 @@ async fn revocation_closes_open_request_within_a_second() {
         std::future::pending::<()>().await;
     };
     let fixture = Arc::new(
-        GatewayFixture::with_api_routes(|_| Router::new().route("/api/v1/pods", get(never_responds))).await,
+        GatewayFixture::with_api_routes(|_| {
+            Router::new().route("/api/v1/pods", get(never_responds))
+        })
+        .await,
     );
     tokio::spawn(Arc::clone(&fixture.gateway).reauthorize_streams());
     let revocations = Arc::clone(&fixture.issuer.app.revocations);
@@ -374,7 +414,9 @@ async fn denies_when_revoked_or_cache_is_stale() {
         (status, &body["message"]),
         (
             401,
-            &json!("Gatepass: access was revoked: team closed; log in again: kubectl gatepass login")
+            &json!(
+                "Gatepass: access was revoked: team closed; log in again: kubectl gatepass login"
+            )
         )
     );
     fixture
@@ -404,10 +446,11 @@ async fn rejects_requests_while_watch_is_disconnected() {
     assert_eq!(fixture.list_pods(&[]).await.0, 200);
     clock.store(NOW.add_seconds(11).to_unix(), Ordering::Relaxed);
     let (status, body) = fixture.list_pods(&[]).await;
-    let reason = "Gatepass: the issuer cannot read revocations, so it rejects all requests: connection refused; contact your platform team";
+    let reason = "Gatepass: the issuer cannot read revocations, so it rejects all requests: \
+        connection refused; contact your platform team";
     assert_eq!((status, &body["message"]), (503, &json!(reason)));
-    // Simulate a reconnect with a slow list call. The cache's timestamp is still old, but the gateway accepts requests again, because the
-    // new watch delivers any later revocations.
+    // Simulate a reconnect with a slow list call. The cache's timestamp is still old, but the
+    // gateway accepts requests again, because the new watch delivers any later revocations.
     app.revocations.mark_synced(NOW);
     assert_eq!(fixture.list_pods(&[]).await.0, 200);
 }
@@ -448,7 +491,10 @@ async fn forwards_cookies_only_to_pod_or_service_proxy() {
     // HTTP/2 sends each cookie as a separate header.
     let cookies = [("cookie", "login=alice"), ("cookie", "theme=dark")];
     for (path, is_forwarded) in [
-        ("/api/v1/namespaces/default/pods/dashboard:3000/proxy/", true),
+        (
+            "/api/v1/namespaces/default/pods/dashboard:3000/proxy/",
+            true,
+        ),
         (
             "/api/v1/namespaces/default/services/https:dashboard:/proxy/a/b",
             true,
@@ -456,9 +502,14 @@ async fn forwards_cookies_only_to_pod_or_service_proxy() {
         ("/api/v1/namespaces/default/pods/dashboard", false),
         ("/api/v1/namespaces/pods/proxy", false),
         ("/api/v1/nodes/one/proxy/", false),
-        ("/apis/example.com/v1/namespaces/default/pods/a/proxy/", false),
+        (
+            "/apis/example.com/v1/namespaces/default/pods/a/proxy/",
+            false,
+        ),
     ] {
-        let (_, upstream_headers) = fixture.get_with_key(path, Some(&fixture.key_id), &cookies).await;
+        let (_, upstream_headers) = fixture
+            .get_with_key(path, Some(&fixture.key_id), &cookies)
+            .await;
         let expected = if is_forwarded {
             json!(["login=alice; theme=dark"])
         } else {
@@ -510,7 +561,8 @@ async fn rejects_reserved_or_malformed_impersonation() {
             403,
         ),
         (&[("impersonate-user", "")], 400),
-        // HTTP/2 preserves these spaces, but HTTP/1.1 would strip them on the way to the API server.
+        // HTTP/2 preserves these spaces, but HTTP/1.1 would strip them on the way to the API
+        // server.
         (&[("impersonate-user", " system:admin")], 400),
         (
             &[
@@ -521,7 +573,10 @@ async fn rejects_reserved_or_malformed_impersonation() {
         ),
         (&[("impersonate-group", "dev")], 400),
         (&[("impersonate-uid", "1")], 400),
-        (&[("impersonate-user", "bob"), ("impersonate-user", "eve")], 400),
+        (
+            &[("impersonate-user", "bob"), ("impersonate-user", "eve")],
+            400,
+        ),
         (
             &[
                 ("impersonate-user", "bob"),
@@ -531,7 +586,10 @@ async fn rejects_reserved_or_malformed_impersonation() {
             400,
         ),
         (
-            &[("impersonate-user", "bob"), ("impersonate-extra-scopes", "x")],
+            &[
+                ("impersonate-user", "bob"),
+                ("impersonate-extra-scopes", "x"),
+            ],
             400,
         ),
         // The fake API server allows no impersonation.
@@ -545,8 +603,11 @@ async fn rejects_reserved_or_malformed_impersonation() {
 const SELF_ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 const SUBJECT_ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 
-/// A fake API server that allows a SelfSubjectAccessReview if `is_allowed` returns true for its resource attributes.
-fn authorizing_api_server(is_allowed: impl Fn(&Value) -> bool + Clone + Send + Sync + 'static) -> Router {
+/// A fake API server that allows a SelfSubjectAccessReview if `is_allowed` returns true for its
+/// resource attributes.
+fn authorizing_api_server(
+    is_allowed: impl Fn(&Value) -> bool + Clone + Send + Sync + 'static,
+) -> Router {
     let review = async move |Json(mut review): Json<Value>| {
         let allowed = is_allowed(&review["spec"]["resourceAttributes"]);
         review["status"] = json!({"allowed": allowed});
@@ -577,8 +638,7 @@ async fn accepts_impersonation_of_authenticated_group() {
 #[tokio::test]
 async fn reviews_service_account_without_impersonating() {
     let as_service_account = ("impersonate-user", "system:serviceaccount:build:runner");
-    let access_review =
-        json!({"spec": {"resourceAttributes": {"verb": "list", "resource": "secrets"}, "user": "eve"}});
+    let access_review = json!({"spec": {"resourceAttributes": {"verb": "list", "resource": "secrets"}, "user": "eve"}});
     let is_allowed = |resource: &Value| {
         resource["verb"] == "impersonate"
             && resource["resource"] == "serviceaccounts"
@@ -611,7 +671,8 @@ async fn reviews_service_account_without_impersonating() {
         "nonResourceAttributes": null, "groups": ["system:serviceaccounts", "system:serviceaccounts:build", "system:authenticated"],
     });
     assert_eq!(review_result["spec"], expected_spec);
-    // kubectl runs API discovery before the review, so the gateway forwards discovery requests as Alice.
+    // kubectl runs API discovery before the review, so the gateway forwards discovery requests as
+    // Alice.
     let (status, upstream_headers) = fixture
         .get_with_key("/apis", Some(&fixture.key_id), &[as_service_account])
         .await;
@@ -619,7 +680,13 @@ async fn reviews_service_account_without_impersonating() {
         (status, &upstream_headers["impersonate-user"]),
         (200, &json!(["idp:alice"]))
     );
-    for path in ["/metrics", "/logs/", "/debug/pprof/", "/healthz", "/apiserver"] {
+    for path in [
+        "/metrics",
+        "/logs/",
+        "/debug/pprof/",
+        "/healthz",
+        "/apiserver",
+    ] {
         let (status, _) = fixture
             .get_with_key(path, Some(&fixture.key_id), &[as_service_account])
             .await;
@@ -637,9 +704,15 @@ async fn reviews_service_account_without_impersonating() {
             403,
             "API server's own address",
         ),
-        ("/api/v1/namespaces/build/pods", 403, "API server's own address"),
+        (
+            "/api/v1/namespaces/build/pods",
+            403,
+            "API server's own address",
+        ),
     ] {
-        let (actual_status, body) = fixture.post(path, &[as_service_account], &access_review).await;
+        let (actual_status, body) = fixture
+            .post(path, &[as_service_account], &access_review)
+            .await;
         assert_eq!(actual_status, status, "{path}: {body}");
         assert!(
             body["message"].as_str().unwrap().contains(phrase),
@@ -665,7 +738,8 @@ async fn reviews_service_account_without_impersonating() {
 
     // An older installation lacks the permission to create SubjectAccessReviews.
     let fixture = GatewayFixture::with_api_routes(|_| {
-        authorizing_api_server(is_allowed).route(SUBJECT_ACCESS_REVIEWS, post(async || StatusCode::FORBIDDEN))
+        authorizing_api_server(is_allowed)
+            .route(SUBJECT_ACCESS_REVIEWS, post(async || StatusCode::FORBIDDEN))
     })
     .await;
     let (status, body) = fixture
@@ -707,7 +781,9 @@ async fn enforces_constrained_impersonation_verbs() {
             &[("impersonate-user", "bob"), ("impersonate-group", "dev")],
         ),
     ] {
-        let (status, body) = fixture.get_with_key(path, Some(&fixture.key_id), headers).await;
+        let (status, body) = fixture
+            .get_with_key(path, Some(&fixture.key_id), headers)
+            .await;
         assert_eq!(status, 403, "{path} {headers:?}: {body}");
     }
 }
@@ -735,7 +811,8 @@ async fn does_not_proxy_issuer_paths() {
     }
 }
 
-/// Returns a fixture in which Alice has the `debug` role for an hour, and the IDs of her regular and elevated sessions.
+/// Returns a fixture in which Alice has the `debug` role for an hour, and the IDs of her regular
+/// and elevated sessions.
 async fn sudo_fixture() -> (GatewayFixture, [String; 2]) {
     let mut fixture = GatewayFixture::new().await;
     let mut requester = sudo::test_user(&fixture.issuer, "alice", &["dev"]);
@@ -791,7 +868,8 @@ async fn revoking_either_session_ends_sudo() {
 
 #[tokio::test]
 async fn intercepts_only_service_account_reviews() {
-    let is_allowed = |resource: &Value| resource["verb"] != "impersonate" || resource["resource"] == "users";
+    let is_allowed =
+        |resource: &Value| resource["verb"] != "impersonate" || resource["resource"] == "users";
     let review = async |Json(review): Json<Value>| match review["kind"] == "SubjectAccessReview" {
         true => StatusCode::CREATED,
         false => StatusCode::BAD_REQUEST,
@@ -823,14 +901,18 @@ async fn intercepts_only_service_account_reviews() {
             "{malformed_account}"
         );
     }
-    // With constrained impersonation, the API server derives a service account's groups itself, so the client cannot add one.
+    // With constrained impersonation, the API server derives a service account's groups itself, so
+    // the client cannot add one.
     let as_service_account = ("impersonate-user", "system:serviceaccount:build:runner");
     for (headers, status) in [
         (&[as_service_account][..], 201),
         (&[as_service_account, ("impersonate-group", "dev")], 403),
     ] {
         assert_eq!(
-            fixture.post(SELF_ACCESS_REVIEWS, headers, &json!({})).await.0,
+            fixture
+                .post(SELF_ACCESS_REVIEWS, headers, &json!({}))
+                .await
+                .0,
             status,
             "{headers:?}"
         );
@@ -844,9 +926,10 @@ async fn impersonation_review_times_out() {
         tokio::time::pause();
         std::future::pending::<()>().await;
     };
-    let fixture =
-        GatewayFixture::with_api_routes(|_| Router::new().route(SELF_ACCESS_REVIEWS, post(never_responds)))
-            .await;
+    let fixture = GatewayFixture::with_api_routes(|_| {
+        Router::new().route(SELF_ACCESS_REVIEWS, post(never_responds))
+    })
+    .await;
     let started = tokio::time::Instant::now();
     let response = fixture
         .start_request(Request::get("/api/v1/pods"), &[("impersonate-user", "bob")])
@@ -882,13 +965,17 @@ async fn sends_retry_after_only_when_retry_is_safe() {
         );
     }
     // A failed impersonation review is an outage, not a denial.
-    assert_eq!(fixture.list_pods(&[("impersonate-user", "bob")]).await.0, 503);
+    assert_eq!(
+        fixture.list_pods(&[("impersonate-user", "bob")]).await.0,
+        503
+    );
 }
 
 #[tokio::test]
 async fn strips_hop_by_hop_response_headers() {
     let handler = async || [("keep-alive", "timeout=5"), ("audit-id", "1")];
-    let fixture = GatewayFixture::with_api_routes(|_| Router::new().route("/api", get(handler))).await;
+    let fixture =
+        GatewayFixture::with_api_routes(|_| Router::new().route("/api", get(handler))).await;
     let response = fixture.start_request(Request::get("/api"), &[]).await;
     let is_forwarded = ["keep-alive", "audit-id"].map(|name| response.headers().contains_key(name));
     assert_eq!(is_forwarded, [false, true]);
@@ -921,7 +1008,8 @@ async fn suggests_sudo_to_eligible_users_on_403() {
         None
     );
     let hint_with_roles = async |roles| {
-        let issuer = TestIssuer::configured(|yaml| format!("{yaml}gateway: {{}}\nsudo: [{roles}]\n"));
+        let issuer =
+            TestIssuer::configured(|yaml| format!("{yaml}gateway: {{}}\nsudo: [{roles}]\n"));
         sudo_hint(
             &GatewayFixture::with_issuer(issuer, |_| Router::new()).await,
             &[force_403],
@@ -945,13 +1033,21 @@ async fn browser_token_expires() {
         .unwrap();
     let mut headers = HeaderMap::new();
     cookie::set_token(&mut headers, &gateway_token);
-    let cookie = headers["set-cookie"].to_str().unwrap().split(';').next().unwrap();
+    let cookie = headers["set-cookie"]
+        .to_str()
+        .unwrap()
+        .split(';')
+        .next()
+        .unwrap();
     let is_authenticated = |seconds| {
         fixture.issuer.set_clock_offset(seconds);
         let request = Request::get("/api").header("cookie", cookie);
         let request = request.extension(Connection::new(None, None, CancelHandle::default()));
         let request = request.extension(RemoteAddr("192.0.2.1:1".parse().unwrap()));
-        let (headers, extensions) = (request.headers_ref().unwrap(), request.extensions_ref().unwrap());
+        let (headers, extensions) = (
+            request.headers_ref().unwrap(),
+            request.extensions_ref().unwrap(),
+        );
         fixture
             .gateway
             .authenticate(headers, extensions, CredentialSource::Cookie)
@@ -964,12 +1060,15 @@ async fn browser_token_expires() {
 async fn enforces_authenticated_connection_limit() {
     let fixture = GatewayFixture::new().await;
     let authenticates = |connection: &Connection| {
-        let request =
-            Request::get("/api").header("authorization", format!("Bearer {}", fixture.gateway_token));
+        let request = Request::get("/api")
+            .header("authorization", format!("Bearer {}", fixture.gateway_token));
         let request = request
             .extension(connection.clone())
             .extension(RemoteAddr("192.0.2.1:1".parse().unwrap()));
-        let (headers, extensions) = (request.headers_ref().unwrap(), request.extensions_ref().unwrap());
+        let (headers, extensions) = (
+            request.headers_ref().unwrap(),
+            request.extensions_ref().unwrap(),
+        );
         fixture
             .gateway
             .authenticate(headers, extensions, CredentialSource::TokenOrCertificate)

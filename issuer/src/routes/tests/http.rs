@@ -49,11 +49,19 @@ async fn landing_page_escapes_configured_strings() {
             .replace("# download: https://…", url)
     });
     let fetch_page = async |method| {
-        let request = Request::builder().method(method).uri("/").body(Body::empty());
+        let request = Request::builder()
+            .method(method)
+            .uri("/")
+            .body(Body::empty());
         let response = issuer.send(request.unwrap()).await;
         assert_eq!(response.status(), StatusCode::OK);
-        assert_eq!(response.headers()["Content-Type"], "text/html; charset=utf-8");
-        let policy = response.headers()["Content-Security-Policy"].to_str().unwrap();
+        assert_eq!(
+            response.headers()["Content-Type"],
+            "text/html; charset=utf-8"
+        );
+        let policy = response.headers()["Content-Security-Policy"]
+            .to_str()
+            .unwrap();
         assert!(
             policy.starts_with("default-src 'none'; style-src 'sha256-"),
             "{policy}"
@@ -109,7 +117,9 @@ async fn wrong_method_returns_405() {
             .uri(path)
             .body(Body::empty())
             .unwrap();
-        send(request).await.assert_refused(405, "method_not_allowed");
+        send(request)
+            .await
+            .assert_refused(405, "method_not_allowed");
     }
 }
 
@@ -168,7 +178,10 @@ async fn oversized_request_receives_413() {
     let (max_body, oversized_body) = (" ".repeat(256 * 1024), " ".repeat(2 * 1024 * 1024));
     for (framed_body, status) in [
         (
-            format!("Content-Length: {}\r\n\r\n{oversized_body}", oversized_body.len()),
+            format!(
+                "Content-Length: {}\r\n\r\n{oversized_body}",
+                oversized_body.len()
+            ),
             "413",
         ),
         (
@@ -180,10 +193,13 @@ async fn oversized_request_receives_413() {
             "401",
         ),
     ] {
-        let head = "POST /v1/certificates HTTP/1.1\r\nHost: h\r\nConnection: close\r\nContent-Type: application/json\r\n";
+        let head = "POST /v1/certificates HTTP/1.1\r\n\
+                    Host: h\r\nConnection: close\r\n\
+                    Content-Type: application/json\r\n";
         let socket = TcpSocket::new_v4().unwrap();
-        // The server must read an oversized body before it closes the connection, or the client's write fails. A large send buffer would
-        // hide that failure, because the kernel would accept the whole body at once.
+        // The server must read an oversized body before it closes the connection, or the client's
+        // write fails. A large send buffer would hide that failure, because the kernel would accept
+        // the whole body at once.
         socket.set_send_buffer_size(64 * 1024).unwrap();
         let mut stream = socket.connect(address).await.unwrap();
         stream
@@ -192,7 +208,10 @@ async fn oversized_request_receives_413() {
             .unwrap();
         let mut response = String::new();
         stream.read_to_string(&mut response).await.unwrap();
-        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{response}");
+        assert!(
+            response.starts_with(&format!("HTTP/1.1 {status} ")),
+            "{response}"
+        );
         assert_eq!(
             response.contains(r#""code":"too_large""#),
             status == "413",

@@ -8,7 +8,8 @@ use super::*;
 
 const PATH: &str = "/v1/logout";
 
-/// Turns `request` into a valid logout request for the same session, with a token signed over the request's claims.
+/// Turns `request` into a valid logout request for the same session, with a token signed over the
+/// request's claims.
 fn logout_request(mut request: ExchangeRequest) -> ExchangeRequest {
     let token = request
         .token
@@ -61,12 +62,14 @@ fn session_id(subject: &str, number: usize) -> String {
 
 fn revoke_delegation_request(delegation_id: &str) -> ExchangeRequest {
     let mut request = ExchangeRequest::new();
-    request.raw_body =
-        Some(json!({"token": IDP.sign(request.alg, &request.claims), "lent": delegation_id}).to_string());
+    request.raw_body = Some(
+        json!({"token": IDP.sign(request.alg, &request.claims), "lent": delegation_id}).to_string(),
+    );
     request
 }
 
-/// Revokes a session directly in the store, as the dashboard's logout does. Returns whether it succeeded.
+/// Revokes a session directly in the store, as the dashboard's logout does. Returns whether it
+/// succeeded.
 async fn log_out(issuer: &TestIssuer, session: String, login_time: Timestamp) -> bool {
     let logout = issuer
         .app
@@ -129,7 +132,10 @@ async fn delegation_limit_does_not_block_login_or_logout() {
         .assert_refused(403, "not_permitted");
     assert_logged_out(&issuer.post_to(PATH, &last_allowed).await);
     assert_eq!(issuer.stored_revocations().len(), MAX_REVOKED_TOKENS);
-    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    issuer
+        .exchange(&ExchangeRequest::new())
+        .await
+        .assert_issued();
     assert_logged_out(
         &issuer
             .post_to(PATH, &logout_request(ExchangeRequest::new()))
@@ -141,8 +147,13 @@ async fn delegation_limit_does_not_block_login_or_logout() {
 async fn enforces_logout_limit_across_replicas() {
     let (issuer, mut replica) = (TestIssuer::new(), TestIssuer::new());
     let app = &mut replica.app;
-    app.store = Arc::new(issuer.api_server.store(&app.revocations, Arc::clone(&app.clock)));
-    // These revocations have already expired, but they count against the limit until the periodic cleanup deletes them.
+    app.store = Arc::new(
+        issuer
+            .api_server
+            .store(&app.revocations, Arc::clone(&app.clock)),
+    );
+    // These revocations have already expired, but they count against the limit until the periodic
+    // cleanup deletes them.
     let log_out_expired = |number| {
         log_out(
             &issuer,
@@ -152,8 +163,11 @@ async fn enforces_logout_limit_across_replicas() {
     };
     futures_util::future::join_all((0..MAX_REVOKED_SESSIONS + 50).map(log_out_expired)).await;
     assert_eq!(issuer.stored_revocations().len(), MAX_REVOKED_SESSIONS);
-    let _never_returns =
-        tokio::time::timeout(Duration::from_secs(5), Arc::clone(&app.store).watch_forever()).await;
+    let _never_returns = tokio::time::timeout(
+        Duration::from_secs(5),
+        Arc::clone(&app.store).watch_forever(),
+    )
+    .await;
     let response = replica
         .post_to(PATH, &logout_request(ExchangeRequest::new()))
         .await;
@@ -178,14 +192,20 @@ async fn revocation_lasts_until_session_expires() {
     assert_eq!(revocation.metadata.name, format!("logout-{session}"));
     let spec = &revocation.spec;
     assert_eq!(spec.target, Target::Session(session.clone()));
-    assert_eq!(spec.logged_in_before.as_deref(), Some("2026-09-21T14:13:20Z"));
+    assert_eq!(
+        spec.logged_in_before.as_deref(),
+        Some("2026-09-21T14:13:20Z")
+    );
     assert_eq!(spec.expires_at.as_deref(), Some("2026-09-22T02:13:50Z"));
     assert_eq!(
         (spec.block_issuance, spec.reason.as_deref()),
         (false, Some("logged out"))
     );
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
-    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    issuer
+        .exchange(&ExchangeRequest::new())
+        .await
+        .assert_issued();
     let record = issuer
         .audit_sink
         .records()
@@ -206,8 +226,14 @@ async fn blocks_issuance_only_for_that_session() {
     let mut request = logout_request(request);
     assert_logged_out(&issuer.post_to(PATH, &request).await);
     (request.raw_body, request.claims) = (None, claims);
-    issuer.exchange(&request).await.assert_refused(403, "revoked");
-    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    issuer
+        .exchange(&request)
+        .await
+        .assert_refused(403, "revoked");
+    issuer
+        .exchange(&ExchangeRequest::new())
+        .await
+        .assert_issued();
 }
 
 #[tokio::test]
@@ -228,7 +254,10 @@ async fn accepts_expired_token() {
     request.claims["exp"] = json!(NOW.add_seconds(-3000));
     assert_logged_out(&issuer.post_to(PATH, &logout_request(request)).await);
     assert_eq!(
-        issuer.stored_revocations()[0].spec.logged_in_before.as_deref(),
+        issuer.stored_revocations()[0]
+            .spec
+            .logged_in_before
+            .as_deref(),
         Some("2026-09-21T13:13:20Z")
     );
 }
@@ -255,7 +284,8 @@ async fn sweeps_expired_revocations() {
     );
     let watch_task = tokio::spawn(Arc::clone(&issuer.app.store).watch_forever());
     let sleep_minutes = async |n: u64| tokio::time::sleep(Duration::from_secs(60 * n)).await;
-    // The webhook accepts a session marker for 30 s past its expiry, so the revocation must last that long too.
+    // The webhook accepts a session marker for 30 s past its expiry, so the revocation must last
+    // that long too.
     for (elapsed, count) in [(0, 1), (12 * 3600 + 29, 1), (12 * 3600 + 30, 0)] {
         issuer
             .clock
@@ -294,7 +324,12 @@ async fn rejects_stolen_token() {
 #[tokio::test]
 async fn validates_token_like_login_token() {
     let forged_token = OTHER_IDP.sign("ES256", &ExchangeRequest::new().claims);
-    assert_logout_refused(ExchangeRequest::with_token(forged_token), 401, "bad_signature").await;
+    assert_logout_refused(
+        ExchangeRequest::with_token(forged_token),
+        401,
+        "bad_signature",
+    )
+    .await;
     assert_logout_refused(
         ExchangeRequest::with_claims(json!({"typ": "Bearer"})),
         401,

@@ -1,7 +1,8 @@
 //! Checks over generated histories that exactly the right users are out.
 //!
-//! `generator` strings `event`s together, and `history` applies each to the real components in `world` and to the `model` of the manual.
-//! A failure prints the shortest history that still fails, in words and as a test for `regressions`.
+//! `generator` strings `event`s together, and `history` applies each to the real components in
+//! `world` and to the `model` of the manual. A failure prints the shortest history that still
+//! fails, in words and as a test for `regressions`.
 
 mod event;
 mod generator;
@@ -16,13 +17,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use proptest::test_runner::{Config, RngSeed, TestCaseError, TestError, TestRunner};
-use proptest_state_machine::ReferenceStateMachine as _;
-
 use event::Event;
 use generator::Generator;
 use history::{History, Tally};
 use model::Truth;
+use proptest::test_runner::{Config, RngSeed, TestCaseError, TestError, TestRunner};
+use proptest_state_machine::ReferenceStateMachine as _;
 
 /// The number of histories for each seed.
 const HISTORIES: u32 = 64;
@@ -100,14 +100,17 @@ fn run(events: &[Event], progress: Option<&AtomicUsize>) -> Result<Tally, String
     })
 }
 
-/// Removes events until each one is needed. proptest tries each only once, but removing one can make another unnecessary. An event that is
-/// needed only because it takes time becomes a wait.
+/// Removes events until each one is needed. proptest tries each only once, but removing one can
+/// make another unnecessary. An event that is needed only because it takes time becomes a wait.
 fn shrink(events: Vec<Event>) -> Vec<Event> {
-    let replace = |index: usize, new: &[Event]| [&events[..index], new, &events[index + 1..]].concat();
+    let replace =
+        |index: usize, new: &[Event]| [&events[..index], new, &events[index + 1..]].concat();
     let removals = (0..events.len()).map(|index| replace(index, &[]));
     let actions = (0..events.len()).filter(|index| !matches!(events[*index], Event::Wait(_)));
     let waits = actions.map(|index| replace(index, &[Event::Wait(12)]));
-    let simpler = removals.chain(waits).find(|simpler| run(simpler, None).is_err());
+    let simpler = removals
+        .chain(waits)
+        .find(|simpler| run(simpler, None).is_err());
     simpler.map_or(events, shrink)
 }
 

@@ -1,4 +1,5 @@
-//! Requesting a role, approving it and obtaining the token. Alice is the requester; Bob and Carol are approvers.
+//! Requesting a role, approving it and obtaining the token. Alice is the requester; Bob and Carol
+//! are approvers.
 
 mod notifications;
 mod rule_changes;
@@ -39,8 +40,9 @@ pub(super) struct TestUser<'a> {
 }
 
 pub(super) fn test_user<'a>(issuer: &'a TestIssuer, name: &str, groups: &[&str]) -> TestUser<'a> {
-    let session =
-        ExchangeRequest::with_claims(json!({"sub": name, "preferred_username": name, "groups": groups}));
+    let session = ExchangeRequest::with_claims(
+        json!({"sub": name, "preferred_username": name, "groups": groups}),
+    );
     TestUser {
         issuer,
         session,
@@ -103,7 +105,8 @@ impl TestUser<'_> {
         .await
     }
 
-    /// Performs an action in two calls: the first returns the request's terms, and the second confirms them with a new ID token.
+    /// Performs an action in two calls: the first returns the request's terms, and the second
+    /// confirms them with a new ID token.
     async fn send_and_confirm(&mut self, action: &Value) -> Outcome {
         let terms_response = self.send_action(action).await;
         if terms_response.status != StatusCode::OK {
@@ -122,7 +125,10 @@ impl TestUser<'_> {
             .send_and_confirm(&role_request(json!({"role": role})))
             .await
             .body;
-        body["id"].as_str().unwrap_or_else(|| panic!("{body}")).to_owned()
+        body["id"]
+            .as_str()
+            .unwrap_or_else(|| panic!("{body}"))
+            .to_owned()
     }
 
     pub(super) async fn approve(&mut self, id: &str) -> Outcome {
@@ -155,7 +161,8 @@ impl Outcome {
 }
 
 impl TestIssuer {
-    /// Sets the clock to `NOW.add_seconds(seconds)`, and marks the revocation cache as synced at that time.
+    /// Sets the clock to `NOW.add_seconds(seconds)`, and marks the revocation cache as synced at
+    /// that time.
     pub(super) fn set_clock_offset(&self, seconds: i64) {
         self.clock
             .store(NOW.add_seconds(seconds).to_unix(), Ordering::Relaxed);
@@ -177,7 +184,8 @@ async fn grant_expiry_is_fixed_at_approval() {
     bob.approve(&id).await.assert_state("granted");
     for offset in [3000, 4000] {
         issuer.set_clock_offset(offset);
-        // The certificate lasts until the grant ends, although Alice's ID tokens are valid for only two minutes, as GitLab's are.
+        // The certificate lasts until the grant ends, although Alice's ID tokens are valid for only
+        // two minutes, as GitLab's are.
         assert_eq!(
             alice.request_token(&id).await.assert_issued()["notAfter"],
             "2026-09-21T15:33:20Z"
@@ -210,7 +218,9 @@ async fn issues_no_token_unless_granted() {
         .assert_state("denied");
     issuer.set_clock_offset(3600);
     for (id, state) in [(denied_id, State::Denied), (expired_id, State::Expired)] {
-        bob.approve(&id).await.assert_denied(Error::WrongState(state));
+        bob.approve(&id)
+            .await
+            .assert_denied(Error::WrongState(state));
         alice
             .request_token(&id)
             .await
@@ -225,8 +235,9 @@ async fn rejects_request_outside_role_limits() {
     bob.send_and_confirm(&role_request(json!({})))
         .await
         .assert_denied(Error::NotEligible);
-    let ambiguous =
-        || Error::UnknownOrAmbiguousRole(["admin", "root", "debug", "lax"].map(String::from).into());
+    let ambiguous = || {
+        Error::UnknownOrAmbiguousRole(["admin", "root", "debug", "lax"].map(String::from).into())
+    };
     for (changes, expected) in [
         (json!({"role": "dba"}), ambiguous()),
         (json!({"role": null}), ambiguous()),
@@ -236,7 +247,10 @@ async fn rejects_request_outside_role_limits() {
             Error::ReasonMismatch(r"INC-\d+.*".into()),
         ),
         (json!({"reason": "INC-42\u{1b}[2K"}), Error::InvalidReason),
-        (json!({"reason": "INC-42        bob wants"}), Error::InvalidReason),
+        (
+            json!({"reason": "INC-42        bob wants"}),
+            Error::InvalidReason,
+        ),
         (
             json!({"reason": format!("INC-{}", "4".repeat(497))}),
             Error::InvalidReason,
@@ -296,7 +310,10 @@ async fn rejects_weak_stale_or_unrelated_confirmation() {
                 json!({"auth_time": NOW.add_seconds(-max_auth_age - 1)}),
                 StepUpError::TooOld(Duration::from_secs((max_auth_age + 1).unsigned_abs())).into(),
             ),
-            (json!({"auth_time": null}), StepUpError::MissingAuthTime.into()),
+            (
+                json!({"auth_time": null}),
+                StepUpError::MissingAuthTime.into(),
+            ),
             (json!({"sub": "mallory"}), StepUpError::OtherAccount.into()),
             (
                 json!({"nonce": user.session.login.nonce()}),
@@ -346,7 +363,8 @@ async fn accepts_provider_variations_in_confirmation() {
 
 #[tokio::test]
 async fn any_listed_acr_is_accepted() {
-    let issuer = TestIssuer::configured(|yaml| yaml + &ROLES.replace("acr: phr", "acr: [mfa, user]"));
+    let issuer =
+        TestIssuer::configured(|yaml| yaml + &ROLES.replace("acr: phr", "acr: [mfa, user]"));
     let mut alice = test_user(&issuer, "alice", &["dev"]);
     let request = role_request(json!({}));
     assert_eq!(
@@ -358,7 +376,10 @@ async fn any_listed_acr_is_accepted() {
         .await
         .assert_denied(insufficient_acr(&["mfa", "user"], &["phr"]));
     alice.step_up_claims = json!({"amr": ["user"]});
-    alice.send_and_confirm(&request).await.assert_state("waiting");
+    alice
+        .send_and_confirm(&request)
+        .await
+        .assert_state("waiting");
 }
 
 #[tokio::test]
@@ -366,8 +387,7 @@ async fn approval_is_bound_to_displayed_terms() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
     let approve = json!({"approve": alice.request_role("admin").await});
-    let changed_terms =
-        json!({"user": "idp:carol", "session": "a-b", "role": "debug", "reason": "INC-1", "seconds": 60});
+    let changed_terms = json!({"user": "idp:carol", "session": "a-b", "role": "debug", "reason": "INC-1", "seconds": 60});
     for (name, value) in changed_terms.as_object().unwrap() {
         let mut terms = bob.send_action(&approve).await.body;
         terms[name] = value.clone();
@@ -381,7 +401,9 @@ async fn approval_is_bound_to_displayed_terms() {
 #[tokio::test]
 async fn rejects_self_approval() {
     let issuer = issuer();
-    let id = test_user(&issuer, "alice", &["dev"]).request_role("admin").await;
+    let id = test_user(&issuer, "alice", &["dev"])
+        .request_role("admin")
+        .await;
     for changed_claims in [
         json!({}),
         json!({"preferred_username": "alicia"}),
@@ -402,7 +424,10 @@ async fn outsiders_cannot_access_request() {
     let (mut alice, mut bob) = alice_and_bob(&issuer);
     let id = alice.request_role("admin").await;
     let mut mallory = test_user(&issuer, "mallory", &["dev"]);
-    mallory.approve(&id).await.assert_denied(Error::NotAnApprover);
+    mallory
+        .approve(&id)
+        .await
+        .assert_denied(Error::NotAnApprover);
     mallory
         .send_action(&json!({"deny": id}))
         .await
@@ -465,7 +490,10 @@ async fn token_is_bound_to_requester() {
     }
     alice.request_token(&id).await.assert_issued();
     alice.session.claims["preferred_username"] = "alicia".into();
-    alice.request_token(&id).await.assert_denied(Error::OtherSession);
+    alice
+        .request_token(&id)
+        .await
+        .assert_denied(Error::OtherSession);
 }
 
 #[tokio::test]
@@ -481,7 +509,11 @@ async fn rechecks_policy_at_issuance() {
             "by: [oncall], count: 2",
             Error::ApprovalInvalidated,
         ),
-        ("role: admin", "role: admin, longest: 5m", Error::TooLong(300)),
+        (
+            "role: admin",
+            "role: admin, longest: 5m",
+            Error::TooLong(300),
+        ),
     ] {
         issuer.reload(|yaml| yaml.replacen(old_text, new_text, 1));
         alice.request_token(&id).await.assert_denied(expected);
@@ -489,7 +521,10 @@ async fn rechecks_policy_at_issuance() {
     issuer.reload(|yaml| yaml);
     alice.request_token(&id).await.assert_issued();
     alice.session.claims["groups"] = json!([]);
-    alice.request_token(&id).await.assert_denied(Error::NotEligible);
+    alice
+        .request_token(&id)
+        .await
+        .assert_denied(Error::NotEligible);
 }
 
 #[tokio::test]
@@ -502,7 +537,9 @@ async fn revoked_user_is_not_a_valid_approver() {
     );
     bob.approve(&first_id).await.assert_state("granted");
     issuer.revoke(Target::User("idp:bob".into())).await;
-    bob.approve(&second_id).await.assert_denied("access was revoked");
+    bob.approve(&second_id)
+        .await
+        .assert_denied("access was revoked");
     alice
         .request_token(&first_id)
         .await
@@ -512,7 +549,9 @@ async fn revoked_user_is_not_a_valid_approver() {
 #[tokio::test]
 async fn group_revocation_invalidates_approval() {
     let issuer = issuer();
-    let id = test_user(&issuer, "alice", &["dev"]).request_role("root").await;
+    let id = test_user(&issuer, "alice", &["dev"])
+        .request_role("root")
+        .await;
     test_user(&issuer, "carl", &["oncall", "guests"])
         .approve(&id)
         .await
@@ -534,14 +573,16 @@ async fn ignores_tampered_or_copied_object() {
     copy["metadata"]["name"] = "aaaaaaaa".into();
     issuer.api_server.state().insert("aaaaaaaa", copy);
     bob.approve("aaaaaaaa").await.assert_denied(Error::NotFound);
-    let forged_approval =
-        json!({"user": "idp:bob", "uid": "", "groups": ["oncall"], "session": "a-b", "loginTime": NOW});
+    let forged_approval = json!({"user": "idp:bob", "uid": "", "groups": ["oncall"], "session": "a-b", "loginTime": NOW});
     merge(
         &mut object["spec"],
         &json!({"until": NOW.add_seconds(600), "approvals": [forged_approval]}),
     );
     issuer.api_server.state().insert(&id, object);
-    alice.request_token(&id).await.assert_denied(Error::NotFound);
+    alice
+        .request_token(&id)
+        .await
+        .assert_denied(Error::NotFound);
 }
 
 #[tokio::test]
@@ -580,7 +621,8 @@ async fn rejects_workloads() {
 async fn limits_stored_requests_per_user() {
     let issuer = issuer();
     let mut alice = test_user(&issuer, "alice", &["dev"]);
-    // The last request repeats the first. A duplicate is not stored again, so it is accepted even at the limit.
+    // The last request repeats the first. A duplicate is not stored again, so it is accepted even
+    // at the limit.
     for number in (0..200).chain([0]) {
         alice
             .send_and_confirm(&role_request(json!({"reason": format!("INC-{number}")})))
@@ -649,6 +691,9 @@ async fn retired_key_only_lists_requests() {
             .len(),
         2
     );
-    alice.request_token(&granted).await.assert_denied(Error::NotFound);
+    alice
+        .request_token(&granted)
+        .await
+        .assert_denied(Error::NotFound);
     bob.approve(&pending).await.assert_denied(Error::NotFound);
 }

@@ -53,7 +53,10 @@ fn reload_with(issuer: &TestIssuer, change: impl FnOnce(&mut Cluster)) {
 }
 
 async fn read_html(response: Response) -> String {
-    assert_eq!(response.headers()["content-type"], "text/html; charset=utf-8");
+    assert_eq!(
+        response.headers()["content-type"],
+        "text/html; charset=utf-8"
+    );
     assert!(response.headers().contains_key("content-security-policy"));
     let body = response.into_body().collect().await.unwrap().to_bytes();
     String::from_utf8(body.to_vec()).unwrap()
@@ -62,7 +65,9 @@ async fn read_html(response: Response) -> String {
 impl<'a> Browser<'a> {
     async fn log_in(issuer: &'a TestIssuer, name: &str) -> Self {
         let claims = json!({"sub": name, "preferred_username": name, "groups": ["oncall"]});
-        let gateway_token = browser::log_in(issuer, "nonce", claims, None).await.unwrap();
+        let gateway_token = browser::log_in(issuer, "nonce", claims, None)
+            .await
+            .unwrap();
         let (mut browser, mut headers) = (Self::new(issuer), HeaderMap::new());
         cookie::set_token(&mut headers, &gateway_token);
         browser.store_cookies(&headers);
@@ -83,7 +88,8 @@ impl<'a> Browser<'a> {
             let name = cookie.split_inclusive('=').next().unwrap();
             self.cookies.retain(|old| !old.starts_with(name));
             if !cookie.ends_with("Max-Age=0") {
-                self.cookies.push(cookie.split(';').next().unwrap().to_owned());
+                self.cookies
+                    .push(cookie.split(';').next().unwrap().to_owned());
             }
         }
     }
@@ -162,9 +168,14 @@ async fn logout_ignores_cookie_of_retired_key() {
 #[tokio::test]
 async fn approver_can_approve_again_after_a_logout() {
     let issuer = issuer();
-    let id = test_user(&issuer, "alice", &["dev"]).request_role("root").await;
+    let id = test_user(&issuer, "alice", &["dev"])
+        .request_role("root")
+        .await;
     test_user(&issuer, "bob", &["oncall"]).approve(&id).await;
-    let (mut browser, path) = (Browser::log_in(&issuer, "bob").await, format!("/v1/approve/{id}"));
+    let (mut browser, path) = (
+        Browser::log_in(&issuer, "bob").await,
+        format!("/v1/approve/{id}"),
+    );
     let page = browser.open(&path).await;
     assert!(
         page.contains("You have approved") && !page.contains("<button"),
@@ -176,7 +187,11 @@ async fn approver_can_approve_again_after_a_logout() {
         .revoke(Target::Session(session.as_str().unwrap().into()))
         .await;
     let page = browser.open(&path).await;
-    for expected in ["no one yet (2 required)", "no longer valid", "Approve</button>"] {
+    for expected in [
+        "no one yet (2 required)",
+        "no longer valid",
+        "Approve</button>",
+    ] {
         assert!(page.contains(expected), "{page}");
     }
 }
@@ -187,7 +202,10 @@ async fn refusal_pages_show_a_request_id() {
     let mut browser = Browser::log_in(&issuer, "bob").await;
     let page = browser.open("/v1/approve/aaaaaaaa").await;
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
-    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    issuer
+        .exchange(&ExchangeRequest::new())
+        .await
+        .assert_issued();
     let records = issuer.audit_sink.records();
     let id = records[0]["requestId"].as_str().unwrap();
     assert!(page.contains(&format!("<code>{id}</code>")), "{page}");
@@ -205,5 +223,8 @@ async fn refusal_pages_show_a_request_id() {
 async fn landing_page_shows_context_name() {
     let issuer = TestIssuer::configured(|yaml| yaml.replace("name: \"demo\"", "name: prod (eu)"));
     let page = Browser::new(&issuer).open("/").await;
-    assert!(page.contains("kubectl --context prod--eu- get pods"), "{page}");
+    assert!(
+        page.contains("kubectl --context prod--eu- get pods"),
+        "{page}"
+    );
 }

@@ -1,5 +1,6 @@
-//! `/v1/people`: shows active users and recent refusals to any user who may list revocations. The *Revoke* button creates a revocation by
-//! impersonating the logged-in user, so the API server's RBAC decides whether it is allowed.
+//! `/v1/people`: shows active users and recent refusals to any user who may list revocations. The
+//! *Revoke* button creates a revocation by impersonating the logged-in user, so the API server's
+//! RBAC decides whether it is allowed.
 
 mod tables;
 
@@ -17,12 +18,12 @@ use gatepass_api::revocation::verdict::{AccountReport, Verdict};
 use gatepass_api::revocation::{API_VERSION, KIND, RevocationSpec, Target};
 use gatepass_escape::{argument, check_typed_name};
 use serde_json::{Value, json};
+pub(super) use tables::format_minute;
 
 use super::browser_request::{BrowserRequest, EarlyResponse};
 use crate::gateway::{CredentialSource, Rejection};
 use crate::routes::page::html_page;
 use crate::routes::replicas;
-pub(super) use tables::format_minute;
 
 const REVOCATIONS_URI: &str = "/apis/gatepass.dev/v1alpha1/revocations?limit=1";
 /// Lifetime of a revocation, the same as with `kubectl gatepass revoke`.
@@ -32,7 +33,10 @@ const LINK_TO_LIST: &str = r#"<a class="button" href="/v1/people">Open the list 
 
 /// Returns HTML to browsers and JSON to kubectl.
 pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyResponse> {
-    if !CredentialSource::has_credential(&browser.context.head.headers, &browser.context.head.extensions) {
+    if !CredentialSource::has_credential(
+        &browser.context.head.headers,
+        &browser.context.head.extensions,
+    ) {
         return render_page(&browser, String::new()).await;
     }
     let response = match browser.authenticate(CredentialSource::TokenOrCertificate) {
@@ -52,13 +56,22 @@ pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyRespo
     )
 }
 
-/// Revokes the user named in the form. The target is the user rather than one session, because a new login would start another session.
-pub(super) async fn revoke(mut browser: BrowserRequest, body: Body) -> Result<Response, EarlyResponse> {
+/// Revokes the user named in the form. The target is the user rather than one session, because a
+/// new login would start another session.
+pub(super) async fn revoke(
+    mut browser: BrowserRequest,
+    body: Body,
+) -> Result<Response, EarlyResponse> {
     browser.read_form(body).await?;
     let operator = browser
         .authenticate(CredentialSource::Cookie)
         .map_err(|refusal| {
-            EarlyResponse::with_links(refusal.status, NOT_REVOKED_TITLE, refusal.message, LINK_TO_LIST)
+            EarlyResponse::with_links(
+                refusal.status,
+                NOT_REVOKED_TITLE,
+                refusal.message,
+                LINK_TO_LIST,
+            )
         })?;
     let user = browser.field("user");
     let is_typed = !browser.field("typed").is_empty();
@@ -70,10 +83,17 @@ pub(super) async fn revoke(mut browser: BrowserRequest, body: Body) -> Result<Re
         reason: Some(format!("ended by {}", operator.identity.username)),
         expires_at: Some((browser.now() + REVOCATION_TTL).to_rfc3339()),
     };
-    let refuse =
-        |why| EarlyResponse::with_links(StatusCode::BAD_REQUEST, NOT_REVOKED_TITLE, why, LINK_TO_LIST);
+    let refuse = |why| {
+        EarlyResponse::with_links(
+            StatusCode::BAD_REQUEST,
+            NOT_REVOKED_TITLE,
+            why,
+            LINK_TO_LIST,
+        )
+    };
     if user == operator.identity.username {
-        let why = "you cannot revoke your own access on this page. To do so, run `kubectl gatepass revoke`";
+        let why = "you cannot revoke your own access on this page. To do so, run `kubectl gatepass \
+                   revoke`";
         return Err(refuse(why.to_owned()));
     }
     if is_typed && let Err(problem) = check_typed_name(user) {
@@ -84,8 +104,7 @@ pub(super) async fn revoke(mut browser: BrowserRequest, body: Body) -> Result<Re
     if let Some(why) = Verdict::refusal(&spec.target) {
         return Err(refuse(why));
     }
-    let revocation =
-        json!({"apiVersion": API_VERSION, "kind": KIND, "metadata": {"generateName": "user-"}, "spec": spec});
+    let revocation = json!({"apiVersion": API_VERSION, "kind": KIND, "metadata": {"generateName": "user-"}, "spec": spec});
     let response = call_revocations_api(&browser, CredentialSource::Cookie, Some(revocation)).await;
     let created = require_success(response, NOT_REVOKED_TITLE).await?;
     let name = created["metadata"]["name"].as_str().unwrap_or_default();
@@ -100,8 +119,8 @@ pub(super) async fn revoke(mut browser: BrowserRequest, body: Body) -> Result<Re
     render_page(&browser, notices).await
 }
 
-/// Sends a request through the gateway as the requesting user. It creates `new_revocation`. If that is `None`, it lists revocations, which
-/// callers do only to check that the user has permission to.
+/// Sends a request through the gateway as the requesting user. It creates `new_revocation`. If that
+/// is `None`, it lists revocations, which callers do only to check that the user has permission to.
 async fn call_revocations_api(
     browser: &BrowserRequest,
     source: CredentialSource,
@@ -140,7 +159,8 @@ async fn require_success(response: Response, error_title: &str) -> Result<Value,
     let detail = object["message"].as_str().unwrap_or(status.as_str());
     let cause = match status {
         StatusCode::FORBIDDEN => {
-            "this page requires permission to list revocations, and its buttons also require permission to revoke access"
+            "this page requires permission to list revocations, and its buttons also require \
+             permission to revoke access"
         }
         _ => "the request to the API server failed",
     };
@@ -151,14 +171,18 @@ async fn require_success(response: Response, error_title: &str) -> Result<Value,
     ))
 }
 
-async fn render_page(browser: &BrowserRequest, mut notices: String) -> Result<Response, EarlyResponse> {
+async fn render_page(
+    browser: &BrowserRequest,
+    mut notices: String,
+) -> Result<Response, EarlyResponse> {
     let viewer = browser.require_login()?;
     require_success(
         call_revocations_api(browser, CredentialSource::Cookie, None).await,
         "Access denied",
     )
     .await?;
-    let activity = replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now()).await;
+    let activity =
+        replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now()).await;
     for cause in &activity.missing {
         notices += &warning_html(&format!(
             "An issuer replica did not respond, so its users are not listed: {cause}"
@@ -188,11 +212,14 @@ fn verdict_notices(spec: &RevocationSpec, verdict: Verdict, accounts: AccountRep
     let revoked = notice_html(&format!("Revoked access for {user}. {undo}"));
     let notices = match verdict {
         Verdict::Revoked => revoked,
-        Verdict::NotSeen(note) => revoked + &warning_html(&format!("Check the username's spelling. {note}")),
+        Verdict::NotSeen(note) => {
+            revoked + &warning_html(&format!("Check the username's spelling. {note}"))
+        }
         Verdict::ProbablyMissed(others) => {
             let names: Vec<_> = others.iter().map(Target::value).collect();
             warning_html(&format!(
-                "The user may still have access as {}. Only {user} was revoked. Unless those names belong to other users, revoke them too.",
+                "The user may still have access as {}. Only {user} was revoked. Unless those names \
+                 belong to other users, revoke them too.",
                 names.join(", ")
             ))
         }
@@ -214,5 +241,8 @@ fn notice_html(message: &str) -> String {
 }
 
 fn warning_html(message: &str) -> String {
-    format!(r#"<p class="notice warning" role="status">{}</p>"#, text(message))
+    format!(
+        r#"<p class="notice warning" role="status">{}</p>"#,
+        text(message)
+    )
 }

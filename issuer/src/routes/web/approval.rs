@@ -1,4 +1,5 @@
-//! `/v1/approve/ID`: approves or denies a sudo request in the browser, under the same rules as the CLI.
+//! `/v1/approve/ID`: approves or denies a sudo request in the browser, under the same rules as the
+//! CLI.
 
 use axum::body::Body;
 use axum::extract::Path;
@@ -23,8 +24,9 @@ use crate::routes::page::html_page;
 use crate::routes::sudo::SudoHandler;
 use crate::telemetry::audit::Event;
 
-/// A hidden form field, protected by a MAC, which proves that the sudo request was displayed to this browser session. The value appears
-/// only in the approval page. The dashboard's scripts share that page's origin but cannot read it, so they cannot submit the form.
+/// A hidden form field, protected by a MAC, which proves that the sudo request was displayed to
+/// this browser session. The value appears only in the approval page. The dashboard's scripts share
+/// that page's origin but cannot read it, so they cannot submit the form.
 #[derive(Deserialize, Serialize)]
 struct ApprovalForm {
     session: String,
@@ -32,7 +34,10 @@ struct ApprovalForm {
     nonce: String,
 }
 
-pub(super) async fn show(browser: BrowserRequest, Path(id): Path<String>) -> Result<Response, EarlyResponse> {
+pub(super) async fn show(
+    browser: BrowserRequest,
+    Path(id): Path<String>,
+) -> Result<Response, EarlyResponse> {
     let (credential, mut audit_context) = (browser.require_login()?, AuditContext::default());
     let page = render_page(&browser, &credential, id, &mut audit_context).await;
     page.map_err(|refusal| refuse(&browser, &audit_context, refusal))
@@ -48,24 +53,34 @@ async fn render_page(
         sudo_handler(browser, credential, None, audit_context)?,
         browser.cluster(),
     );
-    let stored_request = browser.app.store.sudo_requests.get(&id, cluster).await?.request;
+    let stored_request = browser
+        .app
+        .store
+        .sudo_requests
+        .get(&id, cluster)
+        .await?
+        .request;
     if !sudo.participant.can_view(&stored_request) {
         return Err(Error::NotAnApprover.into());
     }
     let request = sudo.to_api(&stored_request)?;
     let notice = |message: &str| format!(r#"<p class="notice" role="status">{message}</p>"#);
     let has_valid_approval = request.approved_by.contains(&credential.identity.username);
-    let invalidated_notice = (stored_request.was_approved_by(&credential.identity.username) && !has_valid_approval).then(|| {
-        notice(
-            "Your earlier approval is no longer valid because you logged out, your access was revoked, or the role's rules changed.",
-        )
-    });
+    let invalidated_notice = (stored_request.was_approved_by(&credential.identity.username)
+        && !has_valid_approval)
+        .then(|| {
+            notice(
+                "Your earlier approval is no longer valid because you logged out, your access was \
+             revoked, or the role's rules changed.",
+            )
+        });
     let next_step = match request.state {
         State::Waiting if request.terms.user == credential.identity.username => {
             notice("This is your own request. Send the link to this page to an approver.")
         }
-        // A waiting request can already have enough approvals, if a configuration change lowered the required number. In that case, fall
-        // through to the form, because the request is granted only when someone approves it again.
+        // A waiting request can already have enough approvals, if a configuration change lowered
+        // the required number. In that case, fall through to the form, because the request is
+        // granted only when someone approves it again.
         State::Waiting if has_valid_approval && request.approved_by.len() < request.needed => {
             notice("You have approved this request. It still needs more approvals.")
         }
@@ -106,30 +121,35 @@ async fn render_page(
     Ok(html_page("Role request", &body))
 }
 
-/// Handles the approval form. *Deny* takes effect immediately. *Approve* starts a new login, whose nonce is bound to the request that the
-/// page displayed.
-pub(super) async fn submit(mut browser: BrowserRequest, body: Body) -> Result<Response, EarlyResponse> {
+/// Handles the approval form. *Deny* takes effect immediately. *Approve* starts a new login, whose
+/// nonce is bound to the request that the page displayed.
+pub(super) async fn submit(
+    mut browser: BrowserRequest,
+    body: Body,
+) -> Result<Response, EarlyResponse> {
     browser.read_form(body).await?;
     let (credential, mut audit_context) = (browser.require_login()?, AuditContext::default());
     let form = browser
         .cluster()
         .decode_with_mac::<ApprovalForm>(MacDomain::ApprovalForm, &browser.field("shown"));
-    let Some(ApprovalForm { id, nonce, .. }) = form.filter(|form| form.session == credential.session_id())
+    let Some(ApprovalForm { id, nonce, .. }) =
+        form.filter(|form| form.session == credential.session_id())
     else {
         return Err(EarlyResponse::new(
             StatusCode::FORBIDDEN,
             "No changes were made",
-            "this form is not valid for your current login. Open the link to the role request again",
+            "this form is not valid for your current login. Open the link to the role request \
+             again",
         ));
     };
     let sudo = sudo_handler(&browser, &credential, None, &mut audit_context)
         .map_err(|refusal| refuse(&browser, &audit_context, refusal))?;
     let result = match browser.field("agree").as_str() {
-        // Without a confirming ID token, `approve` records no approval. It returns the parameters for the login that confirms it.
-        "yes" => sudo
-            .approve(&id, &mut audit_context)
-            .await
-            .map(|request| browser.begin_login(LoginGoal::Approval(id), request.login, Some(nonce))),
+        // Without a confirming ID token, `approve` records no approval. It returns the parameters
+        // for the login that confirms it.
+        "yes" => sudo.approve(&id, &mut audit_context).await.map(|request| {
+            browser.begin_login(LoginGoal::Approval(id), request.login, Some(nonce))
+        }),
         _ => sudo
             .deny(&id, &mut audit_context)
             .await
@@ -145,7 +165,8 @@ pub(super) async fn confirm(
     token: Claims,
     mut audit_context: AuditContext,
 ) -> Result<Response, EarlyResponse> {
-    // If the cookie expired during the login, return to the approval page, which logs the user in and shows the form again.
+    // If the cookie expired during the login, return to the approval page, which logs the user in
+    // and shows the form again.
     let Ok(credential) = browser.authenticate(CredentialSource::Cookie) else {
         return Ok(redirect_to_request(id));
     };
@@ -181,7 +202,11 @@ fn sudo_handler<'a>(
     })
 }
 
-fn refuse(browser: &BrowserRequest, audit_context: &AuditContext, refusal: Refusal) -> EarlyResponse {
+fn refuse(
+    browser: &BrowserRequest,
+    audit_context: &AuditContext,
+    refusal: Refusal,
+) -> EarlyResponse {
     browser
         .context
         .refuse(&browser.app, Event::SudoRefused, audit_context, refusal)

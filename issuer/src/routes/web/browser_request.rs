@@ -33,7 +33,11 @@ impl FromRequestParts<App> for BrowserRequest {
     type Rejection = StatusCode;
 
     async fn from_request_parts(head: &mut Parts, app: &App) -> Result<Self, StatusCode> {
-        let gateway = head.extensions.get().cloned().ok_or(StatusCode::NOT_FOUND)?;
+        let gateway = head
+            .extensions
+            .get()
+            .cloned()
+            .ok_or(StatusCode::NOT_FOUND)?;
         Ok(Self {
             app: app.clone(),
             gateway,
@@ -61,21 +65,24 @@ impl BrowserRequest {
     /// Returns a header's value, or an empty string if it is missing.
     pub(super) fn header(&self, name: &str) -> &str {
         let value = self.context.head.headers.get(name);
-        value.and_then(|value| value.to_str().ok()).unwrap_or_default()
+        value
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default()
     }
 
     /// Returns a form field, falling back to the query string and then to an empty string.
     pub(super) fn field(&self, name: &str) -> String {
         let query = self.context.head.uri.query().unwrap_or_default().as_bytes();
-        let mut fields = form_urlencoded::parse(&self.context.body).chain(form_urlencoded::parse(query));
+        let mut fields =
+            form_urlencoded::parse(&self.context.body).chain(form_urlencoded::parse(query));
         fields
             .find(|(key, _)| key == name)
             .map(|(_, value)| value.into_owned())
             .unwrap_or_default()
     }
 
-    /// Reads a form, and rejects it if another origin submitted it. `SameSite` cookies are not enough, because browsers also send them with
-    /// a form from another subdomain of the same site.
+    /// Reads a form, and rejects it if another origin submitted it. `SameSite` cookies are not
+    /// enough, because browsers also send them with a form from another subdomain of the same site.
     pub(super) async fn read_form(&mut self, body: Body) -> Result<(), EarlyResponse> {
         if self.header("sec-fetch-site") != "same-origin" {
             return Err(EarlyResponse::new(
@@ -85,21 +92,29 @@ impl BrowserRequest {
             ));
         }
         let request = Request::from_parts(self.context.head.clone(), body);
-        self.context = RequestContext::read(&self.app, request, "application/x-www-form-urlencoded").await?;
+        self.context =
+            RequestContext::read(&self.app, request, "application/x-www-form-urlencoded").await?;
         Ok(())
     }
 
     /// Authenticates and authorizes the request as the gateway does.
-    pub(super) fn authenticate(&self, source: CredentialSource) -> Result<Arc<GatewayCredential>, Rejection> {
-        self.gateway
-            .authenticate(&self.context.head.headers, &self.context.head.extensions, source)
+    pub(super) fn authenticate(
+        &self,
+        source: CredentialSource,
+    ) -> Result<Arc<GatewayCredential>, Rejection> {
+        self.gateway.authenticate(
+            &self.context.head.headers,
+            &self.context.head.extensions,
+            source,
+        )
     }
 
-    /// Returns the credential in the cookie, even if it has expired or was revoked. The session's shells may still be running, so a
-    /// logout must still be able to identify the session.
+    /// Returns the credential in the cookie, even if it has expired or was revoked. The session's
+    /// shells may still be running, so a logout must still be able to identify the session.
     ///
-    /// Returns `None` once the session has reached `session.maxAge` or the credential's signing key is retired. Later cookies have the same
-    /// session ID, so without this limit an attacker could use a copy of an old cookie to log the user out at any time.
+    /// Returns `None` once the session has reached `session.maxAge` or the credential's signing key
+    /// is retired. Later cookies have the same session ID, so without this limit an attacker could
+    /// use a copy of an old cookie to log the user out at any time.
     pub(super) fn last_credential(&self) -> Option<Arc<GatewayCredential>> {
         let RequestContext { head, config, .. } = &self.context;
         let now = self.now();
@@ -120,7 +135,12 @@ impl EarlyResponse {
     }
 
     /// Like `new`, with HTML links to the next steps.
-    pub(super) fn with_links(status: StatusCode, title: &str, message: impl Display, links: &str) -> Self {
+    pub(super) fn with_links(
+        status: StatusCode,
+        title: &str,
+        message: impl Display,
+        links: &str,
+    ) -> Self {
         let notice = Notice {
             title: title.to_owned(),
             message: message.to_string(),

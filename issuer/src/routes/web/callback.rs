@@ -34,7 +34,8 @@ pub(super) async fn complete_login(browser: BrowserRequest) -> Result<Response, 
         .filter(|pending| pending.begun.state == state)
         .ok_or_else(|| {
             login_failed(
-                "this login has expired or was started in another browser, or this browser blocks cookies",
+                "this login has expired or was started in another browser, or this browser blocks \
+                 cookies",
                 "/",
             )
         })?;
@@ -94,7 +95,9 @@ async fn redeem_code(
     let token = context.verify(app, &mut audit_context, |keys, now, audit_context| {
         auth.verify(token.expose(), keys, now, audit_context)
     });
-    let token = token.await.map_err(|refusal| refuse(refusal, &audit_context))?;
+    let token = token
+        .await
+        .map_err(|refusal| refuse(refusal, &audit_context))?;
     if let LoginGoal::Approval(id) = goal {
         return approval::confirm(browser, &id, token, audit_context).await;
     }
@@ -105,7 +108,8 @@ async fn redeem_code(
     Ok(response)
 }
 
-/// Issues the token for the browser's cookie. The token is a certificate whose key is never used, so the key is generated and discarded.
+/// Issues the token for the browser's cookie. The token is a certificate whose key is never used,
+/// so the key is generated and discarded.
 async fn issue_gateway_token(
     browser: &BrowserRequest,
     auth: &BrowserAuth,
@@ -114,10 +118,16 @@ async fn issue_gateway_token(
     audit_context: &AuditContext,
 ) -> Result<String, Refusal> {
     let BrowserRequest { app, context, .. } = browser;
-    let csr = KeyPair::generate().and_then(|key| CertificateParams::default().serialize_request(&key)?.pem());
-    let csr = VerifiedCsr::verify(&csr.map_err(|error| Refusal::Internal(error.to_string()))?, &[])?;
-    let (previous_credential, ca_validity) =
-        (browser.last_credential(), context.config.signer.ca().validity());
+    let csr = KeyPair::generate()
+        .and_then(|key| CertificateParams::default().serialize_request(&key)?.pem());
+    let csr = VerifiedCsr::verify(
+        &csr.map_err(|error| Refusal::Internal(error.to_string()))?,
+        &[],
+    )?;
+    let (previous_credential, ca_validity) = (
+        browser.last_credential(),
+        context.config.signer.ca().validity(),
+    );
     let login = BrowserLogin {
         token,
         nonce,
@@ -132,19 +142,21 @@ async fn issue_gateway_token(
         browser.now(),
     )?;
     let leaf = context.config.signer.sign(&approved_login).await?;
-    let receipt = certificates::record_issuance(app, context, &approved_login, &leaf, audit_context).await?;
+    let receipt =
+        certificates::record_issuance(app, context, &approved_login, &leaf, audit_context).await?;
     app.metrics.certificate_issued();
     Ok(leaf.to_token(&receipt))
 }
 
-/// `GET /v1/welcome`: checks that the browser stored the login cookies. Without this check, a browser that rejects them would be redirected
-/// to the login forever.
+/// `GET /v1/welcome`: checks that the browser stored the login cookies. Without this check, a
+/// browser that rejects them would be redirected to the login forever.
 pub(super) async fn check_cookies(browser: BrowserRequest) -> Result<Redirect, EarlyResponse> {
     let next_path = browser.field("next");
     match browser.authenticate(CredentialSource::Cookie) {
         Err(refusal) if refusal.status == 401 => Err(login_failed(
-            "this browser did not store the login cookies. Allow cookies for this site. If you are a member of hundreds of \
-             groups, the cookies may be too large for this browser, so try another browser",
+            "this browser did not store the login cookies. Allow cookies for this site. If you are \
+             a member of hundreds of groups, the cookies may be too large for this browser, so try \
+             another browser",
             &next_path,
         )),
         _ => Ok(Redirect::to(safe_redirect_path(&next_path))),

@@ -1,9 +1,8 @@
-//! `/ui`: serves the files of Headlamp, a Kubernetes dashboard. Also emulates the few backend endpoints that Headlamp needs, and proxies
-//! its Kubernetes API requests.
-
-use std::time::Duration;
+//! `/ui`: serves the files of Headlamp, a Kubernetes dashboard. Also emulates the few backend
+//! endpoints that Headlamp needs, and proxies its Kubernetes API requests.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::Request;
@@ -25,10 +24,12 @@ use crate::telemetry::audit::Event;
 
 /// Path prefix of Kubernetes API requests.
 const API_PREFIX: &str = "/ui/clusters/main";
-/// A response header that makes Headlamp reload its page. The reload starts a login or shows why access is denied.
+/// A response header that makes Headlamp reload its page. The reload starts a login or shows why
+/// access is denied.
 const RELOAD_HEADER: [(&str, &str); 1] = [("x-reload", "reload")];
-/// The response headers that are forwarded to the browser. All others are dropped, because the response may come from a pod, and a header
-/// such as `Set-Cookie` would affect the issuer's whole origin.
+/// The response headers that are forwarded to the browser. All others are dropped, because the
+/// response may come from a pod, and a header such as `Set-Cookie` would affect the issuer's whole
+/// origin.
 const FORWARDED_HEADERS: [&str; 9] = [
     "connection",
     "content-encoding",
@@ -69,8 +70,11 @@ pub(super) async fn file_or_page(browser: BrowserRequest) -> Result<Response, Ea
     let compressed_file = accepts_brotli
         .then(|| headlamp.file(&format!("{path}.br")))
         .flatten();
-    let encoding = compressed_file.is_some().then_some([(CONTENT_ENCODING, "br")]);
-    let Some((media_type, file)) = media_type(path).zip(compressed_file.or_else(|| headlamp.file(path)))
+    let encoding = compressed_file
+        .is_some()
+        .then_some([(CONTENT_ENCODING, "br")]);
+    let Some((media_type, file)) =
+        media_type(path).zip(compressed_file.or_else(|| headlamp.file(path)))
     else {
         return Ok(StatusCode::NOT_FOUND.into_response());
     };
@@ -84,15 +88,17 @@ pub(super) async fn file_or_page(browser: BrowserRequest) -> Result<Response, Ea
 
 pub(super) async fn config(browser: BrowserRequest) -> Result<Json<Value>, EarlyResponse> {
     let cluster = json!({"name": "main", "auth_type": "oidc", "meta_data": {"source": "incluster", "namespace": "", "extensions": {}}});
-    headlamp(&browser).map(|_| Json(json!({"clusters": [cluster], "isDynamicClusterEnabled": false})))
+    headlamp(&browser)
+        .map(|_| Json(json!({"clusters": [cluster], "isDynamicClusterEnabled": false})))
 }
 
 pub(super) async fn plugins(browser: BrowserRequest) -> Result<Json<Value>, EarlyResponse> {
     headlamp(&browser).map(|_| Json(json!([])))
 }
 
-/// `GET /ui/oidc`: Headlamp's *Sign in* button opens this path in a popup. It redirects to Headlamp's `auth` page, which starts a login if
-/// needed and then closes the popup. The main window does not reload, so its shells stay open.
+/// `GET /ui/oidc`: Headlamp's *Sign in* button opens this path in a popup. It redirects to
+/// Headlamp's `auth` page, which starts a login if needed and then closes the popup. The main
+/// window does not reload, so its shells stay open.
 pub(super) async fn sign_in(browser: BrowserRequest) -> Result<Redirect, EarlyResponse> {
     headlamp(&browser).map(|_| Redirect::to("/ui/auth?cluster=main"))
 }
@@ -104,11 +110,13 @@ pub(super) async fn current_user(browser: BrowserRequest) -> Result<Json<Value>,
     ))
 }
 
-/// `POST …/set-token`, which Headlamp calls to log out. Logs this browser out, even if its session cannot be revoked.
+/// `POST …/set-token`, which Headlamp calls to log out. Logs this browser out, even if its session
+/// cannot be revoked.
 pub(super) async fn log_out(browser: BrowserRequest) -> Result<Response, EarlyResponse> {
     require_same_origin_script(&browser)?;
     let revocation_result = revoke_session(&browser).await;
-    // If the revocation failed, set a cookie that makes the logged-out page report the failure. Otherwise, delete that cookie.
+    // If the revocation failed, set a cookie that makes the logged-out page report the failure.
+    // Otherwise, delete that cookie.
     let max_age = revocation_result.is_ok().then_some(Duration::ZERO);
     let mut response = (RELOAD_HEADER, revocation_result.map(|()| Json(json!({})))).into_response();
     cookie::set_token(response.headers_mut(), cookie::LOGGED_OUT);
@@ -116,7 +124,8 @@ pub(super) async fn log_out(browser: BrowserRequest) -> Result<Response, EarlyRe
     Ok(response)
 }
 
-/// Revokes the browser's session, which invalidates any copies of the cookie and closes the session's shells.
+/// Revokes the browser's session, which invalidates any copies of the cookie and closes the
+/// session's shells.
 async fn revoke_session(browser: &BrowserRequest) -> Result<(), Problem> {
     let BrowserRequest { app, context, .. } = browser;
     let Some(credential) = browser.last_credential() else {
@@ -125,12 +134,14 @@ async fn revoke_session(browser: &BrowserRequest) -> Result<(), Problem> {
     let mut audit_context = AuditContext::default();
     audit_context.add("username", &credential.identity.username);
     audit_context.add("session", credential.session_id());
-    // Set `loggedInBefore` to now, not to this cookie's login time, so that the revocation also covers the session's newer cookies.
+    // Set `loggedInBefore` to now, not to this cookie's login time, so that the revocation also
+    // covers the session's newer cookies.
     let logout = browser
         .cluster()
         .session_logout(credential.session_id().to_owned(), browser.now());
     let write_result = app.store.log_out(&logout).await;
-    write_result.map_err(|error| context.refuse(app, Event::LogoutRefused, &audit_context, error))?;
+    write_result
+        .map_err(|error| context.refuse(app, Event::LogoutRefused, &audit_context, error))?;
     app.audit
         .record_best_effort(&context.new_record(app, Event::SessionEnded, &audit_context));
     Ok(())
@@ -167,13 +178,15 @@ pub(super) async fn proxy_api(
     Ok(response)
 }
 
-/// Accepts only requests from scripts on the issuer's own pages. This prevents other sites from calling the API. It also prevents a browser
-/// from navigating to a page that a pod serves, which would then run on the issuer's origin.
+/// Accepts only requests from scripts on the issuer's own pages. This prevents other sites from
+/// calling the API. It also prevents a browser from navigating to a page that a pod serves, which
+/// would then run on the issuer's origin.
 fn require_same_origin_script(browser: &BrowserRequest) -> Result<(), EarlyResponse> {
     headlamp(browser)?;
     let is_allowed = match browser.header("upgrade") {
         "" => {
-            browser.header("sec-fetch-site") == "same-origin" && browser.header("sec-fetch-dest") == "empty"
+            browser.header("sec-fetch-site") == "same-origin"
+                && browser.header("sec-fetch-dest") == "empty"
         }
         // Not all browsers send `Sec-Fetch-*` headers in a WebSocket handshake.
         _ => browser.header("origin") == browser.cluster().url,
@@ -184,7 +197,9 @@ fn require_same_origin_script(browser: &BrowserRequest) -> Result<(), EarlyRespo
         .ok_or_else(|| reject(browser, refusal(), false))
 }
 
-async fn authenticate_api_call(browser: &BrowserRequest) -> Result<Arc<GatewayCredential>, EarlyResponse> {
+async fn authenticate_api_call(
+    browser: &BrowserRequest,
+) -> Result<Arc<GatewayCredential>, EarlyResponse> {
     require_same_origin_script(browser)?;
     let refusal = match browser.authenticate(CredentialSource::Cookie) {
         Ok(credential) => return Ok(credential),
@@ -197,12 +212,14 @@ async fn authenticate_api_call(browser: &BrowserRequest) -> Result<Arc<GatewayCr
     Err(reject(browser, refusal, should_reload))
 }
 
-/// Whether the session has an open shell on any replica. If so, the page must not be reloaded, because that would close the shell.
+/// Whether the session has an open shell on any replica. If so, the page must not be reloaded,
+/// because that would close the shell.
 async fn has_shell(browser: &BrowserRequest) -> bool {
     let Some(credential) = browser.last_credential() else {
         return false;
     };
-    let activity = replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now()).await;
+    let activity =
+        replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now()).await;
     activity
         .sessions
         .iter()

@@ -1,4 +1,5 @@
-//! Authenticates requests for web pages, and starts an OIDC login if the browser has no valid credential.
+//! Authenticates requests for web pages, and starts an OIDC login if the browser has no valid
+//! credential.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -23,8 +24,8 @@ use crate::oidc::jwks::supported_scopes;
 /// Time allowed to complete a login.
 const LOGIN_TIMEOUT: Duration = Duration::from_mins(15);
 
-/// A login in progress. Each login is stored in its own cookie, named after its OAuth `state`, so two tabs can log in concurrently, and
-/// only the browser that started a login can complete it.
+/// A login in progress. Each login is stored in its own cookie, named after its OAuth `state`, so
+/// two tabs can log in concurrently, and only the browser that started a login can complete it.
 #[derive(Deserialize, Serialize)]
 pub(super) struct PendingLogin {
     pub(super) begun: FlowState,
@@ -41,7 +42,8 @@ pub(super) enum LoginGoal {
 }
 
 impl BrowserRequest {
-    /// Returns the credential for a page request. Without a valid one, returns a login redirect or an error page.
+    /// Returns the credential for a page request. Without a valid one, returns a login redirect or
+    /// an error page.
     pub(super) fn require_login(&self) -> Result<Arc<GatewayCredential>, EarlyResponse> {
         self.browser_auth()?;
         if self.header("sec-fetch-dest") != "document" {
@@ -63,9 +65,13 @@ impl BrowserRequest {
         }
         match self.authenticate(CredentialSource::Cookie) {
             Ok(credential) => Ok(credential),
-            Err(refusal) if refusal.status == StatusCode::UNAUTHORIZED => Err(EarlyResponse(Box::new(
-                self.begin_login(LoginGoal::Page(current_path.to_owned()), BTreeMap::new(), None)?,
-            ))),
+            Err(refusal) if refusal.status == StatusCode::UNAUTHORIZED => {
+                Err(EarlyResponse(Box::new(self.begin_login(
+                    LoginGoal::Page(current_path.to_owned()),
+                    BTreeMap::new(),
+                    None,
+                )?)))
+            }
             Err(refusal) => Err(EarlyResponse::with_links(
                 refusal.status,
                 "Access denied",
@@ -131,13 +137,15 @@ impl BrowserRequest {
         cookie::token(&self.context.head.headers).as_deref() == Some(cookie::LOGGED_OUT)
     }
 
-    /// Renders the logged-out page. It only links to the identity provider's logout instead of redirecting there, because logging out of
-    /// the provider may also revoke the user's kubectl sessions.
+    /// Renders the logged-out page. It only links to the identity provider's logout instead of
+    /// redirecting there, because logging out of the provider may also revoke the user's kubectl
+    /// sessions.
     fn logged_out_page(&self, current_path: &str) -> EarlyResponse {
         let provider_logout_link = self.code_flow().ok().and_then(|flow| {
             let url = flow.endpoint("end_session_endpoint").ok();
             let mut url = url.filter(|url| !requires_id_token(url))?;
-            url.query_pairs_mut().append_pair("client_id", flow.client_id);
+            url.query_pairs_mut()
+                .append_pair("client_id", flow.client_id);
             Some(format!(
                 r#"<a class="button plain" href="{}">Log out of the identity provider</a>"#,
                 text(url.as_str())
@@ -146,20 +154,23 @@ impl BrowserRequest {
         let links = link_to_login(current_path) + &provider_logout_link.unwrap_or_default();
         let message = match cookie::get(&self.context.head.headers, cookie::NOT_REVOKED) {
             None => {
-                "you are logged out of this cluster in this browser, but you may still be logged in at your identity provider"
+                "you are logged out of this cluster in this browser, but you may still be logged \
+                 in at your identity provider"
             }
             Some(_) => {
-                "this browser is logged out, but its session could not be revoked, so open shells and stolen copies of the cookie may \
-                 still work. Close the dashboard's other tabs, and ask your platform team to revoke your access if you suspect a theft. \
-                 You may also still be logged in at your identity provider"
+                "this browser is logged out, but its session could not be revoked, so open shells \
+                 and stolen copies of the cookie may still work. Close the dashboard's other tabs, \
+                 and ask your platform team to revoke your access if you suspect a theft. You may \
+                 also still be logged in at your identity provider"
             }
         };
         EarlyResponse::with_links(StatusCode::OK, "Logged out", message, &links)
     }
 }
 
-/// Whether a logout endpoint requires `id_token_hint`, which the issuer cannot send because it stores no ID tokens. Okta's endpoint
-/// requires it. The check uses the path rather than the host, so that it also recognizes Okta on a custom domain.
+/// Whether a logout endpoint requires `id_token_hint`, which the issuer cannot send because it
+/// stores no ID tokens. Okta's endpoint requires it. The check uses the path rather than the host,
+/// so that it also recognizes Okta on a custom domain.
 fn requires_id_token(endpoint: &Url) -> bool {
     endpoint.path().starts_with("/oauth2/") && endpoint.path().ends_with("/v1/logout")
 }
@@ -178,7 +189,8 @@ pub(super) async fn log_in_again(browser: BrowserRequest) -> Result<Response, Ea
     )
 }
 
-/// Returns `path` if it is one of the issuer's pages, and `/` otherwise. This prevents open redirects.
+/// Returns `path` if it is one of the issuer's pages, and `/` otherwise. This prevents open
+/// redirects.
 pub(super) fn safe_redirect_path(path: &str) -> &str {
     let is_page = ["/ui/", path::PEOPLE, path::APPROVE]
         .iter()

@@ -1,4 +1,5 @@
-//! Tests connections from proxies. The peer is always 127.0.0.1, and each test chooses whether that address is a trusted proxy.
+//! Tests connections from proxies. The peer is always 127.0.0.1, and each test chooses whether that
+//! address is a trusted proxy.
 
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
@@ -18,7 +19,8 @@ const LISTED: &str = "127.0.0.1/32";
 const UNLISTED: &str = "192.0.2.0/24";
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const V1_HEADER: &[u8] = b"PROXY TCP4 203.0.113.9 192.0.2.1 4711 443\r\n";
-/// The same addresses as in `V1_HEADER`, followed by a TLV like the one that AWS load balancers send.
+/// The same addresses as in `V1_HEADER`, followed by a TLV like the one that AWS load balancers
+/// send.
 const V2_HEADER: &[u8] =
     b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x10\xcb\0\x71\x09\xc0\0\x02\x01\x12\x67\x01\xbb\xea\0\x01\x01";
 const FORWARDED_REQUEST: &str =
@@ -31,7 +33,12 @@ struct Listener {
 }
 
 impl Listener {
-    async fn start(router: Router, limits: Limits, proxy_protocol: &str, terminating: &str) -> Self {
+    async fn start(
+        router: Router,
+        limits: Limits,
+        proxy_protocol: &str,
+        terminating: &str,
+    ) -> Self {
         let (tls, roots) = server_tls(TlsVersion::V1_3);
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let listener = Self {
@@ -41,13 +48,22 @@ impl Listener {
         };
         listener.set_trusted_proxies(proxy_protocol, terminating);
         let config = Some(Arc::clone(&listener.config));
-        tokio::spawn(serve(socket, config, router, limits, Workers::none(), pending()));
+        tokio::spawn(serve(
+            socket,
+            config,
+            router,
+            limits,
+            Workers::none(),
+            pending(),
+        ));
         listener
     }
 
-    /// Starts a listener that responds with the client's address, and whether the connection is shared.
+    /// Starts a listener that responds with the client's address, and whether the connection is
+    /// shared.
     async fn start_echo(proxy_protocol: &str, terminating: &str) -> Self {
-        let echo = async |Extension(RemoteAddr(remote)), Extension(connection): Extension<Connection>| {
+        let echo = async |Extension(RemoteAddr(remote)),
+                          Extension(connection): Extension<Connection>| {
             format!("<{} shared={}>", remote.ip(), connection.is_shared())
         };
         Self::start(
@@ -63,14 +79,21 @@ impl Listener {
         let networks = |network: &str| TrustedProxies::new(vec![network.parse().unwrap()]);
         let tls = Arc::clone(&self.config.load().tls);
         self.config.store(Arc::new(ListenerConfig {
-            terminating: Some(TerminatingProxies::new(networks(terminating), Arc::clone(&tls))),
+            terminating: Some(TerminatingProxies::new(
+                networks(terminating),
+                Arc::clone(&tls),
+            )),
             proxy_protocol: networks(proxy_protocol),
             tls,
         }));
     }
 
     /// Sends `header` a byte at a time, then completes the TLS handshake.
-    async fn connect(&self, header: &[u8], protocols: &[&str]) -> std::io::Result<TlsStream<TcpStream>> {
+    async fn connect(
+        &self,
+        header: &[u8],
+        protocols: &[&str],
+    ) -> std::io::Result<TlsStream<TcpStream>> {
         let mut stream = TcpStream::connect(self.address).await?;
         stream.set_nodelay(true)?;
         for byte in header {
@@ -78,12 +101,18 @@ impl Listener {
             tokio::task::yield_now().await;
         }
         let mut config = client_config(self.roots.clone(), &version::TLS13);
-        config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().into()).collect();
+        config.alpn_protocols = protocols
+            .iter()
+            .map(|name| name.as_bytes().into())
+            .collect();
         let name = "localhost".try_into().unwrap();
-        TlsConnector::from(Arc::new(config)).connect(name, stream).await
+        TlsConnector::from(Arc::new(config))
+            .connect(name, stream)
+            .await
     }
 
-    /// Returns the body of the response to a request that has `X-Forwarded-For`, or `None` if the connection fails.
+    /// Returns the body of the response to a request that has `X-Forwarded-For`, or `None` if the
+    /// connection fails.
     async fn response_body(&self, header: &[u8]) -> Option<String> {
         Some(read_final_body(self.connect(header, &[]).await.ok()?, FORWARDED_REQUEST).await)
     }
@@ -91,14 +120,17 @@ impl Listener {
     async fn connect_http2(&self) -> SendRequest<Bytes> {
         let stream = self.connect(b"", &["h2"]).await.unwrap();
         let mut builder = h2::client::Builder::new();
-        let handshake = builder.initial_connection_window_size(1 << 30).handshake(stream);
+        let handshake = builder
+            .initial_connection_window_size(1 << 30)
+            .handshake(stream);
         let (client, connection) = handshake.await.unwrap();
         tokio::spawn(connection);
         client
     }
 }
 
-/// Sends `request`, reads until the server closes the connection, and returns the body of the last response.
+/// Sends `request`, reads until the server closes the connection, and returns the body of the last
+/// response.
 async fn read_final_body(mut stream: TlsStream<TcpStream>, request: &str) -> String {
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut response = String::new();
@@ -122,7 +154,10 @@ async fn reads_proxy_header_from_listed_peer() {
     for (header, client) in [
         (V1_HEADER, "203.0.113.9"),
         (V2_HEADER, "203.0.113.9"),
-        (b"PROXY TCP6 2001:db8::9 2001:db8::1 4711 443\r\n", "2001:db8::9"),
+        (
+            b"PROXY TCP6 2001:db8::9 2001:db8::1 4711 443\r\n",
+            "2001:db8::9",
+        ),
         (
             b"PROXY TCP6 ::ffff:203.0.113.9 2001:db8::1 4711 443\r\n",
             "203.0.113.9",
@@ -171,7 +206,8 @@ async fn terminating_proxy_check_uses_proxy_protocol_address() {
         listener.response_body(b"").await.unwrap(),
         "<198.51.100.7 shared=true>"
     );
-    // The same proxy passes this client's TLS through, so `X-Forwarded-For` comes from the client and is ignored.
+    // The same proxy passes this client's TLS through, so `X-Forwarded-For` comes from the client
+    // and is ignored.
     assert_eq!(
         listener.response_body(V2_HEADER).await.unwrap(),
         "<203.0.113.9 shared=false>"
@@ -292,11 +328,18 @@ async fn cancel_resets_only_the_unread_stream() {
     let (cancel_handle, body_dropped) = open_streams.lock().unwrap().remove(0);
     cancel_handle.cancel();
     assert!(timeout(TEST_TIMEOUT, body_dropped).await.unwrap().is_err());
-    let reset = timeout(TEST_TIMEOUT, poll_fn(|context| send_stream.poll_reset(context))).await;
+    let reset = timeout(
+        TEST_TIMEOUT,
+        poll_fn(|context| send_stream.poll_reset(context)),
+    )
+    .await;
     assert_eq!(reset.unwrap().unwrap(), h2::Reason::CANCEL);
     for _ in 0..100 {
         let chunk = other_body.data().await.unwrap().unwrap();
-        other_body.flow_control().release_capacity(chunk.len()).unwrap();
+        other_body
+            .flow_control()
+            .release_capacity(chunk.len())
+            .unwrap();
     }
 }
 
@@ -313,7 +356,9 @@ async fn stalled_upload_does_not_block_other_clients() {
         .await;
     let mut upload = |path, client| {
         let (response, mut send_stream) = proxy.send_request(request(path, client), false).unwrap();
-        send_stream.send_data(vec![0; 1_000_000].into(), true).unwrap();
+        send_stream
+            .send_data(vec![0; 1_000_000].into(), true)
+            .unwrap();
         (response, send_stream)
     };
     let _stalled = upload("/stall", "203.0.113.1");
@@ -328,15 +373,13 @@ async fn stalled_upload_does_not_block_other_clients() {
 
 #[tokio::test]
 async fn limits_bodies_per_client_address() {
-    let read_body =
-        async |Extension(connection): Extension<Connection>, request: Request<Body>| match connection
-            .acquire_body_permit()
-            .await
-        {
+    let read_body = async |Extension(connection): Extension<Connection>, request: Request<Body>| {
+        match connection.acquire_body_permit().await {
             Some(_permit) if request.uri().query().is_some() => pending().await,
             Some(_) => StatusCode::OK,
             None => StatusCode::TOO_MANY_REQUESTS,
-        };
+        }
+    };
     let listener = Listener::start(
         Router::new().route("/", get(read_body)),
         limits(),

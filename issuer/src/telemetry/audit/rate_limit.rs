@@ -22,13 +22,20 @@ struct Window {
 }
 
 impl LogRateLimiter {
-    /// Returns `None` if the line must be dropped. Otherwise returns the number of dropped lines that have not been reported yet.
+    /// Returns `None` if the line must be dropped. Otherwise returns the number of dropped lines
+    /// that have not been reported yet.
     pub fn allow(&self, kind: &'static str, now: Timestamp) -> Option<u64> {
         let mut windows = lock(&self.0);
         let window = windows.entry(kind).or_default();
         let mut dropped = 0;
         if window.time != now {
-            let previous = mem::replace(window, Window { time: now, lines: 0 });
+            let previous = mem::replace(
+                window,
+                Window {
+                    time: now,
+                    lines: 0,
+                },
+            );
             dropped = previous.lines.saturating_sub(MAX_PER_SECOND);
         }
         window.lines += 1;

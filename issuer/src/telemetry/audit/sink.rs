@@ -11,10 +11,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::{Audited, LogRateLimiter, Record, Unavailable};
 
-/// The maximum number of queued records. When the queue is full, certificate requests are rejected, which bounds memory use.
+/// The maximum number of queued records. When the queue is full, certificate requests are rejected,
+/// which bounds memory use.
 const QUEUE_CAPACITY: usize = 1024;
-/// How many queued records may be best-effort. The rest of the queue is reserved for the records of certificates and `sudo`, so that a
-/// flood of best-effort records cannot block logins.
+/// How many queued records may be best-effort. The rest of the queue is reserved for the records of
+/// certificates and `sudo`, so that a flood of best-effort records cannot block logins.
 const MAX_BEST_EFFORT: usize = QUEUE_CAPACITY / 2;
 /// The maximum number of records per write.
 const MAX_BATCH_SIZE: usize = 256;
@@ -62,7 +63,8 @@ pub struct AuditLog {
 }
 
 impl AuditLog {
-    /// Starts the writer thread. It exits once the last clone of the log is dropped and the queue is empty.
+    /// Starts the writer thread. It exits once the last clone of the log is dropped and the queue
+    /// is empty.
     pub fn start(sink: impl Sink) -> io::Result<(Self, std::thread::JoinHandle<()>)> {
         let (queue, entries) = sync_channel(QUEUE_CAPACITY);
         let lost = Counter::default();
@@ -96,8 +98,8 @@ impl AuditLog {
         }
     }
 
-    /// Queues a record without waiting, or drops it if too many are queued. Used for rejections, logouts and gateway requests, which
-    /// must keep working when the disk is full.
+    /// Queues a record without waiting, or drops it if too many are queued. Used for rejections,
+    /// logouts and gateway requests, which must keep working when the disk is full.
     pub fn record_best_effort(&self, record: &Record<'_>) {
         let permit = Arc::clone(&self.best_effort_slots).try_acquire_owned().ok();
         let entry = permit
@@ -110,7 +112,8 @@ impl AuditLog {
         if entry.is_none_or(|entry| self.queue.try_send(entry).is_err()) {
             self.lost.inc();
             tracing::warn!(
-                "an audit record was dropped: the queue is full; check that audit.file is not on a slow or blocked device"
+                "an audit record was dropped: the queue is full; check that audit.file is not on a \
+                 slow or blocked device"
             );
         }
     }
@@ -122,16 +125,22 @@ fn run_writer(mut sink: impl Sink, entries: &Receiver<Entry>, lost: &Counter) {
     while let Ok(first) = entries.recv() {
         let mut batch = vec![first];
         batch.extend(entries.try_iter().take(MAX_BATCH_SIZE - 1));
-        let mut lines = if write_failed { b"\n".to_vec() } else { Vec::new() };
+        let mut lines = if write_failed {
+            b"\n".to_vec()
+        } else {
+            Vec::new()
+        };
         lines.extend(batch.iter().flat_map(|entry| &entry.line));
         let result = sink.write_lines(&lines);
         write_failed = result.is_err();
         if let Err(error) = result {
             lost.inc_by(batch.len() as u64);
-            tracing::error!(%error, records = batch.len(), "failed to write audit records; no certificates are issued until this is fixed");
+            tracing::error!(%error, records = batch.len(), "failed to write audit records; no \
+                certificates are issued until this is fixed");
         }
         for sender in batch.into_iter().filter_map(|entry| entry.result_sender) {
-            // Sending fails if the request has stopped waiting. Its certificate is then never released, even if the record was stored.
+            // Sending fails if the request has stopped waiting. Its certificate is then never
+            // released, even if the record was stored.
             let _receiver_dropped = sender.send(!write_failed);
         }
     }

@@ -12,17 +12,19 @@ const MAX_ENTRIES: usize = 32 * 1024;
 
 /// When each finding was last reported.
 ///
-/// The map is cleared when it is full. An attacker with many certificates can therefore cause duplicate reports, but cannot suppress
-/// one.
+/// The map is cleared when it is full. An attacker with many certificates can therefore cause
+/// duplicate reports, but cannot suppress one.
 #[derive(Debug, Default)]
 pub(super) struct ReportedFindings {
-    /// Report times, by hash. The hash has a random secret key, so an attacker cannot craft collisions.
+    /// Report times, by hash. The hash has a random secret key, so an attacker cannot craft
+    /// collisions.
     reported: HashMap<u64, Timestamp>,
     hasher: RandomState,
 }
 
 impl ReportedFindings {
-    /// Returns `true` if the finding has not been reported in the last day, and records it as reported at `now`.
+    /// Returns `true` if the finding has not been reported in the last day, and records it as
+    /// reported at `now`.
     pub(super) fn is_new(
         &mut self,
         finding: Finding,
@@ -55,7 +57,8 @@ mod tests {
     #[test]
     fn reports_each_finding_once_a_day() {
         let mut findings = ReportedFindings::default();
-        let mut is_new = |finding, id, user, elapsed| findings.is_new(finding, id, user, NOW + elapsed);
+        let mut is_new =
+            |finding, id, user, elapsed| findings.is_new(finding, id, user, NOW + elapsed);
         use Finding::{ForeignCertificate, UnexpectedGroup};
         assert!(is_new(ForeignCertificate, "a", "u", Duration::from_secs(0)));
         assert!(!is_new(
@@ -64,9 +67,24 @@ mod tests {
             "u",
             DAY - Duration::from_secs(1)
         ));
-        assert!(is_new(UnexpectedGroup, "a", "u", DAY - Duration::from_secs(1)));
-        assert!(is_new(ForeignCertificate, "b", "u", DAY - Duration::from_secs(1)));
-        assert!(is_new(ForeignCertificate, "a", "v", DAY - Duration::from_secs(1)));
+        assert!(is_new(
+            UnexpectedGroup,
+            "a",
+            "u",
+            DAY - Duration::from_secs(1)
+        ));
+        assert!(is_new(
+            ForeignCertificate,
+            "b",
+            "u",
+            DAY - Duration::from_secs(1)
+        ));
+        assert!(is_new(
+            ForeignCertificate,
+            "a",
+            "v",
+            DAY - Duration::from_secs(1)
+        ));
         assert!(is_new(ForeignCertificate, "a", "u", DAY));
         assert!(!is_new(UnexpectedGroup, "a", "u", DAY));
     }

@@ -8,14 +8,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Record;
-use crate::{
-    auth::streams::Progress,
-    os::{files::LockGuard, state_file::StateFile},
-    store::{
-        Entry, Store,
-        lock::{LockKind, Locks},
-    },
-};
+use crate::auth::streams::Progress;
+use crate::os::files::LockGuard;
+use crate::os::state_file::StateFile;
+use crate::store::lock::{LockKind, Locks};
+use crate::store::{Entry, Store};
 
 const MAX_PROCESSES: usize = 3;
 /// The spare slots let new processes start before the surplus ones have exited.
@@ -94,7 +91,8 @@ impl<'a> Roster<'a> {
             }
 
             let locks = self.locks();
-            let try_slot = |slot| Some((slot, locks.try_acquire(&self.entry, LockKind::Slot(slot))?));
+            let try_slot =
+                |slot| Some((slot, locks.try_acquire(&self.entry, LockKind::Slot(slot))?));
             let (slot, lock) = (0..SLOTS).find_map(try_slot)?;
 
             reports.last_sequence = reports.last_sequence.saturating_add(1);
@@ -148,13 +146,18 @@ impl<'a> Roster<'a> {
 
     fn read(&self) -> Reports {
         let (file, key) = self.file();
-        file.read().unwrap_or_default().remove(&key).unwrap_or_default()
+        file.read()
+            .unwrap_or_default()
+            .remove(&key)
+            .unwrap_or_default()
     }
 
     fn update<T>(&self, change: impl FnOnce(&mut Reports) -> T) -> Option<T> {
         let (file, key) = self.file();
         file.update(|all| change(all.entry(key).or_default()))
-            .inspect_err(|error| tracing::info!(%error, "cannot record the state of the renewal process"))
+            .inspect_err(
+                |error| tracing::info!(%error, "cannot record the state of the renewal process"),
+            )
             .ok()
     }
 }
@@ -170,8 +173,12 @@ pub struct Member<'a> {
 impl Member<'_> {
     /// The number of working processes that try to renew before this one.
     pub fn rank(&self) -> usize {
-        let is_ahead = |other: &Process| other.works() && other.priority() > self.process.priority();
-        self.roster.running(&self.roster.read()).filter(is_ahead).count()
+        let is_ahead =
+            |other: &Process| other.works() && other.priority() > self.process.priority();
+        self.roster
+            .running(&self.roster.read())
+            .filter(is_ahead)
+            .count()
     }
 
     /// Whether this process should exit, because enough more useful ones run.
@@ -198,7 +205,9 @@ impl Member<'_> {
             )
         };
 
-        let more_useful = running.iter().filter(|other| usefulness(other) > usefulness(own));
+        let more_useful = running
+            .iter()
+            .filter(|other| usefulness(other) > usefulness(own));
         more_useful.count() >= MAX_PROCESSES
     }
 

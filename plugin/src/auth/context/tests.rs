@@ -1,9 +1,7 @@
 use super::*;
-use crate::{
-    os::clock::SystemClock,
-    session::test_session,
-    tests::fake_home::{FakeHome, UNREACHABLE_URL},
-};
+use crate::os::clock::SystemClock;
+use crate::session::test_session;
+use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
 
 #[test]
 fn ignores_session_superseded_by_other_account() {
@@ -11,7 +9,8 @@ fn ignores_session_superseded_by_other_account() {
     let ctx = home.trusted(|_| {});
 
     let now = SystemClock.now();
-    let session = |seconds_ago, account| test_session(account, now - Duration::seconds(seconds_ago), "t");
+    let session =
+        |seconds_ago, account| test_session(account, now - Duration::seconds(seconds_ago), "t");
     let is_usable = |stored: &Session| {
         ctx.save_session(stored, "session");
         ctx.session().unwrap().is_some()

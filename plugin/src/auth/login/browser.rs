@@ -1,33 +1,33 @@
-//! The browser flow, which redirects to a loopback address on this machine (RFC 8252). A browser on another device cannot reach
-//! that address, so the user pastes the redirect URL instead.
+//! The browser flow, which redirects to a loopback address on this machine (RFC 8252). A browser on
+//! another device cannot reach that address, so the user pastes the redirect URL instead.
 
 mod launch;
 mod loopback;
 mod page;
 mod paste;
 
-use std::{
-    io::{self, IsTerminal as _},
-    pin::pin,
-};
+use std::io::{self, IsTerminal as _};
+use std::pin::pin;
 
 use futures_util::future::OptionFuture;
+use loopback::Loopback;
+pub(super) use loopback::PendingResponse;
 use url::Url;
 
 use super::{FlowInput, opens_browser};
-use crate::{
-    auth::{attempts::Stage, context::AuthContext},
-    cli::LoginArgs,
-    clients::oidc::ErrorKind,
-    config::trusted_issuers::TrustedIssuer,
-    error::Error,
-    session::Tokens,
-};
-use loopback::Loopback;
-pub(super) use loopback::PendingResponse;
+use crate::auth::attempts::Stage;
+use crate::auth::context::AuthContext;
+use crate::cli::LoginArgs;
+use crate::clients::oidc::ErrorKind;
+use crate::config::trusted_issuers::TrustedIssuer;
+use crate::error::Error;
+use crate::session::Tokens;
 
-/// Opens the provider's login page and exchanges the authorization code for tokens. The browser then waits for [`show_result`].
-pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<PendingResponse>), Error> {
+/// Opens the provider's login page and exchanges the authorization code for tokens. The browser
+/// then waits for [`show_result`].
+pub(super) async fn get_tokens(
+    input: &FlowInput<'_>,
+) -> Result<(Tokens, Option<PendingResponse>), Error> {
     let (settings, port) = (input.context.settings, input.idp.redirect_port);
     let listen_error = |error| {
         let port = port.map(|port| format!(":{port}"));
@@ -41,10 +41,13 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<
         (Err(error), _) => return Err(listen_error(error)),
     };
     let redirect_uri = loopback::redirect_uri(port);
-    let authorization = input.provider.authorize(&redirect_uri, input.nonce, input.idp);
+    let authorization = input
+        .provider
+        .authorize(&redirect_uri, input.nonce, input.idp);
     let (title, url) = (input.title(), &authorization.url);
-    // Record the browser launch first, so that the next process does not open another browser. Without a terminal, open a browser only if
-    // that record was written, or a background process could open one on every run.
+    // Record the browser launch first, so that the next process does not open another browser.
+    // Without a terminal, open a browser only if that record was written, or a background process
+    // could open one on every run.
     let attempts = input.context.attempts();
     let is_recorded = attempts.record_browser_opened();
     let opened = listener.is_some()
@@ -55,19 +58,24 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<
         false if can_paste => "a browser on any device:",
         false => {
             attempts.forget_browser_opened();
-            return Err(input.context.login_required("no browser could be opened".into()));
+            return Err(input
+                .context
+                .login_required("no browser could be opened".into()));
         }
     };
     // Do not count a page that confirms an action, because completing it does not record a login.
     if !input.context.ui.interactive() && input.pending.is_some() {
         input.context.session_attempts().record_unanswered_page();
     }
-    // Let the user paste the redirect URL even if a browser opened, because the browser may be on an unattended desktop, such as the one
-    // where tmux was started. In that case, read standard input only if it is a terminal, so as not to consume a script's input.
-    let mut lines = (can_paste && (!opened || io::stdin().is_terminal())).then(|| input.context.ui.lines());
+    // Let the user paste the redirect URL even if a browser opened, because the browser may be on
+    // an unattended desktop, such as the one where tmux was started. In that case, read standard
+    // input only if it is a terminal, so as not to consume a script's input.
+    let mut lines =
+        (can_paste && (!opened || io::stdin().is_terminal())).then(|| input.context.ui.lines());
     let paste_hint = match lines {
         Some(_) => format!(
-            "\n  If the browser's final page does not confirm the login, copy its URL ({redirect_uri}?…), paste it here, and press Enter."
+            "\n  If the browser's final page does not confirm the login, copy its URL \
+             ({redirect_uri}?…), paste it here, and press Enter."
         ),
         None => String::new(),
     };
@@ -91,9 +99,9 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<(Tokens, Option<
             };
             match paste::parse(&text, &redirect_uri, &authorization.state) {
                 Ok(redirect) => return Ok((redirect, None)),
-                Err(problem) => input
-                    .context
-                    .say(&format!("{problem}\n  Paste the correct URL and press Enter:")),
+                Err(problem) => input.context.say(&format!(
+                    "{problem}\n  Paste the correct URL and press Enter:"
+                )),
             }
         }
     };
@@ -125,14 +133,22 @@ pub(super) fn open(context: &AuthContext<'_>, args: &LoginArgs, url: &Url) -> bo
 }
 
 /// Responds to the browser with the logged-in user and cluster, or with the error.
-pub(super) async fn show_result(browser: PendingResponse, outcome: Result<(&str, &TrustedIssuer), &Error>) {
+pub(super) async fn show_result(
+    browser: PendingResponse,
+    outcome: Result<(&str, &TrustedIssuer), &Error>,
+) {
     let page = match outcome {
-        Ok((user, trusted)) => {
-            page::logged_in(user, &trusted.cluster_name, &trusted.identity_provider.issuer)
-        }
-        // Omit the provider's message: it came from the browser's request, and the page must not reflect any part of that request.
+        Ok((user, trusted)) => page::logged_in(
+            user,
+            &trusted.cluster_name,
+            &trusted.identity_provider.issuer,
+        ),
+        // Omit the provider's message: it came from the browser's request, and the page must not
+        // reflect any part of that request.
         Err(Error::Oidc(error)) if matches!(error.kind, ErrorKind::Refused | ErrorKind::Scopes) => {
-            page::not_logged_in("The identity provider refused the login. See your terminal for the reason.")
+            page::not_logged_in(
+                "The identity provider refused the login. See your terminal for the reason.",
+            )
         }
         Err(error) => page::not_logged_in(&error.to_string()),
     };

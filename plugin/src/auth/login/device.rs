@@ -1,22 +1,21 @@
 //! The device flow: the user enters a code in a browser on any device.
 
-use std::{
-    io::{self, Write as _},
-    pin::pin,
-    time::Duration,
-};
+use std::io::{self, Write as _};
+use std::pin::pin;
+use std::time::Duration;
 
-use qrcode::{EcLevel, QrCode, render::unicode::Dense1x2};
-use tokio::time::{error::Elapsed, timeout};
+use qrcode::render::unicode::Dense1x2;
+use qrcode::{EcLevel, QrCode};
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
 
 use super::FlowInput;
-use crate::{
-    auth::attempts::Stage,
-    error::Error,
-    os::{platform::is_in_raw_mode, terminal},
-    session::Tokens,
-    text::escape::Escaped,
-};
+use crate::auth::attempts::Stage;
+use crate::error::Error;
+use crate::os::platform::is_in_raw_mode;
+use crate::os::terminal;
+use crate::session::Tokens;
+use crate::text::escape::Escaped;
 
 /// Shows the code and waits for the user to approve the login.
 pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<Tokens, Error> {
@@ -25,17 +24,22 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<Tokens, Error> {
         return Err(input.context.login_required(reason.into()));
     }
 
-    let authorization = input.provider.authorize_device(input.nonce, input.idp).await?;
+    let authorization = input
+        .provider
+        .authorize_device(input.nonce, input.idp)
+        .await?;
     let code = &authorization.code;
 
     // Some providers never report that the user declined, so the wait needs a timeout.
-    let limit = code.expires_in().min(input.context.settings.login_timeout());
+    let limit = code
+        .expires_in()
+        .min(input.context.settings.login_timeout());
     let qr = code.verification_uri_complete();
     let qr = qr.and_then(|url| qr_code(url.secret(), terminal::columns()));
     input.stage.set(Stage::AfterPrompt);
     input.context.say(&format!(
-        "{} with a browser on any device\n  open      {}\n  and type  {}\n{}  waiting for you to finish \
-         there; the code is valid for {} s",
+        "{} with a browser on any device\n  open      {}\n  and type  {}\n\
+         {}  waiting for you to finish there; the code is valid for {} s",
         input.title(),
         Escaped(code.verification_uri().as_str()),
         Escaped(code.user_code().secret()),
@@ -51,7 +55,10 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<Tokens, Error> {
 }
 
 /// Waits up to `limit` for `work`. On a terminal, shows a countdown that is erased afterwards.
-async fn wait_with_countdown<T>(limit: Duration, work: impl Future<Output = T>) -> Result<T, Elapsed> {
+async fn wait_with_countdown<T>(
+    limit: Duration,
+    work: impl Future<Output = T>,
+) -> Result<T, Elapsed> {
     let mut work = pin!(timeout(limit, work));
     let show = |text: &str| {
         if terminal::columns() > 0 && !is_in_raw_mode(io::stderr()) {
@@ -76,7 +83,9 @@ fn qr_code(url: &str, columns: usize) -> Option<String> {
     let code = QrCode::with_error_correction_level(url, EcLevel::L).ok()?;
     let mut image = code.render::<Dense1x2>();
     // Invert the colors, because most terminals have a dark background.
-    let image = image.dark_color(Dense1x2::Light).light_color(Dense1x2::Dark);
+    let image = image
+        .dark_color(Dense1x2::Light)
+        .light_color(Dense1x2::Dark);
     (code.width() + QUIET_ZONE <= columns).then(|| image.build() + "\n")
 }
 

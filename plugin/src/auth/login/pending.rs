@@ -1,21 +1,24 @@
 //! The lock that allows one login at a time, and the URL of the login in progress.
 //!
-//! An editor can start a login in the background, where its URL is not visible. Commands that wait for that login show the URL.
+//! An editor can start a login in the background, where its URL is not visible. Commands that wait
+//! for that login show the URL.
 
-use std::{collections::BTreeMap, convert::Infallible, process, time::Duration};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::process;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use url::Url;
 
 use super::{browser, total_timeout};
-use crate::{
-    auth::context::TrustedContext,
-    cli::LoginArgs,
-    error::Error,
-    os::{files::LockGuard, state_file::StateFile},
-    store::lock::LockKind,
-};
+use crate::auth::context::TrustedContext;
+use crate::cli::LoginArgs;
+use crate::error::Error;
+use crate::os::files::LockGuard;
+use crate::os::state_file::StateFile;
+use crate::store::lock::LockKind;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -48,7 +51,9 @@ impl PendingLogin {
             pid: process::id(),
         };
         // If this fails, other commands wait without the URL.
-        let _ = self.file.update(|pages| pages.insert(self.key.clone(), page));
+        let _ = self
+            .file
+            .update(|pages| pages.insert(self.key.clone(), page));
     }
 
     pub(super) fn clear(&self) {
@@ -65,15 +70,16 @@ impl PendingLogin {
     async fn show_urls(&self, ctx: &TrustedContext<'_>, args: Option<&LoginArgs>) -> Infallible {
         let mut printed_url = None;
         loop {
-            // Sleep first, so that a new lock holder can clear the URL that a killed process left behind.
+            // Sleep first, so that a new lock holder can clear the URL that a killed process left
+            // behind.
             sleep(POLL_INTERVAL).await;
             if let Some(LoginPage { url, pid }) = self.page()
                 && let Ok(url) = Url::parse(&url)
                 && printed_url.as_ref() != Some(&url)
             {
                 ctx.say(&format!(
-                    "process {pid} is waiting for you to log in; stop it to cancel the login, or open this page in a browser on this \
-                     machine:\n  {url}"
+                    "process {pid} is waiting for you to log in; stop it to cancel the login, or \
+                     open this page in a browser on this machine:\n  {url}"
                 ));
                 if let Some(args) = args {
                     browser::open(ctx, args, &url);
@@ -84,9 +90,12 @@ impl PendingLogin {
     }
 }
 
-/// Acquires the login lock, so that one process prompts the user while the others wait. `args` holds the arguments if the caller
-/// is the `login` command.
-pub async fn lock_login(ctx: &TrustedContext<'_>, args: Option<&LoginArgs>) -> Result<LockGuard, Error> {
+/// Acquires the login lock, so that one process prompts the user while the others wait. `args`
+/// holds the arguments if the caller is the `login` command.
+pub async fn lock_login(
+    ctx: &TrustedContext<'_>,
+    args: Option<&LoginArgs>,
+) -> Result<LockGuard, Error> {
     let entry = ctx.session_entry();
     let locks = ctx.locks();
     let pending = PendingLogin::new(ctx);

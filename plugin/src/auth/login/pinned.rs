@@ -1,27 +1,28 @@
-//! Ties a long-running command to one session. After a logout or revocation, a new login does not restore the command's access.
+//! Ties a long-running command to one session. After a logout or revocation, a new login does not
+//! restore the command's access.
 
 use std::cell::OnceCell;
 
-use crate::{
-    auth::{context::TrustedContext, renewal},
-    error::Error,
-    session::Session,
-};
+use crate::auth::context::TrustedContext;
+use crate::auth::renewal;
+use crate::error::Error;
+use crate::session::Session;
 
 /// The first session that the issuer accepted for a command.
 #[derive(Default)]
 pub struct PinnedSession(OnceCell<Session>);
 
 impl PinnedSession {
-    /// Returns the session as it was when pinned. Its key can still revoke the command's tokens after a logout or another login.
+    /// Returns the session as it was when pinned. Its key can still revoke the command's tokens
+    /// after a logout or another login.
     pub fn get(&self) -> Option<&Session> {
         self.0.get()
     }
 
     /// Calls `request` with the stored session, and pins that session on the first success.
     ///
-    /// From then on the result is never [`Error::LoginRequired`]: if the pinned session has expired, or was revoked, logged out or
-    /// replaced, this fails with [`Error::SessionEnded`].
+    /// From then on the result is never [`Error::LoginRequired`]: if the pinned session has
+    /// expired, or was revoked, logged out or replaced, this fails with [`Error::SessionEnded`].
     pub async fn with_session<T>(
         &self,
         ctx: &TrustedContext<'_>,
@@ -35,7 +36,9 @@ impl PinnedSession {
             self.check_same_login(session).map(|()| response)
         };
         match renewal::with_session(ctx, request_and_pin).await {
-            Err(Error::LoginRequired { why, .. }) if self.get().is_some() => Err(Error::SessionEnded(why)),
+            Err(Error::LoginRequired { why, .. }) if self.get().is_some() => {
+                Err(Error::SessionEnded(why))
+            }
             result => result,
         }
     }
@@ -53,11 +56,9 @@ impl PinnedSession {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        os::clock::{Clock as _, SystemClock},
-        session::test_session,
-        tests::fake_home::{FakeHome, UNREACHABLE_URL},
-    };
+    use crate::os::clock::{Clock as _, SystemClock};
+    use crate::session::test_session;
+    use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
 
     #[tokio::test]
     async fn uses_only_first_session() {
@@ -65,7 +66,12 @@ mod tests {
         let ctx = home.trusted(|_| {});
         let pinned = PinnedSession::default();
         let request = async || pinned.with_session(&ctx, async |_| Ok(())).await;
-        let log_in = || ctx.save_session(&test_session("alice", SystemClock.now(), "token"), "session");
+        let log_in = || {
+            ctx.save_session(
+                &test_session("alice", SystemClock.now(), "token"),
+                "session",
+            )
+        };
         assert!(matches!(request().await, Err(Error::LoginRequired { .. })));
         log_in();
         for _ in 0..2 {

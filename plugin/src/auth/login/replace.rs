@@ -2,23 +2,25 @@
 
 use std::collections::BTreeSet;
 
-use crate::{
-    auth::context::{TrustedContext, stored_session},
-    config::trusted_issuers::TrustedIssuer,
-    error::Error,
-    session::{CannotRefresh, ReplacedSession, Session},
-};
+use crate::auth::context::{TrustedContext, stored_session};
+use crate::config::trusted_issuers::TrustedIssuer;
+use crate::error::Error;
+use crate::session::{CannotRefresh, ReplacedSession, Session};
 
-/// Whether this session would replace another account's session that other clusters share. Logging in to one cluster must not
-/// change the user's identity at the others.
-pub(super) fn would_replace_other_account(ctx: &TrustedContext<'_>, new: &Session) -> Result<bool, Error> {
+/// Whether this session would replace another account's session that other clusters share. Logging
+/// in to one cluster must not change the user's identity at the others.
+pub(super) fn would_replace_other_account(
+    ctx: &TrustedContext<'_>,
+    new: &Session,
+) -> Result<bool, Error> {
     let old = ctx.session().ok().flatten();
     let issuers = ctx.issuers_sharing_session()?;
     Ok(old.is_some_and(|old| old.subject != new.subject) && issuers.len() > 1)
 }
 
-/// Finds another profile whose session is for the same account, so that the user can be warned. This happens easily: single sign-on reuses
-/// the browser's account without a prompt, and no `prompt` value makes every identity provider show an account chooser.
+/// Finds another profile whose session is for the same account, so that the user can be warned.
+/// This happens easily: single sign-on reuses the browser's account without a prompt, and no
+/// `prompt` value makes every identity provider show an account chooser.
 pub(super) fn profile_of_same_account(ctx: &TrustedContext<'_>, new: &Session) -> Option<String> {
     let idp = &ctx.pins.identity_provider;
     let issuers = ctx.issuers_sharing_session().ok()?;
@@ -33,16 +35,20 @@ pub(super) fn profile_of_same_account(ctx: &TrustedContext<'_>, new: &Session) -
     other_profiles.find(has_same_account).cloned()
 }
 
-/// Stores the new session and deletes the old session's credentials. The old refresh token is not revoked: some providers keep
-/// one grant per user and client, so revoking it would also revoke the new one.
-pub(super) async fn replace_session(ctx: &TrustedContext<'_>, session: &mut Session) -> Result<(), Error> {
+/// Stores the new session and deletes the old session's credentials. The old refresh token is not
+/// revoked: some providers keep one grant per user and client, so revoking it would also revoke the
+/// new one.
+pub(super) async fn replace_session(
+    ctx: &TrustedContext<'_>,
+    session: &mut Session,
+) -> Result<(), Error> {
     // Prevent a concurrent refresh from overwriting the new session with the old one.
     let _session_lock = ctx.lock_session().await?;
     let old = ctx.session().ok().flatten();
     let issuers = ctx.issuers_sharing_session()?;
     session.replaced = unexpired_sessions(ctx, &issuers);
-    // Record the login before storing the session. A locked keyring keeps the old session, which may belong to another account. The record
-    // stops later commands from using that account.
+    // Record the login before storing the session. A locked keyring keeps the old session, which
+    // may belong to another account. The record stops later commands from using that account.
     ctx.session_attempts().record_login(session);
     if !ctx.save_session(session, "session") {
         let _ = ctx.store.delete(&ctx.session_entry());
@@ -51,25 +57,27 @@ pub(super) async fn replace_session(ctx: &TrustedContext<'_>, session: &mut Sess
     for issuer in &issuers {
         let entry = issuer.credential_entry(&ctx.settings.profile);
         if let Err(error) = ctx.store.delete(&entry) {
-            // This failure is harmless: there is usually no credential, and an undeleted credential soon expires.
+            // This failure is harmless: there is usually no credential, and an undeleted credential
+            // soon expires.
             tracing::info!(%error, issuer = issuer.url, "cannot delete an old credential");
         }
     }
     if let Some(old) = old {
-        // The new session shows this problem only at its first refresh, which the background process may make.
+        // The new session shows this problem only at its first refresh, which the background
+        // process may make.
         if old.cannot_refresh == Some(CannotRefresh::NoIdToken) {
             ctx.advise(&old);
         }
-        // Remove the old login from the trusted issuers file. If it stayed, a later logout could wrongly report that the old session may
-        // still be in the desktop keyring.
+        // Remove the old login from the trusted issuers file. If it stayed, a later logout could
+        // wrongly report that the old session may still be in the desktop keyring.
         let file = ctx.trusted_issuers();
         let _ = file.forget_logins(&issuers, &ctx.settings.profile, &[old.fingerprint()]);
     }
     Ok(())
 }
 
-/// Collects the stored sessions, and the sessions that they replaced, if one of the issuers may still accept them. The new session keeps
-/// this list, so that a logout can revoke them too.
+/// Collects the stored sessions, and the sessions that they replaced, if one of the issuers may
+/// still accept them. The new session keeps this list, so that a logout can revoke them too.
 fn unexpired_sessions(ctx: &TrustedContext<'_>, issuers: &[TrustedIssuer]) -> Vec<ReplacedSession> {
     /// Bounds the size of the keyring entry. Older sessions are left to expire.
     const MAX_REPLACED: usize = 32;
@@ -78,9 +86,11 @@ fn unexpired_sessions(ctx: &TrustedContext<'_>, issuers: &[TrustedIssuer]) -> Ve
     let secrets = stored.iter().map(|found| found.secret.as_slice());
     for old in secrets.filter_map(Session::read_ignoring_age) {
         let fingerprint = old.fingerprint();
-        let has_seen = |issuer: &&TrustedIssuer| issuer.has_seen(&ctx.settings.profile, &fingerprint);
+        let has_seen =
+            |issuer: &&TrustedIssuer| issuer.has_seen(&ctx.settings.profile, &fingerprint);
         let clusters = issuers.iter().filter(has_seen);
-        replaced.extend(old.into_replaced(clusters.map(|issuer| issuer.cluster_id.clone()).collect()));
+        replaced
+            .extend(old.into_replaced(clusters.map(|issuer| issuer.cluster_id.clone()).collect()));
     }
     let now = ctx.clock.now();
     replaced.retain(|old| issuers.iter().any(|issuer| issuer.may_accept(old, now)));
@@ -93,11 +103,9 @@ mod tests {
     use time::Duration;
 
     use super::*;
-    use crate::{
-        os::clock::{Clock as _, SystemClock},
-        session::test_session,
-        tests::fake_home::{FakeHome, UNREACHABLE_URL},
-    };
+    use crate::os::clock::{Clock as _, SystemClock};
+    use crate::session::test_session;
+    use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
 
     #[tokio::test]
     async fn keeps_replaced_sessions_that_may_still_be_valid() {
@@ -111,11 +119,17 @@ mod tests {
             ("second", 1, true),
             ("current", 0, true),
         ] {
-            let mut session = test_session("alice", SystemClock.now() - Duration::hours(hours_ago), name);
+            let mut session = test_session(
+                "alice",
+                SystemClock.now() - Duration::hours(hours_ago),
+                name,
+            );
             session.refresh_token = Some(Token::new("refresh".into()));
             replace_session(&ctx, &mut session).await.unwrap();
             if is_used {
-                ctx.update_issuer(|trusted| trusted.record_login("default", &session.fingerprint()));
+                ctx.update_issuer(|trusted| {
+                    trusted.record_login("default", &session.fingerprint())
+                });
             }
         }
         let replaced = ctx.session().unwrap().unwrap().replaced;
@@ -124,6 +138,10 @@ mod tests {
             .map(|old| old.session.login_token.expose())
             .collect();
         assert_eq!(names, ["first", "second"]);
-        assert!(replaced.iter().all(|old| old.session.refresh_token.is_none()));
+        assert!(
+            replaced
+                .iter()
+                .all(|old| old.session.refresh_token.is_none())
+        );
     }
 }

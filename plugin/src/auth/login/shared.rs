@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::{LoggedIn, lock_login, log_in};
-use crate::{
-    auth::{cache, context::TrustedContext, renewal::renew},
-    cli::LoginArgs,
-    error::Error,
-    os::platform::kubectl_run_time,
-};
+use crate::auth::cache;
+use crate::auth::context::TrustedContext;
+use crate::auth::renewal::renew;
+use crate::cli::LoginArgs;
+use crate::error::Error;
+use crate::os::platform::kubectl_run_time;
 
 pub struct LoginNeed<'a> {
     pub ctx: TrustedContext<'a>,
@@ -23,10 +23,11 @@ pub async fn once(need: LoginNeed<'_>) -> Result<LoggedIn<'_>, Error> {
     let started = ctx.clock.now();
     let lock = lock_login(ctx, None).await?;
 
-    // Wait for any renewal in progress, which may make the login unnecessary: another process may have read the session even though the
-    // keyring timed out for this one.
+    // Wait for any renewal in progress, which may make the login unnecessary: another process may
+    // have read the session even though the keyring timed out for this one.
     drop(ctx.lock_credential().await?);
-    // Another process may have logged in meanwhile, for this cluster or one that shares the session.
+    // Another process may have logged in meanwhile, for this cluster or one that shares the
+    // session.
     if let Some(credential) = cache::load(ctx).fresh() {
         return Ok(LoggedIn::Credential(credential.into()));
     }
@@ -38,11 +39,16 @@ pub async fn once(need: LoginNeed<'_>) -> Result<LoggedIn<'_>, Error> {
     }
     let logins = ctx.session_attempts();
     let requests = ctx.attempts();
-    let concurrent_failure = || logins.failure_since(started).or(requests.failure_since(started));
+    let concurrent_failure = || {
+        logins
+            .failure_since(started)
+            .or(requests.failure_since(started))
+    };
     if let Some(error) = logins.recent_login_failure().or_else(concurrent_failure) {
         return Err(error);
     }
-    // The user may be busy with something else, so a background process must not keep opening browsers.
+    // The user may be busy with something else, so a background process must not keep opening
+    // browsers.
     let would_disturb =
         !ctx.ui.interactive() && (requests.opened_browser_recently() || logins.is_unattended());
     if would_disturb || would_undo_logout(ctx) {
@@ -72,9 +78,10 @@ pub async fn retry_after_login<T>(
     request().await
 }
 
-/// Whether an automatic login would restore access after a logout or revocation without the user's intent. With single sign-on, merely
-/// opening the login page restores access. The login is considered intentional only if the command was started at a terminal after the
-/// logout or revocation. The start time is checked only if the caller is kubectl.
+/// Whether an automatic login would restore access after a logout or revocation without the user's
+/// intent. With single sign-on, merely opening the login page restores access. The login is
+/// considered intentional only if the command was started at a terminal after the logout or
+/// revocation. The start time is checked only if the caller is kubectl.
 fn would_undo_logout(ctx: &TrustedContext<'_>) -> bool {
     /// Process start times are rounded to seconds.
     const LEEWAY: Duration = Duration::from_secs(2);

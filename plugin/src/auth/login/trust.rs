@@ -1,25 +1,22 @@
-//! Establishes trust in an issuer by pinning its URL, CA, cluster ID, identity provider and client ID. These values are the issuer's
-//! *pins*. No token is sent to an issuer until it is trusted.
+//! Establishes trust in an issuer by pinning its URL, CA, cluster ID, identity provider and client
+//! ID. These values are the issuer's *pins*. No token is sent to an issuer until it is trusted.
 
 use std::collections::BTreeMap;
 
-use gatepass_api::{Binding, ClusterInfo, IdentityProvider, gateway::Discovery};
+use gatepass_api::gateway::Discovery;
+use gatepass_api::{Binding, ClusterInfo, IdentityProvider};
 use time::Duration;
 
 use super::{SupportedFlow, choose_flow};
-use crate::{
-    auth::context::{AuthContext, TrustedContext},
-    cli::LoginArgs,
-    config::{
-        settings::{IssuerSettings, IssuerUrl, normalize_certificates, read_pem},
-        trusted_issuers::{self, PinnedIdp, TrustError, TrustedIssuer},
-    },
-    error::Error,
-    text::escape::{Escaped, is_plain},
-};
+use crate::auth::context::{AuthContext, TrustedContext};
+use crate::cli::LoginArgs;
+use crate::config::settings::{IssuerSettings, IssuerUrl, normalize_certificates, read_pem};
+use crate::config::trusted_issuers::{self, PinnedIdp, TrustError, TrustedIssuer};
+use crate::error::Error;
+use crate::text::escape::{Escaped, is_plain};
 
-/// Returns the issuer's pins for a command that logs in on demand, such as `get-credential`. A new issuer is trusted if the configuration
-/// file lists it or the user confirms it at the terminal.
+/// Returns the issuer's pins for a command that logs in on demand, such as `get-credential`. A new
+/// issuer is trusted if the configuration file lists it or the user confirms it at the terminal.
 pub async fn ensure_trusted<'a>(ctx: &AuthContext<'a>) -> Result<TrustedContext<'a>, Error> {
     if let Some(pinned) = ctx.trusted_issuers().find(ctx.issuer)? {
         check_settings(ctx, &pinned)?;
@@ -33,7 +30,8 @@ pub async fn ensure_trusted<'a>(ctx: &AuthContext<'a>) -> Result<TrustedContext<
     };
     let (proposed, _) = propose_pins(ctx, ca, &LoginArgs::default(), None).await?;
     show_pins(ctx, "new issuer", &proposed);
-    // Repeat the URL: the issuer controls the names shown above, and long ones could push the URL off the screen.
+    // Repeat the URL: the issuer controls the names shown above, and long ones could push the URL
+    // off the screen.
     let question = format!(
         "Trust this issuer? Answer yes only if your platform team gave you this URL: {}",
         Escaped(ctx.issuer.as_str())
@@ -41,13 +39,17 @@ pub async fn ensure_trusted<'a>(ctx: &AuthContext<'a>) -> Result<TrustedContext<
     if configured.is_none() && !ctx.ui.confirm(&question) {
         return Err(TrustError::Declined(ctx.issuer.clone()).into());
     }
-    ctx.trusted_issuers().save(proposed.clone(), ctx.issuer, None)?;
+    ctx.trusted_issuers()
+        .save(proposed.clone(), ctx.issuer, None)?;
     Ok(ctx.with_pins(proposed))
 }
 
-/// Returns the trusted issuer for a workload, with the identity provider of the workload's token. Nothing is stored: a kubeconfig
-/// can set `GATEPASS_ID_TOKEN` or a similar variable, and must not be able to change how the user logs in.
-pub(super) async fn trust_for_workload<'a>(ctx: &AuthContext<'a>) -> Result<TrustedContext<'a>, Error> {
+/// Returns the trusted issuer for a workload, with the identity provider of the workload's token.
+/// Nothing is stored: a kubeconfig can set `GATEPASS_ID_TOKEN` or a similar variable, and must not
+/// be able to change how the user logs in.
+pub(super) async fn trust_for_workload<'a>(
+    ctx: &AuthContext<'a>,
+) -> Result<TrustedContext<'a>, Error> {
     let pinned = ctx.trusted_issuers().find(ctx.issuer)?;
     let ca = match (&pinned, ctx.settings.file.issuer_settings(ctx.issuer)) {
         (Some(pinned), _) => {
@@ -59,15 +61,23 @@ pub(super) async fn trust_for_workload<'a>(ctx: &AuthContext<'a>) -> Result<Trus
     };
     let (current, _) = propose_pins(ctx, ca, &LoginArgs::default(), None).await?;
     match pinned {
-        Some(pinned) if pinned.cluster_id != current.cluster_id => {
-            Err(pin_changed(ctx, "the cluster ID", &pinned.cluster_id, &current.cluster_id).into())
-        }
+        Some(pinned) if pinned.cluster_id != current.cluster_id => Err(pin_changed(
+            ctx,
+            "the cluster ID",
+            &pinned.cluster_id,
+            &current.cluster_id,
+        )
+        .into()),
         _ => Ok(ctx.with_pins(current)),
     }
 }
 
-/// Returns the issuer's pins for an explicit `login`. A new issuer becomes trusted if its URL is passed on the command line.
-pub async fn trust_for_login(ctx: &AuthContext<'_>, args: &LoginArgs) -> Result<TrustedIssuer, Error> {
+/// Returns the issuer's pins for an explicit `login`. A new issuer becomes trusted if its URL is
+/// passed on the command line.
+pub async fn trust_for_login(
+    ctx: &AuthContext<'_>,
+    args: &LoginArgs,
+) -> Result<TrustedIssuer, Error> {
     if let Some(pinned) = ctx.trusted_issuers().find(ctx.issuer)? {
         return apply_login_args(ctx, pinned, args);
     }
@@ -81,8 +91,8 @@ pub async fn trust_for_login(ctx: &AuthContext<'_>, args: &LoginArgs) -> Result<
     Ok(proposed)
 }
 
-/// Returns the pins of a trusted issuer, or fails if the command-line options conflict with them. The options may set a new CA for the
-/// identity provider, which is stored during the login.
+/// Returns the pins of a trusted issuer, or fails if the command-line options conflict with them.
+/// The options may set a new CA for the identity provider, which is stored during the login.
 fn apply_login_args(
     ctx: &AuthContext<'_>,
     mut pinned: TrustedIssuer,
@@ -99,14 +109,17 @@ fn apply_login_args(
     Ok(pinned)
 }
 
-/// Checks the issuer's cluster information against the pins, and updates their clock offset, scopes and maximum token age. Also returns
-/// the settings for the request to the identity provider, and the flow to use.
+/// Checks the issuer's cluster information against the pins, and updates their clock offset, scopes
+/// and maximum token age. Also returns the settings for the request to the identity provider, and
+/// the flow to use.
 pub(super) async fn refresh_pins<'a>(
     ctx: &TrustedContext<'a>,
     args: &LoginArgs,
 ) -> Result<(TrustedContext<'a>, IdentityProvider, SupportedFlow), Error> {
     let (mut discovery, offset) = ctx.client()?.discovery().await?;
-    ctx.pins.identity_provider.correct_guessed_scopes(&mut discovery);
+    ctx.pins
+        .identity_provider
+        .correct_guessed_scopes(&mut discovery);
     let offered = trusted_issuers::check_pins(&ctx.pins, ctx.issuer, &discovery.cluster)?;
     let chosen = choose_flow(ctx, args, &offered.flows);
     let flow = chosen.ok_or_else(|| TrustError::NoFlow(ctx.issuer.clone()))?;
@@ -130,11 +143,14 @@ pub(super) async fn refresh_pins<'a>(
             stored.identity_provider = idp.clone();
         }
     });
-    // The new session replaces the one that other clusters share, so also request the scopes that they need. Include only scopes that the
-    // old session had, because the provider might reject others and fail this login. A cluster that needs more starts its own login.
+    // The new session replaces the one that other clusters share, so also request the scopes that
+    // they need. Include only scopes that the old session had, because the provider might reject
+    // others and fail this login. A cluster that needs more starts its own login.
     let mut idp_settings = offered.clone();
     let old_session = ctx.session().ok().flatten();
-    let old_scopes = old_session.map(|session| session.scopes).unwrap_or_default();
+    let old_scopes = old_session
+        .map(|session| session.scopes)
+        .unwrap_or_default();
     let issuers = ctx.issuers_sharing_session()?.into_iter();
     for scope in issuers.flat_map(|other| other.identity_provider.scopes) {
         if old_scopes.contains(&scope) && !idp_settings.scopes.contains(&scope) {
@@ -144,8 +160,8 @@ pub(super) async fn refresh_pins<'a>(
     Ok((ctx.with_pins(updated), idp_settings, flow))
 }
 
-/// Fetches an issuer's discovery document and builds its pins, without storing them. `ca` is the issuer's private CA. `existing` holds the
-/// current pins if the issuer is already trusted.
+/// Fetches an issuer's discovery document and builds its pins, without storing them. `ca` is the
+/// issuer's private CA. `existing` holds the current pins if the issuer is already trusted.
 pub async fn propose_pins(
     ctx: &AuthContext<'_>,
     ca: Option<String>,
@@ -154,13 +170,19 @@ pub async fn propose_pins(
 ) -> Result<(TrustedIssuer, Discovery), Error> {
     let (mut discovery, offset) = ctx.issuer_client(ca.as_deref())?.discovery().await?;
     if let Some(existing) = existing {
-        existing.identity_provider.correct_guessed_scopes(&mut discovery);
+        existing
+            .identity_provider
+            .correct_guessed_scopes(&mut discovery);
     }
     let info = &discovery.cluster;
     let configured = ctx.settings.file.issuer_settings(ctx.issuer);
     let configured_idp = configured.and_then(|configured| configured.identity_provider.as_ref());
     let requested_idp = args.idp.as_ref().or(configured_idp);
-    let is_offered = |url: &&String| info.identity_providers.iter().any(|idp| idp.issuer == **url);
+    let is_offered = |url: &&String| {
+        info.identity_providers
+            .iter()
+            .any(|idp| idp.issuer == **url)
+    };
     let pinned_idp = existing.map(|existing| &existing.identity_provider.issuer);
     let idp = requested_idp.or(pinned_idp.filter(is_offered));
     let mut proposed = match &ctx.settings.workload {
@@ -193,7 +215,8 @@ pub async fn propose_pins(
     Ok((proposed, discovery))
 }
 
-/// Builds pins from a discovery response. `idp` selects the identity provider, and is required if several are usable.
+/// Builds pins from a discovery response. `idp` selects the identity provider, and is required if
+/// several are usable.
 fn pins_from_discovery(
     url: &IssuerUrl,
     info: &ClusterInfo,
@@ -215,20 +238,26 @@ fn pins_from_discovery(
         )));
     }
     usable.retain(|offered| {
-        let has_supported_flow = SupportedFlow::ALL.iter().any(|flow| flow.is_in(&offered.flows));
+        let has_supported_flow = SupportedFlow::ALL
+            .iter()
+            .any(|flow| flow.is_in(&offered.flows));
         has_supported_flow && offered.binding == Binding::Required
     });
-    // If one provider has several clients, take the first: the issuer lists the preferred one first.
+    // If one provider has several clients, take the first: the issuer lists the preferred one
+    // first.
     usable.dedup_by(|later, first| later.issuer == first.issuer);
     let chosen = match usable.as_slice() {
         [] => {
             return Err(no_idp(
-                "the plugin needs a client with the `browser` or `device` flow and `binding: required` in the issuer's configuration",
+                "the plugin needs a client with the `browser` or `device` flow and `binding: \
+                 required` in the issuer's configuration",
             ));
         }
         [only] => only,
         several => {
-            let choices = several.iter().map(|offered| Escaped(&offered.issuer).to_string());
+            let choices = several
+                .iter()
+                .map(|offered| Escaped(&offered.issuer).to_string());
             return Err(TrustError::AmbiguousIdp {
                 url: url.clone(),
                 choices: choices.collect(),
@@ -244,12 +273,15 @@ fn pins_for_idp(
     chosen: &IdentityProvider,
 ) -> Result<TrustedIssuer, TrustError> {
     let names = [&info.cluster_id, &chosen.issuer, &chosen.client_id];
-    let all_plain = names.into_iter().chain(&chosen.scopes).all(|name| is_plain(name));
+    let all_plain = names
+        .into_iter()
+        .chain(&chosen.scopes)
+        .all(|name| is_plain(name));
     if !all_plain || !chosen.issuer.starts_with("https://") {
         return Err(TrustError::NoIdp {
             url: url.clone(),
-            problem: "the identity provider's URL is not https, or that URL, the cluster ID, the client ID or a scope contains control \
-                      characters"
+            problem: "the identity provider's URL is not https, or that URL, the cluster ID, the \
+                      client ID or a scope contains control characters"
                 .into(),
         });
     }
@@ -277,16 +309,20 @@ fn pins_for_idp(
     })
 }
 
-/// Checks the pins against the kubeconfig, the command line and the configuration file. This check runs each time the pins are used, not
-/// only when the issuer is first trusted.
+/// Checks the pins against the kubeconfig, the command line and the configuration file. This check
+/// runs each time the pins are used, not only when the issuer is first trusted.
 pub fn check_settings(ctx: &AuthContext<'_>, trusted: &TrustedIssuer) -> Result<(), TrustError> {
     check_ca(ctx, trusted.certificate_authority.as_deref())?;
     check_config_file(ctx, trusted)
 }
 
-/// Returns the CA of an issuer that the configuration file lists. Fails if the kubeconfig or the command line specifies a different CA,
-/// because a kubeconfig must not override the configuration file.
-fn configured_ca(ctx: &AuthContext<'_>, configured: &IssuerSettings) -> Result<Option<String>, Error> {
+/// Returns the CA of an issuer that the configuration file lists. Fails if the kubeconfig or the
+/// command line specifies a different CA, because a kubeconfig must not override the configuration
+/// file.
+fn configured_ca(
+    ctx: &AuthContext<'_>,
+    configured: &IssuerSettings,
+) -> Result<Option<String>, Error> {
     let path = configured.certificate_authority.clone();
     let ca = path.map(read_pem).transpose()?;
     check_ca(ctx, ca.as_deref())?;
@@ -297,7 +333,8 @@ fn check_ca(ctx: &AuthContext<'_>, current_ca: Option<&str>) -> Result<(), Trust
     match ctx.settings.issuer_ca.as_deref() {
         Some(requested_ca) if current_ca != Some(requested_ca) => {
             let was = current_ca.map_or("a system CA", |_| "a private CA");
-            let now = "a different CA, set by the kubeconfig, the configuration file or the command line";
+            let now =
+                "a different CA, set by the kubeconfig, the configuration file or the command line";
             Err(pin_changed(ctx, "its CA", was, now))
         }
         _ => Ok(()),
@@ -337,8 +374,8 @@ pub fn show_pins(ctx: &AuthContext<'_>, title: &str, trusted: &TrustedIssuer) {
         None => "the system's CAs",
     };
     ctx.say(&format!(
-        "{title}\n  URL                {} ({})\n  cluster            {} (id {})\n  identity provider  {} ({})\n  \
-         client id          {}\n  scopes             {}",
+        "{title}\n  URL                {} ({})\n  cluster            {} (id {})\n  identity \
+         provider  {} ({})\n  client id          {}\n  scopes             {}",
         Escaped(&trusted.url),
         describe_ca(&trusted.certificate_authority),
         Escaped(&trusted.cluster_name),

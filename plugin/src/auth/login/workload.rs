@@ -1,14 +1,14 @@
-//! The workload flow: a CI job or other program presents its platform's ID token, without user interaction.
+//! The workload flow: a CI job or other program presents its platform's ID token, without user
+//! interaction.
 //!
-//! If the platform lets the job choose the token's audience, the audience carries the nonce that binds the token to the session key. Each
-//! certificate comes from a separate login. By default nothing is stored, because the next job on the machine may belong to another
-//! project. Outside CI, a workload that has its pod to itself, such as a controller, can opt in to caching its credential
-//! (`Settings::caches_credentials`).
+//! If the platform lets the job choose the token's audience, the audience carries the nonce that
+//! binds the token to the session key. Each certificate comes from a separate login. By default
+//! nothing is stored, because the next job on the machine may belong to another project. Outside
+//! CI, a workload that has its pod to itself, such as a controller, can opt in to caching its
+//! credential (`Settings::caches_credentials`).
 
-use std::{
-    process::{Command, Stdio},
-    time::Duration,
-};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::{ClusterInfo, Flow, IdentityProvider, Token};
@@ -18,29 +18,25 @@ use time::OffsetDateTime;
 use url::Url;
 
 use super::trust;
-use crate::{
-    auth::{
-        cache,
-        context::AuthContext,
-        credential::{Credential, Origin},
-        exchange::{self, Scope},
-    },
-    clients::issuer::IssuerError,
-    config::{
-        settings::{IssuerUrl, TokenSource},
-        trusted_issuers::TrustError,
-    },
-    error::{CommandError, Error},
-    http::{self, HttpError, Trust},
-    os::clock::seconds,
-    session::{Commitment, IdToken, Session},
-    text::escape::Escaped,
-};
+use crate::auth::cache;
+use crate::auth::context::AuthContext;
+use crate::auth::credential::{Credential, Origin};
+use crate::auth::exchange::{self, Scope};
+use crate::clients::issuer::IssuerError;
+use crate::config::settings::{IssuerUrl, TokenSource};
+use crate::config::trusted_issuers::TrustError;
+use crate::error::{CommandError, Error};
+use crate::http::{self, HttpError, Trust};
+use crate::os::clock::seconds;
+use crate::session::{Commitment, IdToken, Session};
+use crate::text::escape::Escaped;
 
-/// Delays between retries of a GitHub token request, in milliseconds. Every kubectl command in a job makes this request, and
-/// kubectl does not retry. GitHub also rejects requests for a few seconds while it considers the job not yet started.
+/// Delays between retries of a GitHub token request, in milliseconds. Every kubectl command in a
+/// job makes this request, and kubectl does not retry. GitHub also rejects requests for a few
+/// seconds while it considers the job not yet started.
 const RETRY_DELAYS_MS: [u64; 4] = [300, 1000, 3000, 6000];
-/// The timeout for each request, because GitHub sometimes does not respond. It leaves time for a DNS retry, which takes 5 s.
+/// The timeout for each request, because GitHub sometimes does not respond. It leaves time for a
+/// DNS retry, which takes 5 s.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
@@ -56,12 +52,18 @@ pub enum WorkloadError {
 impl CommandError for WorkloadError {
     fn hint(&self) -> Option<String> {
         Some(match self {
-            Self::NoToken => "GitHub Actions: add `permissions: {id-token: write}`. GitLab CI: add `id_tokens` with GATEPASS_ID_TOKEN. \
-             Elsewhere, set GATEPASS_ID_TOKEN to an ID token"
-                .into(),
-            Self::Source(_) => "check the job's `permissions` or `id_tokens`, or idTokenCommand in the configuration file".into(),
-            Self::Refused(_) => "check the job's claims against the rules in the issuer's configuration (authentication.jwt), or send \
-             this message to your platform team"
+            Self::NoToken => {
+                "GitHub Actions: add `permissions: {id-token: write}`. GitLab CI: add \
+                `id_tokens` with GATEPASS_ID_TOKEN. Elsewhere, set GATEPASS_ID_TOKEN to an ID token"
+                    .into()
+            }
+            Self::Source(_) => {
+                "check the job's `permissions` or `id_tokens`, or idTokenCommand in \
+                the configuration file"
+                    .into()
+            }
+            Self::Refused(_) => "check the job's claims against the rules in the issuer's \
+                configuration (authentication.jwt), or send this message to your platform team"
                 .into(),
         })
     }
@@ -79,7 +81,9 @@ struct UnverifiedClaims {
 impl UnverifiedClaims {
     fn read(token: &Token) -> Result<Self, WorkloadError> {
         let payload = token.expose().split('.').nth(1).unwrap_or_default();
-        let payload = BASE64URL_NOPAD.decode(payload.as_bytes()).unwrap_or_default();
+        let payload = BASE64URL_NOPAD
+            .decode(payload.as_bytes())
+            .unwrap_or_default();
         // Discard the parser's error message, because it could contain part of the token.
         let problem = "the job's token is not a JWT with the claims `iss`, `aud` and `iat`";
         serde_json::from_slice(&payload).map_err(|_| WorkloadError::Source(problem.into()))
@@ -92,7 +96,8 @@ impl UnverifiedClaims {
 }
 
 impl TokenSource {
-    /// Finds the issuer's identity provider for the workload's token. If `requested_idp` is set, only that provider is considered.
+    /// Finds the issuer's identity provider for the workload's token. If `requested_idp` is set,
+    /// only that provider is considered.
     pub(super) fn provider<'i>(
         &self,
         url: &IssuerUrl,
@@ -103,8 +108,9 @@ impl TokenSource {
             Self::Static(token) => Some(UnverifiedClaims::read(token)?),
             _ => None,
         };
-        // Unless the identity provider was chosen explicitly, send a static token only if its audience is this issuer. A malicious issuer
-        // could replay any other token to the service that it was meant for.
+        // Unless the identity provider was chosen explicitly, send a static token only if its
+        // audience is this issuer. A malicious issuer could replay any other token to the service
+        // that it was meant for.
         let static_token = static_token.as_ref();
         if requested_idp.is_none() && static_token.is_some_and(|token| !token.has_audience(url)) {
             let problem = format!("the audience (`aud`) of the job's token is not {url}");
@@ -121,12 +127,14 @@ impl TokenSource {
         let found = info.identity_providers.iter().find(matches_job);
         Ok(found.ok_or_else(|| TrustError::NoIdp {
             url: url.clone(),
-            problem: "this job's ID tokens do not come from any provider that allows the `workload` flow"
-                .into(),
+            problem:
+                "this job's ID tokens do not come from any provider that allows the `workload` flow"
+                    .into(),
         })?)
     }
 
-    /// Obtains a token for this audience. A static token is returned as it is, with its own audience.
+    /// Obtains a token for this audience. A static token is returned as it is, with its own
+    /// audience.
     async fn fetch(&self, audience: &str, trust: Trust<'_>) -> Result<Token, Error> {
         match self {
             Self::GitHubActions { url, token } => {
@@ -134,18 +142,20 @@ impl TokenSource {
             }
             Self::Static(token) => Ok(token.clone()),
             Self::Command(command) => {
-                // Run the command on another thread, because blocking this one would make concurrent requests to other clusters time out.
+                // Run the command on another thread, because blocking this one would make
+                // concurrent requests to other clusters time out.
                 let (command, audience) = (command.clone(), audience.to_owned());
-                let token = tokio::task::spawn_blocking(move || run_command(&command, &audience)).await;
+                let token =
+                    tokio::task::spawn_blocking(move || run_command(&command, &audience)).await;
                 Ok(token.expect("running a command does not panic")?)
             }
         }
     }
 }
 
-/// Whether GitHub's token request URL belongs to this identity provider's domain. The URL comes from an environment variable, which a
-/// kubeconfig can set. An attacker who redirected it would receive the request token, and could then get ID tokens for every service that
-/// trusts the job.
+/// Whether GitHub's token request URL belongs to this identity provider's domain. The URL comes
+/// from an environment variable, which a kubeconfig can set. An attacker who redirected it would
+/// receive the request token, and could then get ID tokens for every service that trusts the job.
 fn belongs_to_provider(url: &str, idp_url: &str) -> bool {
     let host = |url: &str| {
         let url = Url::parse(url).ok().filter(|url| url.scheme() == "https")?;
@@ -154,8 +164,8 @@ fn belongs_to_provider(url: &str, idp_url: &str) -> bool {
     let Some((host, idp_host)) = host(url).zip(host(idp_url)) else {
         return false;
     };
-    // Also accept sibling hosts. For example, the provider token.actions.githubusercontent.com serves tokens from
-    // pipelines.actions.githubusercontent.com.
+    // Also accept sibling hosts. For example, the provider token.actions.githubusercontent.com
+    // serves tokens from pipelines.actions.githubusercontent.com.
     let domain_suffix = idp_host
         .strip_prefix("token")
         .filter(|domain_suffix| domain_suffix.starts_with(".actions."));
@@ -196,8 +206,13 @@ async fn request_github_token(
                 if let Some(token) = response.value {
                     return Ok(token);
                 }
-                let reason = response.message.map(|reason| format!(": {}", Escaped(&reason)));
-                let problem = format!("returned {status} without a token{}", reason.unwrap_or_default());
+                let reason = response
+                    .message
+                    .map(|reason| format!(": {}", Escaped(&reason)));
+                let problem = format!(
+                    "returned {status} without a token{}",
+                    reason.unwrap_or_default()
+                );
                 let is_permanent = matches!(status.as_u16(), 400 | 401 | 404);
                 (source_error(problem), !is_permanent)
             }
@@ -213,8 +228,8 @@ async fn request_github_token(
 /// Runs the configured program without a shell. Its standard error is passed through.
 fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadError> {
     let source_error = |problem: String| WorkloadError::Source(format!("idTokenCommand {problem}"));
-    // The audience contains the client ID, which the issuer controls. Restrict its characters, so that a malicious issuer cannot inject an
-    // option, a parameter or a command.
+    // The audience contains the client ID, which the issuer controls. Restrict its characters, so
+    // that a malicious issuer cannot inject an option, a parameter or a command.
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._~:/".contains(c);
     if audience.starts_with('-') || !audience.chars().all(is_allowed) {
         return Err(source_error(
@@ -225,16 +240,23 @@ fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadErro
         return Err(source_error("is empty".into()));
     };
     let output = Command::new(program)
-        .args(arguments.iter().map(|arg| arg.replace("{audience}", audience)))
-        // Prevents infinite recursion if the program is a kubectl that uses this plugin: the plugin refuses to run when this
-        // variable is set.
+        .args(
+            arguments
+                .iter()
+                .map(|arg| arg.replace("{audience}", audience)),
+        )
+        // Prevents infinite recursion if the program is a kubectl that uses this plugin: the plugin
+        // refuses to run when this variable is set.
         .env("GATEPASS_ID_TOKEN_COMMAND", "runs")
         .stdin(Stdio::null())
         .stderr(Stdio::inherit())
         .output()
         .map_err(|error| source_error(format!("cannot run {program}: {error}")))?;
     match String::from_utf8(output.stdout) {
-        _ if !output.status.success() => Err(source_error(format!("failed: {program}: {}", output.status))),
+        _ if !output.status.success() => Err(source_error(format!(
+            "failed: {program}: {}",
+            output.status
+        ))),
         Ok(token) => Ok(Token::new(token.trim().into())),
         Err(_) => Err(source_error(format!(
             "failed: the output of {program} is not UTF-8"
@@ -261,13 +283,16 @@ async fn log_in(ctx: &AuthContext<'_>, source: &TokenSource) -> Result<Credentia
     let idp = &ctx.pins.identity_provider;
     let mut login_time = ctx.issuer_time();
     if let TokenSource::Static(token) = source {
-        // Backdate the login to the token's `iat`, because the issuer rejects a login that began after its token was issued.
+        // Backdate the login to the token's `iat`, because the issuer rejects a login that began
+        // after its token was issued.
         login_time = login_time.min(UnverifiedClaims::read(token)?.iat);
     }
     let commitment = Commitment::new(login_time)?;
     let audience = format!("{}/{}", idp.client_id, commitment.nonce);
     let ca = idp.ca(ctx.settings)?;
-    let token = source.fetch(&audience, ctx.settings.trust(ca.as_deref())).await?;
+    let token = source
+        .fetch(&audience, ctx.settings.trust(ca.as_deref()))
+        .await?;
     let session = Session::from_id_token(&commitment, IdToken::new(token, "", login_time));
     let (key, previous) = exchange::choose_key(ctx, |cached| cached.origin() == Origin::Job)?;
     let response = exchange::certificate(ctx, &session, key.csr()?, Scope::Standard).await;
@@ -285,8 +310,11 @@ mod tests {
     use super::*;
     use crate::tests::fake_issuer::{NO_RESPONSE, fake_server, time_out_requests};
 
-    /// Requests a token from a fake GitHub with these responses. Returns the result and the number of requests.
-    async fn request_from_fake(responses: Vec<(u16, Value)>) -> (Result<Token, WorkloadError>, usize) {
+    /// Requests a token from a fake GitHub with these responses. Returns the result and the number
+    /// of requests.
+    async fn request_from_fake(
+        responses: Vec<(u16, Value)>,
+    ) -> (Result<Token, WorkloadError>, usize) {
         let github = fake_server(responses);
         let url = format!("{}/idtoken?api-version=2.0", github.url);
         let token = request_github_token(
@@ -296,7 +324,11 @@ mod tests {
             Trust::only(Some(&github.ca)),
         )
         .await;
-        let paths: Vec<_> = github.requests.try_iter().map(|request| request.path).collect();
+        let paths: Vec<_> = github
+            .requests
+            .try_iter()
+            .map(|request| request.path)
+            .collect();
         let expected = "/idtoken?api-version=2.0&audience=https%3A%2F%2Fi%2Fn";
         assert!(paths.iter().all(|path| path == expected), "{paths:?}");
         (token, paths.len())
@@ -305,11 +337,17 @@ mod tests {
     #[tokio::test]
     async fn retries_transient_github_failures() {
         let pending = json!({"message": "Can't issue ID_TOKEN for job in 'Pending' state."});
-        for responses in [vec![(503, Value::Null), (403, pending)], vec![(429, Value::Null)]] {
+        for responses in [
+            vec![(503, Value::Null), (403, pending)],
+            vec![(429, Value::Null)],
+        ] {
             let expected_count = responses.len() + 1;
             let (token, request_count) =
                 request_from_fake([responses, vec![(200, json!({"value": "t"}))]].concat()).await;
-            assert_eq!((token.unwrap().expose(), request_count), ("t", expected_count));
+            assert_eq!(
+                (token.unwrap().expose(), request_count),
+                ("t", expected_count)
+            );
         }
     }
 
@@ -324,11 +362,16 @@ mod tests {
 
     #[tokio::test]
     async fn reports_permanent_github_failure() {
-        let (result, request_count) =
-            request_from_fake(vec![(401, json!({"message": "the token has \u{1b}expired"}))]).await;
+        let (result, request_count) = request_from_fake(vec![(
+            401,
+            json!({"message": "the token has \u{1b}expired"}),
+        )])
+        .await;
         let error = result.unwrap_err().to_string();
         assert!(
-            error.contains("returned 401 Unauthorized without a token: the token has \\u{1b}expired"),
+            error.contains(
+                "returned 401 Unauthorized without a token: the token has \\u{1b}expired"
+            ),
             "{error}"
         );
         assert_eq!(request_count, 1);
@@ -342,7 +385,10 @@ mod tests {
         assert_eq!(run_command(&echo, url).unwrap().expose(), url);
         for audience in ["sts.amazonaws.com&x=/n", "x; id", "$(id)", "x y", "--help"] {
             let error = run_command(&echo, audience).unwrap_err().to_string();
-            assert!(error.contains("unsupported characters"), "{audience}: {error}");
+            assert!(
+                error.contains("unsupported characters"),
+                "{audience}: {error}"
+            );
         }
     }
 
@@ -360,14 +406,22 @@ mod tests {
                 "https://git.example.com/_services/token",
                 true,
             ),
-            ("http://pipelines.actions.githubusercontent.com/x", github, false),
+            (
+                "http://pipelines.actions.githubusercontent.com/x",
+                github,
+                false,
+            ),
             ("https://evilactions.githubusercontent.com/x", github, false),
             (
                 "https://pipelines.actions.githubusercontent.com.evil.com/x",
                 github,
                 false,
             ),
-            ("https://evil.example.com/x", "https://git.example.com", false),
+            (
+                "https://evil.example.com/x",
+                "https://git.example.com",
+                false,
+            ),
             ("https://evil.com/x", "https://token.com", false),
         ] {
             assert_eq!(belongs_to_provider(url, issuer), expected, "{url}");

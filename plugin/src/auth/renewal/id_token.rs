@@ -4,15 +4,11 @@ use gatepass_api::Token;
 use time::OffsetDateTime;
 
 use super::{NO_SESSION, login_needed};
-use crate::{
-    auth::{
-        attempts::Attempts,
-        context::{Purpose, TrustedContext},
-    },
-    clients::oidc::{self, CheckedTokens, ErrorKind},
-    error::Error,
-    session::{CannotRefresh, Session},
-};
+use crate::auth::attempts::Attempts;
+use crate::auth::context::{Purpose, TrustedContext};
+use crate::clients::oidc::{self, CheckedTokens, ErrorKind};
+use crate::error::Error;
+use crate::session::{CannotRefresh, Session};
 
 /// Refreshes the session under its lock.
 pub(super) async fn refresh(
@@ -47,7 +43,16 @@ pub(super) async fn refresh(
     let nonce = session.nonce()?;
     let endpoint = &session.token_endpoint;
     let is_first_refresh = !session.was_refreshed();
-    let failure = match oidc::refresh(idp, trust, endpoint, &refresh_token, &session.scopes, &nonce).await {
+    let failure = match oidc::refresh(
+        idp,
+        trust,
+        endpoint,
+        &refresh_token,
+        &session.scopes,
+        &nonce,
+    )
+    .await
+    {
         Ok(refreshed) => apply_response(ctx, session, refreshed),
         Err(error) if error.kind == ErrorKind::Refused => {
             // Never resend a rejected refresh token: some providers treat that as theft.
@@ -62,8 +67,10 @@ pub(super) async fn refresh(
             return Err(error);
         }
     };
-    // Store a rotated refresh token even if the ID token is invalid, because the session cannot be refreshed again without it.
-    let was_rotated = session.refresh_token.as_ref().map(Token::expose) != Some(refresh_token.expose());
+    // Store a rotated refresh token even if the ID token is invalid, because the session cannot be
+    // refreshed again without it.
+    let was_rotated =
+        session.refresh_token.as_ref().map(Token::expose) != Some(refresh_token.expose());
     let is_saved = ctx.save_session(session, "refreshed session");
     if !is_saved && was_rotated && ctx.store.delete(&ctx.session_entry()).is_err() {
         tracing::warn!("failed to delete a used refresh token from the keyring");
@@ -88,7 +95,8 @@ fn forget_login_pages(ctx: &TrustedContext<'_>) {
     }
 }
 
-/// Applies the refreshed tokens to the session. Returns the reason if the response has no usable ID token.
+/// Applies the refreshed tokens to the session. Returns the reason if the response has no usable ID
+/// token.
 fn apply_response(
     ctx: &TrustedContext<'_>,
     session: &mut Session,

@@ -2,15 +2,11 @@ use serde_json::{Value, json};
 use time::format_description::well_known::Rfc3339;
 
 use super::*;
-use crate::{
-    auth::attempts::Attempts,
-    os::clock::{Clock as _, SystemClock},
-    session::{LoginCa, test_id_token, test_session},
-    tests::{
-        fake_home::{FakeHome, UNREACHABLE_URL, due_credential, fresh_credential},
-        fake_issuer::{FakeServer, fake_server, problem},
-    },
-};
+use crate::auth::attempts::Attempts;
+use crate::os::clock::{Clock as _, SystemClock};
+use crate::session::{LoginCa, test_id_token, test_session};
+use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL, due_credential, fresh_credential};
+use crate::tests::fake_issuer::{FakeServer, fake_server, problem};
 
 fn seconds_ago(seconds: i64) -> OffsetDateTime {
     SystemClock.now() - time::Duration::seconds(seconds)
@@ -32,7 +28,12 @@ pub(crate) fn expired_session() -> Session {
 
 /// A revocation response from an issuer with no clock offset. `login_after` is in seconds from now.
 pub(crate) fn revoked_response(login_after: Option<i64>) -> (u16, Value) {
-    let rfc3339 = |age| seconds_ago(age).truncate_to_second().format(&Rfc3339).unwrap();
+    let rfc3339 = |age| {
+        seconds_ago(age)
+            .truncate_to_second()
+            .format(&Rfc3339)
+            .unwrap()
+    };
     let (status, mut body) = problem(403, "revoked", &rfc3339(0));
     body["detail"] = json!("laptop stolen");
     if let Some(after) = login_after {
@@ -69,7 +70,11 @@ impl RevokedClient {
         assert!(ctx.credential().is_none());
         let recorded = ctx.trusted_issuers().all().unwrap().remove(0);
         assert_eq!(recorded.shown.get("default"), Some(&session.fingerprint()));
-        assert_eq!(self.issuer.requests.try_iter().count(), 1, "exactly one request");
+        assert_eq!(
+            self.issuer.requests.try_iter().count(),
+            1,
+            "exactly one request"
+        );
     }
 }
 
@@ -86,14 +91,19 @@ async fn requests_login_if_revocation_allows_one() {
 
 #[tokio::test]
 async fn prompts_again_after_too_early_login_unless_cutoff_advanced() {
-    // The earlier rejection's `loginAfter` is, in turn: later than in the current response, earlier than in it, and absent.
+    // The earlier rejection's `loginAfter` is, in turn: later than in the current response, earlier
+    // than in it, and absent.
     for (login_after, expects_login) in [(Some(0), true), (Some(90), false), (None, false)] {
         let login_after = login_after.map(seconds_ago);
         let client = RevokedClient::new(Some(-60));
         let ctx = client.context();
         let session = ctx.session().unwrap().unwrap();
-        Attempts::new(ctx.paths.state_dir(), &ctx.credential_entry(), seconds_ago(100))
-            .record_rejected_login(&session, login_after);
+        Attempts::new(
+            ctx.paths.state_dir(),
+            &ctx.credential_entry(),
+            seconds_ago(100),
+        )
+        .record_rejected_login(&session, login_after);
         let outcome = renew(&ctx, None).await;
         assert_eq!(requests_login(&outcome), expects_login, "{login_after:?}");
         assert_eq!(
@@ -124,8 +134,8 @@ async fn does_not_send_expired_id_token() {
     assert!(matches!(outcome, Err(Error::LoginRequired { .. })));
 }
 
-/// Responds to a refresh with `response`. Returns whether the older ID token is then exchanged: by that command, and by one for a cluster
-/// that accepts older tokens and so needs no refresh.
+/// Responds to a refresh with `response`. Returns whether the older ID token is then exchanged: by
+/// that command, and by one for a cluster that accepts older tokens and so needs no refresh.
 async fn uses_older_id_token_after(response: (u16, Value)) -> [bool; 2] {
     let provider = fake_server(vec![response]);
     let home = FakeHome::new(UNREACHABLE_URL, false);

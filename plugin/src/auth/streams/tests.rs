@@ -1,18 +1,12 @@
-use std::{
-    cell::Cell,
-    sync::atomic::{AtomicI64, Ordering},
-};
+use std::cell::Cell;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{
-    os::clock::Clock,
-    tests::{
-        fake_home::FakeHome,
-        fake_issuer::{fake_server, problem},
-    },
-};
+use crate::os::clock::Clock;
+use crate::tests::fake_home::FakeHome;
+use crate::tests::fake_issuer::{fake_server, problem};
 
 /// Stands still, except that it jumps ahead when the loop sleeps after a round.
 #[derive(Default)]
@@ -41,7 +35,8 @@ fn response(open_requests: usize, missing_replicas: usize) -> (u16, Value) {
     )
 }
 
-/// Runs the loop with tokens that last 100 s and are due after 50 s. Returns the tokens that the gateway received, and the last report.
+/// Runs the loop with tokens that last 100 s and are due after 50 s. Returns the tokens that the
+/// gateway received, and the last report.
 async fn run(
     responses: Vec<(u16, Value)>,
     renewal_error: impl Fn() -> Option<Error>,
@@ -91,8 +86,8 @@ async fn run_with_step(
     };
     keep_open(&context, latest, renew, report).await;
     let requests = gateway.requests.try_iter();
-    let tokens =
-        requests.map(|request| serde_json::from_slice::<Value>(&request.body).unwrap()["token"].take());
+    let tokens = requests
+        .map(|request| serde_json::from_slice::<Value>(&request.body).unwrap()["token"].take());
     (tokens.collect(), reports.take())
 }
 
@@ -112,7 +107,11 @@ async fn renews_until_last_request_is_closed() {
 
 #[tokio::test]
 async fn waits_for_missing_replica_until_grace_period_ends() {
-    let responses = [vec![response(0, 1); 4], vec![problem(403, "not_permitted", "")]].concat();
+    let responses = [
+        vec![response(0, 1); 4],
+        vec![problem(403, "not_permitted", "")],
+    ]
+    .concat();
     let (tokens, progress) = run(responses, || panic!("no request is open")).await;
     assert_eq!(tokens.len(), 5);
     assert!(progress.failure.unwrap().message.contains("replicas"));
@@ -148,7 +147,8 @@ async fn renews_after_forward_step_of_clock() {
 #[tokio::test]
 async fn stops_after_sleeping_past_grace_period() {
     let responses = vec![response(1, 0), problem(403, "not_permitted", "")];
-    let (_, mut reports) = run_with_step(3600, responses, || panic!("the requests are closed")).await;
+    let (_, mut reports) =
+        run_with_step(3600, responses, || panic!("the requests are closed")).await;
     let last = reports.pop().unwrap();
     assert_eq!(last.open_requests, 0);
     assert!(last.failure.unwrap().message.contains("asleep"));
@@ -180,7 +180,10 @@ fn adopts_newer_lease_only_after_own_has_expired() {
     let held = HeldLease::default();
     assert!(held.adopt(expiring_at(100), at(0)));
     assert!(!held.adopt(expiring_at(200), at(50)), "its own is valid");
-    assert!(!held.adopt(expiring_at(100), at(150)), "the other is no newer");
+    assert!(
+        !held.adopt(expiring_at(100), at(150)),
+        "the other is no newer"
+    );
     assert!(held.adopt(expiring_at(200), at(150)));
 }
 
@@ -208,7 +211,10 @@ fn wakes_when_renewal_is_due() {
             Duration::HOUR,
         )
     };
-    assert_eq!([-1, 0, 2, 90].map(delay), [60, 60, 2, 60].map(Duration::seconds));
+    assert_eq!(
+        [-1, 0, 2, 90].map(delay),
+        [60, 60, 2, 60].map(Duration::seconds)
+    );
 }
 
 #[test]

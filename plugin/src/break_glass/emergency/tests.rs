@@ -1,17 +1,13 @@
 use time::Duration;
 
-use super::{
-    super::session::tests::{
-        NOW, certificate_and_key, open_session, paths_and_stores, session_for, test_kit_hash,
-    },
-    *,
+use super::super::session::tests::{
+    NOW, certificate_and_key, open_session, paths_and_stores, session_for, test_kit_hash,
 };
-use crate::{
-    cli::TargetArgs,
-    config::settings::{ConfigFile, Environment},
-    os::clock::FixedClock,
-    tests::fake_home::FakeUi,
-};
+use super::*;
+use crate::cli::TargetArgs;
+use crate::config::settings::{ConfigFile, Environment};
+use crate::os::clock::FixedClock;
+use crate::tests::fake_home::FakeUi;
 
 const OTHER_CA: &str = "-----BEGIN CERTIFICATE-----\nBBBB\n-----END CERTIFICATE-----\n";
 
@@ -46,7 +42,11 @@ impl TestHome {
         open_session(&self.sessions, &self.store, &session, &key)
     }
 
-    fn request<'a>(&'a self, settings: &'a Settings, server: Option<&'a str>) -> CredentialRequest<'a> {
+    fn request<'a>(
+        &'a self,
+        settings: &'a Settings,
+        server: Option<&'a str>,
+    ) -> CredentialRequest<'a> {
         CredentialRequest {
             settings,
             server,
@@ -170,8 +170,9 @@ fn serves_session_at_gateway_named_in_kit() {
         (Some("https://other.example.com"), SERVER, false),
     ] {
         let home = TestHome::new();
-        let session = home
-            .open(|session| (session.issuer, session.server) = (issuer.map(Into::into), Some(server.into())));
+        let session = home.open(|session| {
+            (session.issuer, session.server) = (issuer.map(Into::into), Some(server.into()))
+        });
         let certificate_at = |now| {
             certificate(&CredentialRequest {
                 server_kind: ServerKind::Gateway,
@@ -207,7 +208,9 @@ fn damaged_session_file_only_warns() {
     let home = TestHome::new();
     let session = home.open(|_| ());
     std::fs::write(
-        home.paths.break_glass_dir().join("window-0000000000000000.json"),
+        home.paths
+            .break_glass_dir()
+            .join("window-0000000000000000.json"),
         "{",
     )
     .unwrap();
@@ -224,17 +227,28 @@ fn suggests_break_glass_on_outage_or_missing_issuer() {
     let url = "https://issuer.example.com";
     let add_hint = |issuer: Option<&str>, server: &str, error: Error| {
         let settings = settings_for(issuer);
-        let error = home.request(&settings, Some(server)).suggest_break_glass(error);
+        let error = home
+            .request(&settings, Some(server))
+            .suggest_break_glass(error);
         with_hint(&error, error.hint()) + &home.take_messages()
     };
     let error = add_hint(None, "https://server/", SettingsError::NoIssuer.into());
-    assert!(error.contains("no emergency session is open for prod"), "{error}");
+    assert!(
+        error.contains("no emergency session is open for prod"),
+        "{error}"
+    );
     let error = add_hint(None, "https://other", SettingsError::NoIssuer.into());
     assert!(error.contains("no issuer is configured"), "{error}");
     let outage = IssuerError::Outage(IssuerUrl::parse(url).unwrap(), 503);
     let error = add_hint(Some(url), SERVER, outage.into());
-    assert!(error.contains("503") && error.ends_with(OPEN_COMMAND), "{error}");
+    assert!(
+        error.contains("503") && error.ends_with(OPEN_COMMAND),
+        "{error}"
+    );
     assert_eq!(error.matches("next:").count(), 1, "{error}");
     let error = add_hint(Some(url), SERVER, Error::LoginTimeout(1));
-    assert!(!error.contains("break-glass"), "only an outage should suggest it");
+    assert!(
+        !error.contains("break-glass"),
+        "only an outage should suggest it"
+    );
 }

@@ -1,11 +1,9 @@
-use std::{
-    fs,
-    os::unix::{fs::PermissionsExt as _, net::UnixListener},
-    process::Command,
-    sync::mpsc,
-    thread,
-    time::Duration,
-};
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::UnixListener;
+use std::process::Command;
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{fs, thread};
 
 use super::*;
 
@@ -21,7 +19,9 @@ pub(in crate::break_glass) fn without_blocking<T: Send + 'static>(
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || sender.send(call()));
     let timeout = Duration::from_secs(20);
-    receiver.recv_timeout(timeout).expect("the call must not block")
+    receiver
+        .recv_timeout(timeout)
+        .expect("the call must not block")
 }
 
 #[test]
@@ -40,8 +40,9 @@ fn rejects_special_files_without_blocking() {
     ] {
         for write in [false, true] {
             let path = path_to(name);
-            let opened =
-                without_blocking(move || open_regular(&path, OpenOptions::new().read(true).append(write)));
+            let opened = without_blocking(move || {
+                open_regular(&path, OpenOptions::new().read(true).append(write))
+            });
             let error = opened.unwrap_err().to_string();
             assert!(error.contains(&format!("it is {kind}")), "{name}: {error}");
         }

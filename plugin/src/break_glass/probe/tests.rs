@@ -1,15 +1,11 @@
-use std::{
-    io::{Read as _, Write as _},
-    net::TcpListener,
-    thread,
-};
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
+use std::thread;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
-use rustls::{
-    RootCertStore, ServerConfig, ServerConnection, Stream,
-    pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer},
-    server::WebPkiClientVerifier,
-};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig, ServerConnection, Stream};
 use time::macros::datetime;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
@@ -42,7 +38,8 @@ impl Ca {
     }
 }
 
-/// Starts a fake API server that sends one response. If `client_cas` is `None`, it requests no client certificate.
+/// Starts a fake API server that sends one response. If `client_cas` is `None`, it requests no
+/// client certificate.
 fn start_api_server(server_ca: &Ca, client_cas: Option<&[&Ca]>, response: &'static str) -> String {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ServerConfig::builder_with_provider(provider.clone())
@@ -78,8 +75,14 @@ fn start_api_server(server_ca: &Ca, client_cas: Option<&[&Ca]>, response: &'stat
             return;
         };
         let request = String::from_utf8_lossy(&request[..length]).into_owned();
-        assert!(request.starts_with("GET /v1/cluster HTTP/1.1\r\n"), "{request}");
-        assert!(!request.to_lowercase().contains("authorization"), "{request}");
+        assert!(
+            request.starts_with("GET /v1/cluster HTTP/1.1\r\n"),
+            "{request}"
+        );
+        assert!(
+            !request.to_lowercase().contains("authorization"),
+            "{request}"
+        );
         stream.write_all(response.as_bytes()).unwrap();
         stream.conn.send_close_notify();
         let _ = stream.flush();
@@ -99,8 +102,9 @@ fn probe_blocking(url: &str, ca: &Ca) -> Result<ProbeResponse, ProbeError> {
 fn reads_optional_date_from_any_response() {
     let ca = Ca::new("serving");
     let time = Some(datetime!(2026-11-22 02:03:04 UTC));
-    let redirect = "HTTP/1.1 302 Found\r\nDate: Sun, 22 Nov 2026 02:03:04 GMT\r\nLocation: https://127.0.0.1:1/\r\n\
-                     Content-Length: 0\r\n\r\n";
+    let redirect = "HTTP/1.1 302 Found\r\nDate: Sun, 22 Nov 2026 02:03:04 GMT\r\n\
+        Location: https://127.0.0.1:1/\r\n\
+        Content-Length: 0\r\n\r\n";
     let no_date = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
     let invalid_date = "HTTP/1.1 200 OK\r\nDate: tomorrow\r\nContent-Length: 0\r\n\r\n";
     for (response, expected) in [
@@ -146,7 +150,11 @@ fn reports_advertised_client_cas() {
 fn rejects_server_from_another_ca() {
     let (server_ca, other_ca) = (Ca::new("serving"), Ca::new("serving"));
     let url = start_api_server(&server_ca, None, UNAUTHORIZED);
-    assert!(probe_blocking(&url, &other_ca).unwrap_err().is_unexpected_ca());
+    assert!(
+        probe_blocking(&url, &other_ca)
+            .unwrap_err()
+            .is_unexpected_ca()
+    );
 }
 
 #[test]

@@ -1,8 +1,12 @@
 //! Emergency session errors.
 
-use std::{io, path::PathBuf};
+use std::io;
+use std::path::PathBuf;
 
-use crate::{error::CommandError, os::paths::PathsError, store::StoreError, text::escape};
+use crate::error::CommandError;
+use crate::os::paths::PathsError;
+use crate::store::StoreError;
+use crate::text::escape;
 
 #[derive(Debug, thiserror::Error)]
 pub enum EmergencySessionError {
@@ -30,10 +34,12 @@ impl CommandError for EmergencySessionError {
     fn hint(&self) -> Option<String> {
         Some(match self {
             Self::KeyNotSaved(error) | Self::KeyNotRead(error) => error.hint(),
-            Self::KeyMissing => "open a new emergency session: kubectl gatepass break-glass open".into(),
+            Self::KeyMissing => {
+                "open a new emergency session: kubectl gatepass break-glass open".into()
+            }
             Self::KeyNotDeleted { revoke_command, .. } => format!(
-                "no action is needed, because the key is useless once the certificate expires; if the key may have been copied, revoke the \
-                 certificate: {revoke_command}"
+                "no action is needed, because the key is useless once the certificate expires; if \
+                 the key may have been copied, revoke the certificate: {revoke_command}"
             ),
             Self::Directory(_) | Self::File { .. } => {
                 "make sure that the file system is mounted, has free space and is writable".into()

@@ -1,23 +1,20 @@
 //! Storage for emergency sessions and their keys.
 
-use std::{
-    cmp::Reverse,
-    fs, io,
-    path::{Path, PathBuf},
-};
+use std::cmp::Reverse;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use time::OffsetDateTime;
 use zeroize::Zeroizing;
 
 use super::{EmergencySession, EmergencySessionError, MAX_LIFETIME, State, VERSION};
-use crate::{
-    break_glass::files::{read_regular, write_atomically},
-    os::paths::{Paths, create_private_dir},
-    store::{Entry, Store, StoreError},
-    text::escape,
-};
+use crate::break_glass::files::{read_regular, write_atomically};
+use crate::os::paths::{Paths, create_private_dir};
+use crate::store::{Entry, Store, StoreError};
+use crate::text::escape;
 
-/// The emergency sessions of one home directory. Each has its own file, so removing one session cannot affect another.
+/// The emergency sessions of one home directory. Each has its own file, so removing one session
+/// cannot affect another.
 pub struct EmergencySessionStore {
     pub(super) dir: PathBuf,
     /// Holds the keys that the user chose to store in a file.
@@ -27,11 +24,13 @@ pub struct EmergencySessionStore {
 /// The stored sessions, grouped by state.
 #[derive(Debug, Default, PartialEq)]
 pub struct EmergencySessions {
-    /// Newest first, because the sessions of a fleet can overlap, and a new one may replace a revoked one.
+    /// Newest first, because the sessions of a fleet can overlap, and a new one may replace a
+    /// revoked one.
     pub open: Vec<EmergencySession>,
     /// Expired sessions, which the caller should remove.
     pub expired: Vec<EmergencySession>,
-    /// Sessions whose state is unknown because the clock shows a time before they were opened. Each has an entry in `warnings`.
+    /// Sessions whose state is unknown because the clock shows a time before they were opened. Each
+    /// has an entry in `warnings`.
     pub opened_in_future: Vec<EmergencySession>,
     /// Messages for the user about sessions that cannot be used.
     pub warnings: Vec<String>,
@@ -55,8 +54,8 @@ impl EmergencySessionStore {
         }
     }
 
-    /// Opens a session by saving it, and saves its key (PKCS#8, PEM) in `store`. A failure leaves nothing behind, so the call can be
-    /// retried.
+    /// Opens a session by saving it, and saves its key (PKCS#8, PEM) in `store`. A failure leaves
+    /// nothing behind, so the call can be retried.
     pub fn open(
         &self,
         session: &EmergencySession,
@@ -65,7 +64,8 @@ impl EmergencySessionStore {
     ) -> Result<(), EmergencySessionError> {
         create_private_dir(&self.dir)?;
         let path = self.path(session);
-        let json = serde_json::to_vec_pretty(session).expect("an emergency session serializes to JSON");
+        let json =
+            serde_json::to_vec_pretty(session).expect("an emergency session serializes to JSON");
         // Write the session before its key, so that a killed process leaves no orphaned key.
         write_atomically(&path, &json).map_err(|source| EmergencySessionError::File {
             path: path.clone(),
@@ -76,13 +76,15 @@ impl EmergencySessionStore {
             .map_err(Clone::clone)
             .and_then(|store| store.save(&key_entry(session), key.as_bytes(), Some(lifetime)));
         saved.map_err(|error| {
-            // If the file cannot be deleted, the session remains without a key, and kubectl does not use it.
+            // If the file cannot be deleted, the session remains without a key, and kubectl does
+            // not use it.
             let _ = fs::remove_file(&path);
             EmergencySessionError::KeyNotSaved(error)
         })
     }
 
-    /// Lists all sessions. If no session was ever opened, this costs a single failed directory lookup.
+    /// Lists all sessions. If no session was ever opened, this costs a single failed directory
+    /// lookup.
     pub fn list(&self, now: OffsetDateTime) -> EmergencySessions {
         let mut sessions = EmergencySessions::default();
         let entries = match fs::read_dir(&self.dir) {
@@ -103,7 +105,8 @@ impl EmergencySessionStore {
             let session = match self.read(path) {
                 Ok(session) => session,
                 Err(error) => {
-                    let warning = format!("failed to read the emergency session {escaped_path}: {error}");
+                    let warning =
+                        format!("failed to read the emergency session {escaped_path}: {error}");
                     sessions.warnings.push(warning);
                     continue;
                 }
@@ -113,8 +116,9 @@ impl EmergencySessionStore {
                 State::Expired => sessions.expired.push(session),
                 State::ClockSetBack => {
                     sessions.warnings.push(format!(
-                        "ignoring the emergency session {escaped_path}, because this machine's clock was set back to before the session \
-                         was opened; correct the clock, or close the session: kubectl gatepass break-glass close"
+                        "ignoring the emergency session {escaped_path}, because this machine's \
+                         clock was set back to before the session was opened; correct the clock, \
+                         or close the session: kubectl gatepass break-glass close"
                     ));
                     sessions.opened_in_future.push(session);
                 }
@@ -126,10 +130,12 @@ impl EmergencySessionStore {
 
     fn read(&self, path: &Path) -> io::Result<EmergencySession> {
         let session = serde_json::from_slice(&read_regular(path, MAX_FILE_SIZE)?).ok();
-        let is_valid = |session: &EmergencySession| session.version == VERSION && self.path(session) == path;
+        let is_valid =
+            |session: &EmergencySession| session.version == VERSION && self.path(session) == path;
         session.filter(is_valid).ok_or_else(|| {
             io::Error::other(
-                "it is corrupted or comes from a different version of the plugin, and was ignored; if this persists, delete the file",
+                "it is corrupted or comes from a different version of the plugin, and was ignored; \
+                 if this persists, delete the file",
             )
         })
     }
@@ -148,7 +154,8 @@ impl EmergencySessionStore {
                 .and_then(load)
                 .map_err(EmergencySessionError::KeyNotRead)?,
         };
-        let pem = bytes.and_then(|bytes| Some(Zeroizing::new(str::from_utf8(&bytes).ok()?.to_owned())));
+        let pem =
+            bytes.and_then(|bytes| Some(Zeroizing::new(str::from_utf8(&bytes).ok()?.to_owned())));
         // A key that does not match the certificate would only make kubectl fail.
         pem.filter(|pem| session.matches_key(pem))
             .ok_or(EmergencySessionError::KeyMissing)
@@ -161,9 +168,11 @@ impl EmergencySessionStore {
         store: Result<&Store, &StoreError>,
     ) -> Result<(), EmergencySessionError> {
         let delete = |store: &Store| store.delete(&key_entry(session));
-        // Delete the key file first, because an unresponsive keyring blocks for seconds and the user may press Ctrl-C during that time.
+        // Delete the key file first, because an unresponsive keyring blocks for seconds and the
+        // user may press Ctrl-C during that time.
         let file_deletion = delete(&self.file_store);
-        // The keyring may also have the key, if an earlier write to it timed out but completed later.
+        // The keyring may also have the key, if an earlier write to it timed out but completed
+        // later.
         let keyring_deletion = store.map_err(Clone::clone).and_then(delete);
         let key_deletion = match file_deletion {
             Ok(true) => Ok(true),

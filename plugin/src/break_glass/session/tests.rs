@@ -1,15 +1,14 @@
-use std::{fs, path::Path};
+use std::fs;
+use std::path::Path;
 
 use rcgen::{CertificateParams, KeyPair};
 use time::macros::datetime;
 
 use super::*;
-use crate::{
-    break_glass::health,
-    error::CommandError as _,
-    os::paths::Paths,
-    store::{Store, StoreError},
-};
+use crate::break_glass::health;
+use crate::error::CommandError as _;
+use crate::os::paths::Paths;
+use crate::store::{Store, StoreError};
 
 pub(crate) const NOW: OffsetDateTime = datetime!(2026-11-22 12:00:00 UTC);
 const CA: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
@@ -33,7 +32,11 @@ pub(crate) fn session_for(certificate: &str) -> EmergencySession {
     session_at(certificate, NOW, Duration::ZERO)
 }
 
-pub(crate) fn session_at(certificate: &str, now: OffsetDateTime, offset: Duration) -> EmergencySession {
+pub(crate) fn session_at(
+    certificate: &str,
+    now: OffsetDateTime,
+    offset: Duration,
+) -> EmergencySession {
     let session = EmergencySession::new(&health::tests::kit(), "alice", certificate, now, offset);
     EmergencySession {
         kit_hash: test_kit_hash('a'),
@@ -43,7 +46,8 @@ pub(crate) fn session_at(certificate: &str, now: OffsetDateTime, offset: Duratio
     }
 }
 
-/// A session that starts five minutes before `NOW` by the API server's clock, opened while the local clock was behind by `offset`.
+/// A session that starts five minutes before `NOW` by the API server's clock, opened while the
+/// local clock was behind by `offset`.
 fn session_with_offset(offset: Duration) -> EmergencySession {
     let (certificate, _) = certificate_and_key(NOW - Duration::minutes(5));
     session_at(&certificate, NOW - offset, offset)
@@ -74,7 +78,11 @@ fn clock_offset_does_not_change_lifetime() {
             State::Open(Duration::minutes(1)),
             "{offset}"
         );
-        assert_eq!(state_after_minutes(&session, 55), State::Expired, "{offset}");
+        assert_eq!(
+            state_after_minutes(&session, 55),
+            State::Expired,
+            "{offset}"
+        );
         let local_now = NOW - Duration::minutes(offset);
         assert_eq!(
             session.cache_until(local_now),
@@ -101,7 +109,10 @@ fn stays_open_after_clock_is_corrected() {
             "{offset}"
         );
         let after_expiry = NOW + Duration::minutes(56);
-        assert!(!matches!(session.state(after_expiry), State::Open(_)), "{offset}");
+        assert!(
+            !matches!(session.state(after_expiry), State::Open(_)),
+            "{offset}"
+        );
     }
 }
 
@@ -184,7 +195,10 @@ fn finds_session_until_closed() {
     sessions.close(&session, Ok(&store)).unwrap();
     assert!(sessions.list(NOW).is_empty());
     let error = sessions.load_key(&session, Ok(&store)).unwrap_err();
-    assert!(matches!(error, EmergencySessionError::KeyMissing), "{error}");
+    assert!(
+        matches!(error, EmergencySessionError::KeyMissing),
+        "{error}"
+    );
 }
 
 #[test]
@@ -248,9 +262,15 @@ fn failed_session_write_leaves_no_key() {
     sessions.close(&session, Ok(&store)).unwrap();
     fs::create_dir(&file).unwrap();
     let error = sessions.open(&session, &key, Ok(&store)).unwrap_err();
-    assert!(matches!(error, EmergencySessionError::File { .. }), "{error}");
+    assert!(
+        matches!(error, EmergencySessionError::File { .. }),
+        "{error}"
+    );
     let error = sessions.load_key(&session, Ok(&store)).unwrap_err();
-    assert!(matches!(error, EmergencySessionError::KeyMissing), "{error}");
+    assert!(
+        matches!(error, EmergencySessionError::KeyMissing),
+        "{error}"
+    );
 }
 
 #[test]
@@ -290,7 +310,10 @@ fn warns_about_unreadable_session_files() {
     ] {
         fs::write(&path, damaged).unwrap();
         let listed = sessions.list(NOW);
-        assert!(listed.open.is_empty() && listed.expired.is_empty(), "{damaged}");
+        assert!(
+            listed.open.is_empty() && listed.expired.is_empty(),
+            "{damaged}"
+        );
         assert!(
             listed
                 .warnings
@@ -300,7 +323,13 @@ fn warns_about_unreadable_session_files() {
     }
     fs::remove_dir_all(&sessions.dir).unwrap();
     fs::write(&sessions.dir, "").unwrap();
-    assert!(sessions.list(NOW).warnings.join("\n").contains("failed to list"));
+    assert!(
+        sessions
+            .list(NOW)
+            .warnings
+            .join("\n")
+            .contains("failed to list")
+    );
 }
 
 #[test]
@@ -337,7 +366,10 @@ fn announcement_escapes_control_characters() {
     session.cluster = "prod\u{1b}[2J\u{202e}\n".into();
     let line = session.announcement();
     assert!(crate::text::escape::is_plain(&line), "{line}");
-    assert!(line.starts_with("BREAK-GLASS: prod") && line.contains("as break-glass:alice until 12:55 UTC"));
+    assert!(
+        line.starts_with("BREAK-GLASS: prod")
+            && line.contains("as break-glass:alice until 12:55 UTC")
+    );
 }
 
 /// Opens a session and saves its key in `store`.

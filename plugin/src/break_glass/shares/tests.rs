@@ -40,7 +40,10 @@ fn saved_forms_of_a_share_can_sign() {
             "note below",
             format!("{SHARE}The key is on the blue stick.\n").into(),
         ),
-        ("note in Latin-1", [SHARE.as_bytes(), b"Schl\xfcssel"].concat()),
+        (
+            "note in Latin-1",
+            [SHARE.as_bytes(), b"Schl\xfcssel"].concat(),
+        ),
         ("indented", SHARE.replace('\n', "\n    ").into()),
         ("quoted", SHARE.replace('\n', "\n> ").into()),
         ("trailing spaces", SHARE.replace('\n', " \u{a0}\n").into()),
@@ -50,14 +53,21 @@ fn saved_forms_of_a_share_can_sign() {
         ("code block", format!("```\n{SHARE}```\n").into()),
     ]);
     for (form, share) in forms {
-        assert_eq!(verify_and_decrypt(&share, KEY.as_bytes()), (true, true), "{form}");
+        assert_eq!(
+            verify_and_decrypt(&share, KEY.as_bytes()),
+            (true, true),
+            "{form}"
+        );
     }
 }
 
 #[test]
 fn incomplete_share_does_not_verify() {
     let lines: Vec<_> = SHARE.lines().collect();
-    let begin = lines.iter().position(|line| line.contains("BEGIN AGE")).unwrap();
+    let begin = lines
+        .iter()
+        .position(|line| line.contains("BEGIN AGE"))
+        .unwrap();
     let assert_refused = |lines: &[&str]| {
         let share = lines.join("\n");
         assert_eq!(
@@ -80,7 +90,11 @@ fn saved_forms_of_a_private_key_decrypt() {
     let ssh = (first_release!("bob.share"), first_release!("bob.key"));
     for (share, key) in [(SHARE, KEY), ssh] {
         for (form, key) in saved_forms::of(key) {
-            assert_eq!(verify_and_decrypt(share.as_bytes(), &key), (true, true), "{form}");
+            assert_eq!(
+                verify_and_decrypt(share.as_bytes(), &key),
+                (true, true),
+                "{form}"
+            );
         }
     }
 }

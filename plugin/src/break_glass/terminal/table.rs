@@ -1,5 +1,5 @@
-//! Formats rows of names and values. Long values wrap with an indent, so that untrusted text never starts in the name column and cannot
-//! be mistaken for a separate row.
+//! Formats rows of names and values. Long values wrap with an indent, so that untrusted text never
+//! starts in the name column and cannot be mistaken for a separate row.
 
 use unicode_width::UnicodeWidthChar as _;
 
@@ -7,7 +7,8 @@ use crate::text::escape;
 
 /// The column at which values start.
 const INDENT: usize = 15;
-/// The width of the value column. A SHA-256 hash fits on one line, and a row fits an 80-column terminal.
+/// The width of the value column. A SHA-256 hash fits on one line, and a row fits an 80-column
+/// terminal.
 const VALUE_WIDTH: usize = 64;
 
 pub(super) fn row(name: &str, value: &str) -> String {
@@ -53,7 +54,8 @@ fn wrap_line(value: &str) -> Vec<String> {
     lines
 }
 
-/// Splits a word into approximate graphemes: each character with the zero-width characters, such as combining marks, that follow it.
+/// Splits a word into approximate graphemes: each character with the zero-width characters, such as
+/// combining marks, that follow it.
 fn graphemes(word: &str) -> impl Iterator<Item = &str> {
     let mut rest = word;
     std::iter::from_fn(move || {
@@ -65,10 +67,12 @@ fn graphemes(word: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// An upper bound on the display width. Some terminals give a combining mark its own column, and some draw ambiguous-width letters in two
-/// columns.
+/// An upper bound on the display width. Some terminals give a combining mark its own column, and
+/// some draw ambiguous-width letters in two columns.
 fn display_width(text: &str) -> usize {
-    text.chars().map(|c| c.width_cjk().unwrap_or(1).max(1)).sum()
+    text.chars()
+        .map(|c| c.width_cjk().unwrap_or(1).max(1))
+        .sum()
 }
 
 #[cfg(test)]
@@ -77,7 +81,8 @@ mod tests {
 
     use super::*;
 
-    /// Asserts that every line fits in 80 columns, and that only the row's name appears left of the value column.
+    /// Asserts that every line fits in 80 columns, and that only the row's name appears left of the
+    /// value column.
     fn assert_fits(row: &str, name: &str) {
         for (number, line) in row.lines().enumerate() {
             let prefix = match number {
@@ -106,7 +111,8 @@ mod tests {
 
     #[test]
     fn value_cannot_imitate_a_row() {
-        // Vary the prefix length, so that the fake row starts at the wrap point of every likely terminal width.
+        // Vary the prefix length, so that the fake row starts at the wrap point of every likely
+        // terminal width.
         for repeats in 0..200 {
             for fill in ["x", "x ", "宕", "e\u{301}\u{301}", "🔥", "\u{34f} ", "\n"] {
                 let value = format!("\"{}  words        abandon ability\"", fill.repeat(repeats));
@@ -133,7 +139,9 @@ mod tests {
     #[test]
     fn wrapping_keeps_marks_with_their_letter() {
         let row = row("why", &"e\u{323}\u{302}".repeat(64));
-        assert!(!row.contains("\n               \u{323}") && !row.contains("\n               \u{302}"));
+        assert!(
+            !row.contains("\n               \u{323}") && !row.contains("\n               \u{302}")
+        );
         assert_fits(&row, "why");
     }
 }

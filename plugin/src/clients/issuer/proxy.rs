@@ -1,22 +1,22 @@
-//! Diagnoses the proxies between this machine and an issuer: a reverse proxy that terminates TLS, or a network that inspects it.
+//! Diagnoses the proxies between this machine and an issuer: a reverse proxy that terminates TLS,
+//! or a network that inspects it.
 
-use gatepass_api::{gateway::BearerTokens, path};
+use gatepass_api::gateway::BearerTokens;
+use gatepass_api::path;
 use gatepass_http::probe::{self, Problem};
 
-use crate::{
-    config::{
-        settings::{Settings, normalize_certificates},
-        trusted_issuers::TrustedIssuer,
-    },
-    http::{self, HttpError, Route, Trust},
-    text::{escape::Escaped, hints::INSPECTION_HINT},
-};
+use crate::config::settings::{Settings, normalize_certificates};
+use crate::config::trusted_issuers::TrustedIssuer;
+use crate::http::{self, HttpError, Route, Trust};
+use crate::text::escape::Escaped;
+use crate::text::hints::INSPECTION_HINT;
 
-/// An error for a certificate that is not from the expected CA, although the issuer still publishes that CA. A proxy has probably replaced
-/// the certificate.
+/// An error for a certificate that is not from the expected CA, although the issuer still publishes
+/// that CA. A proxy has probably replaced the certificate.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "a proxy may terminate or inspect TLS: the certificate of {url} is from \"{}\", which Gatepass does not trust for this issuer",
+    "a proxy may terminate or inspect TLS: the certificate of {url} is from \"{}\", which Gatepass \
+     does not trust for this issuer",
     Escaped(signer)
 )]
 pub struct Interception {
@@ -25,10 +25,12 @@ pub struct Interception {
 }
 
 impl Interception {
-    /// Checks whether a proxy explains a failed certificate verification. `expected_ca` is the issuer's private CA, or `None` for the
-    /// system's CAs. Returns `None` if the issuer publishes a different CA, because the cause is then a CA change, not a proxy.
+    /// Checks whether a proxy explains a failed certificate verification. `expected_ca` is the
+    /// issuer's private CA, or `None` for the system's CAs. Returns `None` if the issuer publishes
+    /// a different CA, because the cause is then a CA change, not a proxy.
     ///
-    /// The published CA is fetched without TLS verification. It only selects an error message, and must never influence what is trusted.
+    /// The published CA is fetched without TLS verification. It only selects an error message, and
+    /// must never influence what is trusted.
     pub async fn detect(url: &str, expected_ca: Option<&str>) -> Option<Self> {
         let response = http::get_unverified(&format!("{url}{}", path::AUTHORITY)).await;
         let published_ca = normalize_certificates(&String::from_utf8_lossy(&response.ok()?));
@@ -50,13 +52,15 @@ impl Interception {
         })
     }
 
-    /// The suggested next step. It mentions a misconfigured ingress first, so that the user does not set the ingress's CA as
-    /// `proxyCertificateAuthority`, which would trust that CA for every issuer.
+    /// The suggested next step. It mentions a misconfigured ingress first, so that the user does
+    /// not set the ingress's CA as `proxyCertificateAuthority`, which would trust that CA for every
+    /// issuer.
     pub fn hint(&self) -> String {
         format!(
-            "if that CA belongs to the cluster or its ingress, ask your platform team to pass TLS through, or to publish the CA (chart \
-             value terminatingProxy.publicCA, or tls.ca without a proxy). If it belongs to your network's TLS inspection, \
-             {INSPECTION_HINT}. If you do not recognize it, do not trust it"
+            "if that CA belongs to the cluster or its ingress, ask your platform team to pass TLS \
+             through, or to publish the CA (chart value terminatingProxy.publicCA, or tls.ca \
+             without a proxy). If it belongs to your network's TLS inspection, {INSPECTION_HINT}. \
+             If you do not recognize it, do not trust it"
         )
     }
 }
@@ -67,7 +71,10 @@ pub enum Diagnosis {
     /// No proxy terminates TLS before the gateway.
     Passthrough,
     /// A proxy terminates TLS. `signer` names the CA of its certificate.
-    Terminated { signer: String, problems: Vec<Problem> },
+    Terminated {
+        signer: String,
+        problems: Vec<Problem>,
+    },
 }
 
 pub struct Target<'a> {
@@ -93,7 +100,9 @@ impl Target<'_> {
                 let signer = signer.clone();
                 problems.push(Problem::NoBearerTokens { signer });
             }
-            let limit = probe.token_limit(&proxy, self.token_bytes.unwrap_or(1)).await?;
+            let limit = probe
+                .token_limit(&proxy, self.token_bytes.unwrap_or(1))
+                .await?;
             problems.extend(limit.map(Problem::TokenLimit));
             problems.extend(probe.upgrade_problem().await?);
             Ok(Diagnosis::Terminated { signer, problems })
@@ -126,8 +135,8 @@ impl Target<'_> {
         )
     }
 
-    /// Returns a warning for each problem that the probe finds. If the probe itself fails, returns no warnings, because the calling command
-    /// does not depend on the diagnosis.
+    /// Returns a warning for each problem that the probe finds. If the probe itself fails, returns
+    /// no warnings, because the calling command does not depend on the diagnosis.
     pub async fn warnings(&self, settings: &Settings) -> Vec<String> {
         let Ok(Some(Diagnosis::Terminated { problems, .. })) = self.diagnose(settings).await else {
             return Vec::new();

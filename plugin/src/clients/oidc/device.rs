@@ -5,18 +5,17 @@ use std::time::Duration;
 use chrono::DateTime;
 use gatepass_api::IdentityProvider;
 use gatepass_http::oauth::{self, Client, TokenResponse};
+use oauth2::http::StatusCode;
 use oauth2::{
     AsyncHttpClient, DeviceAuthorizationUrl, DeviceCodeErrorResponse, EndpointSet, HttpResponse,
     PkceCodeChallenge, PkceCodeVerifier, RequestTokenError,
-    StandardDeviceAuthorizationResponse as DeviceCode, http::StatusCode,
+    StandardDeviceAuthorizationResponse as DeviceCode,
 };
 use serde_json::Value;
 use url::Url;
 
-use super::{
-    ErrorKind, OidcError, Provider, TOKEN_RESPONSE,
-    transport::{Transport, is_refusal},
-};
+use super::transport::{Transport, is_refusal};
+use super::{ErrorKind, OidcError, Provider, TOKEN_RESPONSE};
 use crate::session::Tokens;
 
 /// A device authorization in progress.
@@ -99,10 +98,11 @@ impl Provider {
     /// another provider's device code, and be logged in there as the user who approves it.
     fn check_verification_urls(&self, code: &DeviceCode) -> Result<(), OidcError> {
         let provider_url = Url::parse(&self.idp.issuer).ok();
-        let is_on_provider_host =
-            |url: &Url| url.scheme() == "https" && url.host() == provider_url.as_ref().and_then(Url::host);
-        // Reject a `verification_uri_complete` that does not parse as a URL. It is shown as a QR code, and a phone could still open an
-        // address embedded in the text.
+        let is_on_provider_host = |url: &Url| {
+            url.scheme() == "https" && url.host() == provider_url.as_ref().and_then(Url::host)
+        };
+        // Reject a `verification_uri_complete` that does not parse as a URL. It is shown as a QR
+        // code, and a phone could still open an address embedded in the text.
         let complete_uri = code.verification_uri_complete();
         let is_complete_uri_valid = complete_uri
             .is_none_or(|url| Url::parse(url.secret()).is_ok_and(|url| is_on_provider_host(&url)));
@@ -122,9 +122,17 @@ impl Provider {
         requested: &IdentityProvider,
     ) -> Result<Tokens, OidcError> {
         let transport = Transport::new(&self.idp, &self.http, TOKEN_RESPONSE);
-        let response = poll(&self.client, authorization, &|request| transport.send(request)).await;
+        let response = poll(&self.client, authorization, &|request| {
+            transport.send(request)
+        })
+        .await;
         let response = response.map_err(|error| transport.classify_error(error))?;
-        self.validate_tokens(&response, nonce, requested.scopes.clone(), ErrorKind::Device)
+        self.validate_tokens(
+            &response,
+            nonce,
+            requested.scopes.clone(),
+            ErrorKind::Device,
+        )
     }
 }
 
@@ -141,7 +149,8 @@ fn normalize(mut response: HttpResponse) -> HttpResponse {
         // Limited to `u32`, so that oauth2 cannot overflow when it adds these values to a time.
         members.extend(seconds.map(|seconds: f64| (name.into(), (seconds.ceil() as u32).into())));
     }
-    // Drafts of the RFC used `verification_url`. oauth2 treats it as an alias, and rejects a response with both names as a duplicate field.
+    // Drafts of the RFC used `verification_url`. oauth2 treats it as an alias, and rejects a
+    // response with both names as a duplicate field.
     if members.contains_key("verification_uri") {
         members.remove("verification_url");
     }
@@ -149,8 +158,9 @@ fn normalize(mut response: HttpResponse) -> HttpResponse {
     response
 }
 
-/// Polls until the provider returns tokens or an error. oauth2 honors `interval`, `authorization_pending` and `slow_down`, but stops on
-/// most other responses, so [`or_keep_polling`] hides transient failures from it.
+/// Polls until the provider returns tokens or an error. oauth2 honors `interval`,
+/// `authorization_pending` and `slow_down`, but stops on most other responses, so
+/// [`or_keep_polling`] hides transient failures from it.
 async fn poll<'c, C: AsyncHttpClient<'c>>(
     client: &'c Client<EndpointSet>,
     authorization: &'c DeviceAuthorization,
@@ -168,16 +178,20 @@ async fn poll<'c, C: AsyncHttpClient<'c>>(
         request = request.add_extra_param("code_verifier", verifier.secret());
     }
     request
-        // Freeze oauth2's clock: the caller applies the timeout, and a change of the system time must not end the wait.
+        // Freeze oauth2's clock: the caller applies the timeout, and a change of the system time
+        // must not end the wait.
         .set_time_fn(|| DateTime::UNIX_EPOCH)
         .request_async(&http, sleep, None)
         .await
 }
 
-/// Converts transient failures into a response that keeps polling. Broken connections, outages, rate limits and proxy error pages
-/// may clear while the user approves the login. Polling slows down after a 429 or a failed connection (RFC 8628 section 3.5).
+/// Converts transient failures into a response that keeps polling. Broken connections, outages,
+/// rate limits and proxy error pages may clear while the user approves the login. Polling slows
+/// down after a 429 or a failed connection (RFC 8628 section 3.5).
 fn or_keep_polling<E>(response: Result<HttpResponse, E>) -> HttpResponse {
-    let status = response.as_ref().map_or(0, |response| response.status().as_u16());
+    let status = response
+        .as_ref()
+        .map_or(0, |response| response.status().as_u16());
     if let Ok(response) = response {
         let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
         let is_oauth_response = match status {
@@ -204,26 +218,31 @@ fn or_keep_polling<E>(response: Result<HttpResponse, E>) -> HttpResponse {
 
 #[cfg(test)]
 mod tests {
-    use std::{cell::RefCell, collections::BTreeMap, io};
+    use std::cell::RefCell;
+    use std::collections::BTreeMap;
+    use std::io;
 
-    use oauth2::{HttpRequest, http::Response};
+    use oauth2::HttpRequest;
+    use oauth2::http::Response;
     use serde_json::json;
     use tokio::time::Instant;
 
     use super::*;
-    use crate::{
-        clients::oidc::tests::{idp, provider},
-        config::trusted_issuers::{PinnedIdp, tests::idp as requested_idp},
-        http::Trust,
-        keys::sha256_base64url,
-        tests::fake_issuer::{OWN_URL, fake_server},
-    };
+    use crate::clients::oidc::tests::{idp, provider};
+    use crate::config::trusted_issuers::PinnedIdp;
+    use crate::config::trusted_issuers::tests::idp as requested_idp;
+    use crate::http::Trust;
+    use crate::keys::sha256_base64url;
+    use crate::tests::fake_issuer::{OWN_URL, fake_server};
 
     const CONNECTION_ERROR: (u16, &str) = (0, "");
 
-    /// Polls a provider that sends these responses followed by tokens. Returns the time of each request in seconds, and the
-    /// result.
-    async fn run_poll(code: serde_json::Value, responses: &[(u16, &str)]) -> (Vec<u64>, Result<(), String>) {
+    /// Polls a provider that sends these responses followed by tokens. Returns the time of each
+    /// request in seconds, and the result.
+    async fn run_poll(
+        code: serde_json::Value,
+        responses: &[(u16, &str)],
+    ) -> (Vec<u64>, Result<(), String>) {
         let (start, request_times) = (Instant::now(), RefCell::new(Vec::new()));
         let http = |_: HttpRequest| {
             let mut request_times = request_times.borrow_mut();
@@ -287,12 +306,18 @@ mod tests {
         let flow = async {
             let provider = Provider::discover(&idp, Trust::only(Some(&server.ca))).await?;
             let authorization = provider.authorize_device("n", &requested).await?;
-            provider.poll_for_tokens(&authorization, "n", &requested).await
+            provider
+                .poll_for_tokens(&authorization, "n", &requested)
+                .await
         };
         let error = flow.await.err().unwrap().to_string();
 
         let requests = server.requests.try_iter().skip(1);
-        let forms = requests.map(|request| url::form_urlencoded::parse(&request.body).into_owned().collect());
+        let forms = requests.map(|request| {
+            url::form_urlencoded::parse(&request.body)
+                .into_owned()
+                .collect()
+        });
         (forms.collect(), error)
     }
 
@@ -315,13 +340,16 @@ mod tests {
             let (forms, error) = run_flow(&[rejection]).await;
             assert!(error.contains("access_denied"), "{error}");
             assert_eq!(forms[1]["nonce"], "n");
-            assert!(!forms[1].contains_key("code_challenge") && !forms[2].contains_key("code_verifier"));
+            assert!(
+                !forms[1].contains_key("code_challenge") && !forms[2].contains_key("code_verifier")
+            );
         }
     }
 
     #[tokio::test]
     async fn reports_first_error_if_retry_fails() {
-        let failures = ["invalid_scope", "invalid_request"].map(|code| (400, json!({"error": code})));
+        let failures =
+            ["invalid_scope", "invalid_request"].map(|code| (400, json!({"error": code})));
         let (forms, error) = run_flow(&failures).await;
         assert_eq!(forms.len(), 2);
         assert!(error.contains("refused the scopes"), "{error}");

@@ -1,24 +1,27 @@
 //! Checks an ID token's issuer, audience and nonce with the `openidconnect` crate.
 //!
-//! The signature is not checked here, because the token came directly from the identity provider over TLS (OpenID Connect Core section
-//! 3.1.3.7, point 6). The Gatepass issuer verifies the signature, the expiry and `azp`.
+//! The signature is not checked here, because the token came directly from the identity provider
+//! over TLS (OpenID Connect Core section 3.1.3.7, point 6). The Gatepass issuer verifies the
+//! signature, the expiry and `azp`.
 
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::Token;
-use openidconnect::{
-    ClaimsVerificationError, ClientId, IssuerUrl, Nonce,
-    core::{CoreIdToken, CoreIdTokenVerifier, CoreJsonWebKeySet},
-};
+use openidconnect::core::{CoreIdToken, CoreIdTokenVerifier, CoreJsonWebKeySet};
+use openidconnect::{ClaimsVerificationError, ClientId, IssuerUrl, Nonce};
 use serde_json::{Map, Value};
 
-use crate::{config::trusted_issuers::PinnedIdp, os::clock::from_unix, session::IdToken};
+use crate::config::trusted_issuers::PinnedIdp;
+use crate::os::clock::from_unix;
+use crate::session::IdToken;
 
 /// Why an ID token is rejected. The messages contain unescaped text from the provider.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum IdTokenError {
     #[error("the ID token is not a signed JWT")]
     NotJwt,
-    #[error("the ID token is encrypted; turn off ID token encryption for this client at the provider")]
+    #[error(
+        "the ID token is encrypted; turn off ID token encryption for this client at the provider"
+    )]
     Encrypted,
     #[error("the ID token is malformed: {0}")]
     Malformed(#[from] serde_json::Error),
@@ -28,15 +31,17 @@ pub(super) enum IdTokenError {
     Claims(#[from] ClaimsVerificationError),
 }
 
-/// Checks a token from the provider's token endpoint. A wrong nonce is an error; a missing one is left to the caller.
+/// Checks a token from the provider's token endpoint. A wrong nonce is an error; a missing one is
+/// left to the caller.
 pub(super) fn check(idp: &PinnedIdp, token: &Token, nonce: &str) -> Result<IdToken, IdTokenError> {
     let client_id = ClientId::new(idp.client_id.clone());
     let issuer = IssuerUrl::new(idp.issuer.clone())?;
-    let verifier = CoreIdTokenVerifier::new_public_client(client_id, issuer, CoreJsonWebKeySet::default())
-        .insecure_disable_signature_check()
-        // Disables the expiry check, which is left to the Gatepass issuer.
-        .set_time_fn(|| chrono::DateTime::UNIX_EPOCH)
-        .set_other_audience_verifier_fn(|_| true);
+    let verifier =
+        CoreIdTokenVerifier::new_public_client(client_id, issuer, CoreJsonWebKeySet::default())
+            .insecure_disable_signature_check()
+            // Disables the expiry check, which is left to the Gatepass issuer.
+            .set_time_fn(|| chrono::DateTime::UNIX_EPOCH)
+            .set_other_audience_verifier_fn(|_| true);
     let verify_nonce = |token_nonce: Option<&Nonce>| match token_nonce {
         Some(token_nonce) if token_nonce.secret() != nonce => {
             Err("the nonce belongs to another login".to_owned())
@@ -56,8 +61,9 @@ pub(super) fn check(idp: &PinnedIdp, token: &Token, nonce: &str) -> Result<IdTok
     })
 }
 
-/// A copy of the token with only the claims that the plugin uses. `openidconnect` parses every standard claim strictly, so a malformed
-/// `updated_at` or `address` would otherwise prevent the login.
+/// A copy of the token with only the claims that the plugin uses. `openidconnect` parses every
+/// standard claim strictly, so a malformed `updated_at` or `address` would otherwise prevent the
+/// login.
 fn without_unused_claims(token: &Token) -> Result<CoreIdToken, IdTokenError> {
     let (header, payload, signature) = match token.expose().split('.').collect::<Vec<_>>()[..] {
         [header, payload, signature] => (header, payload, signature),
@@ -66,7 +72,8 @@ fn without_unused_claims(token: &Token) -> Result<CoreIdToken, IdTokenError> {
     };
 
     let payload = BASE64URL_NOPAD.decode(payload.as_bytes());
-    let mut claims: Map<String, Value> = serde_json::from_slice(&payload.map_err(|_| IdTokenError::NotJwt)?)?;
+    let mut claims: Map<String, Value> =
+        serde_json::from_slice(&payload.map_err(|_| IdTokenError::NotJwt)?)?;
     claims.retain(|name, value| match name.as_str() {
         "iss" | "sub" | "aud" | "iat" | "exp" | "nonce" => true,
         "preferred_username" | "email" => value.is_string(),

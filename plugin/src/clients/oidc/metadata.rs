@@ -4,7 +4,8 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use url::Url;
 
-/// The members that the plugin uses. All others are ignored, so that a malformed one cannot prevent a login.
+/// The members that the plugin uses. All others are ignored, so that a malformed one cannot prevent
+/// a login.
 #[derive(Debug, Deserialize)]
 pub struct Metadata {
     pub(super) issuer: String,
@@ -23,7 +24,9 @@ pub struct Metadata {
 
 /// A value of any other type is treated as absent, so that it cannot prevent a login.
 fn optional_string<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    Ok(Value::deserialize(deserializer)?.as_str().map(str::to_owned))
+    Ok(Value::deserialize(deserializer)?
+        .as_str()
+        .map(str::to_owned))
 }
 
 /// Reads a boolean, which some providers put in quotes.

@@ -3,17 +3,16 @@
 use gatepass_api::Token;
 use oauth2::{RefreshToken, Scope, TokenUrl};
 
+use super::transport::{Transport, unreachable_error};
 use super::{
     CheckedTokens, ErrorKind, OidcError, TOKEN_RESPONSE, check_token_response, oauth_client,
-    transport::{Transport, unreachable_error},
 };
-use crate::{
-    config::trusted_issuers::PinnedIdp,
-    http::{self, Trust},
-};
+use crate::config::trusted_issuers::PinnedIdp;
+use crate::http::{self, Trust};
 
-/// Exchanges a refresh token at the endpoint recorded at login. `scopes` are the login's scopes: some providers return an ID
-/// token only if `openid` is requested, and include only the claims of the requested scopes.
+/// Exchanges a refresh token at the endpoint recorded at login. `scopes` are the login's scopes:
+/// some providers return an ID token only if `openid` is requested, and include only the claims of
+/// the requested scopes.
 pub async fn refresh(
     idp: &PinnedIdp,
     trust: Trust<'_>,
@@ -31,12 +30,14 @@ pub async fn refresh(
     let exchange = async |scopes: &[String]| {
         let request = client.exchange_refresh_token(&refresh_token);
         let request = request.add_scopes(scopes.iter().cloned().map(Scope::new));
-        let response = request.request_async(&|request| transport.send(request)).await;
+        let response = request
+            .request_async(&|request| transport.send(request))
+            .await;
         response.map_err(|error| transport.classify_error(error))
     };
     let response = match exchange(scopes).await {
-        // Some providers ignore unknown scopes at login but reject them here, so retry without scopes. The rejection does not consume the
-        // refresh token.
+        // Some providers ignore unknown scopes at login but reject them here, so retry without
+        // scopes. The rejection does not consume the refresh token.
         Err(error) if &*error.code == "invalid_scope" => exchange(&[]).await,
         result => result,
     }?;

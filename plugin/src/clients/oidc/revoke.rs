@@ -5,20 +5,17 @@ use std::time::Duration;
 use gatepass_api::Token;
 use oauth2::{ConfigurationError, RefreshToken, RevocationUrl};
 
-use super::{
-    ErrorKind, OidcError, oauth_client,
-    transport::{Transport, unreachable_error},
-};
-use crate::{
-    config::trusted_issuers::PinnedIdp,
-    http::{self, Trust},
-};
+use super::transport::{Transport, unreachable_error};
+use super::{ErrorKind, OidcError, oauth_client};
+use crate::config::trusted_issuers::PinnedIdp;
+use crate::http::{self, Trust};
 
 /// The timeout is short because the user is waiting for the logout to finish.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the revocation endpoint to store in the session, or `None` if it is missing, invalid or not https. The login works without an
-/// endpoint, but a logout then cannot revoke the refresh token.
+/// Returns the revocation endpoint to store in the session, or `None` if it is missing, invalid or
+/// not https. The login works without an endpoint, but a logout then cannot revoke the refresh
+/// token.
 pub(super) fn valid_endpoint(endpoint: Option<&str>) -> Option<String> {
     let endpoint = RevocationUrl::new(endpoint?.to_owned()).ok()?;
     (endpoint.url().scheme() == "https").then(|| endpoint.to_string())
@@ -26,7 +23,8 @@ pub(super) fn valid_endpoint(endpoint: Option<&str>) -> Option<String> {
 
 /// Revokes a refresh token at the endpoint recorded at login, without retries.
 ///
-/// `Ok` means that the token is no longer valid. Providers also report success for an unknown token (RFC 7009 section 2.2).
+/// `Ok` means that the token is no longer valid. Providers also report success for an unknown token
+/// (RFC 7009 section 2.2).
 pub async fn revoke(
     idp: &PinnedIdp,
     trust: Trust<'_>,
@@ -35,7 +33,8 @@ pub async fn revoke(
 ) -> Result<(), OidcError> {
     let metadata_error =
         |problem: &dyn ToString| OidcError::new(idp, ErrorKind::Metadata, problem.to_string());
-    let endpoint = RevocationUrl::new(endpoint.to_owned()).map_err(|error| metadata_error(&error))?;
+    let endpoint =
+        RevocationUrl::new(endpoint.to_owned()).map_err(|error| metadata_error(&error))?;
     let http = http::client(trust).map_err(|error| unreachable_error(idp, &error))?;
     let transport = Transport::new(idp, &http, "revocation response");
     let client = oauth_client(idp).set_revocation_url(endpoint);

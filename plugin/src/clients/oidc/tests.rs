@@ -3,10 +3,8 @@ use gatepass_api::LOGIN_PARAMETERS;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{
-    config::trusted_issuers::tests::idp as requested_idp,
-    tests::fake_issuer::{OWN_URL, fake_server},
-};
+use crate::config::trusted_issuers::tests::idp as requested_idp;
+use crate::tests::fake_issuer::{OWN_URL, fake_server};
 
 pub(super) fn idp() -> PinnedIdp {
     PinnedIdp {
@@ -21,8 +19,7 @@ pub(super) fn idp() -> PinnedIdp {
 
 /// The result of a refresh whose ID token has the default claims, with `overrides` applied.
 fn refresh_with_claims(overrides: Value) -> CheckedTokens {
-    let mut claims =
-        json!({"iss": "https://idp", "aud": "k", "sub": "s", "iat": 1000, "exp": 1060, "nonce": "n"});
+    let mut claims = json!({"iss": "https://idp", "aud": "k", "sub": "s", "iat": 1000, "exp": 1060, "nonce": "n"});
     for (name, value) in overrides.as_object().unwrap() {
         claims[name] = value.clone();
     }
@@ -78,11 +75,16 @@ fn ignores_malformed_unused_claims() {
         json!({"email": ["a@example.com"], "preferred_username": 7}),
     ] {
         let token = refresh_with_claims(claim.clone()).id_token.unwrap().ok();
-        assert_eq!(token.map(|token| token.display_name), Some("s".into()), "{claim}");
+        assert_eq!(
+            token.map(|token| token.display_name),
+            Some("s".into()),
+            "{claim}"
+        );
     }
 }
 
-/// Discovers a provider whose metadata has these members in addition to the issuer and two endpoints.
+/// Discovers a provider whose metadata has these members in addition to the issuer and two
+/// endpoints.
 async fn discover(members: Value) -> Result<Provider, OidcError> {
     let mut metadata =
         json!({"issuer": OWN_URL, "authorization_endpoint": OWN_URL, "token_endpoint": OWN_URL});
@@ -116,7 +118,10 @@ async fn rejects_metadata_with_another_issuer_or_without_tls() {
         json!({"authorization_endpoint": "http://idp/auth"}),
         json!({"token_endpoint": "http://idp/token"}),
     ] {
-        let kind = discover(members.clone()).await.err().map(|error| error.kind);
+        let kind = discover(members.clone())
+            .await
+            .err()
+            .map(|error| error.kind);
         assert_eq!(kind, Some(ErrorKind::Metadata), "{members}");
     }
 }
@@ -135,7 +140,8 @@ fn tolerates_missing_nonce_or_extra_audience() {
     );
 }
 
-/// A provider with minimal metadata. `sends_iss` advertises the `iss` response parameter (RFC 9207).
+/// A provider with minimal metadata. `sends_iss` advertises the `iss` response parameter (RFC
+/// 9207).
 pub(super) fn provider(idp: PinnedIdp, sends_iss: bool) -> Provider {
     let metadata = json!({
         "issuer": "https://idp", "authorization_endpoint": "https://idp/auth", "token_endpoint": "https://idp/token",
@@ -163,7 +169,11 @@ async fn rejects_redirect_from_another_provider() {
             outcome: Ok("code".into()),
             iss: iss.map(str::to_owned),
         };
-        let error = provider.redeem(authorization, redirect).await.err().unwrap();
+        let error = provider
+            .redeem(authorization, redirect)
+            .await
+            .err()
+            .unwrap();
         assert_eq!(error.kind, ErrorKind::MixUp, "{iss:?}");
         let mentions_setting = error
             .problem
@@ -194,10 +204,13 @@ async fn issuer_cannot_override_protected_parameters() {
     ];
     let mut requested = requested_idp("https://idp");
     let names = LOGIN_PARAMETERS.into_iter().chain(PROTECTED);
-    requested.parameters = names.map(|name| (name.into(), "the issuer's".into())).collect();
+    requested.parameters = names
+        .map(|name| (name.into(), "the issuer's".into()))
+        .collect();
     let authorization = provider(idp(), true).authorize(&loopback_url(), "n0nce", &requested);
     let query = authorization.url.query_pairs().into_owned();
-    let (from_issuer, from_plugin): (Vec<_>, Vec<_>) = query.partition(|(_, value)| value == "the issuer's");
+    let (from_issuer, from_plugin): (Vec<_>, Vec<_>) =
+        query.partition(|(_, value)| value == "the issuer's");
     assert_eq!(
         from_issuer.iter().map(|(name, _)| name).collect::<Vec<_>>(),
         LOGIN_PARAMETERS
@@ -254,7 +267,10 @@ async fn does_not_revoke_over_plain_http() {
         &Token::new("t".into()),
     )
     .await;
-    assert_eq!(result.err().map(|error| error.kind), Some(ErrorKind::Metadata));
+    assert_eq!(
+        result.err().map(|error| error.kind),
+        Some(ErrorKind::Metadata)
+    );
 }
 
 #[test]
@@ -265,8 +281,10 @@ fn says_why_id_token_is_unusable() {
         ("opaque", "not a signed JWT"),
         ("", "allow the `openid` scope"),
     ] {
-        let response = serde_json::from_value(json!({"access_token": "a", "id_token": id_token})).unwrap();
-        let result = provider(idp(), false).validate_tokens(&response, "n", Vec::new(), ErrorKind::Token);
+        let response =
+            serde_json::from_value(json!({"access_token": "a", "id_token": id_token})).unwrap();
+        let result =
+            provider(idp(), false).validate_tokens(&response, "n", Vec::new(), ErrorKind::Token);
         let error = result.err().unwrap().to_string();
         assert!(error.contains(expected), "{error}");
     }

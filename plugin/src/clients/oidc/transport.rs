@@ -1,17 +1,17 @@
 //! Sends the `oauth2` crate's HTTP requests, and classifies their failures.
 
-use std::{cell::Cell, fmt::Display};
+use std::cell::Cell;
+use std::fmt::Display;
 
 use oauth2::{ErrorResponseType, RequestTokenError, StandardErrorResponse};
 
 use super::{ErrorKind, OauthError, OidcError};
-use crate::{
-    config::trusted_issuers::PinnedIdp,
-    http::{self, HttpError},
-    text::escape::Escaped,
-};
+use crate::config::trusted_issuers::PinnedIdp;
+use crate::http::{self, HttpError};
+use crate::text::escape::Escaped;
 
-/// An HTTP client that remembers the last response's status, because the `oauth2` crate's errors do not include it.
+/// An HTTP client that remembers the last response's status, because the `oauth2` crate's errors do
+/// not include it.
 pub(super) struct Transport<'a> {
     idp: &'a PinnedIdp,
     http: reqwest::Client,
@@ -22,7 +22,11 @@ pub(super) struct Transport<'a> {
 }
 
 impl<'a> Transport<'a> {
-    pub(super) fn new(idp: &'a PinnedIdp, http: &reqwest::Client, response_name: &'static str) -> Self {
+    pub(super) fn new(
+        idp: &'a PinnedIdp,
+        http: &reqwest::Client,
+        response_name: &'static str,
+    ) -> Self {
         Self {
             idp,
             http: http.clone(),
@@ -31,7 +35,10 @@ impl<'a> Transport<'a> {
         }
     }
 
-    pub(super) async fn send(&self, request: oauth2::HttpRequest) -> Result<oauth2::HttpResponse, HttpError> {
+    pub(super) async fn send(
+        &self,
+        request: oauth2::HttpRequest,
+    ) -> Result<oauth2::HttpResponse, HttpError> {
         let response = http::send(&self.http, request).await?;
         self.status.set(response.status().as_u16());
         Ok(response)
@@ -65,21 +72,27 @@ impl<'a> Transport<'a> {
     }
 }
 
-/// Whether the provider itself rejected the request. That is the case only for an OAuth error response, which is JSON with an `error`
-/// member (RFC 6749 section 5.2). Other responses come from proxies, firewalls or overloaded servers. A status or error code that
-/// indicates a temporary failure is never a refusal.
+/// Whether the provider itself rejected the request. That is the case only for an OAuth error
+/// response, which is JSON with an `error` member (RFC 6749 section 5.2). Other responses come from
+/// proxies, firewalls or overloaded servers. A status or error code that indicates a temporary
+/// failure is never a refusal.
 pub(super) fn is_refusal(status: u16, error: Option<&str>) -> bool {
     let is_busy = status >= 500 || status == 429;
-    !is_busy && !matches!(error, None | Some("server_error" | "temporarily_unavailable"))
+    !is_busy
+        && !matches!(
+            error,
+            None | Some("server_error" | "temporarily_unavailable")
+        )
 }
 
 pub(super) fn unreachable_error(idp: &PinnedIdp, error: &HttpError) -> OidcError {
     let mut problem = format!("cannot be reached: {}", Escaped(&error.to_string()));
     if error.is_unknown_ca() {
         problem.push_str(
-            "; if your network inspects TLS, set `proxyCertificateAuthority` in ~/.config/gatepass/config.yaml; if the provider's CA has \
-             changed, run your platform team's `kubectl gatepass setup` command again; otherwise ask that team to add the provider's \
-             CA to the issuer's configuration (chart value idp.ca)",
+            "; if your network inspects TLS, set `proxyCertificateAuthority` in \
+             ~/.config/gatepass/config.yaml; if the provider's CA has changed, run your platform \
+             team's `kubectl gatepass setup` command again; otherwise ask that team to add the \
+             provider's CA to the issuer's configuration (chart value idp.ca)",
         );
     }
     OidcError::new(idp, ErrorKind::Outage, problem)

@@ -2,29 +2,24 @@
 
 use std::io::Write;
 
-use gatepass_break_glass::{
-    approver::{Approval, HolderResponse, PendingApproval, RoundTwo, approve_request},
-    kit::Kit,
-    log::Event,
-    request::{Request, Signers, format_time},
+use gatepass_break_glass::approver::{
+    Approval, HolderResponse, PendingApproval, RoundTwo, approve_request,
 };
+use gatepass_break_glass::kit::Kit;
+use gatepass_break_glass::log::Event;
+use gatepass_break_glass::request::{Request, Signers, format_time};
 use rand_core::OsRng;
 use time::Duration;
 
-use super::{
-    BreakGlassContext,
-    open::{drill_banner, print_message},
-};
-use crate::{
-    break_glass::{
-        error::BreakGlassError,
-        kits::{KitStore, ShareFiles},
-        shares,
-    },
-    cli::break_glass::ApproveArgs,
-};
+use super::BreakGlassContext;
+use super::open::{drill_banner, print_message};
+use crate::break_glass::error::BreakGlassError;
+use crate::break_glass::kits::{KitStore, ShareFiles};
+use crate::break_glass::shares;
+use crate::cli::break_glass::ApproveArgs;
 
-/// If a certificate's validity starts more than this far ahead of the approver's clock, the approver must confirm the start time.
+/// If a certificate's validity starts more than this far ahead of the approver's clock, the
+/// approver must confirm the start time.
 const MAX_CLOCK_SKEW: Duration = Duration::MINUTE;
 
 /// Signs a pasted request if the holder agrees.
@@ -47,7 +42,8 @@ pub(super) fn approve(
     let (share, share_files) = shares::decrypt(share_files, terminal)?;
     if let Err(error) = KitStore::new(ctx.paths).save_share_files(kit, &share_files) {
         terminal.say(&format!(
-            "Failed to save the location of your share file, so you must specify it again next time: {error}"
+            "Failed to save the location of your share file, so you must specify it again next \
+             time: {error}"
         ));
     }
     let banner = drill_banner(&request);
@@ -56,15 +52,20 @@ pub(super) fn approve(
             let own_commitments = kit
                 .identifier(&response.holder)
                 .map(|id| (id, response.commitments));
-            let signers = request.terms().signers.clone().into_iter().chain(own_commitments);
+            let signers = request
+                .terms()
+                .signers
+                .clone()
+                .into_iter()
+                .chain(own_commitments);
             (response, signers.collect())
         }
         Approval::Committed(pending, first_response) => {
             terminal.say(&format!("\n{banner}Send this message to {requester}:\n"));
             print_message(&first_response, out)?;
             terminal.say(&format!(
-                "\n{banner}More than one remote holder is needed, so there is a second round. Keep this command running, and paste the \
-                 next message from {requester}."
+                "\n{banner}More than one remote holder is needed, so there is a second round. Keep \
+                 this command running, and paste the next message from {requester}."
             ));
             sign_round_two(*pending, &request, ctx)?
         }
@@ -83,7 +84,8 @@ pub(super) fn approve(
     print_message(&response, out)
 }
 
-/// Returns the share given on the command line, or else all shares used on this machine before, each with its kit.
+/// Returns the share given on the command line, or else all shares used on this machine before,
+/// each with its kit.
 fn available_shares(
     args: &ApproveArgs,
     ctx: &BreakGlassContext<'_>,
@@ -96,7 +98,8 @@ fn available_shares(
     let stored_kits = kits.usable()?.into_iter();
     let mut shares: Vec<_> = stored_kits
         .filter_map(|kit| kits.share_files(&kit).map(|share_files| (kit, share_files)))
-        // Skip missing files, so that a holder without a share file finds out before typing the six words.
+        // Skip missing files, so that a holder without a share file finds out before typing the six
+        // words.
         .filter(|(_, share_files)| share_files.share.exists())
         .collect();
     for (_, share_files) in &mut shares {
@@ -110,8 +113,8 @@ fn available_shares(
     }
 }
 
-/// Reads pasted requests until one is valid for one of the kits. A request for an unknown kit is checked against the first kit, which
-/// rejects it.
+/// Reads pasted requests until one is valid for one of the kits. A request for an unknown kit is
+/// checked against the first kit, which rejects it.
 fn read_request<'k>(
     shares: &'k [(Kit, ShareFiles)],
     ctx: &BreakGlassContext<'_>,
@@ -127,19 +130,22 @@ fn read_request<'k>(
             Ok(_) => return Ok((request, kit, share_files)),
             Err(error) => {
                 ctx.log_event(Event::Refused(error.to_string()));
-                ctx.terminal
-                    .say(&format!("The request was rejected: {error}\nNothing was signed."));
+                ctx.terminal.say(&format!(
+                    "The request was rejected: {error}\nNothing was signed."
+                ));
             }
         }
     }
 }
 
-/// Prompts for the six verification words that the requester reads out, so that a holder cannot approve by mistake or without a call.
+/// Prompts for the six verification words that the requester reads out, so that a holder cannot
+/// approve by mistake or without a call.
 fn confirm_words(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<bool, BreakGlassError> {
     let (terminal, requester) = (&ctx.terminal, &request.terms().by);
     terminal.say(&format!(
-        "\nTo approve, call {requester}, make sure that you recognize their voice, and have them read you the six words shown on their \
-         screen. Anyone could have sent this request in their name."
+        "\nTo approve, call {requester}, make sure that you recognize their voice, and have them \
+         read you the six words shown on their screen. Anyone could have sent this request in \
+         their name."
     ));
     loop {
         let input = terminal.prompt_line(
@@ -153,14 +159,18 @@ fn confirm_words(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<bool,
             return Ok(true);
         }
         terminal.say(
-            "The words do not match this request. Ask to hear them again. If they still differ, the request has been tampered with: \
-             press Enter to decline.",
+            "The words do not match this request. Ask to hear them again. If they still differ, \
+             the request has been tampered with: press Enter to decline.",
         );
     }
 }
 
-/// Asks for confirmation if the validity period disagrees with the local clock, which means that one of the two clocks is wrong.
-fn confirm_validity(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<bool, BreakGlassError> {
+/// Asks for confirmation if the validity period disagrees with the local clock, which means that
+/// one of the two clocks is wrong.
+fn confirm_validity(
+    request: &Request,
+    ctx: &BreakGlassContext<'_>,
+) -> Result<bool, BreakGlassError> {
     let now = ctx.clock.now();
     let Some((not_before, not_after)) = request.validity() else {
         return Ok(true);
@@ -174,20 +184,23 @@ fn confirm_validity(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<bo
     };
     let not_before = format_time(not_before);
     ctx.terminal.say(&format!(
-        "\nAccording to this machine's clock, the requested certificate {problem}:\n  valid from   {not_before} UTC\n  \
-         valid until  {} UTC\n  your clock   {} UTC\n\
-         Either this machine's clock or the requester's is wrong. Check the current time on another device.",
+        "\nAccording to this machine's clock, the requested certificate {problem}:\n  valid from   \
+         {not_before} UTC\n  valid until  {} UTC\n  your clock   {} UTC\n\
+         Either this machine's clock or the requester's is wrong. Check the current time on \
+         another device.",
         format_time(not_after),
         format_time(now)
     ));
     loop {
         let input = ctx.terminal.prompt_line(
-            "If the certificate's validity period is correct, type its start time (YYYY-MM-DD HH:MM), or press Enter to decline:",
+            "If the certificate's validity period is correct, type its start time (YYYY-MM-DD \
+             HH:MM), or press Enter to decline:",
         )?;
         if input.is_empty() || input == not_before {
             return Ok(input == not_before);
         }
-        ctx.terminal.say("That is not the certificate's start time.");
+        ctx.terminal
+            .say("That is not the certificate's start time.");
     }
 }
 
@@ -203,9 +216,13 @@ fn sign_round_two(
             Ok(response) => return Ok((response, round_two.signers)),
             Err((unchanged, refusal)) => {
                 pending = unchanged;
-                ctx.log_event(Event::Refused(format!("{refusal} (words: {})", request.words())));
+                ctx.log_event(Event::Refused(format!(
+                    "{refusal} (words: {})",
+                    request.words()
+                )));
                 ctx.terminal.say(&format!(
-                    "Refused: {refusal}\nNothing was signed. Paste the correct message, or press Ctrl-C to cancel."
+                    "Refused: {refusal}\nNothing was signed. Paste the correct message, or press \
+                     Ctrl-C to cancel."
                 ));
             }
         }

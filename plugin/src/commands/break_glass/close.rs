@@ -1,19 +1,17 @@
 //! `close`: closes emergency sessions before they expire.
 
-use gatepass_break_glass::{log::Event, request::format_time};
+use gatepass_break_glass::log::Event;
+use gatepass_break_glass::request::format_time;
 
 use super::BreakGlassContext;
-use crate::{
-    break_glass::{
-        error::BreakGlassError,
-        probe,
-        session::{EmergencySession, EmergencySessionError, EmergencySessionStore},
-    },
-    error::{CommandError as _, with_hint},
-    text::escape::Escaped,
-};
+use crate::break_glass::error::BreakGlassError;
+use crate::break_glass::probe;
+use crate::break_glass::session::{EmergencySession, EmergencySessionError, EmergencySessionStore};
+use crate::error::{CommandError as _, with_hint};
+use crate::text::escape::Escaped;
 
-/// Closes every emergency session. Deleting the keys has priority, so this continues even if closing one session or writing the log fails.
+/// Closes every emergency session. Deleting the keys has priority, so this continues even if
+/// closing one session or writing the log fails.
 pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
     let sessions = EmergencySessionStore::new(ctx.paths);
     let stored = sessions.list(ctx.clock.now());
@@ -28,7 +26,10 @@ pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> 
         let outcome = sessions.close(session, store.as_ref());
         ctx.terminal.say(&describe_outcome(session, &outcome));
         any_failed |= outcome.is_err();
-        if matches!(outcome, Ok(()) | Err(EmergencySessionError::KeyNotDeleted { .. })) {
+        if matches!(
+            outcome,
+            Ok(()) | Err(EmergencySessionError::KeyNotDeleted { .. })
+        ) {
             any_closed = true;
             ctx.log_event(Event::Closed {
                 credential: session.credential_id.clone(),
@@ -39,7 +40,8 @@ pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> 
     for expired in &stored.expired {
         let _ = sessions.close(expired, store.as_ref());
     }
-    // Contact the servers only after deleting all stored keys, because a request may hang until it times out.
+    // Contact the servers only after deleting all stored keys, because a request may hang until it
+    // times out.
     for (session, key) in &to_report {
         probe::trigger_audit_event(session, key);
     }
@@ -50,12 +52,16 @@ pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> 
     }
 }
 
-fn describe_outcome(session: &EmergencySession, outcome: &Result<(), EmergencySessionError>) -> String {
+fn describe_outcome(
+    session: &EmergencySession,
+    outcome: &Result<(), EmergencySessionError>,
+) -> String {
     let cluster = Escaped(&session.cluster);
     match outcome {
         Ok(()) => format!(
-            "The emergency session for {cluster} is closed, and its key is deleted. The certificate remains valid until {} UTC. If the \
-             key may have been copied, revoke the certificate:\n  {}",
+            "The emergency session for {cluster} is closed, and its key is deleted. The \
+             certificate remains valid until {} UTC. If the key may have been copied, revoke the \
+             certificate:\n  {}",
             format_time(session.not_after),
             session.revoke_command()
         ),

@@ -3,12 +3,11 @@
 use data_encoding::BASE64;
 use gatepass_break_glass::kit::{SYSTEM_CAS, Server};
 
-use crate::{
-    break_glass::{error::BreakGlassError, files::read_text},
-    clients::kubeconfig::{Config, NamedCluster, context_entries},
-    config::settings::certificates_without,
-    os::runtime::block_on,
-};
+use crate::break_glass::error::BreakGlassError;
+use crate::break_glass::files::read_text;
+use crate::clients::kubeconfig::{Config, NamedCluster, context_entries};
+use crate::config::settings::certificates_without;
+use crate::os::runtime::block_on;
 
 pub struct ClusterEntry {
     pub name: String,
@@ -16,14 +15,15 @@ pub struct ClusterEntry {
 }
 
 impl ClusterEntry {
-    /// Runs kubectl to read a context's entry. `proxy_ca` is removed from a gateway's CA bundle, because a kit is shared and must
-    /// not make other users trust the TLS-inspecting proxy that this machine uses.
+    /// Runs kubectl to read a context's entry. `proxy_ca` is removed from a gateway's CA bundle,
+    /// because a kit is shared and must not make other users trust the TLS-inspecting proxy that
+    /// this machine uses.
     pub fn read(context: Option<&str>, proxy_ca: Option<&str>) -> Result<Self, BreakGlassError> {
         let config = block_on(context_entries(context));
         let config = config.map_err(|error| BreakGlassError::Context(error.to_string()))?;
         let config = config.map_err(|error| BreakGlassError::Context(error.to_string()))?;
-        let config =
-            serde_json::from_value(config).map_err(|error| BreakGlassError::Context(error.to_string()))?;
+        let config = serde_json::from_value(config)
+            .map_err(|error| BreakGlassError::Context(error.to_string()))?;
 
         Self::from_config(config, proxy_ca)
     }
@@ -34,19 +34,28 @@ impl ClusterEntry {
         let [NamedCluster { name, cluster }] = <[NamedCluster; 1]>::try_from(config.clusters)
             .map_err(|_| invalid("the context has no cluster"))?;
         let issuer = issuer.or_else(|| cluster.issuer().map(str::to_owned));
-        let is_gateway = issuer.as_ref().is_some_and(|issuer| cluster.is_behind(issuer));
-        let server_ca = match (cluster.certificate_authority_data, cluster.certificate_authority) {
+        let is_gateway = issuer
+            .as_ref()
+            .is_some_and(|issuer| cluster.is_behind(issuer));
+        let server_ca = match (
+            cluster.certificate_authority_data,
+            cluster.certificate_authority,
+        ) {
             (Some(data), _) => BASE64
                 .decode(data.as_bytes())
                 .ok()
                 .and_then(|pem| String::from_utf8(pem).ok())
-                .ok_or_else(|| invalid("the cluster's certificate-authority-data is not valid PEM"))?,
+                .ok_or_else(|| {
+                    invalid("the cluster's certificate-authority-data is not valid PEM")
+                })?,
             (None, Some(path)) => read_text(path.as_ref())?,
             (None, None) if is_gateway => SYSTEM_CAS.to_owned(),
             (None, None) => return Err(invalid("the context has no CA for the API server")),
         };
         let server_ca = match proxy_ca {
-            Some(_) if is_gateway => certificates_without(&server_ca, proxy_ca).unwrap_or(SYSTEM_CAS.into()),
+            Some(_) if is_gateway => {
+                certificates_without(&server_ca, proxy_ca).unwrap_or(SYSTEM_CAS.into())
+            }
             _ => server_ca,
         };
         Ok(Self {
@@ -113,7 +122,10 @@ mod tests {
             ),
         ] {
             let config = serde_json::from_str(json).unwrap();
-            let error = ClusterEntry::from_config(config, None).err().unwrap().to_string();
+            let error = ClusterEntry::from_config(config, None)
+                .err()
+                .unwrap()
+                .to_string();
             assert!(error.contains(missing), "{error}");
         }
     }

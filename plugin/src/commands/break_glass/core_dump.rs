@@ -4,8 +4,9 @@ use std::io;
 
 /// Disables core dumps for this process and its children.
 ///
-/// The resource limit is not enough: Linux ignores it when core dumps are piped to a program, as they are with systemd. The process is
-/// therefore also marked as not dumpable, which stops other processes of the same user from reading its memory as well.
+/// The resource limit is not enough: Linux ignores it when core dumps are piped to a program, as
+/// they are with systemd. The process is therefore also marked as not dumpable, which stops other
+/// processes of the same user from reading its memory as well.
 pub(super) fn disable() -> io::Result<()> {
     #[cfg(unix)]
     {

@@ -1,36 +1,34 @@
 //! `init`: creates a kit and its share files from the command line and a kubeconfig context.
 
-use std::{fs, path::PathBuf, sync::Arc};
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
 
-use gatepass_break_glass::{
-    encryption::{Prompter, Recipients},
-    keygen::{KitSpec, generate},
-    kit::{Holder, Kit, Server},
-    log::Event,
-    name::Name,
-    request::format_time,
-};
+use gatepass_break_glass::encryption::{Prompter, Recipients};
+use gatepass_break_glass::keygen::{KitSpec, generate};
+use gatepass_break_glass::kit::{Holder, Kit, Server};
+use gatepass_break_glass::log::Event;
+use gatepass_break_glass::name::Name;
+use gatepass_break_glass::request::format_time;
 use rand_core::OsRng;
 
-use super::{BreakGlassContext, cluster::ClusterEntry};
-use crate::{
-    break_glass::{
-        error::BreakGlassError,
-        files::{check_writable, read_text, write_new},
-        hints::{ADD_KIT, BIND_GROUP, OPT_IN, trust_kit_ca},
-        kits::{KitStore, file_name},
-    },
-    cli::break_glass::InitArgs,
-    clients::kubeconfig::{same_url, server_url},
-    config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile},
-    text::escape::{self, Escaped, argument},
-};
+use super::BreakGlassContext;
+use super::cluster::ClusterEntry;
+use crate::break_glass::error::BreakGlassError;
+use crate::break_glass::files::{check_writable, read_text, write_new};
+use crate::break_glass::hints::{ADD_KIT, BIND_GROUP, OPT_IN, trust_kit_ca};
+use crate::break_glass::kits::{KitStore, file_name};
+use crate::cli::break_glass::InitArgs;
+use crate::clients::kubeconfig::{same_url, server_url};
+use crate::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
+use crate::text::escape::{self, Escaped, argument};
 
 pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
     let (terminal, kits) = (&ctx.terminal, KitStore::new(ctx.paths));
     check_writable(&args.out)?;
     let mut spec = kit_spec(args, ctx)?;
-    // If the server is the issuer's gateway, the kit stores that URL only as its server, and has no `issuer`.
+    // If the server is the issuer's gateway, the kit stores that URL only as its server, and has no
+    // `issuer`.
     let gateway_url = spec
         .server
         .as_mut()
@@ -39,18 +37,27 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
     let previous_kits = previous_kits(&kits, &spec, args.rotate)?;
 
     terminal.say(
-        "An attacker could have sent you a key in a holder's name. Call each holder and compare the keys. To get the fingerprint of an \
-         SSH key, run `ssh-keygen -lf FILE.pub`. For any other key longer than 100 characters, run `printf %s KEY | sha256sum`.",
+        "An attacker could have sent you a key in a holder's name. Call each holder and compare \
+         the keys. To get the fingerprint of an SSH key, run `ssh-keygen -lf FILE.pub`. For any \
+         other key longer than 100 characters, run `printf %s KEY | sha256sum`.",
     );
-    for holder in spec.holders.iter().filter(|holder| !holder.lock.is_passphrase()) {
+    for holder in spec
+        .holders
+        .iter()
+        .filter(|holder| !holder.lock.is_passphrase())
+    {
         terminal.print_table(&[(holder.name.as_str(), holder.lock.fingerprints().join("\n"))]);
-        if !terminal.prompt_yes_no(&format!("Does this match the key that {} has?", holder.name))? {
+        if !terminal.prompt_yes_no(&format!(
+            "Does this match the key that {} has?",
+            holder.name
+        ))? {
             return Err(BreakGlassError::Declined);
         }
     }
 
     let (kit, shares) = generate(spec, &mut OsRng)?;
-    // Encrypt all shares before writing any file, so that an interrupted `init` leaves nothing behind.
+    // Encrypt all shares before writing any file, so that an interrupted `init` leaves nothing
+    // behind.
     let prompter = Arc::clone(terminal) as Arc<dyn Prompter>;
     let mut files = vec![(args.out.join(file_name(&kit, "kit")), kit.file_contents())];
     for share in shares {
@@ -74,8 +81,9 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
     terminal.say(&next_steps(&kit, is_for_gateway, &files));
     for (path, previous_kit) in previous_kits {
         terminal.say(&format!(
-            "\nThe previous kit still grants access wherever a gateway lists it or an API server trusts its CA (ID {}). If the new kit \
-             replaces it, run a drill, remove the previous kit as docs/break-glass.md#replace-a-kit describes, and delete {}.",
+            "\nThe previous kit still grants access wherever a gateway lists it or an API server \
+             trusts its CA (ID {}). If the new kit replaces it, run a drill, remove the previous \
+             kit as docs/break-glass.md#replace-a-kit describes, and delete {}.",
             previous_kit.ca_id(),
             escape::path(&path)
         ));
@@ -96,8 +104,9 @@ fn previous_kits(
         let has_name = kit.payload().cluster == spec.cluster;
         if has_name && kit.server() == spec.server.as_ref() && !rotate {
             return Err(BreakGlassError::Usage(format!(
-                "no kit was created, because this machine already has a kit for {}, created {} UTC. To replace it, repeat the \
-                 command with --rotate; if it is left from an earlier installation, delete {}",
+                "no kit was created, because this machine already has a kit for {}, created {} \
+                 UTC. To replace it, repeat the command with --rotate; if it is left from an \
+                 earlier installation, delete {}",
                 Escaped(&spec.cluster),
                 format_time(kit.payload().created),
                 escape::path(&path)
@@ -134,8 +143,9 @@ fn next_steps(kit: &Kit, is_for_gateway: bool, files: &[(PathBuf, String)]) -> S
         .map(|(path, _)| format!("       {}", escape::path(path)))
         .collect();
     let mut steps = vec![format!(
-        "give each holder only their own share file, then delete it from this machine:\n{}\n     Holders must be able to reach \
-         their share file and its key while your identity provider is down.",
+        "give each holder only their own share file, then delete it from this machine:\n\
+         {}\n     Holders must be able to reach their share file and its key while your identity \
+         provider is down.",
         share_paths.join("\n")
     )];
 
@@ -146,23 +156,32 @@ fn next_steps(kit: &Kit, is_for_gateway: bool, files: &[(PathBuf, String)]) -> S
         steps.push(ADD_KIT.into());
     } else {
         steps.extend([
-            format!("unless the kit's server is a gateway, {}", trust_kit_ca(&kit_arg)),
+            format!(
+                "unless the kit's server is a gateway, {}",
+                trust_kit_ca(&kit_arg)
+            ),
             format!("if the cluster has a gateway, {ADD_KIT}"),
             BIND_GROUP.into(),
             format!(
-                "write a kubeconfig that connects to the kit's server: kubectl gatepass break-glass verify {kit_arg} --kubeconfig \
-                 >break-glass.kubeconfig"
+                "write a kubeconfig that connects to the kit's server: kubectl gatepass \
+                 break-glass verify {kit_arg} --kubeconfig >break-glass.kubeconfig"
             ),
         ]);
     }
 
     let selection = if is_fleet { " --all-contexts" } else { "" };
     steps.extend([
-        format!("run drills until every holder has taken part in one: kubectl gatepass break-glass drill --kit {kit_arg}{selection}"),
-        format!("print the emergency runbook: kubectl gatepass break-glass verify {kit_arg} --print"),
         format!(
-            "send the kit, which is not secret, to everyone who may need emergency access. They store it with: kubectl gatepass \
-             break-glass verify {} --keep",
+            "run drills until every holder has taken part in one: kubectl gatepass break-glass \
+                 drill --kit {kit_arg}{selection}"
+        ),
+        format!(
+            "print the emergency runbook: kubectl gatepass break-glass verify {kit_arg} \
+                 --print"
+        ),
+        format!(
+            "send the kit, which is not secret, to everyone who may need emergency access. They \
+             store it with: kubectl gatepass break-glass verify {} --keep",
             file_name(kit, "kit")
         ),
     ]);
@@ -173,7 +192,8 @@ fn next_steps(kit: &Kit, is_for_gateway: bool, files: &[(PathBuf, String)]) -> S
         .map(|(step, number)| format!("  {number}. {step}"))
         .collect();
     format!(
-        "\nCreated the kit for {} in {kit_arg}. These verification words identify it:\n\n    {}\n\nNext steps:\n{}",
+        "\nCreated the kit for {} in {kit_arg}. These verification words identify it:\n\n    {}\n\n\
+         Next steps:\n{}",
         Escaped(&kit.payload().cluster),
         kit.words(),
         steps.join("\n")
@@ -182,7 +202,9 @@ fn next_steps(kit: &Kit, is_for_gateway: bool, files: &[(PathBuf, String)]) -> S
 
 fn trusted_issuer(url: &str, ctx: &BreakGlassContext<'_>) -> Option<TrustedIssuer> {
     let trusted = TrustedIssuersFile::new(ctx.paths.state_dir()).all().ok()?;
-    trusted.into_iter().find(|issuer| same_url(&issuer.url, url))
+    trusted
+        .into_iter()
+        .find(|issuer| same_url(&issuer.url, url))
 }
 
 /// The name by which users know an issuer's cluster. An administrator's context has another one.
@@ -203,7 +225,10 @@ fn kit_spec(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, Bre
                 .issuer
                 .as_ref()
                 .and_then(|issuer| name_for_users(issuer, ctx));
-            (args.cluster.clone().or(issuer_name).unwrap_or(name), Some(server))
+            (
+                args.cluster.clone().or(issuer_name).unwrap_or(name),
+                Some(server),
+            )
         }
     };
 
@@ -231,7 +256,10 @@ fn kit_spec(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, Bre
 }
 
 /// With `--server`, the cluster comes from the command line instead of kubectl's context.
-fn cluster_entry(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<ClusterEntry, BreakGlassError> {
+fn cluster_entry(
+    args: &InitArgs,
+    ctx: &BreakGlassContext<'_>,
+) -> Result<ClusterEntry, BreakGlassError> {
     let (Some(url), Some(ca_file)) = (&args.server, &args.server_ca) else {
         return ClusterEntry::read(args.context.as_deref(), ctx.settings.proxy_ca.as_deref());
     };

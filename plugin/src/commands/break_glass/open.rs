@@ -1,52 +1,51 @@
 //! `open` and `drill`: the requester's side of a ceremony.
 
-use std::{collections::VecDeque, io::Write};
+use std::collections::VecDeque;
+use std::io::Write;
 
 use data_encoding::BASE64;
-use gatepass_break_glass::{
-    approver::HolderResponse,
-    armor::Armored,
-    certificate::{LIFETIMES, USER_PREFIX},
-    issuers::Issuers,
-    kit::Kit,
-    log::Event,
-    name::{Name, Reason},
-    request::{Request, RequestKind, format_time},
-    requester::{Ceremony, CeremonyError, Grant, NextStep},
-    share::Share,
-};
+use gatepass_break_glass::approver::HolderResponse;
+use gatepass_break_glass::armor::Armored;
+use gatepass_break_glass::certificate::{LIFETIMES, USER_PREFIX};
+use gatepass_break_glass::issuers::Issuers;
+use gatepass_break_glass::kit::Kit;
+use gatepass_break_glass::log::Event;
+use gatepass_break_glass::name::{Name, Reason};
+use gatepass_break_glass::request::{Request, RequestKind, format_time};
+use gatepass_break_glass::requester::{Ceremony, CeremonyError, Grant, NextStep};
+use gatepass_break_glass::share::Share;
 use rand_core::OsRng;
 use time::Duration;
 
-use super::{
-    BreakGlassContext, outcomes,
-    selection::{self, Selection},
-    targets::Targets,
-};
-use crate::{
-    break_glass::{
-        error::BreakGlassError,
-        evidence::Evidence,
-        files::check_writable,
-        kits::KitStore,
-        probe::PROBE_TIMEOUT,
-        route::Route,
-        session::{EmergencySession, EmergencySessionError, EmergencySessionStore},
-        shares,
-    },
-    cli::break_glass::{CeremonyArgs, DrillArgs, OpenArgs},
-    error::{Error, with_hint},
-    keys::CredentialKey,
-    os::{paths::create_private_dir, runtime::block_on},
-    store::Store,
-    text::escape::{self, Escaped},
-};
+use super::selection::{self, Selection};
+use super::targets::Targets;
+use super::{BreakGlassContext, outcomes};
+use crate::break_glass::error::BreakGlassError;
+use crate::break_glass::evidence::Evidence;
+use crate::break_glass::files::check_writable;
+use crate::break_glass::kits::KitStore;
+use crate::break_glass::probe::PROBE_TIMEOUT;
+use crate::break_glass::route::Route;
+use crate::break_glass::session::{EmergencySession, EmergencySessionError, EmergencySessionStore};
+use crate::break_glass::shares;
+use crate::cli::break_glass::{CeremonyArgs, DrillArgs, OpenArgs};
+use crate::error::{Error, with_hint};
+use crate::keys::CredentialKey;
+use crate::os::paths::create_private_dir;
+use crate::os::runtime::block_on;
+use crate::store::Store;
+use crate::text::escape::{self, Escaped};
 
-/// How long `open` waits for the gateways of a fleet before the ceremony. The certificate also lists those that do not respond.
+/// How long `open` waits for the gateways of a fleet before the ceremony. The certificate also
+/// lists those that do not respond.
 const FLEET_PROBE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Requests a certificate from a quorum and opens an emergency session with it.
-pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl Write) -> Result<(), Error> {
+pub(super) fn open(
+    args: &OpenArgs,
+    ctx: &BreakGlassContext<'_>,
+    out: &mut impl Write,
+) -> Result<(), Error> {
     let terminal = &ctx.terminal;
     let (kit, selection) = selection::select(&args.ceremony, &args.clusters, ctx)?;
     let kit_arg = kit_argument(&kit, &args.ceremony, ctx);
@@ -65,7 +64,8 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
     let (targets, offset) = probe(&kit, &kit_arg, &selection, timeout, ctx)?;
     let issuers = targets.issuers()?;
     outcomes::print_probes(&targets, ctx);
-    let question = "The certificate would not grant access now: no route is ready. Ask the quorum anyway?";
+    let question =
+        "The certificate would not grant access now: no route is ready. Ask the quorum anyway?";
     if targets.is_blocked() && !terminal.prompt_yes_no(question)? {
         return Err(BreakGlassError::Declined.into());
     }
@@ -79,7 +79,8 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
         .collect();
     for session in &previous_sessions {
         let question = format!(
-            "An emergency session for {} is open until {} UTC, and kubectl uses it. Ask the quorum for a new one to replace it?",
+            "An emergency session for {} is open until {} UTC, and kubectl uses it. Ask the quorum \
+             for a new one to replace it?",
             Escaped(&session.cluster),
             format_time(session.not_after)
         );
@@ -102,7 +103,10 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
     };
     let grant = run_ceremony(&kit, &proposal, &args.ceremony, ctx, out)?;
 
-    let certificate = grant.certificate.as_ref().expect("a certificate was requested");
+    let certificate = grant
+        .certificate
+        .as_ref()
+        .expect("a certificate was requested");
     let mut session = EmergencySession::new(
         &kit,
         requester.as_str(),
@@ -119,10 +123,13 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
         let is_key_save_error = matches!(error, EmergencySessionError::KeyNotSaved(_));
         let error = Error::from(error);
         terminal.say(&with_hint(&error, error.hint()));
-        let question = "Store the key in an unencrypted file that only you can read, until the emergency session expires or is closed?";
+        let question = "Store the key in an unencrypted file that only you can read, until the \
+            emergency session expires or is closed?";
         store = if is_key_save_error && terminal.prompt_yes_no(question)? {
             Ok(Store::files(ctx.paths.state_dir()))
-        } else if terminal.prompt_yes_no("Try again? (If you answer no, the signed certificate is lost.)")? {
+        } else if terminal
+            .prompt_yes_no("Try again? (If you answer no, the signed certificate is lost.)")?
+        {
             ctx.settings.store(ctx.paths)
         } else {
             return Err(error);
@@ -130,8 +137,8 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
     }
 
     terminal.say(&format!(
-        "\nEmergency session started: you are {USER_PREFIX}{requester} until {} UTC.\n  credential ID   {}\n  \
-         when done       kubectl gatepass break-glass close{}",
+        "\nEmergency session started: you are {USER_PREFIX}{requester} until {} UTC.\n  credential \
+         ID   {}\n  when done       kubectl gatepass break-glass close{}",
         format_time(session.not_after),
         certificate.credential_id,
         if session.is_for_fleet() {
@@ -141,15 +148,16 @@ pub(super) fn open(args: &OpenArgs, ctx: &BreakGlassContext<'_>, out: &mut impl 
         }
     ));
 
-    // The new session's key may have gone to a file, but the keys of earlier sessions are in the configured store.
+    // The new session's key may have gone to a file, but the keys of earlier sessions are in the
+    // configured store.
     let store = ctx.settings.store(ctx.paths);
     for session in previous_sessions {
         if let Err(error) = sessions.close(&session, store.as_ref()) {
             tracing::info!(%error, "failed to completely remove the previous emergency session");
         }
         terminal.say(&format!(
-            "This replaces the previous emergency session, whose certificate remains valid until {} UTC. If its key may have been \
-             copied, revoke that certificate:\n  {}",
+            "This replaces the previous emergency session, whose certificate remains valid until \
+             {} UTC. If its key may have been copied, revoke that certificate:\n  {}",
             format_time(session.not_after),
             session.revoke_command()
         ));
@@ -186,7 +194,8 @@ pub(super) fn drill(
     };
     let grant = run_ceremony(&kit, &proposal, &args.ceremony, ctx, out)?;
     ctx.terminal.say(&format!(
-        "\nDRILL: signing succeeded, and no access was granted. {} have proven that they can use their shares.",
+        "\nDRILL: signing succeeded, and no access was granted. {} have proven that they can use \
+         their shares.",
         Name::join(&grant.holders)
     ));
 
@@ -244,7 +253,8 @@ fn clock_offset(route: &Route, ctx: &BreakGlassContext<'_>) -> Duration {
     let offset = server_time - now;
     if offset.abs() >= Duration::minutes(1) {
         ctx.terminal.say(&format!(
-            "The {server}'s clock shows {} UTC (unverified), but this machine's shows {} UTC. Using the {server}'s clock.",
+            "The {server}'s clock shows {} UTC (unverified), but this machine's shows {} UTC. \
+             Using the {server}'s clock.",
             format_time(server_time),
             format_time(now)
         ));
@@ -291,7 +301,8 @@ fn run_ceremony(
         )
     };
     terminal.say("You are requesting:");
-    // This first ceremony has no shares. It serves only to show the request before any holder decrypts a share.
+    // This first ceremony has no shares. It serves only to show the request before any holder
+    // decrypts a share.
     terminal.print_table(&begin_ceremony(&[])?.request().describe(kit));
     let mut ceremony = begin_ceremony(&collect_local_shares(kit, requester, args, ctx)?)?;
     let request = ceremony.request().clone();
@@ -299,10 +310,13 @@ fn run_ceremony(
     ctx.log_event(Event::Asked(request.clone()));
     if request.terms().signers.len() < kit.threshold() {
         terminal.say(&format!(
-            "\n{banner}Send this message to the other holders through any chat. Each of them runs: kubectl gatepass break-glass approve\n"
+            "\n{banner}Send this message to the other holders through any chat. Each of them runs: \
+             kubectl gatepass break-glass approve\n"
         ));
         print_message(&request, out)?;
-        terminal.say(&format!("\n{banner}Call them, and read them these six words:\n"));
+        terminal.say(&format!(
+            "\n{banner}Call them, and read them these six words:\n"
+        ));
         terminal.print_table(&[("words", request.words().to_string())]);
     }
     loop {
@@ -310,13 +324,15 @@ fn run_ceremony(
             NextStep::Finish => break,
             NextStep::Send(round_two) => {
                 terminal.say(&format!(
-                    "\n{banner}Enough holders have approved. Send this message to the holders who responded:\n"
+                    "\n{banner}Enough holders have approved. Send this message to the holders who \
+                     responded:\n"
                 ));
                 print_message(&round_two, out)?;
             }
             NextStep::Wait { needed, candidates } => {
                 terminal.say(&format!(
-                    "\n{banner}Waiting for {needed} more of these holders: {}. Paste their responses here.",
+                    "\n{banner}Waiting for {needed} more of these holders: {}. Paste their \
+                     responses here.",
                     Name::join(&candidates)
                 ));
                 read_response(&mut ceremony, ctx)?;
@@ -347,7 +363,10 @@ fn collect_local_shares(
     let mut queue: VecDeque<_> = files_from_args.collect();
     let should_prompt = queue.is_empty();
     if should_prompt && let Some(files) = kits.share_files(kit) {
-        terminal.say(&format!("Using your share file {}.", escape::path(&files.share)));
+        terminal.say(&format!(
+            "Using your share file {}.",
+            escape::path(&files.share)
+        ));
         queue.push_back(files);
     }
     let mut shares: Vec<Share> = Vec::new();
@@ -356,7 +375,8 @@ fn collect_local_shares(
             Some(files) => files,
             None if !should_prompt => break,
             None => match terminal.prompt_path(&format!(
-                "Approvals so far: {} of {}.\nShare file of a holder who is at this machine (press Enter if there are no more):",
+                "Approvals so far: {} of {}.\n\
+                 Share file of a holder who is at this machine (press Enter if there are no more):",
                 shares.len(),
                 kit.threshold()
             ))? {
@@ -366,7 +386,10 @@ fn collect_local_shares(
         };
         // One holder's mistake must not abort the whole ceremony.
         let skip = |cause: &str| {
-            terminal.say(&format!("  skipping {}: {cause}", escape::path(&files.share)));
+            terminal.say(&format!(
+                "  skipping {}: {cause}",
+                escape::path(&files.share)
+            ));
         };
         let (share, working_files) = match shares::decrypt(&files, terminal) {
             Err(BreakGlassError::InputEnded) => return Err(BreakGlassError::InputEnded),
@@ -386,10 +409,15 @@ fn collect_local_shares(
         } else if holder == requester {
             // The requester's own share needs no confirmation prompt.
             if let Err(error) = kits.save_share_files(kit, &working_files) {
-                terminal.say(&format!("Failed to save the location of your share file, so you must specify it again next time: {error}"));
+                terminal.say(&format!(
+                    "Failed to save the location of your share file, so you must \
+                    specify it again next time: {error}"
+                ));
             }
             shares.push(share);
-        } else if terminal.prompt_yes_no(&format!("{holder}: do you agree to sign this with your share?"))? {
+        } else if terminal.prompt_yes_no(&format!(
+            "{holder}: do you agree to sign this with your share?"
+        ))? {
             shares.push(share);
         } else {
             return Err(BreakGlassError::Declined);
@@ -399,17 +427,22 @@ fn collect_local_shares(
 }
 
 /// Reads one pasted response. An unusable response is reported and does not affect the ceremony.
-fn read_response(ceremony: &mut Ceremony<'_>, ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
+fn read_response(
+    ceremony: &mut Ceremony<'_>,
+    ctx: &BreakGlassContext<'_>,
+) -> Result<(), BreakGlassError> {
     let response: HolderResponse = ctx.terminal.read_message()?;
     let mut result = ceremony.add_response(&response);
     let question = match &result {
         Err(CeremonyError::ConflictingResponse(holder)) => Some(format!(
-            "{holder} already sent a different response. Anyone in the chat could have written this one, so call {holder}. Is this their \
-             latest response? (If you answer yes during the second round, all other holders must run `approve` again.)"
+            "{holder} already sent a different response. Anyone in the chat could have written \
+             this one, so call {holder}. Is this their latest response? (If you answer yes during \
+             the second round, all other holders must run `approve` again.)"
         )),
         Err(CeremonyError::NotNeeded(holder)) => Some(format!(
-            "Enough holders have already approved, so {holder} is not needed. If one of them has stopped responding, you can start over. \
-             All other holders must then run `approve` again. Start over with {holder}?"
+            "Enough holders have already approved, so {holder} is not needed. If one of them has \
+             stopped responding, you can start over. All other holders must then run `approve` \
+             again. Start over with {holder}?"
         )),
         _ => None,
     };
@@ -421,12 +454,14 @@ fn read_response(ceremony: &mut Ceremony<'_>, ctx: &BreakGlassContext<'_>) -> Re
     }
     if let Err(error) = result {
         ctx.log_event(Event::Refused(error.to_string()));
-        ctx.terminal.say(&format!("Cannot use this message: {error}"));
+        ctx.terminal
+            .say(&format!("Cannot use this message: {error}"));
     }
     Ok(())
 }
 
-/// The prefix for the instructions in a drill, so that a drill and a real emergency cannot be confused.
+/// The prefix for the instructions in a drill, so that a drill and a real emergency cannot be
+/// confused.
 pub(super) fn drill_banner(request: &Request) -> &'static str {
     match request.is_drill() {
         true => "DRILL: ",
@@ -435,7 +470,10 @@ pub(super) fn drill_banner(request: &Request) -> &'static str {
 }
 
 /// Prints a message that must be sent to other participants.
-pub(super) fn print_message(message: &impl Armored, out: &mut impl Write) -> Result<(), BreakGlassError> {
+pub(super) fn print_message(
+    message: &impl Armored,
+    out: &mut impl Write,
+) -> Result<(), BreakGlassError> {
     out.write_all(message.armor().as_bytes())
         .and_then(|()| out.flush())
         .map_err(BreakGlassError::Output)

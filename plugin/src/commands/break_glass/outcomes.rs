@@ -1,27 +1,19 @@
 //! Reports each route of a kit before a ceremony, after `open` and after a drill, and decides
 //! whether the command succeeds.
 
-use super::{
-    BreakGlassContext,
-    rbac::BindingCheck,
-    targets::{Target, Targets},
-};
-use crate::{
-    break_glass::{
-        error::BreakGlassError,
-        evidence::{Evidence, RequestError},
-        kubeconfig_entry,
-        route::{Problem, Verdict},
-    },
-    commands::get_credential::invocation::Services,
-    error::Error,
-    os::{
-        parallel::{for_each_cluster, for_each_cluster_up_to},
-        runtime::block_on,
-        terminal::DeferredUi,
-    },
-    text::escape::{Escaped, argument},
-};
+use super::BreakGlassContext;
+use super::rbac::BindingCheck;
+use super::targets::{Target, Targets};
+use crate::break_glass::error::BreakGlassError;
+use crate::break_glass::evidence::{Evidence, RequestError};
+use crate::break_glass::kubeconfig_entry;
+use crate::break_glass::route::{Problem, Verdict};
+use crate::commands::get_credential::invocation::Services;
+use crate::error::Error;
+use crate::os::parallel::{for_each_cluster, for_each_cluster_up_to};
+use crate::os::runtime::block_on;
+use crate::os::terminal::DeferredUi;
+use crate::text::escape::{Escaped, argument};
 
 const MAX_KUBECTL_PROCESSES: usize = 8;
 
@@ -47,7 +39,10 @@ fn probe_outcome(target: &Target<'_>) -> Outcome {
 }
 
 /// Reports whether a real certificate would have granted access.
-pub(super) fn finish_drill(targets: &Targets<'_>, ctx: &BreakGlassContext<'_>) -> Result<(), Error> {
+pub(super) fn finish_drill(
+    targets: &Targets<'_>,
+    ctx: &BreakGlassContext<'_>,
+) -> Result<(), Error> {
     let bindings = BindingCheck::new(targets, ctx);
     let check = async |target: &Target<'_>| {
         let probe = probe_outcome(target);
@@ -63,12 +58,17 @@ pub(super) fn finish_drill(targets: &Targets<'_>, ctx: &BreakGlassContext<'_>) -
             (Err(problem), Ok(_)) | (Ok(_), Err(problem)) => Err(problem),
         }
     };
-    let outcomes = block_on(for_each_cluster_up_to(MAX_KUBECTL_PROCESSES, &targets.all, check))?;
+    let outcomes = block_on(for_each_cluster_up_to(
+        MAX_KUBECTL_PROCESSES,
+        &targets.all,
+        check,
+    ))?;
     bindings.finish();
 
     print(targets, &outcomes, ctx);
     if let Some(Problem { reason, remedy }) = targets.missing_context() {
-        ctx.terminal.say(&format!("WARNING: {reason}\n  next: {remedy}"));
+        ctx.terminal
+            .say(&format!("WARNING: {reason}\n  next: {remedy}"));
     }
 
     let failures = failures(targets, &outcomes);
@@ -163,7 +163,8 @@ fn first_working_command(
         }
         if !gets_certificate(target, ctx) {
             *outcome = Err(Problem::new(
-                "the server accepts the session, but kubectl does not get its certificate in this context",
+                "the server accepts the session, but kubectl does not get its certificate in this \
+                 context",
                 "kubectl gatepass doctor",
             ));
             continue;
@@ -206,8 +207,9 @@ fn kubectl_command(
         ));
     }
 
-    let path = kubeconfig_entry::save(targets.kit, ctx.paths)
-        .map_err(|error| Problem::new(error.to_string(), kubeconfig_entry::remedy(targets.kit_arg)))?;
+    let path = kubeconfig_entry::save(targets.kit, ctx.paths).map_err(|error| {
+        Problem::new(error.to_string(), kubeconfig_entry::remedy(targets.kit_arg))
+    })?;
     let path = argument(&path.to_string_lossy(), "FILE");
     Ok(format!("kubectl --kubeconfig={path} auth whoami"))
 }

@@ -1,5 +1,6 @@
-//! Checks that the break-glass group is bound to a role. A drill has no certificate, so this runs kubectl with the user's own credentials.
-//! It starts no login, because a drill rehearses an outage of the identity provider.
+//! Checks that the break-glass group is bound to a role. A drill has no certificate, so this runs
+//! kubectl with the user's own credentials. It starts no login, because a drill rehearses an outage
+//! of the identity provider.
 
 use std::time::Duration;
 
@@ -8,29 +9,22 @@ use gatepass_break_glass::certificate::GROUP;
 use serde_json::Value;
 use url::Url;
 
-use super::{
-    BreakGlassContext,
-    targets::{Target, Targets},
-};
-use crate::{
-    auth::batch::Batch,
-    break_glass::{hints::BIND_GROUP, route::Problem},
-    clients::{
-        kubeconfig::same_url,
-        kubectl::{self, KubectlError},
-    },
-    commands::{
-        fleet::contexts::Context,
-        get_credential::invocation::Services,
-        lend::ancestor,
-        setup::kubeconfig::{Kubeconfig, List},
-    },
-    config::trusted_issuers::TrustedIssuersFile,
-    error::Error,
-    os::terminal::Terminal,
-    store::{Store, StoreError},
-    text::escape::{Escaped, argument},
-};
+use super::BreakGlassContext;
+use super::targets::{Target, Targets};
+use crate::auth::batch::Batch;
+use crate::break_glass::hints::BIND_GROUP;
+use crate::break_glass::route::Problem;
+use crate::clients::kubeconfig::same_url;
+use crate::clients::kubectl::{self, KubectlError};
+use crate::commands::fleet::contexts::Context;
+use crate::commands::get_credential::invocation::Services;
+use crate::commands::lend::ancestor;
+use crate::commands::setup::kubeconfig::{Kubeconfig, List};
+use crate::config::trusted_issuers::TrustedIssuersFile;
+use crate::error::Error;
+use crate::os::terminal::Terminal;
+use crate::store::{Store, StoreError};
+use crate::text::escape::{Escaped, argument};
 
 /// Long enough for the ten retries after which kubectl reports that a gateway is unavailable.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -103,7 +97,11 @@ impl<'a> BindingCheck<'a> {
     /// Describes the group's permissions in the target's cluster, or why they were not checked.
     pub(super) async fn check(&self, target: &Target<'_>) -> Result<String, Problem> {
         let reachable_context = || {
-            let mut reachable = self.targets.all.iter().filter(|other| other.has_responded());
+            let mut reachable = self
+                .targets
+                .all
+                .iter()
+                .filter(|other| other.has_responded());
             reachable.find_map(|other| other.context)
         };
         let mut binding = match target.context.or_else(reachable_context) {
@@ -131,9 +129,11 @@ impl<'a> BindingCheck<'a> {
 
     /// Gets the credential first, because kubectl would start a login if there is none.
     async fn check_with_session(&self, context: &Context) -> Result<Binding, Problem> {
-        let (Some(invocation), Some(batch), Ok(())) =
-            (context.invocation(), &self.batch, ancestor::refuse_descendant())
-        else {
+        let (Some(invocation), Some(batch), Ok(())) = (
+            context.invocation(),
+            &self.batch,
+            ancestor::refuse_descendant(),
+        ) else {
             return Ok(Binding::NotChecked(
                 "your login session cannot be used here".into(),
             ));
@@ -147,11 +147,17 @@ impl<'a> BindingCheck<'a> {
 
         match invocation.credential(services, batch).await {
             Ok(_) => check_with_kubectl(&context.name).await,
-            Err(Error::LoginRequired { .. }) => Ok(Binding::NotChecked("you are not logged in".into())),
-            Err(error) if !invocation.is_direct() && says_revocations_are_stale(&error.to_string()) => {
+            Err(Error::LoginRequired { .. }) => {
+                Ok(Binding::NotChecked("you are not logged in".into()))
+            }
+            Err(error)
+                if !invocation.is_direct() && says_revocations_are_stale(&error.to_string()) =>
+            {
                 Err(unavailable(&error))
             }
-            Err(error) => Ok(Binding::NotChecked(format!("you have no credential: {error}"))),
+            Err(error) => Ok(Binding::NotChecked(format!(
+                "you have no credential: {error}"
+            ))),
         }
     }
 
@@ -180,13 +186,16 @@ async fn check_with_kubectl(context: &str) -> Result<Binding, Problem> {
         Ok(Some(description)) => Ok(Binding::Found(description)),
         Ok(None) => Err(Problem::new(
             format!(
-                "the group {GROUP} is not bound to a role that exists and has rules, so an emergency session would have no permissions"
+                "the group {GROUP} is not bound to a role that exists and has rules, so an \
+                 emergency session would have no permissions"
             ),
             BIND_GROUP,
         )),
         Err(error) => match Failure::classify(&error) {
             Failure::Unavailable => Err(unavailable(&error)),
-            Failure::Forbidden => Ok(Binding::NotChecked("you may not read bindings and roles".into())),
+            Failure::Forbidden => Ok(Binding::NotChecked(
+                "you may not read bindings and roles".into(),
+            )),
             Failure::NotFound | Failure::Other => Ok(Binding::NotChecked(format!(
                 "this command fails: kubectl get clusterrolebindings --context={}",
                 argument(context, "CONTEXT")
@@ -211,8 +220,12 @@ fn unavailable(error: &dyn std::error::Error) -> Problem {
 async fn find_binding(context: &str) -> Result<Option<String>, KubectlError> {
     for resource in ["clusterrolebindings", "rolebindings"] {
         let list = match get(context, &[resource]).await {
-            // RoleBindings are unusual for this group, so hidden ones do not excuse a missing ClusterRoleBinding.
-            Err(error) if resource == "rolebindings" && Failure::classify(&error) == Failure::Forbidden => {
+            // RoleBindings are unusual for this group, so hidden ones do not excuse a missing
+            // ClusterRoleBinding.
+            Err(error)
+                if resource == "rolebindings"
+                    && Failure::classify(&error) == Failure::Forbidden =>
+            {
                 break;
             }
             list => list?,
@@ -229,8 +242,9 @@ async fn find_binding(context: &str) -> Result<Option<String>, KubectlError> {
                 role => items(&role?["rules"]).next().is_some(),
             };
             if has_rules {
-                let scope =
-                    namespace.map_or("the whole cluster".into(), |name| format!("the namespace {name}"));
+                let scope = namespace.map_or("the whole cluster".into(), |name| {
+                    format!("the namespace {name}")
+                });
                 return Ok(Some(Escaped(format!("{role}, in {scope}")).to_string()));
             }
         }
@@ -240,8 +254,11 @@ async fn find_binding(context: &str) -> Result<Option<String>, KubectlError> {
 
 /// `--raw` skips discovery, in which kubectl hides the server's errors.
 async fn get(context: &str, path: &[&str]) -> Result<Value, KubectlError> {
-    let mut url = Url::parse("https://server/apis/rbac.authorization.k8s.io/v1").expect("the URL is valid");
-    url.path_segments_mut().expect("the URL has a path").extend(path);
+    let mut url =
+        Url::parse("https://server/apis/rbac.authorization.k8s.io/v1").expect("the URL is valid");
+    url.path_segments_mut()
+        .expect("the URL has a path")
+        .extend(path);
     let args = ["get", "--raw", url.path(), "--context", context];
     Ok(serde_json::from_slice(&kubectl::run_within(TIMEOUT, &args).await?).unwrap_or_default())
 }
@@ -251,7 +268,8 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 }
 
 fn binds_group(binding: &Value) -> bool {
-    items(&binding["subjects"]).any(|subject| subject["kind"] == "Group" && subject["name"] == GROUP)
+    items(&binding["subjects"])
+        .any(|subject| subject["kind"] == "Group" && subject["name"] == GROUP)
 }
 
 #[cfg(test)]
@@ -262,8 +280,7 @@ mod tests {
 
     #[test]
     fn matches_only_exact_group_subject() {
-        let binding =
-            |kind, name| json!({"subjects": [{"kind": "User", "name": "x"}, {"kind": kind, "name": name}]});
+        let binding = |kind, name| json!({"subjects": [{"kind": "User", "name": "x"}, {"kind": kind, "name": name}]});
         assert!(binds_group(&binding("Group", GROUP)));
         assert!(!binds_group(&binding("User", GROUP)));
         assert!(!binds_group(&binding("Group", "gatepass:break-glas")));
@@ -282,15 +299,18 @@ mod tests {
                 Failure::NotFound,
             ),
             (
-                "Error from server (ServiceUnavailable): Gatepass: the API server is not responding",
+                "Error from server (ServiceUnavailable): Gatepass: the API server is not \
+                 responding",
                 Failure::Unavailable,
             ),
             (
-                "kubectl-gatepass: the issuer is temporarily unable to issue credentials (revocation_view_stale, request 1)",
+                "kubectl-gatepass: the issuer is temporarily unable to issue credentials \
+                 (revocation_view_stale, request 1)",
                 Failure::Unavailable,
             ),
             (
-                "kubectl-gatepass: the issuer is temporarily unable to issue credentials (idp_unavailable, request 1)",
+                "kubectl-gatepass: the issuer is temporarily unable to issue credentials \
+                 (idp_unavailable, request 1)",
                 Failure::Other,
             ),
             (

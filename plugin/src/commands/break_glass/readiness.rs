@@ -1,20 +1,15 @@
 //! Probes the stored kits as a drill does, for `break-glass status` and `doctor`.
 
-use super::{
-    selection::Selection,
-    targets::{Target, Targets},
-};
-use crate::{
-    break_glass::{
-        error::BreakGlassError,
-        health::{KitHealth, Readiness, Severity, check_offline},
-        probe::PROBE_TIMEOUT,
-        route::Problem,
-    },
-    config::settings::{Environment, Settings},
-    os::paths::Paths,
-    text::{escape::argument, hints::SETUP_HINT},
-};
+use super::selection::Selection;
+use super::targets::{Target, Targets};
+use crate::break_glass::error::BreakGlassError;
+use crate::break_glass::health::{KitHealth, Readiness, Severity, check_offline};
+use crate::break_glass::probe::PROBE_TIMEOUT;
+use crate::break_glass::route::Problem;
+use crate::config::settings::{Environment, Settings};
+use crate::os::paths::Paths;
+use crate::text::escape::argument;
+use crate::text::hints::SETUP_HINT;
 
 /// Checks the stored kits and probes whether their API servers and gateways accept them.
 pub async fn check_online(
@@ -35,7 +30,10 @@ pub async fn check_online(
 
         let accepting = targets.all.iter().filter(|target| target.accepts());
         health.readiness = Readiness {
-            issuers: accepting.filter_map(Target::issuer).map(Into::into).collect(),
+            issuers: accepting
+                .filter_map(Target::issuer)
+                .map(Into::into)
+                .collect(),
             problem: if targets.is_fleet() {
                 fleet_problem(&targets)
             } else {
@@ -50,7 +48,10 @@ pub async fn check_online(
 fn cluster_problem(targets: &Targets<'_>) -> Option<(Severity, Problem)> {
     let target = targets.all.iter().find(|target| target.is_required)?;
     let mut problem = target.problem()?.clone();
-    problem.remedy += &format!(". If the kit is no longer in use, delete {}", targets.kit_arg);
+    problem.remedy += &format!(
+        ". If the kit is no longer in use, delete {}",
+        targets.kit_arg
+    );
 
     // An API server that this machine cannot probe may still work from another network.
     let severity = if target.refuses() {
@@ -73,7 +74,8 @@ fn fleet_problem(targets: &Targets<'_>) -> Option<(Severity, Problem)> {
 
     let reason = "no gateway that this machine knows and can reach accepts the kit's certificates";
     let remedy = format!(
-        "for each cluster's reason, run: kubectl gatepass break-glass drill --kit {} --all-contexts",
+        "for each cluster's reason, run: kubectl gatepass break-glass drill --kit {} \
+         --all-contexts",
         targets.kit_arg
     );
     Some((Severity::Failed, Problem::new(reason, remedy)))

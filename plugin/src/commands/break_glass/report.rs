@@ -5,15 +5,11 @@ use std::io::Write;
 use gatepass_break_glass::log;
 
 use super::BreakGlassContext;
-use crate::{
-    break_glass::{
-        error::BreakGlassError,
-        files::read_log,
-        kits::{self, KitStore},
-        log_file,
-    },
-    cli::break_glass::ReportArgs,
-};
+use crate::break_glass::error::BreakGlassError;
+use crate::break_glass::files::read_log;
+use crate::break_glass::kits::{self, KitStore};
+use crate::break_glass::log_file;
+use crate::cli::break_glass::ReportArgs;
 
 pub(super) fn report(
     args: &ReportArgs,

@@ -4,24 +4,17 @@
 use gatepass_break_glass::kit::{Kit, Server};
 
 use super::BreakGlassContext;
-use crate::{
-    break_glass::{error::BreakGlassError, kits::KitStore},
-    cli::{
-        ConnectionArgs,
-        break_glass::{CeremonyArgs, ClusterArgs},
-    },
-    clients::kubeconfig::same_url,
-    commands::{
-        fleet::contexts::{self, Context},
-        setup::kubeconfig::Kubeconfig,
-    },
-    config::{
-        settings::{ConfigFile, Environment},
-        trusted_issuers::TrustedIssuersFile,
-    },
-    error::Error,
-    text::escape::Escaped,
-};
+use crate::break_glass::error::BreakGlassError;
+use crate::break_glass::kits::KitStore;
+use crate::cli::ConnectionArgs;
+use crate::cli::break_glass::{CeremonyArgs, ClusterArgs};
+use crate::clients::kubeconfig::same_url;
+use crate::commands::fleet::contexts::{self, Context};
+use crate::commands::setup::kubeconfig::Kubeconfig;
+use crate::config::settings::{ConfigFile, Environment};
+use crate::config::trusted_issuers::TrustedIssuersFile;
+use crate::error::Error;
+use crate::text::escape::Escaped;
 
 #[derive(Default)]
 pub(super) struct Selection {
@@ -52,8 +45,11 @@ impl Selection {
     /// The contexts that may use the certificate of a kit for this server.
     pub(super) fn for_cluster(&self, server: &Server) -> Vec<&Context> {
         // A gateway can also accept a kit that was made for its API server without `--issuer`.
-        let is_issuer_known =
-            server.issuer.is_some() || self.contexts.iter().any(|context| has_issuer(context, server));
+        let is_issuer_known = server.issuer.is_some()
+            || self
+                .contexts
+                .iter()
+                .any(|context| has_issuer(context, server));
         let may_match = |context: &&Context| {
             // The plugin then recognizes the cluster only by its issuer.
             if !context.provides_cluster_info() {
@@ -78,7 +74,8 @@ pub(super) fn matches(context: &Context, server: &Server) -> bool {
 }
 
 fn has_issuer(context: &Context, server: &Server) -> bool {
-    issuer_of(context).is_some_and(|issuer| same_url(issuer, server.issuer.as_ref().unwrap_or(&server.url)))
+    issuer_of(context)
+        .is_some_and(|issuer| same_url(issuer, server.issuer.as_ref().unwrap_or(&server.url)))
 }
 
 fn connects_straight_to_gateway(context: &Context) -> bool {
@@ -102,7 +99,8 @@ pub(super) fn select(
     let cluster = Escaped(&kit.payload().cluster);
     if clusters.selection.is_set() {
         return Err(usage(format!(
-            "the kit is only for the cluster {cluster}; select its context with --context, or use a kit from `init --fleet`"
+            "the kit is only for the cluster {cluster}; select its context with --context, or use \
+             a kit from `init --fleet`"
         )));
     }
     let Some(name) = &clusters.context else {
@@ -170,13 +168,21 @@ fn select_fleet(args: &ClusterArgs, ctx: &BreakGlassContext<'_>) -> Result<Selec
     if !selection.is_set() {
         let kubeconfig = Kubeconfig::read(None, ctx.env)?;
         let current = kubeconfig.current_context().ok_or_else(|| {
-            usage("kubectl has no current context; select the clusters with --contexts, --selector or --all-contexts".into())
+            usage(
+                "kubectl has no current context; select the clusters with --contexts, --selector \
+                   or --all-contexts"
+                    .into(),
+            )
         })?;
         selection.contexts.push(current.into());
     }
 
     let trusted = TrustedIssuersFile::new(ctx.paths.state_dir()).all();
-    let issuers: Vec<_> = trusted.into_iter().flatten().map(|issuer| issuer.url).collect();
+    let issuers: Vec<_> = trusted
+        .into_iter()
+        .flatten()
+        .map(|issuer| issuer.url)
+        .collect();
     let connection = ConnectionArgs::default();
     let (contexts, _) = contexts::select(
         &selection,

@@ -1,24 +1,22 @@
 //! `status`: shows the kits on this machine, their problems, and the open emergency sessions.
 
-use std::{collections::BTreeMap, io::Write};
+use std::collections::BTreeMap;
+use std::io::Write;
 
-use gatepass_break_glass::{kit::Kit, request::format_time};
-
+use gatepass_break_glass::kit::Kit;
+use gatepass_break_glass::request::format_time;
 use serde_json::json;
 use time::OffsetDateTime;
 
-use super::{BreakGlassContext, readiness::check_online};
-use crate::{
-    break_glass::{
-        health::{KitHealth, Severity},
-        session::{EmergencySessionStore, EmergencySessions},
-    },
-    cli::break_glass::StatusArgs,
-    error::Error,
-    os::runtime::block_on,
-    output,
-    text::escape::{self, Escaped},
-};
+use super::BreakGlassContext;
+use super::readiness::check_online;
+use crate::break_glass::health::{KitHealth, Severity};
+use crate::break_glass::session::{EmergencySessionStore, EmergencySessions};
+use crate::cli::break_glass::StatusArgs;
+use crate::error::Error;
+use crate::os::runtime::block_on;
+use crate::output;
+use crate::text::escape::{self, Escaped};
 
 /// Prints the kits, the emergency sessions, and the holders who are due for a drill.
 pub(super) fn status(
@@ -52,7 +50,11 @@ pub(super) fn status(
         "notes": sessions.warnings,
     });
     output::print(args.output, &value, out, |out| {
-        writeln!(out, "{}", render_text(&kit_statuses, &sessions, now).trim_end())
+        writeln!(
+            out,
+            "{}",
+            render_text(&kit_statuses, &sessions, now).trim_end()
+        )
     })?;
     let findings = kit_statuses.iter().flat_map(|health| health.findings(now));
     match findings
@@ -67,22 +69,38 @@ pub(super) fn status(
 /// The gateways that accept a fleet kit. `None` for other kits.
 fn fleet_gateways(health: &KitHealth) -> Option<Vec<&str>> {
     let is_fleet = health.kit.as_ref().is_ok_and(|kit| kit.payload().fleet);
-    is_fleet.then(|| health.readiness.issuers.iter().map(String::as_str).collect())
+    is_fleet.then(|| {
+        health
+            .readiness
+            .issuers
+            .iter()
+            .map(String::as_str)
+            .collect()
+    })
 }
 
-fn render_text(kit_statuses: &[KitHealth], sessions: &EmergencySessions, now: OffsetDateTime) -> String {
+fn render_text(
+    kit_statuses: &[KitHealth],
+    sessions: &EmergencySessions,
+    now: OffsetDateTime,
+) -> String {
     let mut lines = Vec::new();
     if kit_statuses.is_empty() {
         lines.push(
-            "No break-glass kit is stored on this machine. Create one with `kubectl gatepass break-glass init`, or store a copy \
-             with `kubectl gatepass break-glass verify KIT --keep`."
+            "No break-glass kit is stored on this machine. Create one with `kubectl gatepass \
+             break-glass init`, or store a copy with `kubectl gatepass break-glass verify KIT \
+             --keep`."
                 .to_owned(),
         );
     }
     for health in kit_statuses {
         lines.push(format!("kit  {}", escape::path(&health.path)));
         if let Ok(kit) = &health.kit {
-            let label = if kit.payload().fleet { "fleet" } else { "cluster" };
+            let label = if kit.payload().fleet {
+                "fleet"
+            } else {
+                "cluster"
+            };
             lines.push(format!("  {label:<11} {}", Escaped(&kit.payload().cluster)));
             for url in fleet_gateways(health).into_iter().flatten() {
                 lines.push(format!("  accepted by {}", Escaped(url)));
@@ -98,7 +116,8 @@ fn render_text(kit_statuses: &[KitHealth], sessions: &EmergencySessions, now: Of
                     .drills
                     .get(name)
                     .map(|time| format!("last drill {} UTC", format_time(*time)));
-                let last_drill = last_drill.unwrap_or_else(|| "no drill recorded on this machine".into());
+                let last_drill =
+                    last_drill.unwrap_or_else(|| "no drill recorded on this machine".into());
                 lines.push(format!("    {:<12} {last_drill}", name.as_str()));
             }
         }

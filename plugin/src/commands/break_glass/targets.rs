@@ -4,26 +4,21 @@
 
 use std::time::{Duration, Instant};
 
-use gatepass_break_glass::{
-    issuers::Issuers,
-    kit::{Kit, Server, pinned_ca},
-};
+use gatepass_break_glass::issuers::Issuers;
+use gatepass_break_glass::kit::{Kit, Server, pinned_ca};
 use time::OffsetDateTime;
 
 use super::selection::{self, Selection};
-use crate::{
-    break_glass::{
-        clocks,
-        error::BreakGlassError,
-        kubeconfig_entry,
-        probe::Endpoint,
-        route::{Problem, Route, Verdict},
-    },
-    clients::kubeconfig::same_url,
-    commands::{fleet::contexts::Context, get_credential::invocation::Invocation},
-    os::parallel::for_each_cluster,
-    text::{escape::Escaped, hints::SETUP_HINT},
-};
+use crate::break_glass::error::BreakGlassError;
+use crate::break_glass::probe::Endpoint;
+use crate::break_glass::route::{Problem, Route, Verdict};
+use crate::break_glass::{clocks, kubeconfig_entry};
+use crate::clients::kubeconfig::same_url;
+use crate::commands::fleet::contexts::Context;
+use crate::commands::get_credential::invocation::Invocation;
+use crate::os::parallel::for_each_cluster;
+use crate::text::escape::Escaped;
+use crate::text::hints::SETUP_HINT;
 
 /// The probed routes of a kit.
 pub(super) struct Targets<'a> {
@@ -69,7 +64,10 @@ impl<'a> Targets<'a> {
         let mut all = Vec::new();
         for (mut target, probed_at) in for_each_cluster(&candidates, probe).await {
             // Time has passed while slower servers were probed.
-            if let Ok(Route { time: Some(time), .. }) = &mut target.route {
+            if let Ok(Route {
+                time: Some(time), ..
+            }) = &mut target.route
+            {
                 *time = time.saturating_add(probed_at.elapsed().try_into().unwrap_or_default());
             }
             all.push(target);
@@ -123,7 +121,8 @@ impl<'a> Targets<'a> {
         }
 
         let reason = format!(
-            "no kubeconfig context runs kubectl-gatepass for {}, so kubectl may not use an emergency session for {}",
+            "no kubeconfig context runs kubectl-gatepass for {}, so kubectl may not use an \
+             emergency session for {}",
             Escaped(&server.url),
             Escaped(&self.kit.payload().cluster)
         );
@@ -143,7 +142,9 @@ fn mark_required(targets: &mut [Target<'_>], server: &Server, selection: &Select
         let is_current = selection.current.as_deref() == Some(target.name);
         (target.context.is_some(), is_current, target.accepts())
     });
-    preferred.expect("the kit's server is a candidate").is_required = true;
+    preferred
+        .expect("the kit's server is a candidate")
+        .is_required = true;
 }
 
 impl Target<'_> {
@@ -190,7 +191,9 @@ impl Target<'_> {
             return true;
         }
 
-        let is_kit_for_gateway = self.issuer().is_some_and(|issuer| same_url(issuer, &server.url));
+        let is_kit_for_gateway = self
+            .issuer()
+            .is_some_and(|issuer| same_url(issuer, &server.url));
         let is_same_kind = is_kit_for_gateway != bypasses_gateway(context, route);
         is_same_kind && selection::matches(context, server)
     }
@@ -231,7 +234,10 @@ impl<'a> Candidate<'a> {
 
         let mut candidates: Vec<Self> = Vec::new();
         for candidate in contexts.chain([own]) {
-            if !candidates.iter().any(|other| other.has_route_of(&candidate)) {
+            if !candidates
+                .iter()
+                .any(|other| other.has_route_of(&candidate))
+            {
                 candidates.push(candidate);
             }
         }

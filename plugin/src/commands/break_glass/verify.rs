@@ -2,19 +2,23 @@
 
 use std::io::Write;
 
-use gatepass_break_glass::{kit::Kit, name::Name, request::format_time};
+use gatepass_break_glass::kit::Kit;
+use gatepass_break_glass::name::Name;
+use gatepass_break_glass::request::format_time;
 
 use super::{BreakGlassContext, runbook};
-use crate::{
-    break_glass::{error::BreakGlassError, kits::KitStore, kubeconfig_entry, shares},
-    cli::break_glass::VerifyArgs,
-    text::escape::{self, Escaped},
-};
+use crate::break_glass::error::BreakGlassError;
+use crate::break_glass::kits::KitStore;
+use crate::break_glass::{kubeconfig_entry, shares};
+use crate::cli::break_glass::VerifyArgs;
+use crate::text::escape::{self, Escaped};
 
-const FLEET_CA_QUESTION: &str = "This kit is for a fleet, and API servers reject its certificates. Adding its CA to an API server would \
-     only let a quorum with a modified program act as any user there. Print the CA certificate anyway?";
+const FLEET_CA_QUESTION: &str = "This kit is for a fleet, and API servers reject its certificates. \
+    Adding its CA to an API server would only let a quorum with a modified program act as any user \
+    there. Print the CA certificate anyway?";
 
-const SHARE_NOTE: &str = "\nThe encrypted share is well-formed. Only a drill proves that it is unchanged and that your key decrypts it.\n";
+const SHARE_NOTE: &str = "\nThe encrypted share is well-formed. Only a drill proves that it is \
+    unchanged and that your key decrypts it.\n";
 
 pub(super) fn verify(
     args: &VerifyArgs,
@@ -79,8 +83,8 @@ fn describe(kit: &Kit) -> String {
     };
     let mut lines = vec![
         format!(
-            "The kit's signature is valid, but anyone can create a kit. To confirm that it is the right one, compare these words with a \
-             holder:\n\n    {}\n",
+            "The kit's signature is valid, but anyone can create a kit. To confirm that it is the \
+             right one, compare these words with a holder:\n\n    {}\n",
             kit.words()
         ),
         scope,

@@ -4,18 +4,17 @@ use gatepass_agent::Key;
 use tokio::time::timeout;
 
 use super::{CHECK_TIMEOUT, CheckResult};
-use crate::{
-    clients::ssh_agent::{AgentError, list_keys},
-    config::settings::Settings,
-    text::escape::Escaped,
-};
+use crate::clients::ssh_agent::{AgentError, list_keys};
+use crate::config::settings::Settings;
+use crate::text::escape::Escaped;
 
 const CHECK: &str = "session key";
 
-/// Checks that the agent has the key that `sessionKey` selects. If `sessionKey` is not set, only lists the agent's keys, and a missing
-/// agent is not an error.
+/// Checks that the agent has the key that `sessionKey` selects. If `sessionKey` is not set, only
+/// lists the agent's keys, and a missing agent is not an error.
 pub(super) async fn check(settings: &Settings) -> Vec<CheckResult> {
-    let to_failure = |error: AgentError| CheckResult::failed(CHECK, error.to_string(), error.hint());
+    let to_failure =
+        |error: AgentError| CheckResult::failed(CHECK, error.to_string(), error.hint());
     let (keys, failure) = match timeout(CHECK_TIMEOUT, list_keys(settings)).await {
         Ok(Ok(keys)) => (keys, None),
         Ok(Err(error)) => (Vec::new(), Some(to_failure(error))),
@@ -51,13 +50,15 @@ pub(super) async fn check(settings: &Settings) -> Vec<CheckResult> {
         .collect()
 }
 
-/// Returns a warning if the key appears to be in PIV slot 9c, which needs the PIN for every signature. The agent protocol does not report
-/// the slot, but OpenSSH uses the PKCS#11 label as the key's comment, so this matches the labels that OpenSC and YKCS11 use for that slot.
+/// Returns a warning if the key appears to be in PIV slot 9c, which needs the PIN for every
+/// signature. The agent protocol does not report the slot, but OpenSSH uses the PKCS#11 label as
+/// the key's comment, so this matches the labels that OpenSC and YKCS11 use for that slot.
 fn piv_slot_warning(key: &Key) -> &'static str {
     let labels = ["SIGN pubkey", "for Digital Signature"];
     match labels.iter().any(|label| key.comment.contains(label)) {
         true => {
-            " (but OpenSSH's agent cannot sign with PIV slot 9c, which needs the PIN every time: use slot 9a)"
+            " (but OpenSSH's agent cannot sign with PIV slot 9c, which needs the PIN every time: \
+             use slot 9a)"
         }
         false => "",
     }
@@ -71,7 +72,8 @@ fn describe_key(key: &Key) -> CheckResult {
             key.fingerprint
         ),
         kind if kind.starts_with("sk-") => {
-            "is not supported: FIDO keys can sign only for SSH. Use the device's PIV application".into()
+            "is not supported: FIDO keys can sign only for SSH. Use the device's PIV application"
+                .into()
         }
         kind => format!(
             "is not supported: its type is {}, but ECDSA P-256 is required",
@@ -80,7 +82,10 @@ fn describe_key(key: &Key) -> CheckResult {
     };
     CheckResult::ok(
         CHECK,
-        format!("the key {} in your SSH agent {verdict}", Escaped(&key.comment)),
+        format!(
+            "the key {} in your SSH agent {verdict}",
+            Escaped(&key.comment)
+        ),
     )
 }
 

@@ -3,13 +3,9 @@
 use time::OffsetDateTime;
 
 use super::CheckResult;
-use crate::{
-    break_glass::{
-        health::{KitHealth, Severity},
-        session::EmergencySessions,
-    },
-    text::escape::Escaped,
-};
+use crate::break_glass::health::{KitHealth, Severity};
+use crate::break_glass::session::EmergencySessions;
+use crate::text::escape::Escaped;
 
 const CHECK: &str = "break-glass";
 
@@ -38,11 +34,15 @@ pub(super) fn check(
         let findings = health.findings(now);
         if let Ok(kit) = &health.kit {
             match health.readiness.missing_context.clone() {
-                Some(problem) => results.push(CheckResult::warning(CHECK, problem.reason, problem.remedy)),
+                Some(problem) => {
+                    results.push(CheckResult::warning(CHECK, problem.reason, problem.remedy))
+                }
                 None if findings.is_empty() => {
-                    let mut message = format!("the kit for {} is ready", Escaped(&kit.payload().cluster));
+                    let mut message =
+                        format!("the kit for {} is ready", Escaped(&kit.payload().cluster));
                     if kit.payload().fleet {
-                        message += " at the gateways that `kubectl gatepass break-glass status` lists";
+                        message +=
+                            " at the gateways that `kubectl gatepass break-glass status` lists";
                     }
                     results.push(CheckResult::ok(CHECK, message));
                 }
@@ -52,7 +52,9 @@ pub(super) fn check(
         results.extend(findings.into_iter().map(|finding| match finding.severity {
             Severity::Failed => CheckResult::failed(CHECK, finding.message, finding.remedy),
             Severity::Warning => CheckResult::warning(CHECK, finding.message, finding.remedy),
-            Severity::Unknown => CheckResult::unknown(CHECK, finding.message, Some(&finding.remedy)),
+            Severity::Unknown => {
+                CheckResult::unknown(CHECK, finding.message, Some(&finding.remedy))
+            }
         }));
     }
     results

@@ -6,20 +6,18 @@ use gatepass_api::gateway::Authentication;
 use gatepass_http::probe::Problem;
 
 use super::{CHECK_TIMEOUT, CheckResult};
-use crate::{
-    auth::credential::Credential,
-    clients::{
-        issuer::proxy::{Diagnosis, Target},
-        kubeconfig::{Config, server_url},
-    },
-    config::{settings::Settings, trusted_issuers::TrustedIssuer},
-    http::Route,
-    store::Store,
-    text::hints::INSPECTION_HINT,
-};
+use crate::auth::credential::Credential;
+use crate::clients::issuer::proxy::{Diagnosis, Target};
+use crate::clients::kubeconfig::{Config, server_url};
+use crate::config::settings::Settings;
+use crate::config::trusted_issuers::TrustedIssuer;
+use crate::http::Route;
+use crate::store::Store;
+use crate::text::hints::INSPECTION_HINT;
 
 const CHECK: &str = "gateway";
-/// Longer than the timeout of other checks, because measuring a proxy's header size limit takes about ten connections.
+/// Longer than the timeout of other checks, because measuring a proxy's header size limit takes
+/// about ten connections.
 const PROBE_TIMEOUT: Duration = CHECK_TIMEOUT.saturating_mul(3);
 
 /// Returns one result for each problem, or a single result that describes the working connection.
@@ -39,29 +37,36 @@ pub(super) async fn check(
         route: route.as_ref(),
     };
     let unknown = |cause: &str, hint| {
-        let message = format!("cannot check whether a proxy interferes with requests to {url}: {cause}");
+        let message =
+            format!("cannot check whether a proxy interferes with requests to {url}: {cause}");
         CheckResult::unknown(CHECK, message, hint)
     };
     let result = match tokio::time::timeout(PROBE_TIMEOUT, target.diagnose(settings)).await {
         Ok(Ok(Some(Diagnosis::Passthrough))) => {
             CheckResult::ok(CHECK, format!("{url}: no proxy terminates or inspects TLS"))
         }
-        Ok(Ok(Some(Diagnosis::Terminated { signer, problems }))) if problems.is_empty() => CheckResult::ok(
-            CHECK,
-            format!(
-                "{url}: a proxy terminates or inspects TLS (its certificate is from \"{signer}\"), and forwards bearer tokens and \
-                 WebSocket connections. Break-glass access does not work through this proxy"
-            ),
-        ),
+        Ok(Ok(Some(Diagnosis::Terminated { signer, problems }))) if problems.is_empty() => {
+            CheckResult::ok(
+                CHECK,
+                format!(
+                    "{url}: a proxy terminates or inspects TLS (its certificate is from \
+                     \"{signer}\"), and forwards bearer tokens and WebSocket connections. \
+                     Break-glass access does not work through this proxy"
+                ),
+            )
+        }
         Ok(Ok(Some(Diagnosis::Terminated { problems, .. }))) => {
             let to_result = |problem| match (problem, target.explain(problem)) {
-                (&Problem::WebSocketDropped, (message, hint)) => CheckResult::warning(CHECK, message, hint),
+                (&Problem::WebSocketDropped, (message, hint)) => {
+                    CheckResult::warning(CHECK, message, hint)
+                }
                 (_, (message, hint)) => CheckResult::failed(CHECK, message, hint),
             };
             return problems.iter().map(to_result).collect();
         }
         Ok(Ok(None)) => unknown("the issuer's version does not support this check", None),
-        // The issuer check, which does not use the kubeconfig's proxy, accepted the certificate. The proxy is therefore the likely cause.
+        // The issuer check, which does not use the kubeconfig's proxy, accepted the certificate.
+        // The proxy is therefore the likely cause.
         Ok(Err(error)) if error.is_unknown_ca() => CheckResult::failed(
             CHECK,
             format!("{url}: the kubeconfig's proxy-url seems to inspect TLS: {error}"),
@@ -79,7 +84,8 @@ pub(super) async fn check(
 /// The proxy that the kubeconfig names for this gateway.
 fn proxy_route(config: &Config, issuer: &str) -> Option<Route> {
     let mut clusters = config.clusters.iter().map(|entry| &entry.cluster);
-    let cluster = clusters.find(|cluster| cluster.is_behind(issuer) && cluster.proxy_url.is_some())?;
+    let cluster =
+        clusters.find(|cluster| cluster.is_behind(issuer) && cluster.proxy_url.is_some())?;
     Some(Route {
         server: server_url(&cluster.server)?,
         proxy: cluster.proxy_url.clone(),

@@ -1,30 +1,26 @@
-//! Checks the trusted issuers and their identity providers, and compares the local clock with the issuers' clocks.
+//! Checks the trusted issuers and their identity providers, and compares the local clock with the
+//! issuers' clocks.
 
 use std::collections::BTreeMap;
 
 use gatepass_api::gateway::Authentication;
 use time::Duration;
 
-use super::{CHECK_TIMEOUT, CheckResult, NETWORK_HINT, sessions_by_profile, unused::UnusedIssuers};
-use crate::{
-    clients::{
-        issuer::{IssuerClient, proxy::Interception},
-        oidc::Provider,
-    },
-    config::{
-        settings::{IssuerUrl, Settings},
-        trusted_issuers::{self, TrustedIssuer},
-    },
-    error::Error,
-    os::{
-        clock::{Clock, describe_offset},
-        parallel::for_each_cluster,
-    },
-    store::Store,
-    text::hints::{SETUP_HINT, login_command},
-};
+use super::unused::UnusedIssuers;
+use super::{CHECK_TIMEOUT, CheckResult, NETWORK_HINT, sessions_by_profile};
+use crate::clients::issuer::IssuerClient;
+use crate::clients::issuer::proxy::Interception;
+use crate::clients::oidc::Provider;
+use crate::config::settings::{IssuerUrl, Settings};
+use crate::config::trusted_issuers::{self, TrustedIssuer};
+use crate::error::Error;
+use crate::os::clock::{Clock, describe_offset};
+use crate::os::parallel::for_each_cluster;
+use crate::store::Store;
+use crate::text::hints::{SETUP_HINT, login_command};
 
-/// Clock skew up to this limit is harmless, because time checks allow at least 30 s of leeway and certificates are backdated.
+/// Clock skew up to this limit is harmless, because time checks allow at least 30 s of leeway and
+/// certificates are backdated.
 const MAX_CLOCK_SKEW: Duration = Duration::seconds(30);
 
 pub(super) struct Report<'a> {
@@ -76,7 +72,10 @@ pub(super) async fn check<'a>(
         let discover = async {
             let ca = idp.ca(settings)?;
             Provider::discover(idp, settings.trust(ca.as_deref())).await?;
-            Ok(CheckResult::ok("idp", format!("{} is reachable", idp.issuer)))
+            Ok(CheckResult::ok(
+                "idp",
+                format!("{} is reachable", idp.issuer),
+            ))
         };
         let result = run_probe("idp", &idp.issuer, discover).await;
         let uses_idp = |issuer: &&TrustedIssuer| issuer.identity_provider.shares_session_with(idp);
@@ -111,7 +110,9 @@ async fn check_issuer<'a>(
         let ca = trusted.certificate_authority.as_deref();
         let client = IssuerClient::new(&parsed, settings.trust(ca), None, clock)?;
         let discovered = client.discovery().await;
-        if discovered.as_ref().is_err_and(|error| error.is_unknown_ca())
+        if discovered
+            .as_ref()
+            .is_err_and(|error| error.is_unknown_ca())
             && let Some(interception) = Interception::detect(url, ca).await
         {
             return Ok(CheckResult::failed(
@@ -134,7 +135,9 @@ async fn check_issuer<'a>(
         Ok(match outdated_session {
             Some((profile, missing)) => CheckResult::warning(
                 "issuer",
-                format!("{url} requires OIDC scopes that your last login did not request: {missing}"),
+                format!(
+                    "{url} requires OIDC scopes that your last login did not request: {missing}"
+                ),
                 format!("log in again: {}", login_command(url, profile)),
             ),
             None => {
@@ -161,13 +164,17 @@ async fn run_probe(
         Ok(Err(error)) => CheckResult::error(check, &error),
         Err(_) => CheckResult::failed(
             check,
-            format!("{server} did not respond within {} s", CHECK_TIMEOUT.as_secs()),
+            format!(
+                "{server} did not respond within {} s",
+                CHECK_TIMEOUT.as_secs()
+            ),
             NETWORK_HINT,
         ),
     }
 }
 
-/// Compares the local clock with the closest issuer clock, because an issuer's clock may also be wrong.
+/// Compares the local clock with the closest issuer clock, because an issuer's clock may also be
+/// wrong.
 fn check_clock(offsets: &[(&str, Duration)]) -> CheckResult {
     const CHECK: &str = "clock";
     let closest = offsets.iter().min_by_key(|(_, offset)| offset.abs());
@@ -187,13 +194,15 @@ fn check_clock(offsets: &[(&str, Duration)]) -> CheckResult {
             "this machine's clock is {} that of {url}",
             describe_offset(-*offset)
         ),
-        "correct this machine's clock. Gatepass compensates for the skew, but TLS certificate checks may fail",
+        "correct this machine's clock. Gatepass compensates for the skew, but TLS certificate \
+         checks may fail",
     )
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{super::CheckStatus, *};
+    use super::super::CheckStatus;
+    use super::*;
 
     #[test]
     fn compares_clock_with_closest_issuer() {
@@ -208,7 +217,11 @@ mod tests {
         assert_eq!(check_offsets(&[3600, -30]).state, CheckStatus::Ok);
         let behind = check_offsets(&[3600]);
         assert_eq!(behind.state, CheckStatus::Warning);
-        assert!(behind.message.contains("3600 s behind"), "{}", behind.message);
+        assert!(
+            behind.message.contains("3600 s behind"),
+            "{}",
+            behind.message
+        );
         assert!(check_offsets(&[-31]).message.contains("31 s ahead of"));
     }
 }

@@ -3,20 +3,20 @@
 use time::OffsetDateTime;
 
 use super::{CheckResult, CheckStatus, sessions_by_profile};
-use crate::{
-    auth::{
-        advice,
-        background::{self, Record},
-        credential::{Credential, Freshness},
-    },
-    config::trusted_issuers::TrustedIssuer,
-    session::Session,
-    store::Store,
-};
+use crate::auth::advice;
+use crate::auth::background::{self, Record};
+use crate::auth::credential::{Credential, Freshness};
+use crate::config::trusted_issuers::TrustedIssuer;
+use crate::session::Session;
+use crate::store::Store;
 
 const CHECK: &str = "renewal";
 
-pub(super) fn check(trusted: &TrustedIssuer, store: &Store, now: OffsetDateTime) -> Vec<CheckResult> {
+pub(super) fn check(
+    trusted: &TrustedIssuer,
+    store: &Store,
+    now: OffsetDateTime,
+) -> Vec<CheckResult> {
     let url = &trusted.url;
     let check_profile = |(profile, session): (&&str, &Session)| {
         let entry = trusted.credential_entry(profile);
@@ -43,19 +43,29 @@ pub(super) fn check(trusted: &TrustedIssuer, store: &Store, now: OffsetDateTime)
             ));
         }
         let credential = Credential::read(&store.load(&entry).ok()??)?;
-        (credential.requires_renewal() && credential.freshness(now) != Freshness::Expired).then(|| {
-            CheckResult::warning(
-                CHECK,
-                format!("the process that keeps shells and watches at {url} open is not running"),
-                "run any kubectl command in that cluster, which starts it",
-            )
-        })
+        (credential.requires_renewal() && credential.freshness(now) != Freshness::Expired).then(
+            || {
+                CheckResult::warning(
+                    CHECK,
+                    format!(
+                        "the process that keeps shells and watches at {url} open is not running"
+                    ),
+                    "run any kubectl command in that cluster, which starts it",
+                )
+            },
+        )
     };
     let advise = |session| {
         let (problem, hint) = advice::for_session(session, &trusted.identity_provider)?;
-        Some(CheckResult::warning(CHECK, format!("{url}: {problem}"), hint))
+        Some(CheckResult::warning(
+            CHECK,
+            format!("{url}: {problem}"),
+            hint,
+        ))
     };
     let sessions = sessions_by_profile(trusted, Some(store), now);
     let advice = sessions.values().filter_map(advise);
-    advice.chain(sessions.iter().filter_map(check_profile)).collect()
+    advice
+        .chain(sessions.iter().filter_map(check_profile))
+        .collect()
 }

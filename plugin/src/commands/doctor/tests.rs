@@ -4,17 +4,14 @@ use serde_json::{Value, json};
 use time::format_description::well_known::Rfc3339;
 
 use super::*;
-use crate::{
-    break_glass::session::tests::paths_and_stores,
-    cli::TargetArgs,
-    config::{
-        settings::{ConfigFile, Environment, IssuerUrl},
-        trusted_issuers::TrustedIssuersFile,
-    },
-    os::{clock::SystemClock, runtime::block_on},
-    store::StoreKind,
-    tests::fake_issuer::{FakeServer, OWN_URL, fake_server},
-};
+use crate::break_glass::session::tests::paths_and_stores;
+use crate::cli::TargetArgs;
+use crate::config::settings::{ConfigFile, Environment, IssuerUrl};
+use crate::config::trusted_issuers::TrustedIssuersFile;
+use crate::os::clock::SystemClock;
+use crate::os::runtime::block_on;
+use crate::store::StoreKind;
+use crate::tests::fake_issuer::{FakeServer, OWN_URL, fake_server};
 
 fn discovery_response() -> (u16, Value) {
     let now = SystemClock.now().format(&Rfc3339).unwrap();
@@ -81,7 +78,9 @@ fn prints_one_escaped_line_per_check() {
     let text = String::from_utf8(text).unwrap();
     assert_eq!(
         text,
-        "ok       keyring      well\nFAILED   issuer       a\\u{1b}[2J b; next: try that\nunknown  clock        not reported\n"
+        "ok       keyring      well\n\
+         FAILED   issuer       a\\u{1b}[2J b; next: try that\n\
+         unknown  clock        not reported\n"
     );
     let mut json = Vec::new();
     print(&lines, OutputFormat::Json, &mut json).unwrap();
@@ -107,14 +106,24 @@ fn reports_changed_issuer_or_provider_outage() {
     let settings = trust_issuer(&paths, &issuer, &idp);
     let trusted = TrustedIssuersFile::new(paths.state_dir()).all().unwrap();
     let unused = UnusedIssuers::find(&trusted, None, &settings, &paths);
-    let lines = block_on(issuers::check(&trusted, &unused, &settings, None, &SystemClock))
-        .unwrap()
-        .results;
+    let lines = block_on(issuers::check(
+        &trusted,
+        &unused,
+        &settings,
+        None,
+        &SystemClock,
+    ))
+    .unwrap()
+    .results;
     let [issuer, clock, idp] = &lines[..] else {
         panic!("{lines:?}")
     };
-    // The issuer check fails, because the discovery response does not list the pinned identity provider.
-    assert_eq!((issuer.check, issuer.state), ("issuer", CheckStatus::Failed));
+    // The issuer check fails, because the discovery response does not list the pinned identity
+    // provider.
+    assert_eq!(
+        (issuer.check, issuer.state),
+        ("issuer", CheckStatus::Failed)
+    );
     assert!(
         issuer.message.contains("has changed since") && issuer.hint.is_some(),
         "{issuer:?}"

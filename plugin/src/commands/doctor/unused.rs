@@ -4,15 +4,11 @@
 use std::collections::BTreeSet;
 
 use super::{CheckResult, CheckStatus};
-use crate::{
-    clients::kubeconfig::{Config, same_url},
-    config::{
-        settings::Settings,
-        trusted_issuers::{TrustedIssuer, TrustedIssuersFile},
-    },
-    os::paths::Paths,
-    text::escape,
-};
+use crate::clients::kubeconfig::{Config, same_url};
+use crate::config::settings::Settings;
+use crate::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
+use crate::os::paths::Paths;
+use crate::text::escape;
 
 pub(super) struct UnusedIssuers {
     urls: BTreeSet<String>,

@@ -2,20 +2,17 @@
 
 use gatepass_api::gateway::SUDO_COMMAND;
 use gatepass_api::revocation::{API_VERSION, PLURAL};
-use reqwest::{
-    Client, Method, StatusCode,
-    header::{ACCEPT, CONTENT_TYPE, HeaderMap, WARNING},
-};
+use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderMap, WARNING};
+use reqwest::{Client, Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use url::Url;
 use zeroize::Zeroizing;
 
-use crate::{
-    break_glass::probe::Endpoint,
-    clients::{exec_credential::ExecCredential, issuer::RETRY_DELAYS},
-    http::{self, HttpError, Trust},
-};
+use crate::break_glass::probe::Endpoint;
+use crate::clients::exec_credential::ExecCredential;
+use crate::clients::issuer::RETRY_DELAYS;
+use crate::http::{self, HttpError, Trust};
 
 /// Enough for about 20,000 revocations.
 const MAX_RESPONSE_BYTES: usize = 32 * 1024 * 1024;
@@ -49,7 +46,8 @@ pub(super) enum ApiError {
     Status {
         code: StatusCode,
         message: String,
-        /// `Some` if the gateway's response suggests `sudo`. The list is empty unless there are several roles to choose from.
+        /// `Some` if the gateway's response suggests `sudo`. The list is empty unless there are
+        /// several roles to choose from.
         sudo_roles: Option<Vec<String>>,
     },
     #[error("the cluster's response is malformed: {0}")]
@@ -94,7 +92,8 @@ impl Api {
     ) -> Result<Self, ApiError> {
         let Endpoint { url, ca, route } = server.endpoint();
         let identity = credential.identity.as_ref();
-        let identity = identity.map(|identity| (identity.certificate.as_str(), identity.key.as_str()));
+        let identity =
+            identity.map(|identity| (identity.certificate.as_str(), identity.key.as_str()));
         let trust = Trust::only(ca.as_deref());
         let (client, base) = http::client_with_identity(&url, route.as_ref(), trust, identity)?;
         Ok(Self {
@@ -112,7 +111,8 @@ impl Api {
         )?)
     }
 
-    /// Returns the response body. The request must be safe to repeat, because it is retried after a transient error.
+    /// Returns the response body. The request must be safe to repeat, because it is retried after a
+    /// transient error.
     pub(super) async fn send(
         &self,
         method: Method,
@@ -128,7 +128,12 @@ impl Api {
         self.send_once(method, path, body).await
     }
 
-    async fn send_once(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Vec<u8>, ApiError> {
+    async fn send_once(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Vec<u8>, ApiError> {
         let mut request = self.client.request(method, format!("{}{path}", self.base));
         request = request
             .headers(self.headers.clone())
@@ -157,8 +162,8 @@ impl Api {
     }
 }
 
-/// Parses the roles from the `Warning` header in which the gateway suggests `sudo`. Every gateway version uses the format `… kubectl
-/// gatepass sudo [--role A|B] --reason …`.
+/// Parses the roles from the `Warning` header in which the gateway suggests `sudo`. Every gateway
+/// version uses the format `… kubectl  gatepass sudo [--role A|B] --reason …`.
 fn parse_sudo_roles(headers: &HeaderMap) -> Option<Vec<String>> {
     let mut warnings = headers
         .get_all(WARNING)
@@ -211,8 +216,9 @@ pub(super) mod tests {
 
     #[test]
     fn finds_offered_sudo_roles() {
-        let roles =
-            |warning: &str| parse_sudo_roles(&HeaderMap::from_iter([(WARNING, warning.parse().unwrap())]));
+        let roles = |warning: &str| {
+            parse_sudo_roles(&HeaderMap::from_iter([(WARNING, warning.parse().unwrap())]))
+        };
         assert_eq!(roles("299 - \"deprecated\""), None);
         assert_eq!(
             roles("299 - \"kubectl gatepass sudo --reason WHY\""),

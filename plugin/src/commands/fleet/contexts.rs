@@ -1,48 +1,36 @@
 //! Selects the kubeconfig contexts that use Gatepass, and connects to their servers.
 
-use std::{collections::HashMap, path::Path};
+use std::collections::HashMap;
+use std::path::Path;
 
 use data_encoding::BASE64;
-use reqwest::{
-    StatusCode,
-    header::{HeaderMap, HeaderValue},
-};
+use reqwest::StatusCode;
+use reqwest::header::{HeaderMap, HeaderValue};
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::{
-    Task,
-    api::{Api, Server},
-    receipt::{Outcome, Reply},
-    recognition::{is_gatepass, unwrapped_exec},
-};
-use crate::{
-    auth::batch::Batch,
-    break_glass::probe::Endpoint,
-    cli::{ConnectionArgs, SelectionArgs},
-    clients::{
-        exec_credential::ExecCredential,
-        kubeconfig::{same_url, server_url},
-    },
-    commands::{
-        get_credential::{
-            invocation::{Invocation, Services},
-            recovery,
-        },
-        setup::{
-            fleet::ownership::labels,
-            kubeconfig::{Kubeconfig, List},
-        },
-    },
-    config::settings::{ConfigFile, Environment, IssuerUrl, SettingsError, read_text},
-    error::{CommandError, Error},
-    os::terminal::{Terminal, Ui as _},
-    text::escape::{Escaped, argument},
-};
+use super::Task;
+use super::api::{Api, Server};
+use super::receipt::{Outcome, Reply};
+use super::recognition::{is_gatepass, unwrapped_exec};
+use crate::auth::batch::Batch;
+use crate::break_glass::probe::Endpoint;
+use crate::cli::{ConnectionArgs, SelectionArgs};
+use crate::clients::exec_credential::ExecCredential;
+use crate::clients::kubeconfig::{same_url, server_url};
+use crate::commands::get_credential::invocation::{Invocation, Services};
+use crate::commands::get_credential::recovery;
+use crate::commands::setup::fleet::ownership::labels;
+use crate::commands::setup::kubeconfig::{Kubeconfig, List};
+use crate::config::settings::{ConfigFile, Environment, IssuerUrl, SettingsError, read_text};
+use crate::error::{CommandError, Error};
+use crate::os::terminal::{Terminal, Ui as _};
+use crate::text::escape::{Escaped, argument};
 
 pub struct Context {
     pub name: String,
-    /// An error here is reported for this context only, and does not stop the command in other contexts.
+    /// An error here is reported for this context only, and does not stop the command in other
+    /// contexts.
     target: Result<Target, Error>,
 }
 
@@ -55,7 +43,10 @@ struct Target {
 
 #[derive(Debug, thiserror::Error)]
 enum SelectionError {
-    #[error("the kubeconfig has no context {} that uses Gatepass; no cluster was contacted", Escaped(.0))]
+    #[error(
+        "the kubeconfig has no context {} that uses Gatepass; no cluster was contacted",
+        Escaped(.0)
+    )]
     UnknownContext(String),
     #[error("no context that uses Gatepass matches the selection; no cluster was contacted")]
     NoMatch,
@@ -66,7 +57,8 @@ impl CommandError for SelectionError {
         let hint = match self {
             Self::UnknownContext(_) => "list the contexts: kubectl config get-contexts",
             Self::NoMatch => {
-                "list a fleet's contexts and labels: kubectl gatepass setup --fleet SOURCE --dry-run"
+                "list a fleet's contexts and labels: kubectl gatepass setup --fleet SOURCE \
+                 --dry-run"
             }
         };
         Some(hint.into())
@@ -80,7 +72,8 @@ impl CommandError for SelectionError {
 /// A context that connects to a Gatepass cluster, but whose credential only kubectl can get.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the context's user does not pass `get-credential` as an argument, so only kubectl can get its credential"
+    "the context's user does not pass `get-credential` as an argument, so only kubectl can get its \
+     credential"
 )]
 struct OpaqueUser {
     context: String,
@@ -95,8 +88,9 @@ impl CommandError for OpaqueUser {
     }
 }
 
-/// Returns the selected contexts, sorted by name, and the names of the Gatepass contexts that were not selected. No other context is
-/// contacted, and no program that a kubeconfig names is run. `issuers` are the URLs of the trusted issuers.
+/// Returns the selected contexts, sorted by name, and the names of the Gatepass contexts that were
+/// not selected. No other context is contacted, and no program that a kubeconfig names is run.
+/// `issuers` are the URLs of the trusted issuers.
 pub fn select(
     selection: &SelectionArgs,
     connection: &ConnectionArgs,
@@ -113,17 +107,22 @@ pub fn select(
         .into_iter()
         .filter_map(|(name, context)| {
             let user = entry(&users, &context["user"]);
-            is_gatepass(entry(&clusters, &context["cluster"]), user, issuers).then_some((name, context, user))
+            is_gatepass(entry(&clusters, &context["cluster"]), user, issuers)
+                .then_some((name, context, user))
         });
     let mut contexts: Vec<_> = contexts.collect();
     contexts.sort_by_key(|(name, ..)| *name);
 
     let exists = |context_name: &str| contexts.iter().any(|(name, ..)| *name == context_name);
-    // Split a value at commas unless it is the name of a context, because a name may contain a comma.
-    let requested_names = selection.contexts.iter().flat_map(|value| match exists(value) {
-        true => vec![value.as_str()],
-        false => value.split(',').collect(),
-    });
+    // Split a value at commas unless it is the name of a context, because a name may contain a
+    // comma.
+    let requested_names = selection
+        .contexts
+        .iter()
+        .flat_map(|value| match exists(value) {
+            true => vec![value.as_str()],
+            false => value.split(',').collect(),
+        });
     let requested_names: Vec<_> = requested_names.collect();
     if let Some(unknown) = requested_names.iter().find(|name| !exists(name)) {
         return Err(SelectionError::UnknownContext((*unknown).into()).into());
@@ -148,13 +147,22 @@ pub fn select(
             opaque.push((name, &entry(&clusters, &context["cluster"])["server"]));
             continue;
         };
-        let target = Target::read(&kubeconfig, context, user, &exec, connection, env, config_file);
+        let target = Target::read(
+            &kubeconfig,
+            context,
+            user,
+            &exec,
+            connection,
+            env,
+            config_file,
+        );
         let target = target.map(|target| Target {
             emergency_credential: emergency_credential(&target.invocation),
             ..target
         });
         match target {
-            // Skip a break-glass-only context unless the user named it, because it has no credential without an emergency session.
+            // Skip a break-glass-only context unless the user named it, because it has no
+            // credential without an emergency session.
             Ok(Target {
                 invocation,
                 emergency_credential: None,
@@ -167,13 +175,19 @@ pub fn select(
         }
     }
     for (name, server) in opaque {
-        // Another context may cover the same cluster, as when an administrator's context shares its cluster entry.
+        // Another context may cover the same cluster, as when an administrator's context shares its
+        // cluster entry.
         let server = server.as_str().unwrap_or_default();
-        let mut targets = selected.iter().filter_map(|context| context.target.as_ref().ok());
+        let mut targets = selected
+            .iter()
+            .filter_map(|context| context.target.as_ref().ok());
         if !targets.any(|target| same_url(target.server.url.as_str(), server)) {
             selected.push(Context {
                 name: name.into(),
-                target: Err(OpaqueUser { context: name.into() }.into()),
+                target: Err(OpaqueUser {
+                    context: name.into(),
+                }
+                .into()),
             });
         }
     }
@@ -181,7 +195,8 @@ pub fn select(
     if !unlabelled.is_empty() {
         let names = Escaped(unlabelled.join(", "));
         Terminal::NON_INTERACTIVE.say(&format!(
-            "kubectl-gatepass: --selector skips these contexts, because they have no labels: {names}"
+            "kubectl-gatepass: --selector skips these contexts, because they have no labels: \
+             {names}"
         ));
     }
     let names = contexts.iter().map(|(name, ..)| (*name).to_owned());
@@ -207,7 +222,15 @@ pub fn all(kubeconfig: &Kubeconfig, env: &Environment, config_file: &ConfigFile)
         {
             contexts.push(Context {
                 name: name.into(),
-                target: Target::read(kubeconfig, context, user, &exec, &connection, env, config_file),
+                target: Target::read(
+                    kubeconfig,
+                    context,
+                    user,
+                    &exec,
+                    &connection,
+                    env,
+                    config_file,
+                ),
             });
         }
     }
@@ -241,8 +264,8 @@ fn entry<'a>(entries: &HashMap<&str, &'a Value>, name: &Value) -> &'a Value {
     settings.copied().unwrap_or(&Value::Null)
 }
 
-/// Reads the settings of a cluster entry, and writes its CA back into the entry as `certificate-authority-data`.
-/// `insecure-skip-tls-verify` is ignored.
+/// Reads the settings of a cluster entry, and writes its CA back into the entry as
+/// `certificate-authority-data`. `insecure-skip-tls-verify` is ignored.
 fn read_server(
     cluster: &mut Value,
     user: &Value,
@@ -275,7 +298,8 @@ fn read_server(
         (None, Some(path)) => Some(read_text(Path::new(&path))?),
         (None, None) => None,
     };
-    cluster["certificate-authority-data"] = ca.as_ref().map(|ca| BASE64.encode(ca.as_bytes())).into();
+    cluster["certificate-authority-data"] =
+        ca.as_ref().map(|ca| BASE64.encode(ca.as_bytes())).into();
     Ok(Server {
         url,
         ca,
@@ -286,7 +310,8 @@ fn read_server(
     })
 }
 
-/// The impersonation headers for a kubeconfig user entry. As in kubectl, `--as` and `--as-group` override the entry's values.
+/// The impersonation headers for a kubeconfig user entry. As in kubectl, `--as` and `--as-group`
+/// override the entry's values.
 fn impersonation_headers(user: &Value, connection: &ConnectionArgs) -> Option<HeaderMap> {
     let groups = match connection.impersonate_groups.as_slice() {
         [] => Vec::deserialize(&user["as-groups"]).unwrap_or_default(),
@@ -346,7 +371,12 @@ impl Context {
         let target = self.target.as_ref()?;
         let invocation = &target.invocation;
         let run_with = async |credential: &ExecCredential| {
-            task(&Api::new(&target.server, credential, invocation.is_direct())?).await
+            task(&Api::new(
+                &target.server,
+                credential,
+                invocation.is_direct(),
+            )?)
+            .await
         };
 
         // The login's credential never replaces an emergency session.
@@ -370,7 +400,11 @@ impl Context {
             // Never `Outcome::LoginRequired`, which would open a browser.
             Err(error) => {
                 let message = format!("{rejection}; the credential could not be renewed: {error}");
-                Err(Reply::failure(Outcome::Failed, message, error.hint().as_deref()))
+                Err(Reply::failure(
+                    Outcome::Failed,
+                    message,
+                    error.hint().as_deref(),
+                ))
             }
         }
     }

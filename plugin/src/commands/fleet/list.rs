@@ -2,21 +2,19 @@
 
 use std::io::{self, Write};
 
-use gatepass_api::{path, people::Activity, revocation::status::Status};
+use gatepass_api::path;
+use gatepass_api::people::Activity;
+use gatepass_api::revocation::status::Status;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{
-    Fleet,
-    api::{Api, revocations_path},
-    receipt::{Outcome, Receipt, Reply, Row, output_format, print_failures},
-};
-use crate::{
-    cli::{RevocationsArgs, WhoArgs},
-    commands::command_line::CommandLine,
-    error::Error,
-    output::table,
-};
+use super::Fleet;
+use super::api::{Api, revocations_path};
+use super::receipt::{Outcome, Receipt, Reply, Row, output_format, print_failures};
+use crate::cli::{RevocationsArgs, WhoArgs};
+use crate::commands::command_line::CommandLine;
+use crate::error::Error;
+use crate::output::table;
 
 /// A Kubernetes list. Its items stay untyped, so that they are printed with every field.
 #[derive(Deserialize)]
@@ -29,19 +27,30 @@ struct Revocations {
     revocations: Vec<Value>,
 }
 
-pub fn revocations(command: &RevocationsArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result<(), Error> {
+pub fn revocations(
+    command: &RevocationsArgs,
+    fleet: &Fleet<'_>,
+    out: &mut impl Write,
+) -> Result<(), Error> {
     let output = output_format(Some(&command.output))?;
-    let results = fleet.run(&command.selection, &command.connection, async |api: &Api| {
-        let List { mut items } = api.get(&revocations_path("")).await?;
-        // Omit `managedFields`, as kubectl does.
-        for metadata in items
-            .iter_mut()
-            .filter_map(|item| item.get_mut("metadata")?.as_object_mut())
-        {
-            metadata.remove("managedFields");
-        }
-        Ok(Reply::new(Outcome::Listed, Revocations { revocations: items }))
-    })?;
+    let results = fleet.run(
+        &command.selection,
+        &command.connection,
+        async |api: &Api| {
+            let List { mut items } = api.get(&revocations_path("")).await?;
+            // Omit `managedFields`, as kubectl does.
+            for metadata in items
+                .iter_mut()
+                .filter_map(|item| item.get_mut("metadata")?.as_object_mut())
+            {
+                metadata.remove("managedFields");
+            }
+            Ok(Reply::new(
+                Outcome::Listed,
+                Revocations { revocations: items },
+            ))
+        },
+    )?;
     let receipt = Receipt::new(
         CommandLine::new("revocations"),
         &command.connection,
@@ -93,7 +102,8 @@ pub fn who(command: &WhoArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result
     let results = fleet.run(&command.selection, &command.connection, async |api: &Api| {
         if api.is_direct {
             let message =
-                "only a gateway can list active users, but this context connects directly to the API server";
+                "only a gateway can list active users, but this context connects directly to the \
+                 API server";
             return Ok(Reply::failure(Outcome::Failed, message.into(), None));
         }
         let active_users: Activity = api.get(path::PEOPLE).await?;
@@ -128,10 +138,20 @@ fn print_user_tables(rows: &[Row<Activity>], out: &mut impl Write) -> io::Result
             open_requests,
         ]
     });
-    table(["CLUSTER", "USER", "BY", "SINCE", "FROM", "OPEN"], sessions, out)?;
+    table(
+        ["CLUSTER", "USER", "BY", "SINCE", "FROM", "OPEN"],
+        sessions,
+        out,
+    )?;
     let refused = items_by_cluster(rows, |users| &users.refused).map(|(cluster, refused)| {
         let refused = refused.clone();
-        [cluster, refused.user, refused.time, refused.from, refused.why]
+        [
+            cluster,
+            refused.user,
+            refused.time,
+            refused.from,
+            refused.why,
+        ]
     });
     let mut refused = refused.peekable();
     if refused.peek().is_some() {

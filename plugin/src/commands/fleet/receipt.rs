@@ -1,26 +1,24 @@
-//! The receipt of a command: its outcome in each cluster, and the command line that retries the clusters that failed.
+//! The receipt of a command: its outcome in each cluster, and the command line that retries the
+//! clusters that failed.
 
-use std::{
-    collections::BTreeMap,
-    io::{self, Write},
-};
+use std::collections::BTreeMap;
+use std::io::{self, Write};
 
 use clap::ValueEnum as _;
 use reqwest::StatusCode;
 use serde::Serialize;
-use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use super::api::ApiError;
-use crate::{
-    cli::{ConnectionArgs, OutputFormat},
-    clients::issuer::IssuerError,
-    commands::command_line::CommandLine,
-    config::settings::IssuerUrl,
-    error::{CommandError, Error},
-    os::terminal::Ui,
-    output::{print, table},
-    text::escape::Escaped,
-};
+use crate::cli::{ConnectionArgs, OutputFormat};
+use crate::clients::issuer::IssuerError;
+use crate::commands::command_line::CommandLine;
+use crate::config::settings::IssuerUrl;
+use crate::error::{CommandError, Error};
+use crate::os::terminal::Ui;
+use crate::output::{print, table};
+use crate::text::escape::Escaped;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(into = "&str")]
@@ -37,7 +35,8 @@ pub(super) enum Outcome {
     Unconfirmed,
     /// The revocation is in effect, but another spelling or a reported account still has access.
     ProbablyMissed,
-    /// With `--require-known`: the revocation is in effect, but no selected cluster has seen its target.
+    /// With `--require-known`: the revocation is in effect, but no selected cluster has seen its
+    /// target.
     NotSeen,
     /// The revocation could never have an effect, so it was not created.
     Refused,
@@ -123,14 +122,19 @@ impl<T> From<&Error> for Reply<T> {
     fn from(error: &Error) -> Self {
         let outcome = match error {
             Error::LoginRequired { .. } => Outcome::LoginRequired,
-            Error::Issuer(IssuerError::Unreachable(..) | IssuerError::Outage(..)) => Outcome::Unreachable,
+            Error::Issuer(IssuerError::Unreachable(..) | IssuerError::Outage(..)) => {
+                Outcome::Unreachable
+            }
             _ => Outcome::Failed,
         };
-        // The error's own hint would suggest a separate login for each issuer, but one login covers all clusters that share a session.
+        // The error's own hint would suggest a separate login for each issuer, but one login covers
+        // all clusters that share a session.
         let next = match outcome {
-            Outcome::LoginRequired => {
-                Some("run the command in a terminal to log in; if the clusters use several identity providers, run it once for each".into())
-            }
+            Outcome::LoginRequired => Some(
+                "run the command in a terminal to log in; if the clusters use several \
+                      identity providers, run it once for each"
+                    .into(),
+            ),
             _ => error.hint(),
         };
         Self::failure(outcome, error.to_string(), next.as_deref())
@@ -160,7 +164,9 @@ impl<T> From<ApiError> for Reply<T> {
                 Self::failure(Outcome::Unreachable, message, None)
             }
             ApiError::Unreachable(_) => Self::failure(Outcome::Unreachable, message, None),
-            ApiError::Status { .. } | ApiError::Malformed(_) => Self::failure(Outcome::Failed, message, None),
+            ApiError::Status { .. } | ApiError::Malformed(_) => {
+                Self::failure(Outcome::Failed, message, None)
+            }
         }
     }
 }
@@ -186,7 +192,10 @@ impl<T> Row<T> {
         Self {
             cluster: context.into(),
             issuer: issuer.map(IssuerUrl::to_string),
-            time: now.truncate_to_second().format(&Rfc3339).unwrap_or_default(),
+            time: now
+                .truncate_to_second()
+                .format(&Rfc3339)
+                .unwrap_or_default(),
             reply,
         }
     }
@@ -230,7 +239,8 @@ pub(super) fn print_outcomes<'a, T: 'a>(
     table(["CLUSTER", "OUTCOME", "TIME", "MESSAGE"], rows, out)
 }
 
-/// Prints a table of the clusters that failed, if any. It follows the output of a list command, which is incomplete for those clusters.
+/// Prints a table of the clusters that failed, if any. It follows the output of a list command,
+/// which is incomplete for those clusters.
 pub(super) fn print_failures<T>(rows: &[Row<T>], out: &mut impl Write) -> io::Result<()> {
     let mut failed = rows
         .iter()
@@ -258,7 +268,9 @@ impl CommandError for ReceiptError {
     fn hint(&self) -> Option<String> {
         match self {
             Self::UnsupportedFormat => None,
-            Self::Incomplete { retry, .. } => Some(format!("retry those clusters: {}", retry.as_ref()?)),
+            Self::Incomplete { retry, .. } => {
+                Some(format!("retry those clusters: {}", retry.as_ref()?))
+            }
         }
     }
 
@@ -267,11 +279,14 @@ impl CommandError for ReceiptError {
     }
 }
 
-/// Parses `--output` for several contexts. The flag is a free-form string, because it is passed to kubectl if there is only one context.
+/// Parses `--output` for several contexts. The flag is a free-form string, because it is passed to
+/// kubectl if there is only one context.
 pub(super) fn output_format(flag: Option<&str>) -> Result<OutputFormat, ReceiptError> {
     match flag {
         None | Some("wide") => Ok(OutputFormat::Text),
-        Some(name) => OutputFormat::from_str(name, false).map_err(|_| ReceiptError::UnsupportedFormat),
+        Some(name) => {
+            OutputFormat::from_str(name, false).map_err(|_| ReceiptError::UnsupportedFormat)
+        }
     }
 }
 
@@ -281,7 +296,8 @@ pub(super) struct Receipt<T> {
     /// Whether the command succeeded in every cluster.
     complete: bool,
     pub(super) clusters: Vec<Row<T>>,
-    /// The Gatepass contexts that were not selected. Without this list, a complete receipt could appear to cover the whole kubeconfig.
+    /// The Gatepass contexts that were not selected. Without this list, a complete receipt could
+    /// appear to cover the whole kubeconfig.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     skipped: Vec<String>,
     /// The command line that retries the clusters in which the command failed.
@@ -304,7 +320,9 @@ impl<T: Serialize> Receipt<T> {
                 reply.next = Some(command.with_sudo(cluster, &reply.sudo_roles, connection));
             }
         }
-        let failed = clusters.iter().filter(|row| !row.reply.outcome.is_success());
+        let failed = clusters
+            .iter()
+            .filter(|row| !row.reply.outcome.is_success());
         let complete = failed.clone().next().is_none();
         let retryable = failed.filter(|row| row.reply.outcome != Outcome::Refused);
         let retryable: Vec<_> = retryable.map(|row| row.cluster.as_str()).collect();
@@ -323,21 +341,30 @@ impl<T: Serialize> Receipt<T> {
         }
     }
 
-    /// Prints the receipt, using `print_text` for the text format. Fails unless the command succeeded in every cluster.
+    /// Prints the receipt, using `print_text` for the text format. Fails unless the command
+    /// succeeded in every cluster.
     pub(super) fn print<W: Write>(
         &self,
         ui: &dyn Ui,
         out: &mut W,
         print_text: impl FnOnce(&[Row<T>], &mut W) -> io::Result<()>,
     ) -> Result<(), Error> {
-        print(self.output, self, out, |out| print_text(&self.clusters, out))?;
+        print(self.output, self, out, |out| {
+            print_text(&self.clusters, out)
+        })?;
         for (hint, clusters) in clusters_by(&self.clusters, |reply| reply.next.as_deref()) {
-            ui.say(&format!("next, for {}: {hint}", Escaped(clusters.join(", "))));
+            ui.say(&format!(
+                "next, for {}: {hint}",
+                Escaped(clusters.join(", "))
+            ));
         }
         if self.complete {
             return Ok(());
         }
-        let failed = self.clusters.iter().filter(|row| !row.reply.outcome.is_success());
+        let failed = self
+            .clusters
+            .iter()
+            .filter(|row| !row.reply.outcome.is_success());
         let error = ReceiptError::Incomplete {
             failed: failed.count(),
             total: self.clusters.len(),

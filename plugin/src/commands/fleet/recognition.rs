@@ -3,20 +3,19 @@
 use gatepass_api::kubeconfig::EXTENSION;
 use serde_json::{Value, json};
 
-use crate::{
-    clients::kubeconfig::{extension, same_url},
-    commands::setup::fleet::ownership::is_from_fleet,
-};
+use crate::clients::kubeconfig::{extension, same_url};
+use crate::commands::setup::fleet::ownership::is_from_fleet;
 
 const SUBCOMMAND: &str = "get-credential";
 
-/// Whether a context with these entries connects to a cluster of a Gatepass issuer. `issuers` are the URLs of the trusted issuers.
+/// Whether a context with these entries connects to a cluster of a Gatepass issuer. `issuers` are
+/// the URLs of the trusted issuers.
 pub(super) fn is_gatepass(cluster: &Value, user: &Value, issuers: &[String]) -> bool {
     let exec = &user["exec"];
     let command = json!([exec["command"], exec["args"], exec["env"]]).to_string();
     let command = command.to_lowercase();
-    let runs_plugin =
-        command.contains(SUBCOMMAND) && (command.contains("gatepass") || command.contains("--issuer"));
+    let runs_plugin = command.contains(SUBCOMMAND)
+        && (command.contains("gatepass") || command.contains("--issuer"));
     let server = cluster["server"].as_str().unwrap_or_default();
     runs_plugin
         || extension(cluster, EXTENSION)["issuer"].is_string()
@@ -24,13 +23,16 @@ pub(super) fn is_gatepass(cluster: &Value, user: &Value, issuers: &[String]) -> 
         || issuers.iter().any(|issuer| same_url(issuer, server))
 }
 
-/// Returns the user's `exec` section as if it ran this plugin directly. The arguments before `get-credential` are dropped, except that
-/// assignments, as in `env NAME=VALUE`, become variables. Returns `None` if the plugin's arguments are hidden, such as in a script.
+/// Returns the user's `exec` section as if it ran this plugin directly. The arguments before
+/// `get-credential` are dropped, except that assignments, as in `env NAME=VALUE`, become variables.
+/// Returns `None` if the plugin's arguments are hidden, such as in a script.
 pub(super) fn unwrapped_exec(user: &Value) -> Option<Value> {
     let mut exec = user["exec"].clone();
     let args = user["exec"]["args"].as_array()?;
     let (wrapper, own) = args.split_at(args.iter().position(|arg| arg == SUBCOMMAND)?);
-    let assignments = wrapper.iter().filter_map(|arg| arg.as_str()?.split_once('='));
+    let assignments = wrapper
+        .iter()
+        .filter_map(|arg| arg.as_str()?.split_once('='));
     let mut variables = exec["env"].as_array().cloned().unwrap_or_default();
     variables.extend(assignments.map(|(name, value)| json!({"name": name, "value": value})));
     exec["args"] = own.into();
@@ -103,6 +105,9 @@ mod tests {
         ];
         let exec = unwrapped_exec(&user("env", &args)).unwrap();
         assert_eq!(exec["args"], json!(["get-credential", "--gateway"]));
-        assert_eq!(exec["env"], json!([{"name": "GATEPASS_PROFILE", "value": "ops"}]));
+        assert_eq!(
+            exec["env"],
+            json!([{"name": "GATEPASS_PROFILE", "value": "ops"}])
+        );
     }
 }

@@ -5,29 +5,36 @@ use std::io::Write;
 use gatepass_api::sudo::SudoRequest;
 use serde::Serialize;
 
-use super::{
-    Fleet,
-    contexts::Context,
-    list::items_by_cluster,
-    receipt::{Outcome, Receipt, Reply, print_failures},
-};
-use crate::{
-    auth::batch::Batch,
-    cli::{ConnectionArgs, RequestsArgs},
-    commands::{command_line::CommandLine, get_credential::invocation::Services, sudo::list},
-    error::Error,
-    output::table,
-};
+use super::Fleet;
+use super::contexts::Context;
+use super::list::items_by_cluster;
+use super::receipt::{Outcome, Receipt, Reply, print_failures};
+use crate::auth::batch::Batch;
+use crate::cli::{ConnectionArgs, RequestsArgs};
+use crate::commands::command_line::CommandLine;
+use crate::commands::get_credential::invocation::Services;
+use crate::commands::sudo::list;
+use crate::error::Error;
+use crate::output::table;
 
 #[derive(Serialize)]
 struct Requests {
     requests: Vec<SudoRequest>,
 }
 
-pub fn requests(command: &RequestsArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result<(), Error> {
+pub fn requests(
+    command: &RequestsArgs,
+    fleet: &Fleet<'_>,
+    out: &mut impl Write,
+) -> Result<(), Error> {
     let connection = ConnectionArgs::default();
     let results = fleet.run_task(&command.selection, &connection, list_in_context)?;
-    let receipt = Receipt::new(CommandLine::new("requests"), &connection, command.output, results);
+    let receipt = Receipt::new(
+        CommandLine::new("requests"),
+        &connection,
+        command.output,
+        results,
+    );
     receipt.print(fleet.ui, out, |rows, out| {
         let mut requests: Vec<_> = items_by_cluster(rows, |listed| &listed.requests).collect();
         // Print the newest request last, next to the prompt.
@@ -40,7 +47,11 @@ pub fn requests(command: &RequestsArgs, fleet: &Fleet<'_>, out: &mut impl Write)
     })
 }
 
-async fn list_in_context(context: &Context, services: Services<'_>, batch: &Batch) -> Reply<Requests> {
+async fn list_in_context(
+    context: &Context,
+    services: Services<'_>,
+    batch: &Batch,
+) -> Reply<Requests> {
     let invocation = match context.try_invocation() {
         Ok(invocation) => invocation,
         Err(error) => return Reply::from(error),

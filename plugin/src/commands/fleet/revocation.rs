@@ -3,40 +3,33 @@
 mod accounts;
 mod self_revocation;
 
-use std::{io::Write, time::Duration};
+use std::io::Write;
+use std::time::Duration;
 
-use gatepass_api::revocation::{
-    Revocation, Target, UNKNOWN_NAME,
-    spread::{ReportedAccount, companion_name, to_object},
-    status::{ACCEPTED, Account, Status},
-    verdict::{AccountReport, CONFIRMATION_TIMEOUT, Report, SETTLE_TIME, Verdict},
+use gatepass_api::revocation::spread::{ReportedAccount, companion_name, to_object};
+use gatepass_api::revocation::status::{ACCEPTED, Account, Status};
+use gatepass_api::revocation::verdict::{
+    AccountReport, CONFIRMATION_TIMEOUT, Report, SETTLE_TIME, Verdict,
 };
+use gatepass_api::revocation::{Revocation, Target, UNKNOWN_NAME};
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize as _, Serialize};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::{
-    Fleet,
-    api::{Api, ApiError, revocations_path},
-    list::List,
-    receipt::{Outcome, Receipt, Reply, Row, clusters_by, output_format, print_outcomes},
-};
-use crate::{
-    cli::{OutputFormat, RevokeArgs, UnrevokeArgs},
-    commands::{
-        command_line::CommandLine,
-        revocation::{
-            RevocationError, build_revocation, own_session,
-            report::{self, NOT_SEEN, with_accounts, with_target_flags},
-            targets, typed,
-        },
-    },
-    error::Error,
-    text::escape::Escaped,
-};
+use super::Fleet;
+use super::api::{Api, ApiError, revocations_path};
+use super::list::List;
+use super::receipt::{Outcome, Receipt, Reply, Row, clusters_by, output_format, print_outcomes};
+use crate::cli::{OutputFormat, RevokeArgs, UnrevokeArgs};
+use crate::commands::command_line::CommandLine;
+use crate::commands::revocation::report::{self, NOT_SEEN, with_accounts, with_target_flags};
+use crate::commands::revocation::{RevocationError, build_revocation, own_session, targets, typed};
+use crate::error::Error;
+use crate::text::escape::Escaped;
 
-/// The interval between polls of a revocation's status starts at this value, and doubles up to [`MAX_POLL_INTERVAL`].
+/// The interval between polls of a revocation's status starts at this value, and doubles up to
+/// [`MAX_POLL_INTERVAL`].
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -81,32 +74,39 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
         .map(|target| build_revocation(command, target, fleet.clock.now()));
     let revocations: Vec<_> = revocations.collect::<Result<_, _>>()?;
     let is_own_session = own_session::is_target(&targets, fleet.env, fleet.clock.now());
-    let mut results = fleet.run(&command.selection, &command.connection, async |api: &Api| {
-        if let Some(why) = typed::refusal(command, &targets) {
-            return Ok(Reply::failure(Outcome::Refused, why, None));
-        }
-        let creation = create(api, &revocations, &[], command.dry_run);
-        if !is_own_session || command.dry_run {
-            creation.await?;
-        } else if !self_revocation::create(api, creation).await? {
-            return Ok(Reply::failure(
-                Outcome::Forbidden,
-                own_session::ALREADY_REFUSED.into(),
-                None,
-            ));
-        }
-        if command.dry_run {
-            return Ok(Reply::new(Outcome::Validated, affected(&revocations)));
-        }
-        let report = confirm(api, &revocations, &[], command.exact, CONFIRMATION_TIMEOUT).await;
-        Ok(reply(&revocations, report))
-    })?;
+    let mut results = fleet.run(
+        &command.selection,
+        &command.connection,
+        async |api: &Api| {
+            if let Some(why) = typed::refusal(command, &targets) {
+                return Ok(Reply::failure(Outcome::Refused, why, None));
+            }
+            let creation = create(api, &revocations, &[], command.dry_run);
+            if !is_own_session || command.dry_run {
+                creation.await?;
+            } else if !self_revocation::create(api, creation).await? {
+                return Ok(Reply::failure(
+                    Outcome::Forbidden,
+                    own_session::ALREADY_REFUSED.into(),
+                    None,
+                ));
+            }
+            if command.dry_run {
+                return Ok(Reply::new(Outcome::Validated, affected(&revocations)));
+            }
+            let report = confirm(api, &revocations, &[], command.exact, CONFIRMATION_TIMEOUT).await;
+            Ok(reply(&revocations, report))
+        },
+    )?;
     let accounts = accounts::spread(command, &revocations[0], fleet, &mut results.rows)?;
     let is_unknown = is_unknown_everywhere(&results.rows);
     for Row { cluster, reply, .. } in &mut results.rows {
         if is_own_session
             && reply.outcome == Outcome::Unconfirmed
-            && reply.message.as_deref().is_some_and(own_session::says_revoked)
+            && reply
+                .message
+                .as_deref()
+                .is_some_and(own_session::says_revoked)
         {
             reply.outcome = Outcome::Revoked;
             reply.message = Some("the cluster now refuses this emergency session".into());
@@ -115,7 +115,8 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
             reply.outcome = Outcome::NotSeen;
         }
         if let (Outcome::ProbablyMissed, Some(details)) = (reply.outcome, &reply.details) {
-            let select_context = |line: CommandLine| line.for_contexts(&[cluster], &command.connection);
+            let select_context =
+                |line: CommandLine| line.for_contexts(&[cluster], &command.connection);
             reply.next = Some(report::missed_hint(
                 command,
                 &[&*details.other_spellings, &details.own_ids].concat(),
@@ -127,8 +128,8 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
     let command_line = report::command_line(command, &command.target)
         .flag("exact", command.exact)
         .flag("dry-run", command.dry_run);
-    // A retry covers only some clusters, so it must carry the accounts that the others have found, and must not require the target to be
-    // known there if another cluster knows it.
+    // A retry covers only some clusters, so it must carry the accounts that the others have found,
+    // and must not require the target to be known there if another cluster knows it.
     let retry = with_accounts(command_line.clone(), &accounts)
         .flag("require-known", command.require_known && is_unknown);
     let mut receipt = Receipt::new(retry, &command.connection, output, results);
@@ -153,9 +154,10 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
             .iter()
             .any(|row| row.reply.outcome == Outcome::Revoked);
     if revocations[0].spec.blocks_username() && is_partial && accounts.is_empty() {
-        fleet
-            .ui
-            .say("If the retry finds an account, repeat the original command to block it in all clusters.");
+        fleet.ui.say(
+            "If the retry finds an account, repeat the original command to block it in all \
+                  clusters.",
+        );
     }
     if result.is_ok() && !command.dry_run && output == OutputFormat::Text {
         let login_note = report::new_logins_note(&targets, command.block);
@@ -166,18 +168,26 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
     result
 }
 
-/// Whether the revocation is in effect somewhere, but no cluster has seen its target in any spelling.
+/// Whether the revocation is in effect somewhere, but no cluster has seen its target in any
+/// spelling.
 fn is_unknown_everywhere(rows: &[Row<AffectedRevocations>]) -> bool {
     let mut enforced = rows
         .iter()
-        .filter(|row| matches!(row.reply.outcome, Outcome::Revoked | Outcome::ProbablyMissed))
+        .filter(|row| {
+            matches!(
+                row.reply.outcome,
+                Outcome::Revoked | Outcome::ProbablyMissed
+            )
+        })
         .filter_map(|row| row.reply.details.as_ref())
         .peekable();
     enforced.peek().is_some() && enforced.all(|details| details.warning == Some(UNKNOWN_NAME))
 }
 
 fn affected(revocations: &[Revocation]) -> AffectedRevocations {
-    let names = revocations.iter().map(|revocation| &revocation.metadata.name);
+    let names = revocations
+        .iter()
+        .map(|revocation| &revocation.metadata.name);
     AffectedRevocations {
         revocations: names.cloned().collect(),
         ..AffectedRevocations::default()
@@ -197,8 +207,8 @@ async fn create(
             .send(Method::POST, &path, Some(&to_object(revocation, accounts)))
             .await
         {
-            // The name is random, so a conflict means that this command already created the object, either in an earlier attempt or through
-            // another context for the same cluster.
+            // The name is random, so a conflict means that this command already created the object,
+            // either in an earlier attempt or through another context for the same cluster.
             Err(error) if error.has_status(StatusCode::CONFLICT) => {}
             created => drop(created?),
         }
@@ -206,7 +216,8 @@ async fn create(
     Ok(())
 }
 
-/// Waits for the issuer's response to the new revocations, the last of which was created with `accounts`.
+/// Waits for the issuer's response to the new revocations, the last of which was created with
+/// `accounts`.
 async fn confirm(
     api: &Api,
     revocations: &[Revocation],
@@ -265,7 +276,8 @@ fn reply(revocations: &[Revocation], report: Report) -> Reply<AffectedRevocation
     reply
 }
 
-/// Reads the statuses once the replicas have written them. This polls, because some proxies buffer watches.
+/// Reads the statuses once the replicas have written them. This polls, because some proxies buffer
+/// watches.
 async fn settled_statuses(
     api: &Api,
     revocations: &[Revocation],
@@ -275,7 +287,10 @@ async fn settled_statuses(
     let mut interval = MIN_POLL_INTERVAL;
     loop {
         let statuses = read_statuses(api, revocations).await?;
-        if statuses.iter().all(|status| status.condition(ACCEPTED).is_some()) {
+        if statuses
+            .iter()
+            .all(|status| status.condition(ACCEPTED).is_some())
+        {
             sleep(SETTLE_TIME).await;
             return read_statuses(api, revocations).await;
         }
@@ -293,7 +308,8 @@ async fn read_statuses(api: &Api, revocations: &[Revocation]) -> Result<Vec<Stat
         let path = revocations_path(&format!("/{}", metadata.name));
         let stored: Value = api.get(&path).await.map_err(|error| error.to_string())?;
         let blocks_issuance = stored["spec"]["blockIssuance"] == true;
-        if stored["spec"]["target"] != json!(spec.target) || blocks_issuance != spec.block_issuance {
+        if stored["spec"]["target"] != json!(spec.target) || blocks_issuance != spec.block_issuance
+        {
             return Err("the cluster has a different revocation with the same name".into());
         }
         statuses.push(Status::deserialize(&stored["status"]).unwrap_or_default());
@@ -301,18 +317,24 @@ async fn read_statuses(api: &Api, revocations: &[Revocation]) -> Result<Vec<Stat
     Ok(statuses)
 }
 
-/// Deletes the named revocations, or all revocations of one target. A cluster without a matching revocation is reported as a success, so
-/// that the command is safe to repeat.
-pub fn unrevoke(command: &UnrevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result<(), Error> {
+/// Deletes the named revocations, or all revocations of one target. A cluster without a matching
+/// revocation is reported as a success, so that the command is safe to repeat.
+pub fn unrevoke(
+    command: &UnrevokeArgs,
+    fleet: &Fleet<'_>,
+    out: &mut impl Write,
+) -> Result<(), Error> {
     let targets = targets(&command.target)?;
     let wanted: Vec<_> = targets.iter().map(|target| json!(target)).collect();
     let matches = |name: &String, item: &Value| {
         let is_named = |given: &String| given == name || companion_name(given) == *name;
         command.names.iter().any(is_named) || wanted.contains(&item["spec"]["target"])
     };
-    let results = fleet.run(&command.selection, &command.connection, async |api: &Api| {
-        delete(api, matches).await
-    })?;
+    let results = fleet.run(
+        &command.selection,
+        &command.connection,
+        async |api: &Api| delete(api, matches).await,
+    )?;
     if results
         .rows
         .iter()
@@ -326,8 +348,11 @@ pub fn unrevoke(command: &UnrevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write)
     let command_line =
         with_target_flags(CommandLine::new("unrevoke"), &command.target).arguments(&command.names);
     let output = command.output.unwrap_or(OutputFormat::Text);
-    Receipt::new(command_line, &command.connection, output, results)
-        .print(fleet.ui, out, |rows, out| print_outcomes(rows, out))
+    Receipt::new(command_line, &command.connection, output, results).print(
+        fleet.ui,
+        out,
+        |rows, out| print_outcomes(rows, out),
+    )
 }
 
 async fn delete(
@@ -375,11 +400,15 @@ mod tests {
             json!({"type": kind, "status": "True", "reason": reason, "message": r#"[{"user": "Alice"}]"#})
         });
         let status = json!({"conditions": conditions.collect::<Value>()});
-        (200, json!({"spec": {"target": {"user": user}}, "status": status}))
+        (
+            200,
+            json!({"spec": {"target": {"user": user}}, "status": status}),
+        )
     }
 
     fn revocations() -> [Revocation; 1] {
-        let spec: RevocationSpec = serde_json::from_value(json!({"target": {"user": "alice"}})).unwrap();
+        let spec: RevocationSpec =
+            serde_json::from_value(json!({"target": {"user": "alice"}})).unwrap();
         [Revocation::new("r".into(), spec)]
     }
 
@@ -397,7 +426,10 @@ mod tests {
         let checked = stored("alice", &[("Accepted", "Checked")]);
         let responses = vec![pending.clone(), checked.clone(), checked];
         assert_eq!(outcome(responses, NO_TIMEOUT).await, Outcome::Revoked);
-        assert_eq!(outcome(vec![pending], Duration::ZERO).await, Outcome::Unconfirmed);
+        assert_eq!(
+            outcome(vec![pending], Duration::ZERO).await,
+            Outcome::Unconfirmed
+        );
     }
 
     #[tokio::test]
@@ -416,7 +448,10 @@ mod tests {
     #[tokio::test]
     async fn foreign_or_unreadable_object_is_unconfirmed() {
         for response in [stored("bob", &[("Accepted", "Checked")]), (401, json!({}))] {
-            assert_eq!(outcome(vec![response], NO_TIMEOUT).await, Outcome::Unconfirmed);
+            assert_eq!(
+                outcome(vec![response], NO_TIMEOUT).await,
+                Outcome::Unconfirmed
+            );
         }
     }
 
@@ -425,7 +460,10 @@ mod tests {
         for reason in ["Checked", "UnknownName"] {
             let conditions = json!([{"type": "Accepted", "reason": reason}, {"type": "StreamsClosed", "message": "not closed"}]);
             let status = serde_json::from_value(json!({"conditions": conditions})).unwrap();
-            let reply = reply(&revocations(), Report::new(&revocations(), &[status], &[], false));
+            let reply = reply(
+                &revocations(),
+                Report::new(&revocations(), &[status], &[], false),
+            );
             assert_eq!(reply.outcome, Outcome::Revoked);
             assert!(reply.message.unwrap().ends_with("not closed"));
         }
@@ -440,7 +478,10 @@ mod tests {
         ] {
             let (api, _fake) = fake_api(vec![(code, json!({}))]);
             let error = create(&api, &revocations(), &[], false).await.err();
-            assert_eq!(error.map(|error| Reply::<()>::from(error).outcome), expected);
+            assert_eq!(
+                error.map(|error| Reply::<()>::from(error).outcome),
+                expected
+            );
         }
     }
 

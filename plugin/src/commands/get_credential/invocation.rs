@@ -1,30 +1,28 @@
-//! The inputs of `get-credential` for one context. They come from kubectl, or from the kubeconfig if a command calls many clusters itself.
+//! The inputs of `get-credential` for one context. They come from kubectl, or from the kubeconfig
+//! if a command calls many clusters itself.
 
 use std::ffi::OsString;
 
 use gatepass_api::kubeconfig::{EXTENSION, GATEWAY_VARIABLE};
 use serde_json::{Value, json};
 
-use super::{recipient::Recipient, refresh};
-use crate::{
-    auth::{
-        batch::Batch,
-        cache::{self, Cached},
-        context::AuthContext,
-        credential::Credential,
-    },
-    break_glass::emergency::{self, CredentialRequest, Emergency},
-    cli::{GetCredentialArgs, parse_get_credential},
-    clients::{
-        exec_credential::{ExecCredential, ExecInfo, ServerKind},
-        kubeconfig::extension,
-    },
-    config::settings::{ConfigFile, Environment, IssuerUrl, Settings, SettingsError},
-    error::Error,
-    http::Route,
-    os::{clock::Clock, paths::Paths, terminal::Ui},
-    store::{Entry, Store, StoreError},
-};
+use super::recipient::Recipient;
+use super::refresh;
+use crate::auth::batch::Batch;
+use crate::auth::cache::{self, Cached};
+use crate::auth::context::AuthContext;
+use crate::auth::credential::Credential;
+use crate::break_glass::emergency::{self, CredentialRequest, Emergency};
+use crate::cli::{GetCredentialArgs, parse_get_credential};
+use crate::clients::exec_credential::{ExecCredential, ExecInfo, ServerKind};
+use crate::clients::kubeconfig::extension;
+use crate::config::settings::{ConfigFile, Environment, IssuerUrl, Settings, SettingsError};
+use crate::error::Error;
+use crate::http::Route;
+use crate::os::clock::Clock;
+use crate::os::paths::Paths;
+use crate::os::terminal::Ui;
+use crate::store::{Entry, Store, StoreError};
 
 /// The services that all contexts of a command share.
 #[derive(Clone, Copy)]
@@ -51,10 +49,11 @@ impl Invocation {
         info: ExecInfo,
         file: ConfigFile,
     ) -> Result<Self, SettingsError> {
-        let settings = Settings::for_kubectl(&command.target, env, info.cluster.config.as_ref(), file)?;
+        let settings =
+            Settings::for_kubectl(&command.target, env, info.cluster.config.as_ref(), file)?;
         let declares_gateway = command.gateway || env.var(GATEWAY_VARIABLE) == Some("true");
-        // Use `--gateway` only if the client does not report its server, because `kubectl --cluster` can combine a user entry with any
-        // server.
+        // Use `--gateway` only if the client does not report its server, because
+        // `kubectl --cluster` can combine a user entry with any server.
         let server = match info.cluster.server {
             None if declares_gateway => ServerKind::Gateway,
             _ => info.server_kind(&settings),
@@ -73,8 +72,10 @@ impl Invocation {
         })
     }
 
-    /// `exec` is the `exec` section of the kubeconfig's user entry, with arguments from `get-credential` on. `cluster` has the settings of the cluster
-    /// entry, with its CA inline. Both are untrusted, and are subject to the same restrictions as when kubectl runs the plugin.
+    /// `exec` is the `exec` section of the kubeconfig's user entry, with arguments from
+    /// `get-credential` on. `cluster` has the settings of the cluster entry, with its CA inline.
+    /// Both are untrusted, and are subject to the same restrictions as when kubectl runs the
+    /// plugin.
     pub fn from_kubeconfig(
         exec: &Value,
         cluster: &Value,
@@ -88,14 +89,15 @@ impl Invocation {
             name: "exec.args of the context's user in the kubeconfig".into(),
             problem: "these are not valid arguments for get-credential".into(),
         })?;
-        let variables =
-            exec_array("env").filter_map(|entry| entry["name"].as_str().zip(entry["value"].as_str()));
-        let variables =
-            variables.filter(|(name, _)| name.starts_with("GATEPASS_") || *name == GATEWAY_VARIABLE);
+        let variables = exec_array("env")
+            .filter_map(|entry| entry["name"].as_str().zip(entry["value"].as_str()));
+        let variables = variables
+            .filter(|(name, _)| name.starts_with("GATEPASS_") || *name == GATEWAY_VARIABLE);
         let mut cluster = cluster.clone();
         let provides_info = exec["provideClusterInfo"] == true;
         cluster["config"] = json!(provides_info.then(|| extension(&cluster, EXTENSION)));
-        let request = json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"cluster": cluster}});
+        let request =
+            json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"cluster": cluster}});
         let mut info = ExecInfo::parse(&request.to_string())?;
         // Like client-go, the caller sends both a certificate and a token.
         info.is_client_go = true;
@@ -130,7 +132,9 @@ impl Invocation {
     }
 
     pub fn auth_context<'a>(&'a self, services: Services<'a>) -> Result<AuthContext<'a>, Error> {
-        let Services { paths, clock, ui, .. } = services;
+        let Services {
+            paths, clock, ui, ..
+        } = services;
         let issuer = self.settings.issuer()?;
         let store = services.store.map_err(Clone::clone)?;
         Ok(AuthContext {
@@ -154,8 +158,13 @@ impl Invocation {
         }
     }
 
-    /// Returns the cached credential, or gets a new one through the batch if possible. Logs in only if `services.ui` allows it.
-    pub async fn credential(&self, services: Services<'_>, batch: &Batch) -> Result<ExecCredential, Error> {
+    /// Returns the cached credential, or gets a new one through the batch if possible. Logs in only
+    /// if `services.ui` allows it.
+    pub async fn credential(
+        &self,
+        services: Services<'_>,
+        batch: &Batch,
+    ) -> Result<ExecCredential, Error> {
         let ctx = self.auth_context(services)?;
         let fallback = match cache::load(&ctx) {
             Cached::Fresh(credential) => return self.select(credential),

@@ -1,25 +1,26 @@
 //! Chooses which parts of a credential the calling program receives.
 //!
-//! client-go sends a token and a certificate together. It closes its connections when the certificate changes, so the plugin keeps
-//! returning the session's first certificate and renews only the token. Most other clients send only a certificate or only a token, so they
-//! receive either the current certificate or a bearer token.
+//! client-go sends a token and a certificate together. It closes its connections when the
+//! certificate changes, so the plugin keeps returning the session's first certificate and renews
+//! only the token. Most other clients send only a certificate or only a token, so they receive
+//! either the current certificate or a bearer token.
 
 use gatepass_api::gateway::BearerTokens;
 
-use crate::{
-    auth::{context::Purpose, credential::Credential},
-    cli::CredentialForm,
-    clients::exec_credential::{ExecCredential, ServerKind},
-    error::CommandError,
-};
+use crate::auth::context::Purpose;
+use crate::auth::credential::Credential;
+use crate::cli::CredentialForm;
+use crate::clients::exec_credential::{ExecCredential, ServerKind};
+use crate::error::CommandError;
 
 /// The program that receives the credential, and the server that it connects to.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Recipient {
     pub(super) server: ServerKind,
     pub(super) is_client_go: bool,
-    /// Whether the kubeconfig's user entry has `--gateway`, or the equivalent environment variable. Without it, the default is to return
-    /// both the token and the certificate, because the issuer may still have replicas from before 8bdbab4f, which require both.
+    /// Whether the kubeconfig's user entry has `--gateway`, or the equivalent environment variable.
+    /// Without it, the default is to return both the token and the certificate, because the issuer
+    /// may still have replicas from before 8bdbab4f, which require both.
     pub(super) declares_gateway: bool,
     /// The value of `--credential`.
     pub(super) requested: Option<CredentialForm>,
@@ -38,8 +39,8 @@ impl CommandError for BearerTokenError {
     fn hint(&self) -> Option<String> {
         let hint = match self {
             Self::NotIssued => {
-                "remove --credential token from the kubeconfig; or ask your platform team to set gateway.bearerTokens, then run: kubectl \
-                 gatepass login"
+                "remove --credential token from the kubeconfig; or ask your platform team to set \
+                 gateway.bearerTokens, then run: kubectl gatepass login"
             }
             Self::NotGateway => "remove --credential token from the kubeconfig",
         };
@@ -57,11 +58,17 @@ impl Recipient {
 
     /// The parts of `credential` to print.
     pub(super) fn select(self, credential: Credential) -> Result<ExecCredential, BearerTokenError> {
-        match self.requested.unwrap_or_else(|| self.default_form(&credential)) {
+        match self
+            .requested
+            .unwrap_or_else(|| self.default_form(&credential))
+        {
             CredentialForm::Both => Ok(credential.into_exec_credential(self.server)),
             CredentialForm::Certificate => Ok(credential.into_exec_credential(ServerKind::Api)),
-            // Do not send a bearer token to a server that is known not to be the gateway. That server could replay it at the gateway.
-            CredentialForm::Token if self.server == ServerKind::Api => Err(BearerTokenError::NotGateway),
+            // Do not send a bearer token to a server that is known not to be the gateway. That
+            // server could replay it at the gateway.
+            CredentialForm::Token if self.server == ServerKind::Api => {
+                Err(BearerTokenError::NotGateway)
+            }
             CredentialForm::Token => {
                 let token = credential.bearer_token.as_ref();
                 let token = token.ok_or(BearerTokenError::NotIssued)?;
@@ -71,7 +78,11 @@ impl Recipient {
     }
 
     fn default_form(self, credential: &Credential) -> CredentialForm {
-        let Some(gateway) = credential.gateway.as_ref().filter(|_| self.declares_gateway) else {
+        let Some(gateway) = credential
+            .gateway
+            .as_ref()
+            .filter(|_| self.declares_gateway)
+        else {
             return CredentialForm::Both;
         };
         let needs_token = !self.is_client_go || gateway.bearer_tokens == BearerTokens::Always;
@@ -87,14 +98,13 @@ impl Recipient {
 
 #[cfg(test)]
 mod tests {
-    use gatepass_api::{CertificateResponse, Token, gateway::Authentication};
+    use gatepass_api::gateway::Authentication;
+    use gatepass_api::{CertificateResponse, Token};
     use time::OffsetDateTime;
 
     use super::*;
-    use crate::auth::credential::{
-        Origin,
-        tests::{issuer_response, test_credential},
-    };
+    use crate::auth::credential::Origin;
+    use crate::auth::credential::tests::{issuer_response, test_credential};
 
     const CLIENT_GO: Recipient = Recipient {
         server: ServerKind::Gateway,
@@ -106,7 +116,11 @@ mod tests {
         is_client_go: false,
         ..CLIENT_GO
     };
-    const MODES: [BearerTokens; 3] = [BearerTokens::Off, BearerTokens::WhenNeeded, BearerTokens::Always];
+    const MODES: [BearerTokens; 3] = [
+        BearerTokens::Off,
+        BearerTokens::WhenNeeded,
+        BearerTokens::Always,
+    ];
 
     /// Returns a credential that has been renewed once.
     fn renewed_credential(gateway: Option<Authentication>) -> Credential {
@@ -138,7 +152,9 @@ mod tests {
         let identity = output
             .identity
             .map(|identity| format!("{} {}", identity.certificate, *identity.key));
-        format!("{} {token}", identity.unwrap_or_default()).trim().into()
+        format!("{} {token}", identity.unwrap_or_default())
+            .trim()
+            .into()
     }
 
     #[test]
@@ -184,13 +200,19 @@ mod tests {
     fn other_servers_get_no_bearer_token() {
         let parts_for = |server, recipient| {
             printed_parts(
-                Recipient { server, ..recipient },
+                Recipient {
+                    server,
+                    ..recipient
+                },
                 credential_for_mode(BearerTokens::Always),
             )
         };
         assert_eq!(parts_for(ServerKind::Api, CLIENT_GO), "current key");
         assert_eq!(parts_for(ServerKind::Api, LIBRARY), "current key");
-        assert_eq!(parts_for(ServerKind::Unknown, CLIENT_GO), "current key bound");
+        assert_eq!(
+            parts_for(ServerKind::Unknown, CLIENT_GO),
+            "current key bound"
+        );
         assert_eq!(parts_for(ServerKind::Unknown, LIBRARY), "current key");
     }
 

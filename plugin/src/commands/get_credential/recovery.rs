@@ -5,28 +5,25 @@
 
 mod probe;
 
-use std::{
-    fs::File,
-    io::{self, Read as _, Seek as _, SeekFrom, Write as _},
-    path::Path,
-};
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::path::Path;
 
 use aws_lc_rs::digest::{SHA256, digest};
 
 use super::invocation::Invocation;
-use crate::{
-    auth::{
-        cache,
-        context::AuthContext,
-        credential::{Credential, Origin},
-        login::check_settings,
-        renewal::replace,
-    },
-    clients::exec_credential::ExecCredential,
-    commands::lend::ancestor,
-    error::{Error, with_hint},
-    os::{files::open_regular, memory_dir::fallback_for, paths::create_private_dir, runtime::block_on},
-};
+use crate::auth::cache;
+use crate::auth::context::AuthContext;
+use crate::auth::credential::{Credential, Origin};
+use crate::auth::login::check_settings;
+use crate::auth::renewal::replace;
+use crate::clients::exec_credential::ExecCredential;
+use crate::commands::lend::ancestor;
+use crate::error::{Error, with_hint};
+use crate::os::files::open_regular;
+use crate::os::memory_dir::fallback_for;
+use crate::os::paths::create_private_dir;
+use crate::os::runtime::block_on;
 
 /// Returns the caller's parts of `cached`, or of its replacement if the cluster rejects it.
 ///
@@ -103,8 +100,8 @@ fn is_from_login(credential: &Credential) -> bool {
 
 /// Records a delivery, and returns whether it was recorded before.
 ///
-/// Every kubectl command runs this, so the record is a hash table of 256 digests, without locks or `fsync`. A lost entry only delays the
-/// recovery by one request.
+/// Every kubectl command runs this, so the record is a hash table of 256 digests, without locks or
+/// `fsync`. A lost entry only delays the recovery by one request.
 fn is_repeated(ctx: &AuthContext<'_>, delivery: &str) -> bool {
     let digest = digest(&SHA256, delivery.as_bytes());
     let digest = digest.as_ref();
@@ -120,7 +117,8 @@ fn is_repeated(ctx: &AuthContext<'_>, delivery: &str) -> bool {
         file.write_all(digest).map(|()| is_repeated)
     };
     let dir = ctx.paths.state_dir();
-    let recorded = record_in(dir).or_else(|error| record_in(&fallback_for(dir, true).ok_or(error)?));
+    let recorded =
+        record_in(dir).or_else(|error| record_in(&fallback_for(dir, true).ok_or(error)?));
     recorded.unwrap_or(false)
 }
 

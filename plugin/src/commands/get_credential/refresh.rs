@@ -1,17 +1,13 @@
 //! Obtains a new credential from the session, or else by a login.
 
-use crate::{
-    auth::{
-        cache,
-        context::{AuthContext, TrustedContext},
-        credential::{Credential, Freshness},
-        login::{self, LoginNeed, WorkloadError},
-        renewal::{concurrent_result, renew},
-    },
-    commands::lend::ancestor,
-    error::{Error, with_hint},
-    store::lock::LockKind,
-};
+use crate::auth::cache;
+use crate::auth::context::{AuthContext, TrustedContext};
+use crate::auth::credential::{Credential, Freshness};
+use crate::auth::login::{self, LoginNeed, WorkloadError};
+use crate::auth::renewal::{concurrent_result, renew};
+use crate::commands::lend::ancestor;
+use crate::error::{Error, with_hint};
+use crate::store::lock::LockKind;
 
 #[must_use]
 enum Refreshed<'a> {
@@ -32,8 +28,12 @@ pub(super) async fn renew_or_log_in(
     }
 }
 
-async fn try_renew<'a>(ctx: &AuthContext<'a>, fallback: Option<Credential>) -> Result<Refreshed<'a>, Error> {
-    // The earlier `refuse_descendant_fast` misses a parent `lend` process if `XDG_STATE_HOME` was not inherited, so run the full check.
+async fn try_renew<'a>(
+    ctx: &AuthContext<'a>,
+    fallback: Option<Credential>,
+) -> Result<Refreshed<'a>, Error> {
+    // The earlier `refuse_descendant_fast` misses a parent `lend` process if `XDG_STATE_HOME` was
+    // not inherited, so run the full check.
     ancestor::refuse_descendant()?;
     if let Some(credential) = without_session(ctx, fallback.as_ref()).await? {
         return Ok(Refreshed::Credential(credential));
@@ -41,13 +41,16 @@ async fn try_renew<'a>(ctx: &AuthContext<'a>, fallback: Option<Credential>) -> R
 
     let ctx = login::ensure_trusted(ctx).await?;
     let started = ctx.clock.now();
-    let issue_lock = ctx.locks().try_acquire(&ctx.credential_entry(), LockKind::Issue);
+    let issue_lock = ctx
+        .locks()
+        .try_acquire(&ctx.credential_entry(), LockKind::Issue);
     if issue_lock.is_none() {
         // Another process is renewing the credential. Use the cached one if it is still valid.
         if let Some(cached) = fallback {
             return Ok(Refreshed::Credential(cached));
         }
-        // Wait for that process before reading the session, because a desktop keyring fails when hundreds of processes query it at once.
+        // Wait for that process before reading the session, because a desktop keyring fails when
+        // hundreds of processes query it at once.
         drop(ctx.lock_credential().await?);
         if let Some(outcome) = concurrent_result(&ctx, started) {
             return outcome.map(Refreshed::Credential);
@@ -66,8 +69,11 @@ async fn try_renew<'a>(ctx: &AuthContext<'a>, fallback: Option<Credential>) -> R
     }
 
     let reason = match error {
-        // In CI, report the missing workload token, because a hint about the keyring or a browser would be misleading.
-        Error::LoginRequired { .. } | Error::Store(_) if ctx.settings.in_ci && !ctx.ui.interactive() => {
+        // In CI, report the missing workload token, because a hint about the keyring or a browser
+        // would be misleading.
+        Error::LoginRequired { .. } | Error::Store(_)
+            if ctx.settings.in_ci && !ctx.ui.interactive() =>
+        {
             return Err(WorkloadError::NoToken.into());
         }
         Error::LoginRequired { why, .. } if ctx.ui.can_log_in() => why,
@@ -100,16 +106,18 @@ pub(super) async fn without_session(
     }
 }
 
-/// Returns the stored credential if it is still valid. Warns that renewal failed, unless the stored credential is fresh. The credential is
-/// read again, because a logout, another login or a revocation may have deleted or replaced it in the meantime.
+/// Returns the stored credential if it is still valid. Warns that renewal failed, unless the stored
+/// credential is fresh. The credential is read again, because a logout, another login or a
+/// revocation may have deleted or replaced it in the meantime.
 fn fall_back_to_cached(ctx: &TrustedContext<'_>, error: &Error) -> Option<Credential> {
     if let Some(fresh) = cache::load(ctx).fresh() {
         return Some(fresh);
     }
     let is_valid = |cached: &Credential| cached.freshness(ctx.clock.now()) != Freshness::Expired;
     let cached = ctx.credential().filter(is_valid)?;
-    // Postpone the next renewal attempt. Otherwise, an outage would delay every command until the credential expires. Write only while
-    // holding both locks: a renewal holds the `Issue` lock, and a logout or login holds the `Refresh` lock while it deletes the credential.
+    // Postpone the next renewal attempt. Otherwise, an outage would delay every command until the
+    // credential expires. Write only while holding both locks: a renewal holds the `Issue` lock,
+    // and a logout or login holds the `Refresh` lock while it deletes the credential.
     let locks = ctx.locks();
     let issue_lock = locks.try_acquire(&ctx.credential_entry(), LockKind::Issue);
     let refresh_lock = locks.try_acquire(&ctx.session_entry(), LockKind::Refresh);

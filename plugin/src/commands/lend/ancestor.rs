@@ -1,35 +1,36 @@
 //! Prevents child processes of `lend` from accidentally using the user's full permissions.
 //!
-//! AI agents start their MCP servers with a scrubbed environment. Without `KUBECONFIG`, such a server reads `~/.kube/config` and runs this
-//! plugin. This check guards against mistakes and is not a sandbox: any process of the same user can read the session from the keyring.
+//! AI agents start their MCP servers with a scrubbed environment. Without `KUBECONFIG`, such a
+//! server reads `~/.kube/config` and runs this plugin. This check guards against mistakes and is
+//! not a sandbox: any process of the same user can read the session from the keyring.
 
-use std::{ffi::OsString, fs::File, path::PathBuf};
+use std::ffi::OsString;
+use std::fs::File;
+use std::path::PathBuf;
 
-use crate::{
-    error::CommandError,
-    os::{
-        files::{LockGuard, open_regular},
-        memory_dir::is_read_only,
-        paths::Paths,
-        platform::process_ancestry,
-    },
-};
+use crate::error::CommandError;
+use crate::os::files::{LockGuard, open_regular};
+use crate::os::memory_dir::is_read_only;
+use crate::os::paths::Paths;
+use crate::os::platform::process_ancestry;
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "this program runs under `kubectl gatepass lend` (process {0}) but is not using the kubeconfig that lend gave it, so it would \
-     get your full permissions"
+    "this program runs under `kubectl gatepass lend` (process {0}) but is not using the kubeconfig \
+     that lend gave it, so it would get your full permissions"
 )]
 pub struct InsideLendError(u32);
 
 impl CommandError for InsideLendError {
     fn hint(&self) -> Option<String> {
-        let hint = "pass KUBECONFIG on to the program. For an MCP server, configure its command as: kubectl gatepass lend --read -- SERVER";
+        let hint = "pass KUBECONFIG on to the program. For an MCP server, configure its command \
+                    as: kubectl gatepass lend --read -- SERVER";
         Some(hint.into())
     }
 }
 
-/// Holds a shared lock until the guard is dropped. [`refuse_descendant_fast`] tests this lock to detect that `lend` is running a program.
+/// Holds a shared lock until the guard is dropped. [`refuse_descendant_fast`] tests this lock to
+/// detect that `lend` is running a program.
 pub(super) fn register(paths: &Paths) -> LockGuard {
     // NFS grants a shared lock only on a file that is open for reading.
     let file = open_regular(
@@ -39,7 +40,9 @@ pub(super) fn register(paths: &Paths) -> LockGuard {
     let locked = file.and_then(|file| file.lock_shared().map(|()| file));
     LockGuard(
         locked
-            .inspect_err(|error| tracing::info!(%error, "cannot lock lend.lock in the state directory"))
+            .inspect_err(
+                |error| tracing::info!(%error, "cannot lock lend.lock in the state directory"),
+            )
             .ok(),
     )
 }
@@ -53,12 +56,13 @@ pub fn refuse_descendant() -> Result<(), InsideLendError> {
     }
 }
 
-/// A faster [`refuse_descendant`] for `get-credential`. It inspects the ancestor processes only if a `lend` process with the same state
-/// directory may be running.
+/// A faster [`refuse_descendant`] for `get-credential`. It inspects the ancestor processes only if
+/// a `lend` process with the same state directory may be running.
 pub fn refuse_descendant_fast(paths: &Paths) -> Result<(), InsideLendError> {
     let may_be_running = match open_regular(&lock_path(paths), File::options().write(true)) {
         Ok(file) => file.try_lock().is_err(),
-        // `lend` cannot create the lock file in a read-only directory, so a missing file proves nothing there.
+        // `lend` cannot create the lock file in a read-only directory, so a missing file proves
+        // nothing there.
         Err(_) => is_read_only(paths.state_dir()),
     };
     match may_be_running {
@@ -71,7 +75,8 @@ fn lock_path(paths: &Paths) -> PathBuf {
     paths.state_dir().join("lend.lock")
 }
 
-/// Recognizes `lend` by its arguments alone, because links and version managers change the executable's name.
+/// Recognizes `lend` by its arguments alone, because links and version managers change the
+/// executable's name.
 fn is_lend(command_line: &[OsString]) -> bool {
     matches!(command_line, [_, command, options @ ..] if command == "lend" && options.contains(&"--read".into()))
 }

@@ -2,31 +2,31 @@
 
 use std::time::Duration;
 
-use gatepass_api::{LogoutRequest, revocation::is_session_id};
-use tokio::time::{error::Elapsed, timeout};
+use gatepass_api::LogoutRequest;
+use gatepass_api::revocation::is_session_id;
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
 
 use super::LogoutContext;
-use crate::{
-    auth::credential::Credential,
-    clients::{
-        issuer::{IssuerClient, IssuerError, IssuerRequest},
-        ssh_agent::{SshAgent, extra_timeout, with_signing_queue},
-    },
-    config::{settings::IssuerUrl, trusted_issuers::TrustedIssuer},
-    error::Error,
-    http::Route,
-    os::{clock::Clock, parallel::for_each_cluster},
-    session::Session,
-    text::escape::Escaped,
-};
+use crate::auth::credential::Credential;
+use crate::clients::issuer::{IssuerClient, IssuerError, IssuerRequest};
+use crate::clients::ssh_agent::{SshAgent, extra_timeout, with_signing_queue};
+use crate::config::settings::IssuerUrl;
+use crate::config::trusted_issuers::TrustedIssuer;
+use crate::error::Error;
+use crate::http::Route;
+use crate::os::clock::Clock;
+use crate::os::parallel::for_each_cluster;
+use crate::session::Session;
+use crate::text::escape::Escaped;
 
 /// Timeout for each issuer request. Issuers are called in parallel.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum certificate lifetime. Messages use it if the actual expiry is unknown.
 const MAX_LIFETIME_MINUTES: i64 = 60;
 
-/// Revokes the session, and the earlier sessions that it replaced, at each issuer where they were used. Issuers are called in parallel, so
-/// that an unresponsive issuer does not delay the others.
+/// Revokes the session, and the earlier sessions that it replaced, at each issuer where they were
+/// used. Issuers are called in parallel, so that an unresponsive issuer does not delay the others.
 pub(super) async fn revoke_everywhere(
     ctx: &mut LogoutContext<'_>,
     session: &Session,
@@ -43,7 +43,8 @@ pub(super) async fn revoke_everywhere(
     let calls = for_each_cluster(&session_uses, async |usage| {
         let mut outcome = Ok(());
         for session in &usage.sessions {
-            // After a rejection, continue with the next session. After a timeout, skip this issuer's remaining sessions.
+            // After a rejection, continue with the next session. After a timeout, skip this
+            // issuer's remaining sessions.
             let result = timeout(
                 request_timeout,
                 revoke_at(session, &usage.trusted, None, ctx.clock, &agent, None),
@@ -64,8 +65,9 @@ pub(super) async fn revoke_everywhere(
             }
             Ok(Err(Error::Issuer(IssuerError::LogoutUnsupported(_)))) => {
                 ctx.ui.say(&format!(
-                    "kubectl-gatepass: the issuer {} does not support logout, so its credentials remain valid for a few minutes until \
-                     they expire; nothing on this machine can renew them",
+                    "kubectl-gatepass: the issuer {} does not support logout, so its credentials \
+                     remain valid for a few minutes until they expire; nothing on this machine can \
+                     renew them",
                     trusted.url
                 ));
                 continue;
@@ -74,8 +76,10 @@ pub(super) async fn revoke_everywhere(
             Err(_) => format!("it did not respond within {} s", request_timeout.as_secs()),
         };
         let credential = usage.credential.as_ref();
-        let remaining_seconds = credential.map(|cached| cached.remaining(ctx.clock.now()).whole_seconds());
-        let minutes = remaining_seconds.map_or(MAX_LIFETIME_MINUTES, |seconds| (seconds.max(0) + 59) / 60);
+        let remaining_seconds =
+            credential.map(|cached| cached.remaining(ctx.clock.now()).whole_seconds());
+        let minutes =
+            remaining_seconds.map_or(MAX_LIFETIME_MINUTES, |seconds| (seconds.max(0) + 59) / 60);
         let session_id = credential.map(|cached| &cached.session);
         let target_flag = match session_id.filter(|session_id| is_session_id(session_id)) {
             Some(session_id) => format!("--session {session_id}"),
@@ -83,11 +87,14 @@ pub(super) async fn revoke_everywhere(
         };
         ctx.failures.add(
             format!(
-                "the session was not revoked at the issuer {}: {reason}; its credentials remain valid for at most {minutes} min, and \
-                 nothing on this machine can renew them",
+                "the session was not revoked at the issuer {}: {reason}; its credentials remain \
+                 valid for at most {minutes} min, and nothing on this machine can renew them",
                 trusted.url
             ),
-            format!("to revoke it immediately, ask your platform team to run: kubectl gatepass revoke {target_flag}"),
+            format!(
+                "to revoke it immediately, ask your platform team to run: kubectl gatepass \
+                     revoke {target_flag}"
+            ),
         );
     }
     if !revoked_clusters.is_empty() {
@@ -102,14 +109,15 @@ pub(super) async fn revoke_everywhere(
 struct SessionUse<'s> {
     trusted: TrustedIssuer,
     sessions: Vec<&'s Session>,
-    /// The stored credential, whose expiry and session ID appear in error messages. `None` if `sessions` includes replaced sessions, whose
-    /// expiry and ID differ.
+    /// The stored credential, whose expiry and session ID appear in error messages. `None` if
+    /// `sessions` includes replaced sessions, whose expiry and ID differ.
     credential: Option<Credential>,
 }
 
-/// Returns the issuers at which the session, or an earlier session that it replaced, was used. A session was used at an issuer if the
-/// trusted issuers file (`accepted.json`) records that, or if a credential from that issuer is still stored. The file is read again,
-/// because the session may have been used at more issuers since the command started.
+/// Returns the issuers at which the session, or an earlier session that it replaced, was used. A
+/// session was used at an issuer if the trusted issuers file (`accepted.json`) records that, or if
+/// a credential from that issuer is still stored. The file is read again, because the session may
+/// have been used at more issuers since the command started.
 fn session_uses<'s>(
     ctx: &LogoutContext<'_>,
     session: &'s Session,
@@ -117,12 +125,21 @@ fn session_uses<'s>(
     profile: &str,
 ) -> Vec<SessionUse<'s>> {
     let (fingerprint, now) = (session.fingerprint(), ctx.clock.now());
-    let issuers = ctx.issuers_file.all().unwrap_or_else(|_| ctx.issuers.to_vec());
+    let issuers = ctx
+        .issuers_file
+        .all()
+        .unwrap_or_else(|_| ctx.issuers.to_vec());
     let uses = issuers.into_iter().filter_map(|trusted| {
         let cached = ctx.store.load(&trusted.credential_entry(profile));
-        let credential = cached.ok().flatten().and_then(|bytes| Credential::read(&bytes));
-        let is_matching = matching_issuers.iter().any(|issuer| issuer.url == trusted.url);
-        let was_used = trusted.has_seen(profile, &fingerprint) || credential.is_some() && is_matching;
+        let credential = cached
+            .ok()
+            .flatten()
+            .and_then(|bytes| Credential::read(&bytes));
+        let is_matching = matching_issuers
+            .iter()
+            .any(|issuer| issuer.url == trusted.url);
+        let was_used =
+            trusted.has_seen(profile, &fingerprint) || credential.is_some() && is_matching;
         let replaced = session
             .replaced
             .iter()
@@ -130,7 +147,11 @@ fn session_uses<'s>(
             .filter(|old| trusted.may_accept(old, now));
         let replaced: Vec<_> = replaced.map(|old| &old.session).collect();
         let credential = credential.filter(|_| replaced.is_empty());
-        let sessions: Vec<_> = was_used.then_some(session).into_iter().chain(replaced).collect();
+        let sessions: Vec<_> = was_used
+            .then_some(session)
+            .into_iter()
+            .chain(replaced)
+            .collect();
         (!sessions.is_empty()).then_some(SessionUse {
             trusted,
             sessions,
@@ -140,7 +161,8 @@ fn session_uses<'s>(
     uses.collect()
 }
 
-/// Revokes the session at one issuer. If `scoped_session_id` is set, revokes only the scoped credential with that session ID.
+/// Revokes the session at one issuer. If `scoped_session_id` is set, revokes only the scoped
+/// credential with that session ID.
 pub(crate) async fn revoke_at(
     session: &Session,
     trusted: &TrustedIssuer,
@@ -150,9 +172,12 @@ pub(crate) async fn revoke_at(
     scoped_session_id: Option<String>,
 ) -> Result<(), Error> {
     let url = IssuerUrl::parse(&trusted.url)?;
-    let trust = agent.settings.trust(trusted.certificate_authority.as_deref());
+    let trust = agent
+        .settings
+        .trust(trusted.certificate_authority.as_deref());
     let client = IssuerClient::new(&url, trust, route, clock)?;
-    // Send the session's first ID token, because refreshed ID tokens may lack the nonce that binds them to the session key.
+    // Send the session's first ID token, because refreshed ID tokens may lack the nonce that binds
+    // them to the session key.
     let request = LogoutRequest {
         token: session.login_token.clone(),
         lent: scoped_session_id,

@@ -3,19 +3,17 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::*;
-use crate::{
-    auth::credential::{Credential, tests::issuer_response},
-    cli::TargetArgs,
-    config::settings::{ConfigFile, Environment},
-    keys::sha256_base64url,
-    os::{clock::SystemClock, runtime::block_on},
-    session::{IdToken, test_id_token, test_session},
-    store::Entry,
-    tests::{
-        fake_home,
-        fake_issuer::{NO_RESPONSE, fake_server, problem, time_out_requests},
-    },
-};
+use crate::auth::credential::Credential;
+use crate::auth::credential::tests::issuer_response;
+use crate::cli::TargetArgs;
+use crate::config::settings::{ConfigFile, Environment};
+use crate::keys::sha256_base64url;
+use crate::os::clock::SystemClock;
+use crate::os::runtime::block_on;
+use crate::session::{IdToken, test_id_token, test_session};
+use crate::store::Entry;
+use crate::tests::fake_home;
+use crate::tests::fake_issuer::{NO_RESPONSE, fake_server, problem, time_out_requests};
 
 const IDP: &str = "https://127.0.0.1:1";
 
@@ -82,7 +80,10 @@ impl Home {
             session: format!("{0}-{0}", "a".repeat(26)),
             ..issuer_response("alice")
         };
-        let (expiry, key) = (now + time::Duration::seconds(seconds), Zeroizing::new("K".into()));
+        let (expiry, key) = (
+            now + time::Duration::seconds(seconds),
+            Zeroizing::new("K".into()),
+        );
         let credential = Credential::new(issued, expiry, key, now, time::Duration::ZERO, 0);
         let entry = Entry::Credential {
             issuer,
@@ -98,7 +99,10 @@ impl Home {
         self.logout_during(async {})
     }
 
-    fn logout_during(&self, concurrent_task: impl Future<Output = ()>) -> (Result<(), Error>, String) {
+    fn logout_during(
+        &self,
+        concurrent_task: impl Future<Output = ()>,
+    ) -> (Result<(), Error>, String) {
         let command = LogoutArgs {
             issuer: None,
             profile: None,
@@ -126,7 +130,8 @@ fn rejects_untrusted_issuer() {
         issuer: Some("https://tpyo.example".into()),
         ..TargetArgs::default()
     };
-    let settings = Settings::for_user(&target, &Environment::default(), ConfigFile::default()).unwrap();
+    let settings =
+        Settings::for_user(&target, &Environment::default(), ConfigFile::default()).unwrap();
     let command = LogoutArgs {
         issuer: target.issuer.clone(),
         profile: None,
@@ -136,7 +141,10 @@ fn rejects_untrusted_issuer() {
         choose_sessions(&command, &settings, &[]),
         Err(Error::NotLoggedOut(_))
     ));
-    let all = LogoutArgs { all: true, ..command };
+    let all = LogoutArgs {
+        all: true,
+        ..command
+    };
     assert!(choose_sessions(&all, &settings, &[]).unwrap().is_empty());
 }
 
@@ -201,7 +209,8 @@ fn revokes_session_only_where_it_was_used() {
 fn revokes_replaced_sessions_where_used() {
     let mut home = Home::new();
     let now = SystemClock.now();
-    let replaced_session = |token| test_session("s", now, token).into_replaced(vec!["id-of-used".into()]);
+    let replaced_session =
+        |token| test_session("s", now, token).into_replaced(vec!["id-of-used".into()]);
     home.session.replaced = [replaced_session("first"), replaced_session("second")].concat();
     home.machine
         .store
@@ -243,7 +252,9 @@ async fn abandoned_login_does_not_block_logout() {
         profile: None,
         all: true,
     };
-    logout(&command, settings, paths, &SystemClock, ui).await.unwrap();
+    logout(&command, settings, paths, &SystemClock, ui)
+        .await
+        .unwrap();
     assert!(store.load(&home.entry()).unwrap().is_none());
     assert!(
         ui.output().contains("still waiting for a login"),
@@ -259,12 +270,17 @@ fn keeps_other_machines_login_in_shared_home() {
     home.trust("shared", &issuer.url, Some(&issuer.ca), None);
     let file = TrustedIssuersFile::new(home.machine.paths.state_dir());
     for login in [&home.session.fingerprint(), "the other machine's"] {
-        file.update(&issuer.url, |trusted| trusted.record_login("default", login))
-            .unwrap();
+        file.update(&issuer.url, |trusted| {
+            trusted.record_login("default", login)
+        })
+        .unwrap();
     }
     let (result, output) = home.logout();
     result.unwrap();
-    assert!(output.contains("revoked in these clusters: shared"), "{output}");
+    assert!(
+        output.contains("revoked in these clusters: shared"),
+        "{output}"
+    );
     let trusted = file.all().unwrap().remove(0);
     assert_eq!(trusted.logins, ["the other machine's"]);
     assert_eq!(trusted.shown["default"], "the other machine's");
@@ -274,13 +290,21 @@ fn keeps_other_machines_login_in_shared_home() {
 fn maps_issuer_response_to_outcome() {
     let now = "2026-11-22T00:00:00Z";
     for (response, should_fail, expected) in [
-        (problem(404, "not_found", now), false, "does not support logout"),
+        (
+            problem(404, "not_found", now),
+            false,
+            "does not support logout",
+        ),
         (
             problem(405, "method_not_allowed", now),
             false,
             "does not support logout",
         ),
-        (problem(403, "revoked", now), false, "revoked in these clusters"),
+        (
+            problem(403, "revoked", now),
+            false,
+            "revoked in these clusters",
+        ),
         (
             problem(401, "session_ended", now),
             false,
@@ -324,10 +348,15 @@ fn unresponsive_issuers_time_out_in_parallel() {
             fingerprint,
         );
     }
-    let (result, output) = home.logout_during(time_out_requests(&unresponsive, Duration::from_secs(10)));
+    let (result, output) =
+        home.logout_during(time_out_requests(&unresponsive, Duration::from_secs(10)));
     assert!(output.contains("logged out at"), "{output}");
     let text = result.unwrap_err().to_string();
-    assert_eq!(text.matches("did not respond within 10 s; ").count(), 2, "{text}");
+    assert_eq!(
+        text.matches("did not respond within 10 s; ").count(),
+        2,
+        "{text}"
+    );
     assert_eq!(text.matches("at most 60 min").count(), 2, "{text}");
 }
 
@@ -361,7 +390,8 @@ fn writes_trusted_issuers_once() {
         let url = format!("{IDP}/{number}");
         home.trust(&number.to_string(), &url, None, Some(String::new()));
     }
-    // Each write renames a temporary file. The kernel merges equal events in a row, so watch both ends of a rename.
+    // Each write renames a temporary file. The kernel merges equal events in a row, so watch both
+    // ends of a rename.
     let watch = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).unwrap();
     inotify::add_watch(&watch, home.machine.paths.state_dir(), WatchFlags::MOVE).unwrap();
     home.logout().0.unwrap();
@@ -387,7 +417,11 @@ fn deletes_ssh_leases_of_session() {
     let store = &home.machine.store;
     let leases = [
         (issuer.url.as_str(), "default", "alice@bastion read=false "),
-        (issuer.url.as_str(), "default", "alice@vm:2222 read=true dev"),
+        (
+            issuer.url.as_str(),
+            "default",
+            "alice@vm:2222 read=true dev",
+        ),
         (issuer.url.as_str(), "work", "alice@bastion read=false "),
         ("https://other.test", "default", "alice@bastion read=false "),
     ]

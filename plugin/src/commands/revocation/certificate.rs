@@ -3,21 +3,25 @@
 use std::path::Path;
 
 use data_encoding::BASE64URL_NOPAD;
-use gatepass_api::{Marker, gateway::BEARER_TOKEN_PREFIX, revocation::Target};
+use gatepass_api::Marker;
+use gatepass_api::gateway::BEARER_TOKEN_PREFIX;
+use gatepass_api::revocation::Target;
 use gatepass_text::Reader;
 use serde_json::Value;
-use x509_parser::{certificate::X509Certificate, parse_x509_certificate};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::parse_x509_certificate;
 
 use super::RevocationError;
-use crate::{auth::certificate::credential_id, commands::scoped::credential_dir::TOKEN_FILE};
+use crate::auth::certificate::credential_id;
+use crate::commands::scoped::credential_dir::TOKEN_FILE;
 
-/// The common name of `lend` and `sudo` certificates. These certificates only prove possession of a key; the user's identity is in the
-/// accompanying token.
+/// The common name of `lend` and `sudo` certificates. These certificates only prove possession of a
+/// key; the user's identity is in the accompanying token.
 const SCOPED_COMMON_NAME: &str = "gatepass:lent";
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 
-/// Returns revocation targets for each client certificate in a PEM file, and for its session. Keys and CA certificates are skipped, and
-/// signatures are not verified.
+/// Returns revocation targets for each client certificate in a PEM file, and for its session. Keys
+/// and CA certificates are skipped, and signatures are not verified.
 pub(super) fn targets(path: &Path) -> Result<Vec<Target>, RevocationError> {
     let text = Reader::SMALL
         .lossy()
@@ -58,7 +62,8 @@ pub(super) fn targets(path: &Path) -> Result<Vec<Target>, RevocationError> {
     Ok(targets)
 }
 
-/// The session of a `lend` or `sudo` token. Returns `None` if the token is malformed, or is a gateway token for another key.
+/// The session of a `lend` or `sudo` token. Returns `None` if the token is malformed, or is a
+/// gateway token for another key.
 fn session_of_token(token: &str, certificate: &X509Certificate<'_>) -> Option<Target> {
     let decode = |text: &str| BASE64URL_NOPAD.decode(text.as_bytes()).ok();
     if let Some(bearer) = token.strip_prefix(BEARER_TOKEN_PREFIX) {
@@ -69,7 +74,9 @@ fn session_of_token(token: &str, certificate: &X509Certificate<'_>) -> Option<Ta
     let der = decode(token)?;
     let (_, token) = parse_x509_certificate(&der).ok()?;
     let has_same_key = token.public_key() == certificate.public_key();
-    groups(&token).find_map(session_target).filter(|_| has_same_key)
+    groups(&token)
+        .find_map(session_target)
+        .filter(|_| has_same_key)
 }
 
 fn groups<'a>(certificate: &'a X509Certificate<'_>) -> impl Iterator<Item = &'a str> {
@@ -78,7 +85,9 @@ fn groups<'a>(certificate: &'a X509Certificate<'_>) -> impl Iterator<Item = &'a 
 }
 
 fn session_target(session_marker: &str) -> Option<Target> {
-    Some(Target::Session(Marker::parse(session_marker)?.session.into()))
+    Some(Target::Session(
+        Marker::parse(session_marker)?.session.into(),
+    ))
 }
 
 #[cfg(test)]
@@ -91,8 +100,12 @@ mod tests {
 
     fn leaf_der(groups: &[&str]) -> Vec<u8> {
         let mut params = CertificateParams::default();
-        // rcgen keeps only one attribute per type, so the second organization is specified by its OID.
-        let types = [DnType::OrganizationName, DnType::CustomDnType(vec![2, 5, 4, 10])];
+        // rcgen keeps only one attribute per type, so the second organization is specified by its
+        // OID.
+        let types = [
+            DnType::OrganizationName,
+            DnType::CustomDnType(vec![2, 5, 4, 10]),
+        ];
         for (name, group) in types.into_iter().zip(groups) {
             params.distinguished_name.push(name, *group);
         }
@@ -142,7 +155,11 @@ mod tests {
         for group in ["sre", "gatepass:session:x"] {
             let foreign = leaf_der(&[group]);
             let actual = targets_from_pem(&[("CERTIFICATE", &foreign)]).unwrap();
-            assert_eq!(actual, [Target::CredentialId(credential_id(&foreign))], "{group}");
+            assert_eq!(
+                actual,
+                [Target::CredentialId(credential_id(&foreign))],
+                "{group}"
+            );
         }
     }
 
@@ -172,14 +189,19 @@ mod tests {
         };
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("tls.crt");
-        fs::write(&path, certificate(DnType::CommonName, SCOPED_COMMON_NAME).pem()).unwrap();
+        fs::write(
+            &path,
+            certificate(DnType::CommonName, SCOPED_COMMON_NAME).pem(),
+        )
+        .unwrap();
         assert!(matches!(targets(&path), Err(RevocationError::NoToken(_))));
 
         let targets_with_token = |token: String| {
             fs::write(dir.path().join(TOKEN_FILE), token).unwrap();
             targets(&path)
         };
-        let gateway_token = BASE64URL_NOPAD.encode(certificate(DnType::OrganizationName, &marker).der());
+        let gateway_token =
+            BASE64URL_NOPAD.encode(certificate(DnType::OrganizationName, &marker).der());
         let claims = BASE64URL_NOPAD.encode(format!(r#"{{"marker":"{marker}"}}"#).as_bytes());
         for token in [
             gateway_token,
@@ -202,7 +224,10 @@ mod tests {
     fn rejects_system_masters_certificate() {
         for groups in [&["system:masters"][..], &["sre", "system:masters"]] {
             let result = targets_from_pem(&[("CERTIFICATE", &leaf_der(groups))]);
-            assert!(matches!(result, Err(RevocationError::Irrevocable)), "{groups:?}");
+            assert!(
+                matches!(result, Err(RevocationError::Irrevocable)),
+                "{groups:?}"
+            );
         }
     }
 

@@ -1,30 +1,36 @@
 //! An emergency session that revokes its own certificate cannot read the result. It has succeeded
 //! if the cluster accepted the session before, and now refuses it as revoked.
 
-use std::{path::PathBuf, process::Stdio};
+use std::path::PathBuf;
+use std::process::Stdio;
 
 use gatepass_api::gateway::{MESSAGE_PREFIX, REVOKED_MESSAGE};
-use gatepass_api::revocation::{API_VERSION, PLURAL, Target, verdict::SETTLE_TIME};
+use gatepass_api::revocation::verdict::SETTLE_TIME;
+use gatepass_api::revocation::{API_VERSION, PLURAL, Target};
 use time::OffsetDateTime;
 
 use super::{RevocationError, kubectl, run_kubectl};
-use crate::{
-    break_glass::session::EmergencySessionStore, cli::ConnectionArgs, config::settings::Environment,
-    os::paths::Paths,
-};
+use crate::break_glass::session::EmergencySessionStore;
+use crate::cli::ConnectionArgs;
+use crate::config::settings::Environment;
+use crate::os::paths::Paths;
 
-pub const ALREADY_REFUSED: &str = "the cluster already refuses this context's credential as revoked; to add a \
-                                   revocation, use another credential";
+pub const ALREADY_REFUSED: &str = "the cluster already refuses this context's credential as \
+    revoked; to add a revocation, use another credential";
 
 /// Whether the only target is the certificate of an emergency session that is open on this machine.
 pub fn is_target(targets: &[Target], env: &Environment, now: OffsetDateTime) -> bool {
-    let ([Target::CredentialId(id)], Ok(paths)) =
-        (targets, Paths::from_env(|name| env.var(name).map(PathBuf::from)))
-    else {
+    let ([Target::CredentialId(id)], Ok(paths)) = (
+        targets,
+        Paths::from_env(|name| env.var(name).map(PathBuf::from)),
+    ) else {
         return false;
     };
     let sessions = EmergencySessionStore::new(&paths).list(now);
-    sessions.open.iter().any(|session| session.credential_id == *id)
+    sessions
+        .open
+        .iter()
+        .any(|session| session.credential_id == *id)
 }
 
 /// Whether a cluster's error says that the client's credential is revoked.

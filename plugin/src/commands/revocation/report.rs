@@ -1,11 +1,11 @@
-//! Tells the operator what `revoke` achieved in a cluster, and what to do next. One context and many share this wording.
+//! Tells the operator what `revoke` achieved in a cluster, and what to do next. One context and
+//! many share this wording.
 
-use gatepass_api::revocation::{Target, spread::ReportedAccount};
+use gatepass_api::revocation::Target;
+use gatepass_api::revocation::spread::ReportedAccount;
 
-use crate::{
-    cli::{RevocationTargetArgs, RevokeArgs},
-    commands::command_line::CommandLine,
-};
+use crate::cli::{RevocationTargetArgs, RevokeArgs};
+use crate::commands::command_line::CommandLine;
 
 /// The warning or, with `--require-known`, the error if no selected cluster has seen the target.
 pub const NOT_SEEN: &str = "no issuer has seen the target, so check its spelling";
@@ -22,7 +22,8 @@ pub fn missed_message(others: &[Target], has_skipped_account: bool) -> String {
         ""
     };
     format!(
-        "the user may still have access: {cause}the issuer has also seen {}, which is not revoked as strictly",
+        "the user may still have access: {cause}the issuer has also seen {}, which is not revoked \
+         as strictly",
         names.collect::<Vec<_>>().join(", ")
     )
 }
@@ -105,7 +106,8 @@ fn target_args(target: &Target) -> RevocationTargetArgs {
     args
 }
 
-/// Tells the operator whether the target can still log in or get a certificate, and how to prevent that.
+/// Tells the operator whether the target can still log in or get a certificate, and how to prevent
+/// that.
 pub fn new_logins_note(targets: &[Target], block: bool) -> &'static str {
     match targets.last() {
         _ if block => "New logins are blocked.",
@@ -113,10 +115,12 @@ pub fn new_logins_note(targets: &[Target], block: bool) -> &'static str {
             "New logins still work. To block them: kubectl gatepass revoke --user NAME --block"
         }
         Some(Target::CredentialId(_)) => {
-            "The certificate's session can still get a new certificate. To prevent that: kubectl gatepass revoke --session ID"
+            "The certificate's session can still get a new certificate. To prevent that: kubectl \
+             gatepass revoke --session ID"
         }
         _ => {
-            "New logins (kubectl gatepass login) are allowed again after one minute. To block them, repeat the command with --block"
+            "New logins (kubectl gatepass login) are allowed again after one minute. To block \
+             them, repeat the command with --block"
         }
     }
 }

@@ -2,7 +2,10 @@
 //! one would revoke nobody.
 
 use data_encoding::BASE32_NOPAD;
-use gatepass_api::revocation::{Target, spread::MAX_SPREAD, status::Account, verdict::Verdict};
+use gatepass_api::revocation::Target;
+use gatepass_api::revocation::spread::MAX_SPREAD;
+use gatepass_api::revocation::status::Account;
+use gatepass_api::revocation::verdict::Verdict;
 use gatepass_escape::{Escaped, check_typed_name};
 
 use crate::cli::RevokeArgs;
@@ -25,8 +28,8 @@ pub fn refusal(command: &RevokeArgs, targets: &[Target]) -> Option<String> {
     for reported in &command.accounts {
         if let Err(problem) = check_account(reported.account()) {
             return Some(format!(
-                "--account: {problem}. Copy the value from a retry command. To block an account by its \
-                 `sub` claim, use --subject SUB --subject-issuer URL --block"
+                "--account: {problem}. Copy the value from a retry command. To block an account by \
+                 its `sub` claim, use --subject SUB --subject-issuer URL --block"
             ));
         }
     }

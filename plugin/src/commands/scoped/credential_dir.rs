@@ -1,25 +1,20 @@
-//! The directory that `lend` and `sudo` give to a program. It contains an ordinary kubeconfig that needs no plugin.
+//! The directory that `lend` and `sudo` give to a program. It contains an ordinary kubeconfig that
+//! needs no plugin.
 
-use std::{
-    env::temp_dir,
-    fs::File,
-    io::{self, Write as _},
-    path::{Path, PathBuf},
-};
+use std::env::temp_dir;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
 
 use gatepass_api::CertificateResponse;
 use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
 
-use crate::{
-    config::settings::Environment,
-    error::CommandError,
-    keys::{CredentialKey, pkcs8_to_sec1},
-    os::{
-        files::{open_regular, persist},
-        memory_dir,
-    },
-};
+use crate::config::settings::Environment;
+use crate::error::CommandError;
+use crate::keys::{CredentialKey, pkcs8_to_sec1};
+use crate::os::files::{open_regular, persist};
+use crate::os::memory_dir;
 
 /// The name of the file with the gateway token, next to `tls.crt`.
 pub const TOKEN_FILE: &str = "token";
@@ -31,12 +26,14 @@ pub struct CredentialDir(TempDir);
 pub struct KubeconfigSpec<'a> {
     /// The user's own kubeconfig entries for the cluster.
     pub source_entries: &'a Value,
-    /// The name of the current context, which shell prompts show. The kubeconfig also has an identical context under the original name.
+    /// The name of the current context, which shell prompts show. The kubeconfig also has an
+    /// identical context under the original name.
     pub name: &'a str,
     /// Defaults to the namespace of the user's own context.
     pub namespace: Option<&'a str>,
-    /// Whether to write relative paths, which a container needs because it mounts the directory at a different path. Other programs get
-    /// absolute paths, because they may resolve relative paths against their working directory.
+    /// Whether to write relative paths, which a container needs because it mounts the directory at
+    /// a different path. Other programs get absolute paths, because they may resolve relative paths
+    /// against their working directory.
     pub is_for_container: bool,
 }
 
@@ -57,7 +54,8 @@ impl CredentialDir {
         builder.prefix("gatepass-");
         #[cfg(unix)]
         builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-        // Fall back to another location on failure: after `su`, `XDG_RUNTIME_DIR` points to another user's directory.
+        // Fall back to another location on failure: after `su`, `XDG_RUNTIME_DIR` points to another
+        // user's directory.
         let runtime_subdir = env
             .var("XDG_RUNTIME_DIR")
             .and_then(|parent| builder.tempdir_in(parent).ok());
@@ -111,28 +109,34 @@ impl CredentialDir {
             "clusters": [{"name": name, "cluster": cluster}],
             "users": [{"name": name, "user": {
                 "client-certificate": path("tls.crt"), "client-key": path("tls.key"),
-                // Set both fields: client-go rereads `tokenFile`, but the Node.js client and kr8s read only the inline token.
+                // Set both fields: client-go rereads `tokenFile`, but the Node.js client and kr8s
+                // read only the inline token.
                 "tokenFile": path(TOKEN_FILE), "token": token(response),
             }}],
             "contexts": contexts.collect::<Value>(),
         });
         self.write("tls.crt", &response.certificate)?;
-        self.write("tls.key", &pkcs8_to_sec1(&key.pem()).unwrap_or_else(|| key.pem()))?;
+        self.write(
+            "tls.key",
+            &pkcs8_to_sec1(&key.pem()).unwrap_or_else(|| key.pem()),
+        )?;
         self.write(TOKEN_FILE, token(response))?;
         self.write("config", &config.to_string())
     }
 
-    /// Replaces the token, in its file and in the kubeconfig. client-go rereads the file every minute.
+    /// Replaces the token, in its file and in the kubeconfig. client-go rereads the file every
+    /// minute.
     pub fn renew(
         &self,
         old: &CertificateResponse,
         new: &CertificateResponse,
     ) -> Result<(), CredentialDirError> {
-        // Update the existing kubeconfig, to preserve the program's own edits, such as `kubectl config set-context`. Rewrite it only if it
-        // contains the old token: a sandboxed program could replace it with a link to one of the user's private files, and rewriting would
-        // copy that file into the directory.
-        let config =
-            open_regular(&self.kubeconfig(), File::options().read(true)).and_then(io::read_to_string);
+        // Update the existing kubeconfig, to preserve the program's own edits, such as
+        // `kubectl config set-context`. Rewrite it only if it contains the old token: a sandboxed
+        // program could replace it with a link to one of the user's private files, and rewriting
+        // would copy that file into the directory.
+        let config = open_regular(&self.kubeconfig(), File::options().read(true))
+            .and_then(io::read_to_string);
         if let Ok(config) = config
             && !token(old).is_empty()
             && config.contains(token(old))

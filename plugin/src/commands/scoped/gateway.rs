@@ -1,38 +1,36 @@
 //! Finds the gateway of a kubeconfig context, and obtains and revokes scoped credentials there.
 
-use std::{
-    io::{self, IsTerminal as _},
-    time::Duration,
-};
+use std::io::{self, IsTerminal as _};
+use std::time::Duration;
 
 use gatepass_api::CertificateResponse;
 use serde::Deserialize as _;
 use serde_json::Value;
-use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 use tokio::time::timeout;
 
-use crate::{
-    auth::{
-        context::{AuthContext, TrustedContext},
-        exchange::{self, Scope},
-        login::{self, PinnedSession},
-        streams::HeldLease,
-    },
-    cli::{ContextArgs, TargetArgs},
-    clients::{
-        issuer::IssuerError,
-        kubeconfig::{self, Config, KubeconfigError},
-        ssh_agent,
-    },
-    commands::{context::route, logout::issuers::revoke_at},
-    config::settings::{ConfigFile, Environment, Settings},
-    error::{CommandError, Error},
-    http::Route,
-    keys::CredentialKey,
-    os::{clock::Clock, paths::Paths, runtime::block_on, terminal::Terminal},
-    session::Session,
-    text::{escape::Escaped, hints::SETUP_HINT},
-};
+use crate::auth::context::{AuthContext, TrustedContext};
+use crate::auth::exchange::{self, Scope};
+use crate::auth::login::{self, PinnedSession};
+use crate::auth::streams::HeldLease;
+use crate::cli::{ContextArgs, TargetArgs};
+use crate::clients::issuer::IssuerError;
+use crate::clients::kubeconfig::{self, Config, KubeconfigError};
+use crate::clients::ssh_agent;
+use crate::commands::context::route;
+use crate::commands::logout::issuers::revoke_at;
+use crate::config::settings::{ConfigFile, Environment, Settings};
+use crate::error::{CommandError, Error};
+use crate::http::Route;
+use crate::keys::CredentialKey;
+use crate::os::clock::Clock;
+use crate::os::paths::Paths;
+use crate::os::runtime::block_on;
+use crate::os::terminal::Terminal;
+use crate::session::Session;
+use crate::text::escape::Escaped;
+use crate::text::hints::SETUP_HINT;
 
 /// A trusted issuer that is also its cluster's gateway.
 pub struct Gateway<'a> {
@@ -51,7 +49,8 @@ pub enum ContextError {
     #[error("this context does not use Gatepass, or was created by `lend` or `sudo`")]
     NotGatepass,
     #[error(
-        "this command requires the Gatepass gateway, but this context connects directly to the API server"
+        "this command requires the Gatepass gateway, but this context connects directly to the API \
+         server"
     )]
     Direct,
     #[error("none of your contexts uses the gateway {}", Escaped(.0))]
@@ -67,7 +66,8 @@ impl CommandError for ContextError {
         let hint = match self {
             Self::Kubeconfig(_) => return None,
             Self::NotGatepass => {
-                "select another context with --context; if this shell was started by `lend` or `sudo`, use another terminal"
+                "select another context with --context; if this shell was started by `lend` or \
+                 `sudo`, use another terminal"
             }
             Self::Direct => "select another context with --context",
             // Do not suggest a setup command with this URL, because the requester chose it.
@@ -96,9 +96,11 @@ impl Gateway<'_> {
             let entries = kubeconfig::context_entries(context_args.context.as_deref()).await;
             let entries = entries.map_err(ContextError::from)?;
             let (target, route) = issuer_and_route(&entries)?;
-            let settings = Settings::for_user(&target, env, ConfigFile::read(&paths.config_file())?)?;
+            let settings =
+                Settings::for_user(&target, env, ConfigFile::read(&paths.config_file())?)?;
             let store = settings.store(paths)?;
-            // Do not prompt on Windows, where a login that waits for a pasted URL would consume the next input line meant for the program.
+            // Do not prompt on Windows, where a login that waits for a pasted URL would consume the
+            // next input line meant for the program.
             let ui = Terminal {
                 interactive: cfg!(unix) && io::stdin().is_terminal(),
                 ..Terminal::INTERACTIVE
@@ -118,7 +120,8 @@ impl Gateway<'_> {
         })?
     }
 
-    /// Calls `request` with the user's session. Only the command's first call may start a login; later calls must use the same session.
+    /// Calls `request` with the user's session. Only the command's first call may start a login;
+    /// later calls must use the same session.
     pub async fn with_session<T>(
         &self,
         request: impl AsyncFn(&Session) -> Result<T, Error>,
@@ -127,14 +130,16 @@ impl Gateway<'_> {
         login::retry_after_login(&self.context, attempt, async || Ok(())).await
     }
 
-    /// Requests a gateway token for this key. If the issuer also returns a bearer token, it replaces the gateway token in `pass`.
+    /// Requests a gateway token for this key. If the issuer also returns a bearer token, it
+    /// replaces the gateway token in `pass`.
     pub async fn issue_token(
         &self,
         key: &CredentialKey,
         scope: Scope<'_>,
     ) -> Result<CertificateResponse, Error> {
-        let request =
-            async |session: &Session| exchange::certificate(&self.context, session, key.csr()?, scope).await;
+        let request = async |session: &Session| {
+            exchange::certificate(&self.context, session, key.csr()?, scope).await
+        };
         let mut issued = self.with_session(request).await?;
         self.lease.set(&self.context, &issued);
         if let Some(bearer) = issued.bearer_token {
@@ -146,8 +151,9 @@ impl Gateway<'_> {
     /// Parses a timestamp from the issuer and converts it to the local clock.
     pub fn local_time(&self, text: &str) -> Result<OffsetDateTime, Error> {
         let time = OffsetDateTime::parse(text, &Rfc3339);
-        let time = time
-            .map_err(|error| IssuerError::InvalidResponse(self.context.issuer.clone(), error.to_string()))?;
+        let time = time.map_err(|error| {
+            IssuerError::InvalidResponse(self.context.issuer.clone(), error.to_string())
+        })?;
         Ok(time.saturating_sub(self.context.pins.clock_offset()))
     }
 
@@ -156,11 +162,12 @@ impl Gateway<'_> {
         Duration::from_secs(10) + ssh_agent::extra_timeout(self.context.settings)
     }
 
-    /// Revokes a scoped credential, so that copies of it stop working. `session_id` is the credential's own, not that of the user's login.
+    /// Revokes a scoped credential, so that copies of it stop working. `session_id` is the
+    /// credential's own, not that of the user's login.
     pub async fn revoke(&self, session_id: &str) {
         let ctx = &self.context;
-        // Use the session that obtained the credential, because the stored session may have been deleted, or replaced by a login to another
-        // account.
+        // Use the session that obtained the credential, because the stored session may have been
+        // deleted, or replaced by a login to another account.
         let Some(session) = self.session.get() else {
             return;
         };
@@ -173,7 +180,8 @@ impl Gateway<'_> {
             Err(_) => "the issuer did not respond".into(),
         };
         ctx.say(&format!(
-            "failed to revoke the program's token, so a copy of its credential directory would work until the token expires: {reason}"
+            "failed to revoke the program's token, so a copy of its credential directory would \
+             work until the token expires: {reason}"
         ));
     }
 }

@@ -1,24 +1,21 @@
 //! The program that `lend` or `sudo` runs.
 
-use std::{
-    env::{consts::EXE_EXTENSION, split_paths},
-    ffi::{OsStr, OsString},
-    io,
-    path::Path,
-    pin::pin,
-    process::ExitStatus,
-};
+use std::env::consts::EXE_EXTENSION;
+use std::env::split_paths;
+use std::ffi::{OsStr, OsString};
+use std::io;
+use std::path::Path;
+use std::pin::pin;
+use std::process::ExitStatus;
 
 use futures_util::FutureExt as _;
 use tokio::process::Command;
 
-use crate::{
-    commands::scoped::credential_dir::CredentialDir,
-    config::settings::Environment,
-    error::{CommandError, Error},
-    os::platform::Signals,
-    text::escape::Escaped,
-};
+use crate::commands::scoped::credential_dir::CredentialDir;
+use crate::config::settings::Environment;
+use crate::error::{CommandError, Error};
+use crate::os::platform::Signals;
+use crate::text::escape::Escaped;
 
 /// A program whose executable was found, and its arguments.
 pub struct Program<'a> {
@@ -36,22 +33,27 @@ pub enum ProgramError {
 
 impl CommandError for ProgramError {
     fn hint(&self) -> Option<String> {
-        let hint = "put the complete command after --, for example: -- kubectl get pods. Shell aliases are not supported";
+        let hint = "put the complete command after --, for example: -- kubectl get pods. Shell \
+                    aliases are not supported";
         matches!(self, Self::Missing(_)).then(|| hint.into())
     }
 }
 
 impl<'a> Program<'a> {
-    /// Locates the program up front, so that a typo is caught before anyone logs in or approves a request.
+    /// Locates the program up front, so that a typo is caught before anyone logs in or approves a
+    /// request.
     pub fn find(
         program: &'a OsStr,
         arguments: &'a [OsString],
         env: &Environment,
     ) -> Result<Self, ProgramError> {
         let path = Path::new(program);
-        let exists = |path: &Path| path.is_file() || path.with_added_extension(EXE_EXTENSION).is_file();
+        let exists =
+            |path: &Path| path.is_file() || path.with_added_extension(EXE_EXTENSION).is_file();
         let is_found = match path.components().count() {
-            1 => split_paths(env.var("PATH").unwrap_or_default()).any(|dir| exists(&dir.join(path))),
+            1 => {
+                split_paths(env.var("PATH").unwrap_or_default()).any(|dir| exists(&dir.join(path)))
+            }
             _ => exists(path),
         };
         let program = Self { path, arguments };
@@ -75,7 +77,8 @@ impl<'a> Program<'a> {
         Escaped(&name.to_string_lossy()).to_string()
     }
 
-    /// Runs the program with the directory's kubeconfig while polling `background`, and propagates its exit code.
+    /// Runs the program with the directory's kubeconfig while polling `background`, and propagates
+    /// its exit code.
     pub async fn run(
         &self,
         credential_dir: &CredentialDir,
@@ -99,7 +102,8 @@ impl<'a> Program<'a> {
     }
 }
 
-/// Propagates a child's exit code. If the child was killed, uses 255, as ssh does for its own errors.
+/// Propagates a child's exit code. If the child was killed, uses 255, as ssh does for its own
+/// errors.
 pub fn propagate_exit(status: ExitStatus) -> Result<(), Error> {
     match status.code().and_then(|code| code.try_into().ok()) {
         Some(0) => Ok(()),

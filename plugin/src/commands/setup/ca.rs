@@ -1,4 +1,5 @@
-//! Fetches an issuer's private CA and verifies it against the hash given by the user, as `kubeadm join` does.
+//! Fetches an issuer's private CA and verifies it against the hash given by the user, as
+//! `kubeadm join` does.
 
 use std::iter::once;
 
@@ -7,11 +8,9 @@ use gatepass_api::{ClusterInfo, path};
 use pem::Pem;
 use x509_parser::parse_x509_certificate;
 
-use crate::{
-    clients::issuer::IssuerError,
-    config::settings::{IssuerUrl, normalize_certificates},
-    http,
-};
+use crate::clients::issuer::IssuerError;
+use crate::config::settings::{IssuerUrl, normalize_certificates};
+use crate::http;
 
 /// Returns the CA certificates that this hash covers, or `None` if the issuer sends none. The rest
 /// of the response is ignored, because it may come from an attacker.
@@ -19,7 +18,8 @@ pub(super) async fn fetch_by_hash(
     issuer: &IssuerUrl,
     hash: &[u8; 32],
 ) -> Result<Option<String>, IssuerError> {
-    let blocks = pem::parse_many(get_unverified(issuer, path::AUTHORITY).await?).unwrap_or_default();
+    let blocks =
+        pem::parse_many(get_unverified(issuer, path::AUTHORITY).await?).unwrap_or_default();
     if blocks.is_empty() {
         require_issuer(issuer).await?;
     }
@@ -33,8 +33,8 @@ fn select_by_hash<'a>(bundle: &'a [Pem], hash: &[u8]) -> Option<&'a [Pem]> {
     candidates.find(|cas| key_hash(cas).is_some_and(|actual| actual.as_ref() == hash))
 }
 
-/// Fails unless an issuer responds at this URL, so that a mistyped URL is not reported as a wrong CA. The response is not verified, so it
-/// may only select an error message.
+/// Fails unless an issuer responds at this URL, so that a mistyped URL is not reported as a wrong
+/// CA. The response is not verified, so it may only select an error message.
 pub(super) async fn require_issuer(issuer: &IssuerUrl) -> Result<(), IssuerError> {
     let response = get_unverified(issuer, path::CLUSTER).await?;
     if serde_json::from_slice::<ClusterInfo>(&response).is_ok() {

@@ -1,11 +1,9 @@
 //! Builds the kubeconfig entries of one cluster.
 
 use data_encoding::BASE64;
-use gatepass_api::{
-    ApiServer,
-    gateway::Discovery,
-    kubeconfig::{EXTENSION, GATEWAY_FLAG, entries_with_issuer},
-};
+use gatepass_api::ApiServer;
+use gatepass_api::gateway::Discovery;
+use gatepass_api::kubeconfig::{EXTENSION, GATEWAY_FLAG, entries_with_issuer};
 use serde_json::{Value, json};
 
 use crate::config::trusted_issuers::TrustedIssuer;
@@ -26,8 +24,9 @@ pub(super) fn server_settings(server: &ApiServer) -> Value {
     json!({"server": server.url, "certificate-authority-data": ca.map(|ca| BASE64.encode(ca.as_bytes()))})
 }
 
-/// Returns a kubeconfig with one context, to be merged into the user's. `server` has the settings of its cluster entry, and `program`
-/// is the command that runs this plugin. `profile` is the argument of the existing user entry, which an update must not lose.
+/// Returns a kubeconfig with one context, to be merged into the user's. `server` has the settings
+/// of its cluster entry, and `program` is the command that runs this plugin. `profile` is the
+/// argument of the existing user entry, which an update must not lose.
 pub(super) fn entries(
     names: &Names,
     server: &Value,
@@ -36,8 +35,8 @@ pub(super) fn entries(
     program: &str,
     profile: Option<&str>,
 ) -> Value {
-    // Clear these keys first, because kubectl rejects a cluster entry that has more than one of them. When the entries are merged, a null
-    // value removes the key.
+    // Clear these keys first, because kubectl rejects a cluster entry that has more than one of
+    // them. When the entries are merged, a null value removes the key.
     let mut cluster = json!({
         "certificate-authority": null,
         "certificate-authority-data": null,
@@ -52,8 +51,9 @@ pub(super) fn entries(
         "certificateAuthorityData": ca.map(|ca| BASE64.encode(ca.as_bytes())),
     }}]);
     let mut entries = entries_with_issuer(&names.cluster, &cluster, program, &trusted.url);
-    // Add `--gateway` only if the issuer already accepts a certificate alone. Otherwise, during a later upgrade, a client library could get
-    // only a certificate from a new replica, and the old replicas would reject it without the token.
+    // Add `--gateway` only if the issuer already accepts a certificate alone. Otherwise, during a
+    // later upgrade, a client library could get only a certificate from a new replica, and the old
+    // replicas would reject it without the token.
     let accepts_certificate_alone =
         (discovery.gateway.as_ref()).is_some_and(|gateway| gateway.certificate_alone);
     if let Some(args) = entries["users"][0]["user"]["exec"]["args"].as_array_mut() {

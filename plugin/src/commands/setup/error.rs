@@ -1,23 +1,32 @@
-use std::{io, path::PathBuf};
+use std::io;
+use std::path::PathBuf;
 
-use crate::{
-    config::{settings::IssuerUrl, trusted_issuers::TrustError},
-    error::CommandError,
-    text::escape::Escaped,
-};
+use crate::config::settings::IssuerUrl;
+use crate::config::trusted_issuers::TrustError;
+use crate::error::CommandError;
+use crate::text::escape::Escaped;
 
 /// Why `setup` failed. Only [`SetupError::WriteFailed`] leaves changes behind.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
     /// The issuer has a private CA, and `--ca-hash` is missing.
-    #[error("the certificate of {0} is signed by a CA that this machine does not trust; nothing was written")]
+    #[error(
+        "the certificate of {0} is signed by a CA that this machine does not trust; nothing was \
+         written"
+    )]
     UnknownCa(IssuerUrl),
-    #[error("the certificate of {0} is not signed by the CA that you trusted before; nothing was written")]
+    #[error(
+        "the certificate of {0} is not signed by the CA that you trusted before; nothing was \
+         written"
+    )]
     CaChanged(IssuerUrl),
     #[error("the CA of {0} does not match --ca-hash; nothing was written")]
     CaHashMismatch(IssuerUrl),
     /// The issuer's configuration lacks the API server's address.
-    #[error("the issuer {0} does not publish the address of the cluster's API server; nothing was written")]
+    #[error(
+        "the issuer {0} does not publish the address of the cluster's API server; nothing was \
+         written"
+    )]
     NoApiServer(IssuerUrl),
     #[error("the kubeconfig has no {}; nothing was written", Escaped(.0))]
     NoEntry(String),
@@ -32,7 +41,10 @@ pub enum SetupError {
     /// The kubeconfig or kuberc cannot be used.
     #[error("cannot use {path}: {source}; nothing was written", path = path.display())]
     File { path: PathBuf, source: io::Error },
-    #[error("the issuer is now trusted, but {path} cannot be written: {source}", path = path.display())]
+    #[error(
+        "the issuer is now trusted, but {path} cannot be written: {source}",
+        path = path.display()
+    )]
     WriteFailed { path: PathBuf, source: io::Error },
 }
 
@@ -40,28 +52,32 @@ impl CommandError for SetupError {
     fn hint(&self) -> Option<String> {
         let hint = match self {
             Self::UnknownCa(_) => {
-                "ask your platform team for the complete setup command, including --ca-hash sha256:…"
+                "ask your platform team for the complete setup command, including --ca-hash \
+                 sha256:…"
             }
             Self::CaChanged(_) => {
-                "ask your platform team whether the CA has changed; if so, pass --ca-hash with the new hash, or --system-ca for a \
-                 public CA"
+                "ask your platform team whether the CA has changed; if so, pass --ca-hash with the \
+                 new hash, or --system-ca for a public CA"
             }
             Self::CaHashMismatch(_) => {
-                "ask your platform team for the current setup command; if it has the same --ca-hash, tell them that an attacker may be \
-                 impersonating the issuer"
+                "ask your platform team for the current setup command; if it has the same \
+                 --ca-hash, tell them that an attacker may be impersonating the issuer"
             }
             Self::NoApiServer(_) => {
-                "ask your platform team to set cluster.apiServer in the issuer's configuration; or, if your kubeconfig has \
-                 the cluster already, add --cluster NAME or --from-kubelogin CONTEXT"
+                "ask your platform team to set cluster.apiServer in the issuer's configuration; \
+                 or, if your kubeconfig has the cluster already, add --cluster NAME or \
+                 --from-kubelogin CONTEXT"
             }
             Self::PinChanged(_) => {
-                "if your platform team announced this change, repeat the command in a terminal without --yes, and confirm it"
+                "if your platform team announced this change, repeat the command in a terminal \
+                 without --yes, and confirm it"
             }
             Self::NoEntry(_) => "list the entries: kubectl config view",
             Self::NoTerminal => "review the changes with --dry-run, then add --yes",
             Self::Declined => return None,
             Self::File { .. } => {
-                "make sure that the file is valid YAML, and that you can write to it and its directory"
+                "make sure that the file is valid YAML, and that you can write to it and its \
+                 directory"
             }
             Self::WriteFailed { .. } => {
                 "make sure that you can write to the file, then run the command again"

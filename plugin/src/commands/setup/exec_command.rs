@@ -1,25 +1,27 @@
-//! Chooses the `command` of the kubeconfig's user entry: a name for this program that stays valid after an upgrade.
+//! Chooses the `command` of the kubeconfig's user entry: a name for this program that stays valid
+//! after an upgrade.
 
-use std::{
-    env::{consts::EXE_SUFFIX, current_exe, split_paths},
-    path::{Path, PathBuf},
-    process::Stdio,
-    time::Duration,
-};
+use std::env::consts::EXE_SUFFIX;
+use std::env::{current_exe, split_paths};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
 
-use tokio::{process::Command, time::timeout};
+use tokio::process::Command;
+use tokio::time::timeout;
 
-use crate::{clients::kubeconfig::is_this_program, config::settings::Environment};
+use crate::clients::kubeconfig::is_this_program;
+use crate::config::settings::Environment;
 
 const PROGRAM_NAME: &str = "kubectl-gatepass";
 
 const SHIM_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the command that runs this program. Prefers an absolute path, because programs started from a desktop (Lens, VS Code) do not
-/// inherit the shell's `PATH`.
+/// Returns the command that runs this program. Prefers an absolute path, because programs started
+/// from a desktop (Lens, VS Code) do not inherit the shell's `PATH`.
 ///
-/// Prefers a shim or link in `PATH` over the executable's own path, because package and version managers install the executable into a
-/// directory that the next upgrade removes.
+/// Prefers a shim or link in `PATH` over the executable's own path, because package and version
+/// managers install the executable into a directory that the next upgrade removes.
 pub(super) async fn command(env: &Environment) -> String {
     let candidates: Vec<_> = split_paths(env.var("PATH").unwrap_or_default())
         .filter(|dir| dir.is_absolute())
@@ -33,7 +35,8 @@ pub(super) async fn command(env: &Environment) -> String {
         }
     }
     let path = match candidates.into_iter().find(|path| is_this_program(path)) {
-        // Some version managers put a versioned directory in `PATH` instead of a shim. Use the bare name, which survives an upgrade.
+        // Some version managers put a versioned directory in `PATH` instead of a shim. Use the bare
+        // name, which survives an upgrade.
         Some(path) if is_versioned(&path) => None,
         Some(path) => Some(path),
         None => current_exe().ok(),
@@ -52,7 +55,9 @@ async fn starts_this_program(path: &Path) -> bool {
     let Ok(Ok(output)) = timeout(SHIM_TIMEOUT, shim.output()).await else {
         return false;
     };
-    is_this_program(&PathBuf::from(String::from_utf8_lossy(&output.stdout).trim_end()))
+    is_this_program(&PathBuf::from(
+        String::from_utf8_lossy(&output.stdout).trim_end(),
+    ))
 }
 
 /// Whether the path contains a version number such as `1.2`.
@@ -64,7 +69,9 @@ fn is_versioned(path: &Path) -> bool {
 #[cfg(test)]
 #[cfg(unix)]
 mod tests {
-    use std::{env::join_paths, fs, os::unix::fs::symlink};
+    use std::env::join_paths;
+    use std::fs;
+    use std::os::unix::fs::symlink;
 
     use super::*;
 
@@ -112,6 +119,9 @@ mod tests {
     async fn uses_bare_name_for_versioned_directory() {
         let root = tempfile::tempdir().unwrap();
         let install_dir = install(root.path(), "installs/v1.2.0/bin", &current_exe().unwrap());
-        assert_eq!(command_for_path(&[&install_dir]).await, Path::new(PROGRAM_NAME));
+        assert_eq!(
+            command_for_path(&[&install_dir]).await,
+            Path::new(PROGRAM_NAME)
+        );
     }
 }

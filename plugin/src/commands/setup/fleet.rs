@@ -1,7 +1,8 @@
 //! `setup --fleet`: sets up every cluster that a fleet file lists, with one confirmation.
 //!
-//! The fleet [`mod@file`] is untrusted. The command contacts each issuer and builds a [`plan`], which compares the issuer's [`pins`] with
-//! the previously accepted pins in the [`history`]. Nothing is written until the user confirms the [`report`]. [`ownership`] identifies the
+//! The fleet [`mod@file`] is untrusted. The command contacts each issuer and builds a [`plan`],
+//! which compares the issuer's [`pins`] with the previously accepted pins in the [`history`].
+//! Nothing is written until the user confirms the [`report`]. [`ownership`] identifies the
 //! kubeconfig entries that belong to the fleet.
 
 mod error;
@@ -14,31 +15,27 @@ mod report;
 
 use std::io::Write;
 
-use super::{
-    ca, confirm,
-    entries::server_settings,
-    exec_command,
-    kubeconfig::Kubeconfig,
-    proxy,
-    yaml_file::{Prepared, YamlFile, prepare_all},
-};
-use crate::{
-    auth::context::AuthContext,
-    cli::{FleetArgs, OutputFormat, SetupArgs},
-    config::{
-        settings::{Environment, Settings, read_pem},
-        trusted_issuers::{TrustedIssuer, TrustedIssuersFile},
-    },
-    error::Error,
-    os::{clock::Clock, parallel::for_each_cluster, paths::Paths, terminal::Ui},
-    output::print,
-};
 use error::{ClusterError, FleetError};
 use file::{Entry, Source};
 use history::History;
 use ownership::Ownership;
 use plan::{ContactedIssuer, Planner};
 use report::{Action, Report};
+
+use super::entries::server_settings;
+use super::kubeconfig::Kubeconfig;
+use super::yaml_file::{Prepared, YamlFile, prepare_all};
+use super::{ca, confirm, exec_command, proxy};
+use crate::auth::context::AuthContext;
+use crate::cli::{FleetArgs, OutputFormat, SetupArgs};
+use crate::config::settings::{Environment, Settings, read_pem};
+use crate::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
+use crate::error::Error;
+use crate::os::clock::Clock;
+use crate::os::parallel::for_each_cluster;
+use crate::os::paths::Paths;
+use crate::os::terminal::Ui;
+use crate::output::print;
 
 /// The settings and services that `setup --fleet` uses.
 pub struct FleetSetup<'a> {
@@ -75,8 +72,17 @@ impl FleetSetup<'_> {
         let issuers_file = TrustedIssuersFile::new(self.paths.state_dir());
         let (trusted, store) = (issuers_file.all()?, self.settings.store(self.paths)?);
         let responses = for_each_cluster(&selected, async |entry| {
-            let ctx = AuthContext::new(&entry.url, self.settings, self.paths, &store, self.clock, self.ui);
-            let old_pins = trusted.iter().find(|issuer| issuer.url == entry.url.as_str());
+            let ctx = AuthContext::new(
+                &entry.url,
+                self.settings,
+                self.paths,
+                &store,
+                self.clock,
+                self.ui,
+            );
+            let old_pins = trusted
+                .iter()
+                .find(|issuer| issuer.url == entry.url.as_str());
             contact_issuer(&ctx, entry, command.idp.clone(), old_pins).await
         })
         .await;
@@ -118,8 +124,9 @@ impl FleetSetup<'_> {
                 return Ok(());
             }
             let prepared_files = prepare_all(&files)?;
-            // Write the history first. Otherwise, a failure could leave issuers trusted without a history, and the next run would be
-            // treated as a first run, in which `--yes` accepts new clusters.
+            // Write the history first. Otherwise, a failure could leave issuers trusted without a
+            // history, and the next run would be treated as a first run, in which `--yes` accepts
+            // new clusters.
             let rows = plan.rows.iter();
             history.record(rows.filter_map(|row| Some((&row.name, row.pins.as_ref()?))))?;
             issuers_file.save_all(&plan.issuers)?;
@@ -133,13 +140,15 @@ impl FleetSetup<'_> {
         apply_result?;
         if let Some(context) = plan.first_added() {
             self.ui.say(&format!(
-                "kubectl-gatepass: done; now run: kubectl --context {context} get pods\n  to list all contexts: kubectl config get-contexts"
+                "kubectl-gatepass: done; now run: kubectl --context {context} get pods\n  to list \
+                 all contexts: kubectl config get-contexts"
             ));
         }
         Ok(report.check_failures()?)
     }
 
-    /// Fails unless the user accepts the whole report, at a prompt or with flags. Returns `false` if there is nothing to confirm.
+    /// Fails unless the user accepts the whole report, at a prompt or with flags. Returns `false`
+    /// if there is nothing to confirm.
     fn require_consent(&self, report: &Report<'_>, is_first_run: bool) -> Result<bool, Error> {
         let FleetArgs {
             allow_new,
@@ -165,26 +174,31 @@ impl FleetSetup<'_> {
     }
 }
 
-/// Fetches the proposed pins from the entry's issuer, without sending a token. `old_pins` has the pins that are already stored for it.
+/// Fetches the proposed pins from the entry's issuer, without sending a token. `old_pins` has the
+/// pins that are already stored for it.
 async fn contact_issuer(
     ctx: &AuthContext<'_>,
     entry: &Entry,
     idp: Option<String>,
     old_pins: Option<&TrustedIssuer>,
 ) -> Result<ContactedIssuer, Error> {
-    // If the entry has no `caHash`, do not use the pinned CA, because the issuer may have moved to a public CA.
+    // If the entry has no `caHash`, do not use the pinned CA, because the issuer may have moved to
+    // a public CA.
     let ca = match &entry.ca_hash {
-        Some(hash) => Some((ca::fetch_by_hash(ctx.issuer, hash).await?).ok_or(ClusterError::CaHashMismatch)?),
+        Some(hash) => {
+            Some((ca::fetch_by_hash(ctx.issuer, hash).await?).ok_or(ClusterError::CaHashMismatch)?)
+        }
         None => {
             let issuer_settings = ctx.settings.file.issuer_settings(ctx.issuer);
-            let path =
-                issuer_settings.and_then(|issuer_settings| issuer_settings.certificate_authority.clone());
+            let path = issuer_settings
+                .and_then(|issuer_settings| issuer_settings.certificate_authority.clone());
             path.map(read_pem).transpose()?
         }
     };
     let unknown_ca = ClusterError::UnknownCa.into();
     let (issuer, discovery) = proxy::propose_pins(ctx, ca, idp, old_pins, unknown_ca).await?;
-    let mut server = (discovery.cluster.api_server.as_ref()).map_or_else(Default::default, server_settings);
+    let mut server =
+        (discovery.cluster.api_server.as_ref()).map_or_else(Default::default, server_settings);
     proxy::add_proxy_ca(ctx, &mut server).await;
     Ok(ContactedIssuer {
         issuer,

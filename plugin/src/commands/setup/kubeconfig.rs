@@ -1,38 +1,42 @@
 //! Edits the kubeconfig and kubectl's preferences (kuberc), leaving unrelated entries unchanged.
 
-use std::{
-    collections::HashSet,
-    env::split_paths,
-    io,
-    path::{Path, PathBuf},
-};
+use std::collections::HashSet;
+use std::env::split_paths;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use gatepass_api::kubeconfig::{GATEWAY_FLAG, GATEWAY_VARIABLE, USER, user_name};
 use serde_json::{Map, Value, json};
 
-use super::{
-    SetupError,
-    entries::{Names, PROFILE_FLAG},
-    yaml_file::YamlFile,
-};
-use crate::{config::settings::Environment, text::document::expand_tilde};
+use super::SetupError;
+use super::entries::{Names, PROFILE_FLAG};
+use super::yaml_file::YamlFile;
+use crate::config::settings::Environment;
+use crate::text::document::expand_tilde;
 
-/// The path of a file in the `.kube` directory. On Windows, there are up to three home directories, and kubectl uses the first that
-/// contains a kubeconfig. If none does, kubectl prefers `HOME`, then `USERPROFILE`, because `HOMEDRIVE` may be a network drive that is not
-/// always reachable.
+/// The path of a file in the `.kube` directory. On Windows, there are up to three home directories,
+/// and kubectl uses the first that contains a kubeconfig. If none does, kubectl prefers `HOME`,
+/// then `USERPROFILE`, because `HOMEDRIVE` may be a network drive that is not always reachable.
 fn kube_dir_file(env: &Environment, name: &str) -> PathBuf {
     let drive = env.var("HOMEDRIVE").zip(env.var("HOMEPATH"));
     let drive = drive.map(|(drive, path)| format!("{drive}{path}"));
     let homes = [env.var("HOME"), drive.as_deref(), env.var("USERPROFILE")];
     let homes = if cfg!(windows) { &homes } else { &homes[..1] };
-    let directories = homes.iter().flatten().map(|home| Path::new(home).join(".kube"));
+    let directories = homes
+        .iter()
+        .flatten()
+        .map(|home| Path::new(home).join(".kube"));
     let directories: Vec<_> = directories.collect();
     let with_config = directories.iter().find(|kube| kube.join("config").exists());
     let fallback = match env.var("HOME") {
         Some(_) => directories.first(),
         None => directories.last(),
     };
-    with_config.or(fallback).cloned().unwrap_or_default().join(name)
+    with_config
+        .or(fallback)
+        .cloned()
+        .unwrap_or_default()
+        .join(name)
 }
 
 /// The lists of named entries in a kubeconfig.
@@ -60,7 +64,8 @@ impl List {
     }
 }
 
-/// A kubeconfig made of one or more files. If two files have an entry with the same name, the first takes precedence.
+/// A kubeconfig made of one or more files. If two files have an entry with the same name, the first
+/// takes precedence.
 pub struct Kubeconfig {
     pub(super) files: Vec<YamlFile>,
 }
@@ -90,8 +95,9 @@ impl Kubeconfig {
         }
     }
 
-    /// The files to write, including kubectl's preferences if their credential plugin allowlist lacks `program`. `KUBERC=off` needs no
-    /// special case: it is read as a missing file, which has no allowlist to edit.
+    /// The files to write, including kubectl's preferences if their credential plugin allowlist
+    /// lacks `program`. `KUBERC=off` needs no special case: it is read as a missing file, which has
+    /// no allowlist to edit.
     pub(super) fn into_changed_files(
         self,
         env: &Environment,
@@ -106,7 +112,8 @@ impl Kubeconfig {
         Ok(files.filter(YamlFile::is_changed).collect())
     }
 
-    /// Finds an entry by name in a list such as `clusters`, and returns it with the index of its file.
+    /// Finds an entry by name in a list such as `clusters`, and returns it with the index of its
+    /// file.
     fn find(&self, list: &str, name: &Value) -> Option<(usize, &Value)> {
         let mut files = self.files.iter().enumerate();
         files.find_map(|(index, file)| {
@@ -115,21 +122,22 @@ impl Kubeconfig {
         })
     }
 
-    /// The name and settings of each entry. If several entries have the same name, only the first is returned.
+    /// The name and settings of each entry. If several entries have the same name, only the first
+    /// is returned.
     pub fn entries(&self, list: List) -> Vec<(&str, &Value)> {
         let lists = self
             .files
             .iter()
             .filter_map(|file| file.documents[0][list.key()].as_array());
         let entries = lists.flatten();
-        let entries =
-            entries.filter_map(|entry| Some((entry["name"].as_str()?, &entry[list.settings_key()])));
+        let entries = entries
+            .filter_map(|entry| Some((entry["name"].as_str()?, &entry[list.settings_key()])));
         let mut seen = HashSet::new();
         entries.filter(|(name, _)| seen.insert(*name)).collect()
     }
 
-    /// Removes the entry with this name from the first file that has one. If the entry is the current context, also clears
-    /// `current-context`.
+    /// Removes the entry with this name from the first file that has one. If the entry is the
+    /// current context, also clears `current-context`.
     pub(super) fn remove(&mut self, list: List, name: &str) {
         let file_index = self.find(list.key(), &name.into()).map(|(index, _)| index);
         if let Some(entries) =
@@ -144,8 +152,8 @@ impl Kubeconfig {
         }
     }
 
-    /// Adds entries. An existing entry is updated in its own file. New entries go where `kubectl config` puts them: into the first file
-    /// that exists, or else into the last.
+    /// Adds entries. An existing entry is updated in its own file. New entries go where
+    /// `kubectl config` puts them: into the first file that exists, or else into the last.
     pub(super) fn merge(&mut self, entries: &Value) {
         let first_existing = self.files.iter().position(|file| file.exists());
         let default_index = first_existing.unwrap_or(self.files.len() - 1);
@@ -158,7 +166,10 @@ impl Kubeconfig {
                         merge(&mut file.documents[0], json!({ key: [entry] }));
                     }
                 }
-                value => merge(&mut self.files[default_index].documents[0], json!({ key: value })),
+                value => merge(
+                    &mut self.files[default_index].documents[0],
+                    json!({ key: value }),
+                ),
             }
         }
     }
@@ -171,8 +182,9 @@ impl Kubeconfig {
         contexts.find(|context| !context.is_empty())
     }
 
-    /// Picks the names of the entries for the cluster that an issuer calls `preferred`. If the user or the issuer has renamed what an earlier
-    /// run wrote, returns the current names. `server` has the settings of the new cluster entry.
+    /// Picks the names of the entries for the cluster that an issuer calls `preferred`. If the user
+    /// or the issuer has renamed what an earlier run wrote, returns the current names. `server` has
+    /// the settings of the new cluster entry.
     pub(super) fn names(&self, preferred: &str, issuer: &str, server: &Value) -> Names {
         let name = self.available_name(preferred, issuer);
         let contexts = self.entries(List::Contexts).into_iter();
@@ -185,7 +197,8 @@ impl Kubeconfig {
             let is_own = if cluster == name {
                 has_own_user || self.has_replaceable_user(settings, issuer)
             } else {
-                // An entry with another server is a second route to the cluster, such as a tunnel or the one for break-glass.
+                // An entry with another server is a second route to the cluster, such as a tunnel
+                // or the one for break-glass.
                 let entry = self.cluster(cluster).ok()?;
                 has_own_user && has_issuer(&entry, issuer) && entry["server"] == server["server"]
             };
@@ -206,8 +219,8 @@ impl Kubeconfig {
         }
     }
 
-    /// Picks the name of a cluster's user entry. Reuses an existing entry only if it runs this plugin for this issuer. Other entries are
-    /// left alone, because other contexts may need them.
+    /// Picks the name of a cluster's user entry. Reuses an existing entry only if it runs this
+    /// plugin for this issuer. Other entries are left alone, because other contexts may need them.
     fn available_user_name(&self, cluster: &str, issuer: &str) -> String {
         let mut name = user_name(cluster);
         while self
@@ -229,10 +242,12 @@ impl Kubeconfig {
     }
 
     pub(super) fn user(&self, name: &str) -> Option<&Value> {
-        self.find("users", &name.into()).map(|(_, entry)| &entry["user"])
+        self.find("users", &name.into())
+            .map(|(_, entry)| &entry["user"])
     }
 
-    /// Derives a name for the context and cluster from `preferred`. No unrelated entry has that name, and it is safe to paste into a shell.
+    /// Derives a name for the context and cluster from `preferred`. No unrelated entry has that
+    /// name, and it is safe to paste into a shell.
     fn available_name(&self, preferred: &str, issuer: &str) -> String {
         let is_shell_safe = |c: char| c.is_alphanumeric() || "-_.".contains(c);
         let mut name: String = preferred
@@ -246,10 +261,11 @@ impl Kubeconfig {
     }
 
     fn is_name_available(&self, name: &str, issuer: &str) -> bool {
-        // Reuse an existing context only if `setup` wrote it for this issuer. Otherwise, an issuer could choose a cluster name that
-        // redirects an unrelated context to its own API server.
-        let is_generated =
-            |context: &Value| context["cluster"] == name && self.has_replaceable_user(context, issuer);
+        // Reuse an existing context only if `setup` wrote it for this issuer. Otherwise, an issuer
+        // could choose a cluster name that redirects an unrelated context to its own API server.
+        let is_generated = |context: &Value| {
+            context["cluster"] == name && self.has_replaceable_user(context, issuer)
+        };
         self.cluster(name)
             .ok()
             .is_none_or(|cluster| has_issuer(&cluster, issuer))
@@ -288,11 +304,14 @@ fn has_issuer(cluster: &Value, issuer: &str) -> bool {
 
 /// The name of a context's user entry, if it has the prefix that `setup` uses.
 fn generated_user(context: &Value) -> Option<&str> {
-    context["user"].as_str().filter(|name| name.starts_with(USER))
+    context["user"]
+        .as_str()
+        .filter(|name| name.starts_with(USER))
 }
 
-/// Whether this is the unmodified legacy user entry that plugins before f0096f45 shared among all clusters. An entry with additions, such
-/// as `as`, is excluded, because replacing it would lose them.
+/// Whether this is the unmodified legacy user entry that plugins before f0096f45 shared among all
+/// clusters. An entry with additions, such as `as`, is excluded, because replacing it would lose
+/// them.
 pub(super) fn is_legacy_user(user: &Value) -> bool {
     user.as_object().is_some_and(|members| members.len() == 1)
         && exec_args(user) == Some(vec!["get-credential"])
@@ -309,7 +328,8 @@ pub(super) fn is_user_entry_for_issuer(user: &Value, issuer: &str) -> bool {
     }
 }
 
-/// The arguments of the user entry's command, or `None` if the command has custom environment variables.
+/// The arguments of the user entry's command, or `None` if the command has custom environment
+/// variables.
 fn exec_args(user: &Value) -> Option<Vec<&str>> {
     let mut variables = user["exec"]["env"].as_array().into_iter().flatten();
     if variables.any(|variable| variable["name"] != GATEWAY_VARIABLE) {
@@ -330,7 +350,8 @@ fn is_kubeconfig(document: &Value) -> bool {
         && lists.iter().all(|list| list.is_null() || list.is_array())
 }
 
-/// Merges `patch` into a document. List entries with the same name are merged, and null removes a key.
+/// Merges `patch` into a document. List entries with the same name are merged, and null removes a
+/// key.
 pub(super) fn merge(document: &mut Value, patch: Value) {
     match patch {
         Value::Object(patch) => {
@@ -372,7 +393,8 @@ pub(super) fn merge(document: &mut Value, patch: Value) {
     }
 }
 
-/// Adds this program to the credential plugin allowlist in kubectl's preferences, if there is one (Kubernetes 1.35 and later).
+/// Adds this program to the credential plugin allowlist in kubectl's preferences, if there is one
+/// (Kubernetes 1.35 and later).
 pub(super) fn allow_plugin(kuberc: &mut Value, program: &str) {
     if kuberc["credentialPluginPolicy"] != "Allowlist" {
         return;

@@ -1,16 +1,15 @@
 //! Copies the profile from a cluster's exec extension into the exec arguments of its contexts.
 //!
-//! Most client libraries do not pass the extension to the plugin. Without the argument, they would act as the default profile's user.
+//! Most client libraries do not pass the extension to the plugin. Without the argument, they would
+//! act as the default profile's user.
 
 use std::collections::{HashMap, HashSet};
 
 use gatepass_api::kubeconfig::EXTENSION;
 use serde_json::{Value, json};
 
-use super::{
-    entries::PROFILE_FLAG,
-    kubeconfig::{Kubeconfig, List, is_user_entry_for_issuer},
-};
+use super::entries::PROFILE_FLAG;
+use super::kubeconfig::{Kubeconfig, List, is_user_entry_for_issuer};
 use crate::clients::kubeconfig::extension;
 
 /// The value of `--profile` in a user entry.
@@ -21,14 +20,16 @@ pub(super) fn argument(user: &Value) -> Option<&str> {
     rest.strip_prefix('=').or_else(|| args.next())
 }
 
-/// Updates the contexts of these issuers. A context gets its own user entry if it shares one with a context that has another profile.
-/// Customized user entries are left for `doctor` to report.
+/// Updates the contexts of these issuers. A context gets its own user entry if it shares one with a
+/// context that has another profile. Customized user entries are left for `doctor` to report.
 pub(super) fn copy_to_arguments(kubeconfig: &mut Kubeconfig, issuers: &HashSet<&str>) {
     let clusters: HashMap<_, _> = kubeconfig.entries(List::Clusters).into_iter().collect();
     let users: HashMap<_, _> = kubeconfig.entries(List::Users).into_iter().collect();
     let issuer_and_profile = |context: &Value| {
         let settings = extension(clusters.get(context["cluster"].as_str()?)?, EXTENSION);
-        settings["issuer"].as_str().zip(settings["profile"].as_str())
+        settings["issuer"]
+            .as_str()
+            .zip(settings["profile"].as_str())
     };
     let contexts = kubeconfig.entries(List::Contexts);
     let mut updates = Vec::new();
@@ -40,7 +41,10 @@ pub(super) fn copy_to_arguments(kubeconfig: &mut Kubeconfig, issuers: &HashSet<&
         let Some(&user) = users.get(name.as_str()) else {
             continue;
         };
-        if !issuers.contains(issuer) || !is_user_entry_for_issuer(user, issuer) || argument(user).is_some() {
+        if !issuers.contains(issuer)
+            || !is_user_entry_for_issuer(user, issuer)
+            || argument(user).is_some()
+        {
             continue;
         }
         let mut user = user.clone();
@@ -54,7 +58,10 @@ pub(super) fn copy_to_arguments(kubeconfig: &mut Kubeconfig, issuers: &HashSet<&
             name = format!("{name}-{profile}");
             let is_reusable =
                 |other| is_user_entry_for_issuer(other, issuer) && argument(other) == Some(profile);
-            while users.get(name.as_str()).is_some_and(|&other| !is_reusable(other)) {
+            while users
+                .get(name.as_str())
+                .is_some_and(|&other| !is_reusable(other))
+            {
                 name.push_str("-setup");
             }
         }

@@ -1,26 +1,22 @@
 //! Handles proxies that terminate or inspect TLS during `setup`.
 
 use data_encoding::BASE64;
-use gatepass_api::{
-    Code,
-    gateway::{Authentication, Discovery},
-};
+use gatepass_api::Code;
+use gatepass_api::gateway::{Authentication, Discovery};
 use serde_json::Value;
 
 use super::ca::require_issuer;
-use crate::{
-    auth::{context::AuthContext, login},
-    cli::LoginArgs,
-    clients::issuer::{
-        IssuerClient,
-        proxy::{Interception, Target},
-    },
-    config::{settings::Settings, trusted_issuers::TrustedIssuer},
-    error::{CommandError, Error},
-    http::Trust,
-    os::terminal::Ui,
-    text::escape,
-};
+use crate::auth::context::AuthContext;
+use crate::auth::login;
+use crate::cli::LoginArgs;
+use crate::clients::issuer::IssuerClient;
+use crate::clients::issuer::proxy::{Interception, Target};
+use crate::config::settings::Settings;
+use crate::config::trusted_issuers::TrustedIssuer;
+use crate::error::{CommandError, Error};
+use crate::http::Trust;
+use crate::os::terminal::Ui;
+use crate::text::escape;
 
 impl CommandError for Interception {
     fn hint(&self) -> Option<String> {
@@ -28,8 +24,9 @@ impl CommandError for Interception {
     }
 }
 
-/// Like [`login::propose_pins`], with a specific error if the URL has a wrong path, or if a proxy has replaced the issuer's certificate.
-/// Any other certificate that `ca` does not verify fails with `unknown_ca`.
+/// Like [`login::propose_pins`], with a specific error if the URL has a wrong path, or if a proxy
+/// has replaced the issuer's certificate. Any other certificate that `ca` does not verify fails
+/// with `unknown_ca`.
 pub(super) async fn propose_pins(
     ctx: &AuthContext<'_>,
     ca: Option<String>,
@@ -45,7 +42,9 @@ pub(super) async fn propose_pins(
     let Err(Error::Issuer(error)) = &proposal else {
         return proposal;
     };
-    if !ctx.issuer.path().is_empty() && (error.is_unknown_ca() || error.code() == Some(&Code::NotFound)) {
+    if !ctx.issuer.path().is_empty()
+        && (error.is_unknown_ca() || error.code() == Some(&Code::NotFound))
+    {
         require_issuer(ctx.issuer).await?;
     }
     if !error.is_unknown_ca() {
@@ -59,15 +58,16 @@ pub(super) async fn propose_pins(
 pub(super) fn show_proxy_ca(settings: &Settings, ui: &dyn Ui) {
     if let Some(path) = &settings.file.proxy_certificate_authority {
         ui.say(&format!(
-            "kubectl-gatepass: the plugin and kubectl also trust the CA in {} (proxyCertificateAuthority); a proxy with this CA can read \
-             your tokens and requests",
+            "kubectl-gatepass: the plugin and kubectl also trust the CA in {} \
+             (proxyCertificateAuthority); a proxy with this CA can read your tokens and requests",
             escape::path(path)
         ));
     }
 }
 
-/// Adds `proxyCertificateAuthority` to a gateway's cluster entry, so that kubectl trusts the proxy. In direct mode, the entry stays
-/// unchanged, because the API server needs client certificates, which an inspecting proxy cannot forward.
+/// Adds `proxyCertificateAuthority` to a gateway's cluster entry, so that kubectl trusts the proxy.
+/// In direct mode, the entry stays unchanged, because the API server needs client certificates,
+/// which an inspecting proxy cannot forward.
 pub(super) async fn add_proxy_ca(ctx: &AuthContext<'_>, cluster: &mut Value) {
     const KEY: &str = "certificate-authority-data";
     let Some(proxy_ca) = &ctx.settings.proxy_ca else {
@@ -84,9 +84,10 @@ pub(super) async fn add_proxy_ca(ctx: &AuthContext<'_>, cluster: &mut Value) {
         None if system_cas_suffice(ctx).await => return,
         None => {
             ctx.say(&format!(
-                "WARNING: the kubeconfig entry for {} will work only through the proxy, because kubectl cannot use both the system's CAs \
-                 and the proxy's CA\n  \
-                 next: to use the entry on other networks too, add the proxy's CA to the system's trust store and run setup again",
+                "WARNING: the kubeconfig entry for {} will work only through the proxy, because \
+                 kubectl cannot use both the system's CAs and the proxy's CA\n  next: to use the \
+                 entry on other networks too, add the proxy's CA to the system's trust store and \
+                 run setup again",
                 ctx.issuer
             ));
             proxy_ca.clone().into_bytes()
@@ -95,17 +96,20 @@ pub(super) async fn add_proxy_ca(ctx: &AuthContext<'_>, cluster: &mut Value) {
     cluster[KEY] = BASE64.encode(&bundle).into();
 }
 
-/// Whether the system's CAs can verify the connection, either because the proxy does not inspect this issuer's traffic or because the
-/// system trusts the proxy's CA.
+/// Whether the system's CAs can verify the connection, either because the proxy does not inspect
+/// this issuer's traffic or because the system trusts the proxy's CA.
 async fn system_cas_suffice(ctx: &AuthContext<'_>) -> bool {
     let Ok(client) = IssuerClient::new(ctx.issuer, Trust::only(None), None, ctx.clock) else {
         return false;
     };
-    !client.discovery().await.is_err_and(|error| error.is_unknown_ca())
+    !client
+        .discovery()
+        .await
+        .is_err_and(|error| error.is_unknown_ca())
 }
 
-/// Warns if a proxy would break kubectl's requests. `setup` still writes the kubeconfig entry, because it will work on another network or
-/// after the proxy is fixed.
+/// Warns if a proxy would break kubectl's requests. `setup` still writes the kubeconfig entry,
+/// because it will work on another network or after the proxy is fixed.
 pub(super) async fn warn_if_incompatible(
     ctx: &AuthContext<'_>,
     issuer: &TrustedIssuer,
@@ -128,10 +132,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::tests::{
-        fake_home::FakeHome,
-        fake_issuer::{OWN_CA, fake_server},
-    };
+    use crate::tests::fake_home::FakeHome;
+    use crate::tests::fake_issuer::{OWN_CA, fake_server};
 
     #[tokio::test]
     async fn adds_proxy_ca_only_where_kubectl_needs_it() {
@@ -145,9 +147,14 @@ mod tests {
             let ca = cluster["certificate-authority-data"].as_str()?;
             String::from_utf8(BASE64.decode(ca.as_bytes()).unwrap()).ok()
         };
-        assert_eq!(ca_after(&issuer.url, Some("own")).await.unwrap(), "own\nproxy\n");
         assert_eq!(
-            ca_after("https://api.example.com", Some("own")).await.unwrap(),
+            ca_after(&issuer.url, Some("own")).await.unwrap(),
+            "own\nproxy\n"
+        );
+        assert_eq!(
+            ca_after("https://api.example.com", Some("own"))
+                .await
+                .unwrap(),
             "own"
         );
         // The system's CAs do not verify the fake issuer.
@@ -157,8 +164,11 @@ mod tests {
     #[tokio::test]
     async fn distinguishes_interception_from_changed_ca() {
         let pinned_ca = fake_server(Vec::new()).ca;
-        let (same_ca, other_ca, not_found) =
-            ((200, json!(pinned_ca)), (200, json!(OWN_CA)), (404, Value::Null));
+        let (same_ca, other_ca, not_found) = (
+            (200, json!(pinned_ca)),
+            (200, json!(OWN_CA)),
+            (404, Value::Null),
+        );
         for (ca_response, expected_ca, is_intercepted) in [
             (same_ca.clone(), Some(pinned_ca.as_str()), true),
             (other_ca, Some(&pinned_ca), false),

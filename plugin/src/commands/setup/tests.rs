@@ -5,15 +5,12 @@ use gatepass_api::kubeconfig::EXTENSION;
 use serde_json::json;
 use time::format_description::well_known::Rfc3339;
 
-use super::{kubeconfig::allow_plugin, *};
-use crate::{
-    config::trusted_issuers::tests::info,
-    os::clock::{Clock as _, SystemClock},
-    tests::{
-        fake_home::{FakeHome, fresh_credential},
-        fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server, problem},
-    },
-};
+use super::kubeconfig::allow_plugin;
+use super::*;
+use crate::config::trusted_issuers::tests::info;
+use crate::os::clock::{Clock as _, SystemClock};
+use crate::tests::fake_home::{FakeHome, fresh_credential};
+use crate::tests::fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server, problem};
 
 /// A machine with all of kubectl's files in one directory, and a user who confirms every prompt.
 struct Machine {
@@ -74,12 +71,14 @@ impl Machine {
     }
 }
 
-/// Returns a fake issuer with a private CA, and `setup` arguments that contain the CA's hash. `runs` is how often `setup` can run.
+/// Returns a fake issuer with a private CA, and `setup` arguments that contain the CA's hash.
+/// `runs` is how often `setup` can run.
 fn issuer_and_args(runs: usize, change: impl Fn(&mut Value)) -> (FakeServer, SetupArgs) {
     let mut info = serde_json::to_value(info()).unwrap();
     info["url"] = OWN_URL.into();
     info["serverTime"] = SystemClock.now().format(&Rfc3339).unwrap().into();
-    info["apiServer"] = json!({"url": "https://api.example.com:6443", "certificateAuthority": "API CA"});
+    info["apiServer"] =
+        json!({"url": "https://api.example.com:6443", "certificateAuthority": "API CA"});
     change(&mut info);
     let responses = [(200, OWN_CA.into()), (200, info)];
     let issuer = fake_server(std::iter::repeat_n(responses, runs).flatten().collect());
@@ -124,7 +123,8 @@ async fn writes_one_entry_idempotently() {
     }
     let config = machine.read("config");
     assert_eq!(config["current-context"], "prod");
-    let context = json!([{"name": "prod", "context": {"cluster": "prod", "user": "gatepass-prod"}}]);
+    let context =
+        json!([{"name": "prod", "context": {"cluster": "prod", "user": "gatepass-prod"}}]);
     assert_eq!(config["contexts"], context);
     let cluster = json!([{"name": "prod", "cluster": {
         "server": "https://api.example.com:6443",
@@ -145,8 +145,15 @@ async fn writes_one_entry_idempotently() {
     let before = machine.read_text("config");
     machine.setup(&command).await.unwrap();
     assert_eq!(machine.read_text("config"), before);
-    assert_eq!(machine.file_count(), 1, "an unchanged file is not backed up");
-    assert_eq!(machine.home.context().trusted_issuers().all().unwrap(), trusted);
+    assert_eq!(
+        machine.file_count(),
+        1,
+        "an unchanged file is not backed up"
+    );
+    assert_eq!(
+        machine.home.context().trusted_issuers().all().unwrap(),
+        trusted
+    );
 }
 
 #[tokio::test]
@@ -179,7 +186,10 @@ async fn wrong_path_is_not_reported_as_wrong_ca() {
         ..SetupArgs::default()
     };
     let error = machine.setup_error(&command).await;
-    assert!(error.contains("no issuer responds at the path /v1"), "{error}");
+    assert!(
+        error.contains("no issuer responds at the path /v1"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -190,8 +200,13 @@ async fn copies_profile_to_arguments() {
     let mut config = machine.read("config");
     config["clusters"][0]["cluster"]["extensions"][0]["extension"]["profile"] = "reader".into();
     machine.write("config", &config);
-    config["users"][0]["user"]["exec"]["args"] =
-        json!(["get-credential", "--issuer", issuer.url, "--profile", "reader"]);
+    config["users"][0]["user"]["exec"]["args"] = json!([
+        "get-credential",
+        "--issuer",
+        issuer.url,
+        "--profile",
+        "reader"
+    ]);
     for _ in 0..2 {
         machine.setup(&command).await.unwrap();
         assert_eq!(machine.read("config"), config);
@@ -213,7 +228,13 @@ async fn contexts_with_different_profiles_get_separate_users() {
     merge(&mut config, copy);
     machine.write("config", &config);
     let mut user = config["users"][0]["user"].clone();
-    user["exec"]["args"] = json!(["get-credential", "--issuer", issuer.url, "--profile", "reader"]);
+    user["exec"]["args"] = json!([
+        "get-credential",
+        "--issuer",
+        issuer.url,
+        "--profile",
+        "reader"
+    ]);
     merge(
         &mut config,
         json!({"users": [{"name": "gatepass-prod-reader", "user": user}]}),
@@ -260,12 +281,15 @@ async fn changed_client_id_needs_a_prompt() {
 #[tokio::test]
 async fn ignores_pinned_ca_only_with_system_ca_flag() {
     let other_ca = rcgen::generate_simple_self_signed(["other.test".to_owned()]).unwrap();
-    // Neither the pinned CA nor the system's CAs can verify the issuer's certificate. The hint shows which of the two `setup` used.
+    // Neither the pinned CA nor the system's CAs can verify the issuer's certificate. The hint
+    // shows which of the two `setup` used.
     for (system_ca, hint) in [(false, "--system-ca"), (true, "--ca-hash sha256:…")] {
         let (issuer, mut command) = issuer_and_args(1, |_| {});
         let machine = Machine::new(&issuer);
         let pin = Some(other_ca.cert.pem());
-        machine.home.trust(|trusted| trusted.certificate_authority = pin);
+        machine
+            .home
+            .trust(|trusted| trusted.certificate_authority = pin);
         (command.ca_hash, command.system_ca) = (None, system_ca);
         let error = machine.setup_error(&command).await;
         assert!(error.contains(hint), "{error}");
@@ -280,9 +304,16 @@ async fn discards_credential_without_required_bearer_token() {
             info["gateway"]["bearerTokens"] = mode.into();
         });
         let machine = Machine::new(&issuer);
-        machine.home.context().save_credential(&fresh_credential("alice"));
+        machine
+            .home
+            .context()
+            .save_credential(&fresh_credential("alice"));
         machine.setup(&command).await.unwrap();
-        assert_eq!(machine.home.context().credential().is_some(), is_kept, "{mode}");
+        assert_eq!(
+            machine.home.context().credential().is_some(),
+            is_kept,
+            "{mode}"
+        );
     }
 }
 
@@ -308,7 +339,10 @@ async fn writes_nothing_without_confirmation() {
     );
     assert_eq!(machine.file_count(), 0);
     assert_eq!(machine.home.context().trusted_issuers().all().unwrap(), []);
-    let with_yes = SetupArgs { yes: true, ..command };
+    let with_yes = SetupArgs {
+        yes: true,
+        ..command
+    };
     machine.setup(&with_yes).await.unwrap();
     assert_eq!(machine.read("config")["clusters"], preview["clusters"]);
 }
@@ -351,9 +385,17 @@ async fn preserves_existing_kubeconfig() {
     }
     assert_eq!(after, kubelogin_config());
     assert_eq!(machine.read_text("config.before-gatepass"), before);
-    assert_eq!(machine.file_count(), 3, "no backup is beside the link's target");
+    assert_eq!(
+        machine.file_count(),
+        3,
+        "no backup is beside the link's target"
+    );
     assert!(machine.home.ui.output().contains("config.before-gatepass"));
-    assert!(fs::symlink_metadata(&machine.kubeconfig).unwrap().is_symlink());
+    assert!(
+        fs::symlink_metadata(&machine.kubeconfig)
+            .unwrap()
+            .is_symlink()
+    );
     assert_eq!(mode(link_target.to_str().unwrap()), 0o640);
 
     let switch = SetupArgs {
@@ -377,7 +419,13 @@ async fn backup_stays_out_of_linked_kube_directory() {
     let dotfiles = machine.dir.path().join("dotfiles");
     fs::create_dir(&dotfiles).unwrap();
     std::os::unix::fs::symlink(&dotfiles, machine.dir.path().join(".kube")).unwrap();
-    machine.kubeconfig = machine.dir.path().join(".kube/config").to_str().unwrap().into();
+    machine.kubeconfig = machine
+        .dir
+        .path()
+        .join(".kube/config")
+        .to_str()
+        .unwrap()
+        .into();
     let before = machine.write(".kube/config", &kubelogin_config());
     machine.setup(&command).await.unwrap();
     assert_eq!(fs::read_dir(&dotfiles).unwrap().count(), 1);
@@ -403,13 +451,15 @@ async fn keeps_customized_user_entry() {
     for (key, value) in [
         ("args", json!(["get-credential", "--issuer", "https://a"])),
         ("args", json!(["get-credential"])),
-        ("env", json!([{"name": "GATEPASS_PROFILE", "value": "work"}])),
+        (
+            "env",
+            json!([{"name": "GATEPASS_PROFILE", "value": "work"}]),
+        ),
     ] {
         let (issuer, command) = issuer_and_args(2, |_| {});
         let machine = Machine::new(&issuer);
         let mut before = kubelogin_config();
-        let mut exec =
-            json!({"command": "kubectl-gatepass", "args": ["get-credential", "--issuer", issuer.url]});
+        let mut exec = json!({"command": "kubectl-gatepass", "args": ["get-credential", "--issuer", issuer.url]});
         exec[key] = value;
         before["users"][0] = json!({"name": "gatepass-prod-gatepass", "user": {"exec": exec}});
         before["contexts"][0]["context"]["user"] = "gatepass-prod-gatepass".into();
@@ -438,8 +488,7 @@ fn enable_gateway(info: &mut Value) {
 
 /// The kubeconfig that earlier versions wrote, with one user for all clusters.
 fn legacy_kubeconfig(issuer: &str) -> Value {
-    let cluster =
-        json!({"server": issuer, "extensions": [{"name": EXTENSION, "extension": {"issuer": issuer}}]});
+    let cluster = json!({"server": issuer, "extensions": [{"name": EXTENSION, "extension": {"issuer": issuer}}]});
     gatepass_api::kubeconfig::entries("prod", &cluster, "kubectl-gatepass")
 }
 
@@ -513,7 +562,8 @@ fn finds_kubeconfig_in_home_directory() {
 
 #[test]
 fn accepts_every_format_kubectl_reads() {
-    const CONFIG: &str = "kind: Config\nclusters:\n- name: a\n  cluster: {server: 'https://a', insecure-skip-tls-verify: yes}\n";
+    const CONFIG: &str = "kind: Config\nclusters:\n\
+        - name: a\n  cluster: {server: 'https://a', insecure-skip-tls-verify: yes}\n";
     let saved_forms = gatepass_text::saved_forms::of(CONFIG)
         .into_iter()
         .map(|(_, bytes)| bytes);
@@ -528,10 +578,11 @@ fn accepts_every_format_kubectl_reads() {
         let mut kubeconfig = Kubeconfig::read(Some(&path), &Environment::default()).unwrap();
         kubeconfig.merge(&json!({"clusters": [{"name": "b", "cluster": {}}]}));
         kubeconfig.files[0].prepare().unwrap().write().unwrap();
-        let after: Vec<Value> = serde_saphyr::from_multiple(&fs::read_to_string(&path).unwrap()).unwrap();
-        let first_cluster =
-            json!({"name": "a", "cluster": {"server": "https://a", "insecure-skip-tls-verify": true}});
-        let expected = json!({"kind": "Config", "clusters": [first_cluster, {"name": "b", "cluster": {}}]});
+        let after: Vec<Value> =
+            serde_saphyr::from_multiple(&fs::read_to_string(&path).unwrap()).unwrap();
+        let first_cluster = json!({"name": "a", "cluster": {"server": "https://a", "insecure-skip-tls-verify": true}});
+        let expected =
+            json!({"kind": "Config", "clusters": [first_cluster, {"name": "b", "cluster": {}}]});
         assert_eq!(after[0], expected, "{}", String::from_utf8_lossy(&content));
         assert_eq!(after.len() == 2, content.ends_with(b"other\n"));
     }
@@ -746,8 +797,7 @@ fn adds_plugin_once_and_only_to_existing_allowlist() {
     for without_allowlist in [Value::Null, json!({"credentialPluginPolicy": "DenyAll"})] {
         assert_eq!(allow_twice(without_allowlist.clone()), without_allowlist);
     }
-    let kuberc_with =
-        |entries: Value| json!({"credentialPluginPolicy": "Allowlist", "credentialPluginAllowlist": entries});
+    let kuberc_with = |entries: Value| json!({"credentialPluginPolicy": "Allowlist", "credentialPluginAllowlist": entries});
     // The format of Kubernetes 1.35.
     let with_name_field = kuberc_with(json!([{"name": "aws"}]));
     assert_eq!(

@@ -1,17 +1,16 @@
 //! Reads YAML files in the same way as kubectl, and rewrites them safely.
 
-use std::{
-    fs::{self, File},
-    io::{self, Seek as _, Write as _},
-    iter::once,
-    path::{Path, PathBuf, absolute},
-};
+use std::fs::{self, File};
+use std::io::{self, Seek as _, Write as _};
+use std::iter::once;
+use std::path::{Path, PathBuf, absolute};
 
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
 use super::SetupError;
-use crate::{os::files::persist, text::document};
+use crate::os::files::persist;
+use crate::text::document;
 
 /// A YAML file. Writing it drops comments, as `kubectl config` does.
 pub(super) struct YamlFile {
@@ -30,7 +29,8 @@ impl YamlFile {
             source,
         };
         let text = document::read_if_exists(path).map_err(error)?;
-        let mut documents = document::yaml_documents(text.as_deref().unwrap_or_default()).map_err(error)?;
+        let mut documents =
+            document::yaml_documents(text.as_deref().unwrap_or_default()).map_err(error)?;
         if documents.is_empty() {
             documents.push(Value::Null);
         }
@@ -55,9 +55,11 @@ impl YamlFile {
         once(self.path.clone()).chain(self.new_backup())
     }
 
-    /// The path of the backup, unless none is needed. The first backup is kept, because later versions of the file have lost their comments.
+    /// The path of the backup, unless none is needed. The first backup is kept, because later
+    /// versions of the file have lost their comments.
     ///
-    /// The backup has other clusters' keys, and a link often leads into a dotfiles repository, so the backup stays beside the link.
+    /// The backup has other clusters' keys, and a link often leads into a dotfiles repository, so
+    /// the backup stays beside the link.
     fn new_backup(&self) -> Option<PathBuf> {
         let dir = self.path.parent()?;
         let backup = if dir.ends_with(".kube") && dir.is_symlink() {
@@ -69,8 +71,8 @@ impl YamlFile {
             .filter(|backup| self.exists() && !backup.exists())
     }
 
-    /// Prepares the new content and the backup, so that most failures occur before the file itself is
-    /// modified. There is no backup if its directory is not writable.
+    /// Prepares the new content and the backup, so that most failures occur before the file itself
+    /// is modified. There is no backup if its directory is not writable.
     pub(super) fn prepare(&self) -> Result<Prepared, SetupError> {
         let prepared = self.stage_replacement();
         prepared.map_err(|source| SetupError::File {
@@ -105,14 +107,16 @@ impl YamlFile {
             Err(error) if self.exists() && is_not_replaceable(&error) => None,
             file => Some(file?),
         };
-        // Fail early on a read-only file system, or if the file can be neither replaced nor overwritten.
+        // Fail early on a read-only file system, or if the file can be neither replaced nor
+        // overwritten.
         if self.exists()
             && let Err(error) = File::options().write(true).open(&path)
             && (file.is_none() || error.kind() == io::ErrorKind::ReadOnlyFilesystem)
         {
             return Err(error);
         }
-        // Check for concurrent changes last, because the confirmation prompt may have been open for minutes.
+        // Check for concurrent changes last, because the confirmation prompt may have been open for
+        // minutes.
         match document::read_if_exists(&path)? == self.original_text {
             true => Ok(Prepared { path, text, file }),
             false => Err(io::Error::other(
@@ -148,10 +152,14 @@ impl Prepared {
     }
 }
 
-/// Whether the error suggests a file that can be written but not replaced, such as one mounted into a container without its directory.
+/// Whether the error suggests a file that can be written but not replaced, such as one mounted into
+/// a container without its directory.
 fn is_not_replaceable(error: &io::Error) -> bool {
     use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
-    matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | ResourceBusy)
+    matches!(
+        error.kind(),
+        PermissionDenied | ReadOnlyFilesystem | ResourceBusy
+    )
 }
 
 /// Overwrites a file in place. If that fails, for example on a full disk, restores the old content.

@@ -1,78 +1,69 @@
 //! The client side: runs ssh and serves the host's requests until ssh exits.
 
-use std::{
-    cell::RefCell,
-    collections::BTreeMap,
-    env::temp_dir,
-    ffi::{OsStr, OsString},
-    fs::{File, Permissions},
-    io::{self, IsTerminal as _, Write as _},
-    os::unix::fs::PermissionsExt as _,
-    path::{Path, PathBuf},
-    pin::pin,
-    process::{ExitStatus, Stdio},
-    time::Duration,
-};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::env::temp_dir;
+use std::ffi::{OsStr, OsString};
+use std::fs::{File, Permissions};
+use std::io::{self, IsTerminal as _, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
 
 use aws_lc_rs::rand::SystemRandom;
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
-use futures_util::{
-    FutureExt as _, StreamExt as _,
-    future::{self, pending},
-    stream::FuturesUnordered,
-};
-use gatepass_api::{CertificateResponse, gateway::Issued};
-use time::{OffsetDateTime, format_description::well_known::Rfc3339};
-use tokio::{
-    io::BufReader,
-    net::{UnixListener, UnixStream},
-    process::Command,
-    sync::RwLock,
-    time::timeout,
-};
+use futures_util::future::{self, pending};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use gatepass_api::CertificateResponse;
+use gatepass_api::gateway::Issued;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use tokio::io::BufReader;
+use tokio::net::{UnixListener, UnixStream};
+use tokio::process::Command;
+use tokio::sync::RwLock;
+use tokio::time::timeout;
 
 use super::{Reply, Request, SshError, VERSION, receive, send};
-use crate::{
-    auth::{
-        certificate::credential_id,
-        context::{AuthContext, TrustedContext},
-        exchange::{Scope, certificate},
-        forwarded_sockets::SOCKET_DIR,
-        login::{self, PinnedSession},
-        renewal::with_session,
-        streams::HeldLease,
-    },
-    cli::{DelegationArgs, SshArgs, TargetArgs},
-    commands::{lend::ancestor, scoped::program::propagate_exit},
-    config::{
-        settings::{ConfigFile, Environment, IssuerUrl, Settings},
-        trusted_issuers::{TrustError, TrustedIssuersFile},
-    },
-    error::Error,
-    keys::random,
-    os::{
-        clock::Clock,
-        files::open_regular,
-        paths::Paths,
-        platform::Signals,
-        runtime::block_on,
-        state_file::StateFile,
-        terminal::{Terminal, Ui},
-    },
-    session::Session,
-    store::{Entry, Store},
-    text::escape::{self, Escaped},
-};
+use crate::auth::certificate::credential_id;
+use crate::auth::context::{AuthContext, TrustedContext};
+use crate::auth::exchange::{Scope, certificate};
+use crate::auth::forwarded_sockets::SOCKET_DIR;
+use crate::auth::login::{self, PinnedSession};
+use crate::auth::renewal::with_session;
+use crate::auth::streams::HeldLease;
+use crate::cli::{DelegationArgs, SshArgs, TargetArgs};
+use crate::commands::lend::ancestor;
+use crate::commands::scoped::program::propagate_exit;
+use crate::config::settings::{ConfigFile, Environment, IssuerUrl, Settings};
+use crate::config::trusted_issuers::{TrustError, TrustedIssuersFile};
+use crate::error::Error;
+use crate::keys::random;
+use crate::os::clock::Clock;
+use crate::os::files::open_regular;
+use crate::os::paths::Paths;
+use crate::os::platform::Signals;
+use crate::os::runtime::block_on;
+use crate::os::state_file::StateFile;
+use crate::os::terminal::{Terminal, Ui};
+use crate::session::Session;
+use crate::store::{Entry, Store};
+use crate::text::escape::{self, Escaped};
 
 const MAX_CONCURRENT_REQUESTS: usize = 16;
 
-/// Grace period for requests in flight after ssh exits. Without it, a refresh token that was just rotated could be lost.
+/// Grace period for requests in flight after ssh exits. Without it, a refresh token that was just
+/// rotated could be lost.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for the host to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often to look for a token that another connection has obtained. It leaves most of the shortest grace period.
+/// How often to look for a token that another connection has obtained. It leaves most of the
+/// shortest grace period.
 const LEASE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest lifetime of a token, plus the longest grace period.
 const LEASE_TTL: Duration = Duration::from_secs(2 * 3600);
@@ -80,7 +71,8 @@ const LEASE_TTL: Duration = Duration::from_secs(2 * 3600);
 /// The program that `ssh-add -c` uses if `SSH_ASKPASS` is not set.
 const DEFAULT_ASKPASS: &str = "/usr/bin/ssh-askpass";
 
-/// The UI while ssh is running. ssh controls the terminal, so the plugin cannot prompt the user or print messages there.
+/// The UI while ssh is running. ssh controls the terminal, so the plugin cannot prompt the user or
+/// print messages there.
 const NO_PROMPTS: Terminal = Terminal {
     interactive: false,
     opens_browser: true,
@@ -89,7 +81,8 @@ const NO_PROMPTS: Terminal = Terminal {
 /// Serves the requests of one host.
 struct Forwarder<'a> {
     host: String,
-    /// The host and the kind of access, because a connection must not keep streams open that have other permissions than its own.
+    /// The host and the kind of access, because a connection must not keep streams open that have
+    /// other permissions than its own.
     lease_name: String,
     paths: &'a Paths,
     clock: &'a dyn Clock,
@@ -111,13 +104,19 @@ struct AllowedIssuer {
     settings: Settings,
     /// With `--read`, ensures that all credentials from this issuer come from the same session.
     pinned_session: PinnedSession,
-    /// The host's latest CSR, and the newest token for it. Tokens that only keep the host's streams open are never sent to the host.
+    /// The host's latest CSR, and the newest token for it. Tokens that only keep the host's streams
+    /// open are never sent to the host.
     csr: RefCell<String>,
     lease: HeldLease,
 }
 
 /// Runs ssh with the user's arguments and propagates its exit code.
-pub fn ssh(command: &SshArgs, env: &Environment, paths: &Paths, clock: &dyn Clock) -> Result<(), Error> {
+pub fn ssh(
+    command: &SshArgs,
+    env: &Environment,
+    paths: &Paths,
+    clock: &dyn Clock,
+) -> Result<(), Error> {
     ancestor::refuse_descendant()?;
     let ui = Terminal {
         interactive: io::stdin().is_terminal(),
@@ -151,23 +150,32 @@ pub fn ssh(command: &SshArgs, env: &Environment, paths: &Paths, clock: &dyn Cloc
         let mut namespaces = command.delegation.namespace.clone();
         namespaces.sort();
         let forwarder = Forwarder {
-            lease_name: format!("{host} read={} {}", command.delegation.read, namespaces.join(",")),
+            lease_name: format!(
+                "{host} read={} {}",
+                command.delegation.read,
+                namespaces.join(",")
+            ),
             host,
             paths,
             clock,
             store: base_settings.store(paths)?,
             allowed_issuers: allowed.collect::<Result<_, _>>()?,
             askpass,
-            read_scope: command
-                .delegation
-                .read
-                .then(|| (command.delegation.clone(), clock.now() + command.delegation.time)),
+            read_scope: command.delegation.read.then(|| {
+                (
+                    command.delegation.clone(),
+                    clock.now() + command.delegation.time,
+                )
+            }),
             issued_counts: RefCell::default(),
             renewals: RwLock::default(),
         };
-        // Prefer a private directory, because /tmp is shared on Linux. With connection sharing (ControlMaster), ssh keeps forwarding to the
-        // socket's path after the socket is deleted, and another user could create a new socket there.
-        let runtime_dir = env.var("XDG_RUNTIME_DIR").map_or_else(temp_dir, PathBuf::from);
+        // Prefer a private directory, because /tmp is shared on Linux. With connection sharing
+        // (ControlMaster), ssh keeps forwarding to the socket's path after the socket is deleted,
+        // and another user could create a new socket there.
+        let runtime_dir = env
+            .var("XDG_RUNTIME_DIR")
+            .map_or_else(temp_dir, PathBuf::from);
         let status = forwarder.serve(&runtime_dir, &command.arguments).await?;
         let counts = forwarder.issued_counts.take().into_iter();
         let counts: Vec<_> = counts
@@ -192,22 +200,24 @@ async fn resolve_host(arguments: &[OsString]) -> Result<String, Error> {
     propagate_exit(output.status)?;
     let text = String::from_utf8_lossy(&output.stdout);
     let value = |name| text.lines().find_map(|line| line.strip_prefix(name));
-    let (Some(user), Some(host), Some(port)) = (value("user "), value("hostname "), value("port ")) else {
+    let (Some(user), Some(host), Some(port)) = (value("user "), value("hostname "), value("port "))
+    else {
         return Err(SshError::NoHost.into());
     };
     let address = match port {
         "22" => format!("{user}@{host}"),
         port => format!("{user}@{host}:{port}"),
     };
-    // Include the alias, because different tunnels and virtual machines reuse addresses such as 127.0.0.1:2222. OpenSSH before 9.2 does
-    // not report it.
+    // Include the alias, because different tunnels and virtual machines reuse addresses such as
+    // 127.0.0.1:2222. OpenSSH before 9.2 does not report it.
     Ok(match value("host ").filter(|alias| *alias != host) {
         Some(alias) => format!("{address}({alias})"),
         None => address,
     })
 }
 
-/// The issuers that the host may use with this profile. Prompts the user for each issuer that has no recorded decision.
+/// The issuers that the host may use with this profile. Prompts the user for each issuer that has
+/// no recorded decision.
 pub(super) fn allowed_issuers(
     command: &SshArgs,
     profile: &str,
@@ -233,8 +243,9 @@ pub(super) fn allowed_issuers(
         _ => format!(" with your profile {profile}"),
     };
     for issuer in issuers {
-        // Release 2d50dcc stored one decision for all profiles. Such a denial always applies. An approval applies only if this is the
-        // user's only profile, because it may have been meant for another.
+        // Release 2d50dcc stored one decision for all profiles. Such a denial always applies. An
+        // approval applies only if this is the user's only profile, because it may have been meant
+        // for another.
         let legacy_decision = issuer
             .hosts
             .get(host)
@@ -245,8 +256,9 @@ pub(super) fn allowed_issuers(
             _ if !ui.interactive() => false,
             _ => {
                 let decision = ui.confirm(&format!(
-                    "Allow {} to use your access to cluster {}{profile_note} while you are connected? Anyone who shares that account or \
-                     has root on that host could also use it.",
+                    "Allow {} to use your access to cluster {}{profile_note} while you are \
+                     connected? Anyone who shares that account or has root on that host could also \
+                     use it.",
                     Escaped(host),
                     Escaped(&issuer.cluster_name),
                 ));
@@ -267,28 +279,31 @@ impl Forwarder<'_> {
     /// Runs ssh and serves the host's requests until ssh exits.
     async fn serve(&self, runtime_dir: &Path, arguments: &[OsString]) -> Result<ExitStatus, Error> {
         let mut dir = tempfile::Builder::new();
-        dir.prefix("gatepass-").permissions(Permissions::from_mode(0o700));
+        dir.prefix("gatepass-")
+            .permissions(Permissions::from_mode(0o700));
         let dir = dir.tempdir_in(runtime_dir).map_err(SshError::Socket)?;
         let socket_path = dir.path().join("socket");
         let listener = UnixListener::bind(&socket_path).map_err(SshError::Socket)?;
         let random_id = || Ok::<_, Error>(HEXLOWER.encode(&random::<16>(&SystemRandom::new())?));
         let (new_client_id, connection_id) = (random_id()?, random_id()?);
-        // The SSH client ID is part of the socket's name, so that the host can recognize connections from the same machine.
-        let client_id =
-            StateFile::<String>::new(self.paths.state_dir().join("laptop.json")).update(|stored_id| {
+        // The SSH client ID is part of the socket's name, so that the host can recognize
+        // connections from the same machine.
+        let client_id = StateFile::<String>::new(self.paths.state_dir().join("laptop.json"))
+            .update(|stored_id| {
                 if stored_id.is_empty() {
                     stored_id.clone_from(&new_client_id);
                 }
                 stored_id.clone()
             });
         let mut client_id = client_id.unwrap_or(new_client_id);
-        // Use a separate ID for `--read`, because the host caches credentials by this ID and must not mix up read-only and full
-        // credentials.
+        // Use a separate ID for `--read`, because the host caches credentials by this ID and must
+        // not mix up read-only and full credentials.
         if self.read_scope.is_some() {
             client_id.push_str("reads");
         }
-        let mut forward_spec =
-            OsString::from(format!("{SOCKET_DIR}/gatepass-{client_id}-{connection_id}.sock:"));
+        let mut forward_spec = OsString::from(format!(
+            "{SOCKET_DIR}/gatepass-{client_id}-{connection_id}.sock:"
+        ));
         forward_spec.push(&socket_path);
         // Forward signals to ssh, and exit only after it does.
         let mut signals = Signals::listen().map_err(SshError::NoSsh)?;
@@ -323,7 +338,8 @@ impl Forwarder<'_> {
         Ok(status.map_err(SshError::NoSsh)?)
     }
 
-    /// Serves one connection. The input is untrusted: root on the host can send anything, or nothing.
+    /// Serves one connection. The input is untrusted: root on the host can send anything, or
+    /// nothing.
     async fn handle_connection(&self, stream: UnixStream) {
         let mut stream = BufReader::new(stream);
         let Ok(request) = timeout(REQUEST_TIMEOUT, receive::<Request>(&mut stream)).await else {
@@ -343,7 +359,8 @@ impl Forwarder<'_> {
                 Reply::Refused(format!("{error}{}", hint_line.unwrap_or_default()))
             }
         };
-        // Ignore a send error: if the host has disconnected, it gets a new certificate with its next request.
+        // Ignore a send error: if the host has disconnected, it gets a new certificate with its
+        // next request.
         let _ = send(&mut stream, &reply).await;
     }
 
@@ -377,7 +394,8 @@ impl Forwarder<'_> {
         }
         let renew = async || self.renew(allowed, ctx, &request.csr).await;
         let announce = async || {
-            let sent = send_wait("you need to log in; use the browser on your local machine, if it opens");
+            let sent =
+                send_wait("you need to log in; use the browser on your local machine, if it opens");
             Ok(sent.await.map_err(SshError::Socket)?)
         };
         let issued = if request.without_login {
@@ -415,7 +433,8 @@ impl Forwarder<'_> {
         let scope = delegation_request
             .as_ref()
             .map_or(Scope::Standard, Scope::Delegated);
-        let request = async |session: &Session| certificate(ctx, session, csr.to_owned(), scope).await;
+        let request =
+            async |session: &Session| certificate(ctx, session, csr.to_owned(), scope).await;
         let issued = match delegation_request {
             Some(_) => allowed.pinned_session.with_session(ctx, request).await?,
             None => with_session(ctx, request).await?,
@@ -423,14 +442,17 @@ impl Forwarder<'_> {
         allowed.csr.replace(csr.to_owned());
         if let Some(lease) = allowed.lease.set(ctx, &issued)
             && let Ok(json) = serde_json::to_vec(&(csr, lease))
-            && let Err(error) = self.store.save(&self.lease_entry(ctx), &json, Some(LEASE_TTL))
+            && let Err(error) = self
+                .store
+                .save(&self.lease_entry(ctx), &json, Some(LEASE_TTL))
         {
             tracing::info!(%error, "cannot share the token with other connections to this host");
         }
         Ok(issued)
     }
 
-    /// Renews while the host has open streams, if the gateway requires that. The host has no session, so it cannot do so itself.
+    /// Renews while the host has open streams, if the gateway requires that. The host has no
+    /// session, so it cannot do so itself.
     async fn keep_streams_open(&self, allowed: &AllowedIssuer) -> Result<(), Error> {
         let ctx = self.auth_context(allowed)?;
         let renew = async || {
@@ -439,7 +461,8 @@ impl Forwarder<'_> {
             let trusted = login::ensure_trusted(&ctx).await?;
             self.renew(allowed, &trusted, &csr).await.map(drop)
         };
-        // The host caches its credential, so it may never ask this connection for the one that its streams use.
+        // The host caches its credential, so it may never ask this connection for the one that its
+        // streams use.
         let adopt_leases = async {
             loop {
                 if let Ok(Some(json)) = self.store.load(&self.lease_entry(&ctx))
@@ -466,7 +489,11 @@ impl Forwarder<'_> {
     }
 
     /// Records an issued certificate in the log for the user to review.
-    fn log_certificate(&self, cluster: &str, response: &CertificateResponse) -> Result<(), SshError> {
+    fn log_certificate(
+        &self,
+        cluster: &str,
+        response: &CertificateResponse,
+    ) -> Result<(), SshError> {
         let path = self.paths.ssh_log();
         let time = self
             .clock
@@ -474,12 +501,15 @@ impl Forwarder<'_> {
             .truncate_to_second()
             .format(&Rfc3339)
             .unwrap_or_default();
-        // With `--read`, the revocable credential is the token. The certificate only proves possession of a key.
+        // With `--read`, the revocable credential is the token. The certificate only proves
+        // possession of a key.
         let token = response.pass.as_ref().filter(|_| self.read_scope.is_some());
         let token = token.and_then(|token| BASE64URL_NOPAD.decode(token.as_bytes()).ok());
         let host = Escaped(&self.host);
         let user = Escaped(&response.username);
-        let id = Escaped(token.map_or_else(|| response.credential_id.clone(), |der| credential_id(&der)));
+        let id = Escaped(
+            token.map_or_else(|| response.credential_id.clone(), |der| credential_id(&der)),
+        );
         let file = open_regular(&path, File::options().append(true).create(true));
         let line = format!("{time} {host} {cluster} {user} {id}\n");
         let written = file.and_then(|mut file| file.write_all(line.as_bytes()));
@@ -495,7 +525,8 @@ pub(super) async fn confirm_with_askpass(askpass: &OsStr, question: &str) -> boo
         .stdin(Stdio::null())
         .stderr(Stdio::null())
         .kill_on_drop(true);
-    // Askpass programs that do not support confirmation prompts show a text field instead. Its content must be empty or `yes`.
+    // Askpass programs that do not support confirmation prompts show a text field instead. Its
+    // content must be empty or `yes`.
     prompt.output().await.is_ok_and(|output| {
         let input = String::from_utf8_lossy(&output.stdout);
         output.status.success() && matches!(input.trim(), "" | "yes")

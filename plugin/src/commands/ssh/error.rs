@@ -1,4 +1,5 @@
-use std::{io, path::PathBuf};
+use std::io;
+use std::path::PathBuf;
 
 use crate::error::CommandError;
 
@@ -15,14 +16,17 @@ pub(super) enum SshError {
     Socket(#[source] io::Error),
     #[error("cannot write {path}: {source}", path = path.display())]
     Log { path: PathBuf, source: io::Error },
-    #[error("you have not allowed this host to use the cluster of the issuer {0} with your profile {1}")]
+    #[error(
+        "you have not allowed this host to use the cluster of the issuer {0} with your profile {1}"
+    )]
     NotAllowed(String, String),
     #[error("you declined the request")]
     Declined,
     #[error("cannot get a credential from your local machine: {0}")]
     Refused(String),
     #[error(
-        "several SSH clients are connected to this account, and the plugin cannot determine which one is yours"
+        "several SSH clients are connected to this account, and the plugin cannot determine which \
+         one is yours"
     )]
     AmbiguousClient,
     #[error("the local and remote versions of kubectl-gatepass are incompatible")]
@@ -39,15 +43,19 @@ impl CommandError for SshError {
                 "make sure that you can write to the directory, and that the disk has free space"
             }
             Self::NotAllowed(..) => {
-                "reconnect with kubectl gatepass ssh --ask … to choose the allowed clusters again; add --profile NAME to use another \
-                 profile"
+                "reconnect with kubectl gatepass ssh --ask … to choose the allowed clusters again; \
+                 add --profile NAME to use another profile"
             }
-            Self::VersionMismatch => "install the same version of kubectl-gatepass as on the remote host",
+            Self::VersionMismatch => {
+                "install the same version of kubectl-gatepass as on the remote host"
+            }
             Self::Refused(_) => {
-                "if you trust this host with your session, log in on it directly: kubectl gatepass login"
+                "if you trust this host with your session, log in on it directly: kubectl gatepass \
+                 login"
             }
             Self::AmbiguousClient => {
-                "run the command in the shell that `kubectl gatepass ssh` opened, outside of tmux and screen"
+                "run the command in the shell that `kubectl gatepass ssh` opened, outside of tmux \
+                 and screen"
             }
             Self::Declined => return None,
         };

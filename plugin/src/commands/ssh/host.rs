@@ -1,33 +1,28 @@
-//! The host side: obtains a credential from the SSH client, which is the machine that the user connected from and that has the session.
+//! The host side: obtains a credential from the SSH client, which is the machine that the user
+//! connected from and that has the session.
 
-use std::{
-    collections::BTreeSet,
-    fs, io,
-    os::unix::fs::MetadataExt as _,
-    path::{Path, PathBuf},
-    pin::pin,
-    time::Duration,
-};
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::time::Duration;
+use std::{fs, io};
 
 use gatepass_api::gateway::Issued;
 use rustix::process::geteuid;
-use tokio::{io::BufReader, net::UnixStream, time::timeout};
+use tokio::io::BufReader;
+use tokio::net::UnixStream;
+use tokio::time::timeout;
 
 use super::{Reply, Request, SshError, VERSION, receive, send};
-use crate::{
-    auth::{
-        cache,
-        context::AuthContext,
-        credential::{Credential, Origin},
-        exchange,
-        forwarded_sockets::{self, SOCKET_DIR, client_id},
-        login,
-    },
-    error::Error,
-    os::platform::process_ancestry,
-    store::lock::LockKind,
-    text::escape,
-};
+use crate::auth::context::AuthContext;
+use crate::auth::credential::{Credential, Origin};
+use crate::auth::forwarded_sockets::{self, SOCKET_DIR, client_id};
+use crate::auth::{cache, exchange, login};
+use crate::error::Error;
+use crate::os::platform::process_ancestry;
+use crate::store::lock::LockKind;
+use crate::text::escape;
 
 /// Timeout for the first reply. A suspended client must not block kubectl for long.
 const FIRST_REPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,9 +30,10 @@ const FIRST_REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the certificate before printing a progress message.
 const PROGRESS_DELAY: Duration = Duration::from_secs(2);
 
-/// Requests a credential from the SSH client. `cached` is the stored credential, if it is still valid. If no client provides a new
-/// credential, returns `cached` if it also came from an SSH client, and `None` otherwise. Instead of returning `None`, fails if a client
-/// refused the request and the user has no session on this host.
+/// Requests a credential from the SSH client. `cached` is the stored credential, if it is still
+/// valid. If no client provides a new credential, returns `cached` if it also came from an SSH
+/// client, and `None` otherwise. Instead of returning `None`, fails if a client refused the request
+/// and the user has no session on this host.
 pub async fn request_credential(
     ctx: &AuthContext<'_>,
     cached: Option<&Credential>,
@@ -50,7 +46,8 @@ pub(super) async fn request_credential_in(
     ctx: &AuthContext<'_>,
     cached: Option<&Credential>,
 ) -> Result<Option<Credential>, Error> {
-    // A forwarded credential cannot be renewed after the client disconnects, so keep using it until it expires.
+    // A forwarded credential cannot be renewed after the client disconnects, so keep using it until
+    // it expires.
     let fallback = cached.filter(|cached| cached.is_forwarded()).cloned();
     let sockets = sockets(dir, ctx);
     if sockets.is_empty() {
@@ -58,7 +55,10 @@ pub(super) async fn request_credential_in(
     }
     let wait_timeout = login::total_timeout(ctx.settings);
     let entry = ctx.credential_entry();
-    let _issue_lock = ctx.locks().acquire(&entry, LockKind::Issue, wait_timeout).await?;
+    let _issue_lock = ctx
+        .locks()
+        .acquire(&entry, LockKind::Issue, wait_timeout)
+        .await?;
     // Another process may have obtained a credential while this one waited for the lock.
     if let Some(credential) = cache::load(ctx).fresh() {
         return Ok(Some(credential));
@@ -75,12 +75,13 @@ pub(super) async fn request_credential_in(
     for client in connect(sockets).await? {
         match send_request(client.connection, &request, ctx, wait_timeout).await {
             Ok(Ok(issued)) => {
-                let previous = previous.filter(|previous| previous.session == issued.response.session);
+                let previous =
+                    previous.filter(|previous| previous.session == issued.response.session);
                 let origin = Origin::SshClient(&client_id(&client.socket));
                 let credential = exchange::accept(ctx, issued, &key)?.with_origin(origin, previous);
                 ctx.save_credential(&credential);
-                // Record the profile so that `status` and `logout` find it. The login fingerprint stays empty, because the user has not
-                // logged in on this host.
+                // Record the profile so that `status` and `logout` find it. The login fingerprint
+                // stays empty, because the user has not logged in on this host.
                 let profile = ctx.settings.profile.clone();
                 ctx.update_issuer(|trusted| {
                     trusted.shown.entry(profile).or_default();
@@ -88,20 +89,27 @@ pub(super) async fn request_credential_in(
                 return Ok(Some(credential));
             }
             Ok(Err(refusal)) => last_refusal = Some(refusal),
-            Err(error) if matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::InvalidData) => {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::TimedOut | io::ErrorKind::InvalidData
+                ) =>
+            {
                 if fallback.is_none() {
                     ctx.say(&format!(
-                        "cannot get a credential from your local machine: no valid response ({error})"
+                        "cannot get a credential from your local machine: no valid response \
+                         ({error})"
                     ));
                 }
             }
-            // The socket is stale: `kubectl gatepass ssh` has exited, but a shared ssh connection (ControlMaster) still forwards it.
+            // The socket is stale: `kubectl gatepass ssh` has exited, but a shared ssh connection
+            // (ControlMaster) still forwards it.
             Err(_) => drop(fs::remove_file(client.socket)),
         }
     }
     match last_refusal.filter(|_| fallback.is_none() && !has_session(ctx)) {
-        // The user may have declined because they do not trust this host. Fail instead of starting a login, which would give the host even
-        // more access.
+        // The user may have declined because they do not trust this host. Fail instead of starting
+        // a login, which would give the host even more access.
         Some(reason) => Err(SshError::Refused(reason).into()),
         None => Ok(fallback),
     }
@@ -109,10 +117,12 @@ pub(super) async fn request_credential_in(
 
 /// Whether the user has also logged in on this host.
 fn has_session(ctx: &AuthContext<'_>) -> bool {
-    ctx.pinned().is_ok_and(|ctx| matches!(ctx.session(), Ok(Some(_))))
+    ctx.pinned()
+        .is_ok_and(|ctx| matches!(ctx.session(), Ok(Some(_))))
 }
 
-/// The usable forwarded sockets, newest first. Deletes any socket that other users can open, and prints a warning.
+/// The usable forwarded sockets, newest first. Deletes any socket that other users can open, and
+/// prints a warning.
 fn sockets(dir: &Path, ctx: &AuthContext<'_>) -> Vec<PathBuf> {
     let mut sockets = Vec::new();
     for (path, metadata) in forwarded_sockets::sockets(dir) {
@@ -122,8 +132,9 @@ fn sockets(dir: &Path, ctx: &AuthContext<'_>) -> Vec<PathBuf> {
         }
         let removed = fs::remove_file(&path);
         ctx.say(&format!(
-            "other users of this host could use your forwarded session, because sshd lets them open {}; the socket was not used{}\n  \
-             next: ask the host's administrator to remove StreamLocalBindMask from sshd_config, then connect again",
+            "other users of this host could use your forwarded session, because sshd lets them \
+             open {}; the socket was not used{}\n  next: ask the host's administrator to remove \
+             StreamLocalBindMask from sshd_config, then connect again",
             escape::path(&path),
             removed.map_or("", |()| ", and was deleted"),
         ));
@@ -139,31 +150,38 @@ struct ClientConnection {
     listener_pid: Option<i32>,
 }
 
-/// Connects to each socket of the client from which this command was run; a client has one socket per SSH connection. Skips the sockets
-/// of other clients, which may belong to other people who share this account.
+/// Connects to each socket of the client from which this command was run; a client has one socket
+/// per SSH connection. Skips the sockets of other clients, which may belong to other people who
+/// share this account.
 async fn connect(sockets: Vec<PathBuf>) -> Result<Vec<ClientConnection>, SshError> {
     let mut clients = Vec::new();
     for socket in sockets {
         let connected = UnixStream::connect(&socket).await;
         match connected.and_then(|connection| Ok((connection.peer_cred()?, connection))) {
-            Ok((peer, connection)) if peer.uid() == geteuid().as_raw() => clients.push(ClientConnection {
-                socket,
-                connection,
-                listener_pid: peer.pid(),
-            }),
-            // Remove a stale socket. sshd does not delete the sockets of closed connections, and another user may be listening on the same
-            // path.
+            Ok((peer, connection)) if peer.uid() == geteuid().as_raw() => {
+                clients.push(ClientConnection {
+                    socket,
+                    connection,
+                    listener_pid: peer.pid(),
+                })
+            }
+            // Remove a stale socket. sshd does not delete the sockets of closed connections, and
+            // another user may be listening on the same path.
             _ => drop(fs::remove_file(socket)),
         }
     }
-    let ids: BTreeSet<_> = clients.iter().map(|client| client_id(&client.socket)).collect();
+    let ids: BTreeSet<_> = clients
+        .iter()
+        .map(|client| client_id(&client.socket))
+        .collect();
     if ids.len() > 1 {
-        // Find the socket whose listener is an ancestor of this process. The sshd process that listens on a connection's socket also
-        // started that connection's shell.
+        // Find the socket whose listener is an ancestor of this process. The sshd process that
+        // listens on a connection's socket also started that connection's shell.
         let ancestry = process_ancestry();
         let ancestors: Vec<_> = ancestry.iter().skip(1).map(|(pid, _)| *pid).collect();
         let is_ancestor = |pid: i32| u32::try_from(pid).is_ok_and(|pid| ancestors.contains(&pid));
-        let is_own_connection = |client: &ClientConnection| client.listener_pid.is_some_and(is_ancestor);
+        let is_own_connection =
+            |client: &ClientConnection| client.listener_pid.is_some_and(is_ancestor);
         let own_client = clients.iter().find(|client| is_own_connection(client));
         let own_id = client_id(&own_client.ok_or(SshError::AmbiguousClient)?.socket);
         clients.retain(|client| client_id(&client.socket) == own_id);

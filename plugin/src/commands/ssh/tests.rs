@@ -1,20 +1,21 @@
-use std::{fs, os::unix::fs::PermissionsExt as _, os::unix::net::UnixListener, path::Path};
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::UnixListener;
+use std::path::Path;
 
-use tokio::{io::BufReader, net::UnixStream};
+use tokio::io::BufReader;
+use tokio::net::UnixStream;
 
-use super::{
-    client::{allowed_issuers, confirm_with_askpass},
-    error::SshError,
-    host::request_credential_in,
-    *,
-};
-use crate::{
-    auth::forwarded_sockets::may_use_cached,
-    cli::{DelegationArgs, SshArgs},
-    config::trusted_issuers::{TrustError, TrustedIssuer, tests::pinned},
-    error::Error,
-    tests::fake_home::{FakeHome, UNREACHABLE_URL, fresh_credential},
-};
+use super::client::{allowed_issuers, confirm_with_askpass};
+use super::error::SshError;
+use super::host::request_credential_in;
+use super::*;
+use crate::auth::forwarded_sockets::may_use_cached;
+use crate::cli::{DelegationArgs, SshArgs};
+use crate::config::trusted_issuers::tests::pinned;
+use crate::config::trusted_issuers::{TrustError, TrustedIssuer};
+use crate::error::Error;
+use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL, fresh_credential};
 
 fn ssh_args(ask: bool) -> SshArgs {
     SshArgs {
@@ -44,7 +45,8 @@ fn prompts_once_per_host_per_cluster() {
     ctx.trusted_issuers()
         .save(other_issuer, ctx.issuer, None)
         .unwrap();
-    // Columns: no terminal, user confirms, `--ask`, host, expected prompts, expected number of allowed issuers.
+    // Columns: no terminal, user confirms, `--ask`, host, expected prompts, expected number of
+    // allowed issuers.
     for (non_interactive, confirms, ask, host, expected_prompts, expected_allowed) in [
         (true, true, false, "a@one", 0, 0),
         (false, true, false, "a@one", 2, 2),
@@ -146,8 +148,8 @@ fn listen(path: &Path) -> UnixListener {
     listener
 }
 
-/// Closes the listener and waits until connections fail. The wait is needed because a child process that another test is spawning can
-/// briefly hold a copy of the socket.
+/// Closes the listener and waits until connections fail. The wait is needed because a child process
+/// that another test is spawning can briefly hold a copy of the socket.
 fn close_listener(listener: UnixListener) {
     let address = listener.local_addr().unwrap();
     drop(listener);

@@ -1,22 +1,19 @@
 use gatepass_api::Token;
 use serde_json::Value;
 
-use super::{text::print_break_glass, *};
-use crate::{
-    auth::{
-        context::TrustedContext,
-        credential::tests::{issuer_response, test_credential},
-    },
-    break_glass::{
-        health,
-        kits::KitStore,
-        session::tests::{NOW, certificate_and_key, open_session, paths_and_stores, session_at, session_for},
-    },
-    os::clock::{FixedClock, SystemClock},
-    output::in_words,
-    session::{CannotRefresh, test_session},
-    tests::fake_home::{FakeHome, UNREACHABLE_URL},
+use super::text::print_break_glass;
+use super::*;
+use crate::auth::context::TrustedContext;
+use crate::auth::credential::tests::{issuer_response, test_credential};
+use crate::break_glass::health;
+use crate::break_glass::kits::KitStore;
+use crate::break_glass::session::tests::{
+    NOW, certificate_and_key, open_session, paths_and_stores, session_at, session_for,
 };
+use crate::os::clock::{FixedClock, SystemClock};
+use crate::output::in_words;
+use crate::session::{CannotRefresh, test_session};
+use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
 
 fn used_issuer(home: &FakeHome) -> TrustedContext<'_> {
     home.trusted(|trusted| {
@@ -104,7 +101,12 @@ fn expired_or_revoked_session_is_not_a_login() {
     let ctx = used_issuer(&home);
     let start = log_in(&ctx);
     home.store.delete(&ctx.credential_entry()).unwrap();
-    assert_text(&home, start + Duration::DAY, "Not logged in to prod", "expired");
+    assert_text(
+        &home,
+        start + Duration::DAY,
+        "Not logged in to prod",
+        "expired",
+    );
 
     ctx.attempts().record_failure(&Error::ChecksFailed(2));
     assert_text(
@@ -123,7 +125,10 @@ fn promises_no_login_during_emergency_session() {
     let now = SystemClock.now();
     let (certificate, key) = certificate_and_key(now);
     for (issuer, expected) in [
-        (Some(UNREACHABLE_URL), "kubectl uses the emergency session\n"),
+        (
+            Some(UNREACHABLE_URL),
+            "kubectl uses the emergency session\n",
+        ),
         (None, "if this cluster accepts it"),
         (Some("https://other.test"), "starts a login"),
     ] {

@@ -5,16 +5,13 @@ use std::io::{self, Write};
 use time::{Duration, OffsetDateTime};
 
 use super::{Row, SessionRow, SessionState};
-use crate::{
-    auth::background,
-    break_glass::{health::check_offline, session::EmergencySession},
-    os::paths::Paths,
-    output::in_words,
-    text::{
-        escape::{self, Escaped},
-        hints::SETUP_HINT,
-    },
-};
+use crate::auth::background;
+use crate::break_glass::health::check_offline;
+use crate::break_glass::session::EmergencySession;
+use crate::os::paths::Paths;
+use crate::output::in_words;
+use crate::text::escape::{self, Escaped};
+use crate::text::hints::SETUP_HINT;
 
 /// Starts with what kubectl uses now: emergency sessions, and then the current context.
 pub(super) fn print_rows(
@@ -55,7 +52,9 @@ pub(super) fn print_rows(
 /// Who the user is, where, and for how long.
 fn headline(row: &Row) -> String {
     let Row {
-        session, credential, ..
+        session,
+        credential,
+        ..
     } = row;
     let cluster = match row.profile.as_str() {
         "default" => row.cluster.clone(),
@@ -89,7 +88,10 @@ fn headline(row: &Row) -> String {
             .map(|credential| Duration::seconds(credential.seconds_left))
     };
     let how_long = remaining.map(|remaining| format!(" for another {}", in_words(remaining)));
-    format!("Logged in to {cluster}{who}{}", how_long.unwrap_or_default())
+    format!(
+        "Logged in to {cluster}{who}{}",
+        how_long.unwrap_or_default()
+    )
 }
 
 fn renews_automatically(row: &Row) -> bool {
@@ -118,7 +120,10 @@ fn details(
             };
             format!("{}{note}", Escaped(name))
         };
-        lines.push(("contexts", list(&contexts.iter().map(label).collect::<Vec<_>>())));
+        lines.push((
+            "contexts",
+            list(&contexts.iter().map(label).collect::<Vec<_>>()),
+        ));
     }
 
     lines.push(("certificate", describe_certificate(row, emergencies)));
@@ -168,12 +173,16 @@ fn describe_certificate(row: &Row, emergencies: &[EmergencySession]) -> String {
     } else {
         ""
     };
-    format!("expires in {expiry}{renewal}, stored in {}", credential.stored_in)
+    format!(
+        "expires in {expiry}{renewal}, stored in {}",
+        credential.stored_in
+    )
 }
 
 fn predict_next_command(row: &Row, emergencies: &[EmergencySession]) -> &'static str {
     // If a kit names no issuer, only the server can tell whether the session applies.
-    let may_apply = |session: &EmergencySession| session.issuer.is_none() && !session.is_for_fleet();
+    let may_apply =
+        |session: &EmergencySession| session.issuer.is_none() && !session.is_for_fleet();
 
     if emergencies
         .iter()
@@ -203,7 +212,11 @@ fn describe_session(session: &SessionRow) -> String {
     } else if session.renewable == Some(false) {
         parts.push("cannot be renewed without a login".into());
     }
-    parts.extend(session.stored_in.map(|backend| format!("stored in {backend}")));
+    parts.extend(
+        session
+            .stored_in
+            .map(|backend| format!("stored in {backend}")),
+    );
     parts.join(", ")
 }
 
@@ -222,7 +235,11 @@ fn describe_renewal(background::Record { pid, progress }: &background::Record) -
 }
 
 /// Prints any break-glass maintenance that is due, without contacting a server.
-pub(super) fn print_break_glass(paths: &Paths, now: OffsetDateTime, out: &mut impl Write) -> io::Result<()> {
+pub(super) fn print_break_glass(
+    paths: &Paths,
+    now: OffsetDateTime,
+    out: &mut impl Write,
+) -> io::Result<()> {
     for health in check_offline(paths).unwrap_or_default() {
         for finding in health.findings(now) {
             let label = finding.severity.label();

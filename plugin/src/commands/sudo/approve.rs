@@ -5,13 +5,12 @@ use std::io::{self, Write as _};
 use gatepass_api::sudo::{Action, State, SudoRequest};
 
 use super::call::{SudoError, call, call_with_confirmation};
-use crate::{
-    auth::exchange::require_scope,
-    commands::{lend::ancestor, scoped::gateway::Gateway},
-    error::Error,
-    os::platform::{drain_input, stdin_lines},
-    text::escape::Escaped,
-};
+use crate::auth::exchange::require_scope;
+use crate::commands::lend::ancestor;
+use crate::commands::scoped::gateway::Gateway;
+use crate::error::Error;
+use crate::os::platform::{drain_input, stdin_lines};
+use crate::text::escape::Escaped;
 
 /// Shows the request, prompts the approver, and sends the decision to the issuer.
 pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {
@@ -28,7 +27,8 @@ pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {
         Escaped(&request.asked),
         Escaped(&terms.reason)
     ));
-    // Print the user, role, cluster and duration last, because the requester could write a reason that imitates them.
+    // Print the user, role, cluster and duration last, because the requester could write a reason
+    // that imitates them.
     if !prompt_approval(&format!(
         "{user} requests the role {role} in cluster {cluster} for {duration}. Approve?"
     ))? {
@@ -37,7 +37,8 @@ pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {
         return Ok(());
     }
     let response =
-        call_with_confirmation(gateway, &approve, &request, "again, to approve the request").await?;
+        call_with_confirmation(gateway, &approve, &request, "again, to approve the request")
+            .await?;
     ctx.say(&match response.state {
         State::Granted => format!("approved: {user} has the role {role} for {duration}"),
         _ => format!(
@@ -49,7 +50,8 @@ pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {
 }
 
 fn prompt_approval(question: &str) -> Result<bool, SudoError> {
-    // Discard pending input. Approvers paste this command from a chat message, and the requester could add `yes` on the next line.
+    // Discard pending input. Approvers paste this command from a chat message, and the requester
+    // could add `yes` on the next line.
     let mut lines = stdin_lines();
     drain_input(&mut *lines);
     let _ = write!(io::stderr(), "{question} [yes/no] ");

@@ -1,24 +1,18 @@
 //! Calls to the issuer's `sudo` API.
 
-use gatepass_api::{
-    Code, Token,
-    sudo::{Action, SudoCall, SudoRequest},
-};
+use gatepass_api::sudo::{Action, SudoCall, SudoRequest};
+use gatepass_api::{Code, Token};
 use serde::de::DeserializeOwned;
 
-use crate::{
-    auth::{
-        context::TrustedContext,
-        login::{Confirmation, confirm},
-        renewal::with_session,
-    },
-    clients::issuer::{IssuerError, IssuerRequest},
-    commands::scoped::gateway::Gateway,
-    error::{CommandError, Error},
-    keys::sha256_base64url,
-    session::Session,
-    text::escape::Escaped,
-};
+use crate::auth::context::TrustedContext;
+use crate::auth::login::{Confirmation, confirm};
+use crate::auth::renewal::with_session;
+use crate::clients::issuer::{IssuerError, IssuerRequest};
+use crate::commands::scoped::gateway::Gateway;
+use crate::error::{CommandError, Error};
+use crate::keys::sha256_base64url;
+use crate::session::Session;
+use crate::text::escape::Escaped;
 
 /// Why a role was not granted.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +26,8 @@ pub enum SudoError {
     #[error("the request was withdrawn or revoked")]
     Withdrawn,
     #[error(
-        "the issuer reported a request state that this version of kubectl-gatepass does not support; update kubectl-gatepass"
+        "the issuer reported a request state that this version of kubectl-gatepass does not \
+         support; update kubectl-gatepass"
     )]
     PluginTooOld,
     #[error("you typed neither yes nor no, so the request is still pending")]
@@ -50,8 +45,8 @@ pub async fn call<T: DeserializeOwned>(gateway: &Gateway<'_>, action: &Action) -
     call_with(gateway, action, None).await
 }
 
-/// Re-authenticates the user, and then makes the call. The login's nonce is computed locally from `request`, which was displayed to the
-/// user, so the login cannot confirm any other request.
+/// Re-authenticates the user, and then makes the call. The login's nonce is computed locally from
+/// `request`, which was displayed to the user, so the login cannot confirm any other request.
 pub async fn call_with_confirmation(
     gateway: &Gateway<'_>,
     action: &Action,
@@ -83,7 +78,10 @@ async fn call_with<T: DeserializeOwned>(
 ) -> Result<T, Error> {
     let ctx = &gateway.context;
     let request = async |session: &Session| send(ctx, session, action, confirmation).await;
-    gateway.with_session(request).await.map_err(without_generic_hint)
+    gateway
+        .with_session(request)
+        .await
+        .map_err(without_generic_hint)
 }
 
 pub async fn send<T: DeserializeOwned>(
@@ -105,18 +103,22 @@ pub async fn send<T: DeserializeOwned>(
     };
     let response = ctx.client()?.sudo(&issuer_request).await;
     response.map_err(|error| match error.code() {
-        // The issuer advertises `sudo`, but during an upgrade this call can reach a replica that lacks the endpoint.
+        // The issuer advertises `sudo`, but during an upgrade this call can reach a replica that
+        // lacks the endpoint.
         Some(Code::NotFound) => Error::IssuerTooOld(ctx.issuer.clone()),
         _ => error.into(),
     })
 }
 
-/// Drops the generic hint from `sudo` refusals. The issuer's message already says what to do, and the usual hint for these codes would
-/// mislead.
+/// Drops the generic hint from `sudo` refusals. The issuer's message already says what to do, and
+/// the usual hint for these codes would mislead.
 pub fn without_generic_hint(error: Error) -> Error {
     match error {
         Error::Issuer(IssuerError::Refused(refusal))
-            if matches!(refusal.problem.code, Code::NotPermitted | Code::StepUpRequired) =>
+            if matches!(
+                refusal.problem.code,
+                Code::NotPermitted | Code::StepUpRequired
+            ) =>
         {
             SudoError::Refused(refusal.problem.detail).into()
         }

@@ -1,12 +1,11 @@
-//! Finds the approver's context for an issuer. The requester cannot name it, because each user chooses their own context names.
+//! Finds the approver's context for an issuer. The requester cannot name it, because each user
+//! chooses their own context names.
 
-use crate::{
-    cli::{ApproveArgs, ContextArgs},
-    clients::kubeconfig::{Config, same_url},
-    commands::scoped::gateway::ContextError,
-    error::Error,
-    os::runtime::block_on,
-};
+use crate::cli::{ApproveArgs, ContextArgs};
+use crate::clients::kubeconfig::{Config, same_url};
+use crate::commands::scoped::gateway::ContextError;
+use crate::error::Error;
+use crate::os::runtime::block_on;
 
 pub fn approval_context(command: &ApproveArgs) -> Result<ContextArgs, Error> {
     let Some(issuer) = &command.issuer else {
@@ -22,7 +21,8 @@ pub fn approval_context(command: &ApproveArgs) -> Result<ContextArgs, Error> {
     })
 }
 
-/// Selects the `requested` context, or else the `current` one if it uses the issuer, or else any that does.
+/// Selects the `requested` context, or else the `current` one if it uses the issuer, or else any
+/// that does.
 fn select<'a>(
     config: &'a Config,
     issuer: &str,
@@ -31,8 +31,11 @@ fn select<'a>(
 ) -> Result<&'a str, ContextError> {
     let candidates = config.contexts.iter().filter_map(|entry| {
         let (user, cluster) = config.user_and_cluster(&entry.context)?;
-        let has_issuer = user.issuer(cluster).is_some_and(|url| same_url(url, issuer));
-        (has_issuer && cluster.reaches_gateway(issuer)).then(|| (entry.name.as_str(), user.profile(cluster)))
+        let has_issuer = user
+            .issuer(cluster)
+            .is_some_and(|url| same_url(url, issuer));
+        (has_issuer && cluster.reaches_gateway(issuer))
+            .then(|| (entry.name.as_str(), user.profile(cluster)))
     });
     let candidates: Vec<_> = candidates.collect();
     if let Some((name, _)) = candidates

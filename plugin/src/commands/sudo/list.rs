@@ -5,23 +5,35 @@ use std::io::Write;
 use gatepass_api::sudo::{Action, NO_ROLES, SudoRequest};
 
 use super::call::{call, send, without_generic_hint};
-use crate::{
-    auth::{
-        batch::Batch, context::AuthContext, exchange::require_scope, login::ensure_trusted,
-        renewal::with_session,
-    },
-    cli::OutputFormat,
-    clients::issuer::IssuerError,
-    commands::scoped::gateway::Gateway,
-    error::Error,
-    output::{print, table},
-    session::Session,
-};
+use crate::auth::batch::Batch;
+use crate::auth::context::AuthContext;
+use crate::auth::exchange::require_scope;
+use crate::auth::login::ensure_trusted;
+use crate::auth::renewal::with_session;
+use crate::cli::OutputFormat;
+use crate::clients::issuer::IssuerError;
+use crate::commands::scoped::gateway::Gateway;
+use crate::error::Error;
+use crate::output::{print, table};
+use crate::session::Session;
 
-pub const HEADER: [&str; 8] = ["ID", "REQUESTED", "USER", "ROLE", "FOR", "STATE", "BY", "REASON"];
+pub const HEADER: [&str; 8] = [
+    "ID",
+    "REQUESTED",
+    "USER",
+    "ROLE",
+    "FOR",
+    "STATE",
+    "BY",
+    "REASON",
+];
 
 /// Prints the user's own requests, and those for roles that the user may approve.
-pub async fn list(output: OutputFormat, gateway: &Gateway<'_>, out: &mut impl Write) -> Result<(), Error> {
+pub async fn list(
+    output: OutputFormat,
+    gateway: &Gateway<'_>,
+    out: &mut impl Write,
+) -> Result<(), Error> {
     require_scope(&gateway.context, "sudo").await?;
     let requests: Vec<SudoRequest> = call(gateway, &Action::List).await?;
     if requests.is_empty() && output == OutputFormat::Text {
@@ -50,11 +62,14 @@ pub fn cells(request: &SudoRequest) -> [String; 8] {
     ]
 }
 
-/// Fetches the requests of one of many clusters, without starting a login. A cluster without `sudo` has none.
+/// Fetches the requests of one of many clusters, without starting a login. A cluster without `sudo`
+/// has none.
 pub async fn fetch(ctx: &AuthContext<'_>, batch: &Batch) -> Result<Vec<SudoRequest>, Error> {
     match try_fetch(ctx, batch).await {
         // A gateway advertises `sudo` even without roles.
-        Err(Error::Issuer(IssuerError::Refused(refusal))) if refusal.problem.detail.starts_with(NO_ROLES) => {
+        Err(Error::Issuer(IssuerError::Refused(refusal)))
+            if refusal.problem.detail.starts_with(NO_ROLES) =>
+        {
             Ok(Vec::new())
         }
         result => result.map_err(without_generic_hint),

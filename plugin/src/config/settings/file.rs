@@ -1,24 +1,20 @@
 //! The configuration file, `$XDG_CONFIG_HOME/gatepass/config.yaml`.
 
-use std::{
-    path::{Path, PathBuf, is_separator},
-    time::Duration,
-};
+use std::path::{Path, PathBuf, is_separator};
+use std::time::Duration;
 
-use serde::{Deserialize, Deserializer, de::Error as _};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
 use tracing::level_filters::LevelFilter;
 
 use super::{IssuerUrl, SettingsError};
-use crate::{
-    store::StoreKind,
-    text::{
-        document::{self, expand_tilde, null_as_default},
-        duration,
-    },
-};
+use crate::store::StoreKind;
+use crate::text::document::{self, expand_tilde, null_as_default};
+use crate::text::duration;
 
-/// The contents of the configuration file. All keys are optional, and a missing file is treated as empty. A key without a value, such as a
-/// list whose items are all commented out, is generally treated as absent, but an empty `sessionKey` is an error.
+/// The contents of the configuration file. All keys are optional, and a missing file is treated as
+/// empty. A key without a value, such as a list whose items are all commented out, is generally
+/// treated as absent, but an empty `sessionKey` is an error.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ConfigFile {
@@ -29,25 +25,27 @@ pub struct ConfigFile {
     /// This machine's settings for each identity provider.
     #[serde(deserialize_with = "null_as_default")]
     pub identity_providers: Vec<IdentityProviderSettings>,
-    /// File with the CA of a proxy that inspects TLS on this machine's network. It is trusted for issuers and identity providers in
-    /// addition to their own CAs.
+    /// File with the CA of a proxy that inspects TLS on this machine's network. It is trusted for
+    /// issuers and identity providers in addition to their own CAs.
     pub proxy_certificate_authority: Option<PathBuf>,
     /// The program and arguments that open a login page. The URL is appended as one argument.
     #[serde(deserialize_with = "command")]
     pub browser_command: Option<Vec<String>>,
-    /// Whether a program without a terminal (Lens, VS Code, k9s) may open a browser for a login. Defaults to true.
+    /// Whether a program without a terminal (Lens, VS Code, k9s) may open a browser for a login.
+    /// Defaults to true.
     pub browser_without_terminal: Option<bool>,
-    /// The program and arguments that print a workload's ID token. `{audience}` is replaced with the audience.
+    /// The program and arguments that print a workload's ID token. `{audience}` is replaced with
+    /// the audience.
     #[serde(deserialize_with = "command")]
     pub id_token_command: Option<Vec<String>>,
-    /// Whether a workload caches its credential, so that its watches through a gateway survive renewals. Enable this only in a pod that
-    /// runs a single workload.
+    /// Whether a workload caches its credential, so that its watches through a gateway survive
+    /// renewals. Enable this only in a pod that runs a single workload.
     pub keep_job_credential: bool,
     /// The backend that stores sessions and credentials.
     #[serde(deserialize_with = "null_as_default")]
     pub store: StoreKind,
-    /// Whether the kernel keyring may be used. Defaults to true, except for root: the keyring is per UID, not per container, so root in
-    /// one container would share it with root in another.
+    /// Whether the kernel keyring may be used. Defaults to true, except for root: the keyring is
+    /// per UID, not per container, so root in one container would share it with root in another.
     pub kernel_keyring: Option<bool>,
     /// The fingerprint of an SSH agent key to use as the key for all sessions.
     #[serde(deserialize_with = "fingerprint")]
@@ -91,7 +89,9 @@ fn command<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Stri
 /// Deserializes an SSH key fingerprint, given alone or as a whole line of `ssh-add -l` output.
 fn fingerprint<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     let text = Option::<String>::deserialize(deserializer)?.unwrap_or_default();
-    let mut words = text.split_whitespace().map(|word| word.trim_end_matches('='));
+    let mut words = text
+        .split_whitespace()
+        .map(|word| word.trim_end_matches('='));
     match words.find(|word| {
         word.strip_prefix("SHA256:")
             .is_some_and(|digest| digest.len() == 43)
@@ -113,7 +113,8 @@ fn log_level<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<LevelF
     let Some(text) = Option::<String>::deserialize(deserializer)? else {
         return Ok(None);
     };
-    let invalid = |_| D::Error::custom(format!("{text:?}: must be off, warn, info, debug or trace"));
+    let invalid =
+        |_| D::Error::custom(format!("{text:?}: must be off, warn, info, debug or trace"));
     text.parse().map(Some).map_err(invalid)
 }
 
@@ -149,10 +150,13 @@ impl ConfigFile {
         Ok(file)
     }
 
-    /// Expands `~/`, and resolves relative paths against the file's directory, as kubectl does in a kubeconfig.
+    /// Expands `~/`, and resolves relative paths against the file's directory, as kubectl does in a
+    /// kubeconfig.
     fn resolve_paths(&mut self, directory: &Path) {
-        let issuer_cas = (self.issuers.iter_mut()).filter_map(|issuer| issuer.certificate_authority.as_mut());
-        let provider_cas = (self.identity_providers.iter_mut()).map(|idp| &mut idp.certificate_authority);
+        let issuer_cas =
+            (self.issuers.iter_mut()).filter_map(|issuer| issuer.certificate_authority.as_mut());
+        let provider_cas =
+            (self.identity_providers.iter_mut()).map(|idp| &mut idp.certificate_authority);
         let other_paths = [&mut self.proxy_certificate_authority, &mut self.ssh_agent];
         for path in issuer_cas
             .chain(provider_cas)
@@ -160,7 +164,10 @@ impl ConfigFile {
         {
             *path = directory.join(expand_tilde(path));
         }
-        let commands = self.browser_command.iter_mut().chain(&mut self.id_token_command);
+        let commands = self
+            .browser_command
+            .iter_mut()
+            .chain(&mut self.id_token_command);
         for program in commands.filter_map(|command| command.first_mut()) {
             // A bare name is looked up in PATH.
             if program.contains(is_separator) {

@@ -28,7 +28,10 @@ fn applies_settings_in_order_of_precedence() {
     };
     let vars = [("GATEPASS_ISSUER", "https://env")];
     let extension = Some(&json!({"issuer": "https://ext/"}));
-    assert_eq!(resolve(Some("https://flag"), &vars, extension), "https://flag");
+    assert_eq!(
+        resolve(Some("https://flag"), &vars, extension),
+        "https://flag"
+    );
     assert_eq!(resolve(None, &vars, extension), "https://env");
     assert_eq!(resolve(None, &[], extension), "https://ext");
     assert_eq!(resolve(None, &[], None), "https://file");
@@ -73,7 +76,10 @@ fn reports_invalid_configuration() {
             "issuers: [{url: 'http://x'}]",
             "issuers[0].url: the issuer's URL \"http://x\" must begin with https://",
         ),
-        ("issuers: [{url: }]", "issuers[0].url: null is not allowed here"),
+        (
+            "issuers: [{url: }]",
+            "issuers[0].url: null is not allowed here",
+        ),
         ("browserCommand: firefox", "browserCommand: "),
         ("store: file\n: x", "null is not allowed here at line 2"),
     ] {
@@ -92,7 +98,9 @@ fn treats_key_without_value_as_absent() {
 #[test]
 fn parses_yaml_scalars_by_target_type() {
     let config = parse_config(
-        "log: off\nkernelKeyring: no\nbrowserWithoutTerminal: on\nbrowserCommand: [~/bin/open, --port, 8080, yes]\n\
+        "log: off\nkernelKeyring: no\n\
+         browserWithoutTerminal: on\n\
+         browserCommand: [~/bin/open, --port, 8080, yes]\n\
          issuers:\n- {url: 'https://a', clusterId: no, certificateAuthority: ~/ca.crt}\n",
     );
     let config = config.unwrap();
@@ -127,7 +135,10 @@ fn resolves_paths_against_config_directory() {
             file.ssh_agent.unwrap(),
         ];
         let programs = [file.browser_command, file.id_token_command];
-        (files, programs.map(|command| PathBuf::from(&command.unwrap()[0])))
+        (
+            files,
+            programs.map(|command| PathBuf::from(&command.unwrap()[0])),
+        )
     };
     let (home, in_config_dir) = (std::env::home_dir().unwrap(), |name| dir.path().join(name));
     for (path, file, program) in [
@@ -167,7 +178,8 @@ fn ignores_kubernetes_service_variables() {
 
 #[test]
 fn treats_missing_file_as_empty() {
-    let config = ConfigFile::read(std::path::Path::new("/nonexistent/gatepass/config.yaml")).unwrap();
+    let config =
+        ConfigFile::read(std::path::Path::new("/nonexistent/gatepass/config.yaml")).unwrap();
     assert_eq!(config.store, StoreKind::Keyring);
 }
 
@@ -196,7 +208,8 @@ fn reads_only_certificates_from_small_regular_file() {
         certificates.contains("CERTIFICATE") && !certificates.contains("PRIVATE"),
         "the pinned PEM contains no private key"
     );
-    // A Windows text editor may add a byte order mark, CRLF line endings and comments that are not UTF-8.
+    // A Windows text editor may add a byte order mark, CRLF line endings and comments that are not
+    // UTF-8.
     let edited = [
         b"\xef\xbb\xbf# Beh\xf6rde\r\n",
         key_and_certificate.replace('\n', "\r\n").as_bytes(),
@@ -234,7 +247,11 @@ fn detects_only_local_displays() {
         ("BROWSER", "code", true),
         ("SSH_CONNECTION", "192.0.2.1 50000 192.0.2.2 22", false),
     ] {
-        assert_eq!(has_desktop(&env(&[(name, value)])), expected, "{name}={value}");
+        assert_eq!(
+            has_desktop(&env(&[(name, value)])),
+            expected,
+            "{name}={value}"
+        );
     }
 }
 
@@ -251,7 +268,11 @@ fn assert_saved_forms(text: &str, expected: &str, read: impl Fn(&Path) -> String
 #[test]
 fn reads_saved_forms_of_settings() {
     assert_saved_forms("store: file\nidTokenCommand: [ünï]\n", "ünï", |path| {
-        ConfigFile::read(path).unwrap().id_token_command.unwrap().concat()
+        ConfigFile::read(path)
+            .unwrap()
+            .id_token_command
+            .unwrap()
+            .concat()
     });
 }
 
@@ -266,7 +287,8 @@ fn reads_saved_forms_of_ca() {
 fn reads_saved_forms_of_id_token() {
     assert_saved_forms("a.b.c", "a.b.c", |path| {
         let env = env(&[("GATEPASS_ID_TOKEN_FILE", path.to_str().unwrap())]);
-        let Ok(Some(TokenSource::Static(token))) = TokenSource::find(&env, &ConfigFile::default()) else {
+        let Ok(Some(TokenSource::Static(token))) = TokenSource::find(&env, &ConfigFile::default())
+        else {
             panic!("no token was read")
         };
         token.expose().into()

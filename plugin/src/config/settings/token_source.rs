@@ -41,10 +41,13 @@ impl TokenSource {
         Ok(file.id_token_command.clone().map(Self::Command))
     }
 
-    /// Derives a profile name from a static token's `iss` and `sub` claims, so that service accounts never share a cached credential.
-    /// Returns `None` for other sources, where each run may belong to a different job.
+    /// Derives a profile name from a static token's `iss` and `sub` claims, so that service
+    /// accounts never share a cached credential. Returns `None` for other sources, where each run
+    /// may belong to a different job.
     pub fn job_profile(&self) -> Option<String> {
-        let Self::Static(token) = self else { return None };
+        let Self::Static(token) = self else {
+            return None;
+        };
         let payload = BASE64URL_NOPAD
             .decode(token.expose().split('.').nth(1)?.as_bytes())
             .ok()?;

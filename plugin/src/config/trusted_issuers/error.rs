@@ -1,13 +1,10 @@
-use std::{io, path::PathBuf};
+use std::io;
+use std::path::PathBuf;
 
-use crate::{
-    config::settings::IssuerUrl,
-    os::paths,
-    text::{
-        escape::{Escaped, argument},
-        hints::{SETUP_HINT, login_command},
-    },
-};
+use crate::config::settings::IssuerUrl;
+use crate::os::paths;
+use crate::text::escape::{Escaped, argument};
+use crate::text::hints::{SETUP_HINT, login_command};
 
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
@@ -25,14 +22,21 @@ pub enum TrustError {
         /// The new value, escaped.
         now: String,
     },
-    #[error("the issuer {url} claims the cluster ID {}, which belongs to the trusted issuer {other}", Escaped(.id))]
+    #[error(
+        "the issuer {url} claims the cluster ID {}, which belongs to the trusted issuer {other}",
+        Escaped(.id)
+    )]
     DuplicateClusterId {
         url: IssuerUrl,
         id: String,
         /// The URL of the trusted issuer that already has this cluster ID.
         other: String,
     },
-    #[error("the issuer {url} reports the cluster ID {}, but the plugin's configuration file expects {expected}", Escaped(.reported))]
+    #[error(
+        "the issuer {url} reports the cluster ID {}, but the plugin's configuration file expects \
+         {expected}",
+        Escaped(.reported)
+    )]
     ClusterMismatch {
         url: IssuerUrl,
         expected: String,
@@ -64,28 +68,34 @@ impl TrustError {
 
     pub fn hint(&self) -> Option<String> {
         Some(match self {
-            // Do not suggest a setup command with this URL, because the user could then trust a mistyped one.
+            // Do not suggest a setup command with this URL, because the user could then trust a
+            // mistyped one.
             Self::NotTrusted(_) | Self::Declined(_) => format!("in a terminal, {SETUP_HINT}"),
             Self::PinChanged { .. } => {
-                "if your platform team announced this change, run their new setup command: kubectl gatepass setup …"
+                "if your platform team announced this change, run their new setup command: kubectl \
+                 gatepass setup …"
                     .into()
             }
             Self::DuplicateClusterId { url, other, .. } => format!(
-                "if the issuer moved, run: {} --replaces {}; if not, tell your platform team: this may be an attack",
+                "if the issuer moved, run: {} --replaces {}; if not, tell your platform team: this \
+                 may be an attack",
                 login_command(url.as_str(), "default"),
                 argument(other, "OLD")
             ),
-            Self::ClusterMismatch { .. } => {
-                "correct this issuer's `url` or `clusterId` in ~/.config/gatepass/config.yaml".into()
+            Self::ClusterMismatch { .. } => "correct this issuer's `url` or `clusterId` in \
+                 ~/.config/gatepass/config.yaml"
+                .into(),
+            Self::AmbiguousIdp { .. } => {
+                "run the command again with --idp <URL> to choose one".into()
             }
-            Self::AmbiguousIdp { .. } => "run the command again with --idp <URL> to choose one".into(),
             Self::NoIdp { .. } => "send this message to your platform team".into(),
             Self::NoFlow(_) => {
                 "omit --flow. If that does not help, send this message to your platform team".into()
             }
             Self::File { path, source } => match source.kind() {
                 io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => format!(
-                    "the file is corrupt: rename or delete {}, then run `kubectl gatepass setup` again for each cluster",
+                    "the file is corrupt: rename or delete {}, then run `kubectl gatepass setup` \
+                     again for each cluster",
                     path.display()
                 ),
                 _ => paths::permission_hint(path),

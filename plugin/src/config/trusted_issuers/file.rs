@@ -1,9 +1,12 @@
-use std::{collections::HashSet, io, path::Path};
+use std::collections::HashSet;
+use std::io;
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
 use super::{PinnedIdp, TrustError, TrustedIssuer};
-use crate::{config::settings::IssuerUrl, os::state_file::StateFile};
+use crate::config::settings::IssuerUrl;
+use crate::os::state_file::StateFile;
 
 pub struct TrustedIssuersFile(StateFile<Document>);
 
@@ -39,7 +42,8 @@ impl TrustedIssuersFile {
         Ok(issuers.find(|trusted| trusted.url == url.as_str()))
     }
 
-    /// The trusted issuers that use this identity provider and client ID, and therefore share one session.
+    /// The trusted issuers that use this identity provider and client ID, and therefore share one
+    /// session.
     pub fn sharing_session(&self, idp: &PinnedIdp) -> Result<Vec<TrustedIssuer>, TrustError> {
         let mut issuers = self.all()?;
         issuers.retain(|trusted| trusted.identity_provider.shares_session_with(idp));
@@ -48,7 +52,8 @@ impl TrustedIssuersFile {
 
     /// Stores an issuer, replacing any entry with the same URL or with the URL `replaces`.
     ///
-    /// Fails if another trusted issuer has the same cluster ID, because a request signed for one issuer would be valid at the other.
+    /// Fails if another trusted issuer has the same cluster ID, because a request signed for one
+    /// issuer would be valid at the other.
     pub fn save(
         &self,
         trusted: TrustedIssuer,
@@ -68,7 +73,9 @@ impl TrustedIssuersFile {
             let mut issuers = document.issuers.clone();
             for new in new_issuers {
                 let trusted = &new.trusted;
-                issuers.retain(|other| other.url != trusted.url && Some(&other.url) != new.replaces.as_ref());
+                issuers.retain(|other| {
+                    other.url != trusted.url && Some(&other.url) != new.replaces.as_ref()
+                });
                 if let Some(duplicate) = issuers
                     .iter()
                     .find(|other| other.cluster_id == trusted.cluster_id)
@@ -87,8 +94,13 @@ impl TrustedIssuersFile {
         result.map_err(|error| self.error(error))?
     }
 
-    /// Updates the unpinned fields of an issuer's entry. Does nothing if the issuer is no longer trusted.
-    pub fn update(&self, url: &str, update: impl FnOnce(&mut TrustedIssuer)) -> Result<(), TrustError> {
+    /// Updates the unpinned fields of an issuer's entry. Does nothing if the issuer is no longer
+    /// trusted.
+    pub fn update(
+        &self,
+        url: &str,
+        update: impl FnOnce(&mut TrustedIssuer),
+    ) -> Result<(), TrustError> {
         let result = self.0.update(|Document { issuers }| {
             if let Some(trusted) = issuers.iter_mut().find(|trusted| trusted.url == url) {
                 update(trusted);

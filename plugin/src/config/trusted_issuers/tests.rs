@@ -32,7 +32,9 @@ pub(crate) fn info() -> ClusterInfo {
         server_time: String::new(),
         api_server: None,
         identity_providers: vec![idp("https://idp")],
-        certificate: CertificateLimits { max_ttl_seconds: 600 },
+        certificate: CertificateLimits {
+            max_ttl_seconds: 600,
+        },
         session: SessionLimits { max_seconds: 43200 },
     }
 }
@@ -90,7 +92,11 @@ fn rejects_changed_pins() {
         info.identity_providers[0].binding = Binding::Off;
         info.identity_providers[0].flows = vec![Flow::Workload];
     };
-    assert_eq!(changed_pin(workloads_only), None, "workloads need no binding");
+    assert_eq!(
+        changed_pin(workloads_only),
+        None,
+        "workloads need no binding"
+    );
 }
 
 #[test]
@@ -132,7 +138,10 @@ fn refresh_uses_ca_trusted_at_login() {
     let mut idp = pinned().identity_provider;
     idp.certificate_authority = Some("another issuer's".into());
     for (login_ca, expected) in [
-        (Some(LoginCa::Pem("the login's".into())), Some("the login's")),
+        (
+            Some(LoginCa::Pem("the login's".into())),
+            Some("the login's"),
+        ),
         (Some(LoginCa::System), None),
         // A session stored by an earlier version has no CA, so the pinned CA is used.
         (None, Some("another issuer's")),

@@ -1,4 +1,5 @@
-use std::{collections::BTreeMap, path::PathBuf};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use super::*;
 
@@ -52,10 +53,8 @@ fn relative_values_are_ignored() {
 
 #[cfg(unix)]
 mod private_dir {
-    use std::{
-        fs,
-        os::unix::fs::{PermissionsExt as _, symlink},
-    };
+    use std::fs;
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
 
     use super::*;
 
@@ -66,7 +65,10 @@ mod private_dir {
         create_private_dir(&dir).unwrap();
         create_private_dir(&dir).unwrap();
         for created in [dir.as_path(), dir.parent().unwrap()] {
-            assert_eq!(fs::metadata(created).unwrap().permissions().mode() & 0o777, 0o700);
+            assert_eq!(
+                fs::metadata(created).unwrap().permissions().mode() & 0o777,
+                0o700
+            );
         }
     }
 

@@ -2,40 +2,29 @@
 
 mod line_editor;
 
-use std::{
-    env::{args_os, current_exe},
-    fs::{self, DirBuilder, File, Metadata, OpenOptions},
-    io::{self, BufRead, BufReader, Read},
-    os::{
-        fd::AsFd,
-        unix::{
-            fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _},
-            process::CommandExt as _,
-        },
-    },
-    path::Path,
-    process::{Command, Stdio},
-    sync::mpsc,
-    thread,
-    time::Duration,
-};
+use std::env::{args_os, current_exe};
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
+use std::io::{self, BufRead, BufReader, Read};
+use std::os::fd::AsFd;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::process::CommandExt as _;
+pub use std::os::unix::process::parent_id as parent_pid;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
 
-use rustix::{
-    event::{PollFd, PollFlags, Timespec, poll},
-    fs::OFlags,
-    io::retry_on_intr,
-    process::{self, Pid, geteuid, getpgrp, kill_process},
-    termios::{LocalModes, QueueSelector, tcflush, tcgetattr, tcgetpgrp},
-};
-
-use tokio::{
-    process::Child,
-    signal::unix::{self, SignalKind, signal},
-};
+pub use line_editor::LineEditor;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::OFlags;
+use rustix::io::retry_on_intr;
+use rustix::process::{self, Pid, geteuid, getpgrp, kill_process};
+use rustix::termios::{LocalModes, QueueSelector, tcflush, tcgetattr, tcgetpgrp};
+use tokio::process::Child;
+use tokio::signal::unix::{self, SignalKind, signal};
 
 use super::LineInput;
-pub use line_editor::LineEditor;
-pub use std::os::unix::process::parent_id as parent_pid;
 
 /// The environment variable that holds the home directory.
 pub const HOME: &str = "HOME";
@@ -69,12 +58,15 @@ pub struct Signal(process::Signal);
 impl Signal {
     /// Delivers the signal to a child process, which decides when to exit.
     pub fn forward(self, child: &mut Child) {
-        // Do not forward Ctrl-C or Ctrl-\ in the foreground, because the terminal has already signaled the whole process group. Terraform
-        // skips its cleanup if it receives the signal twice.
+        // Do not forward Ctrl-C or Ctrl-\ in the foreground, because the terminal has already
+        // signaled the whole process group. Terraform skips its cleanup if it receives the signal
+        // twice.
         if matches!(self.0, process::Signal::INT | process::Signal::QUIT) && is_in_foreground() {
             return;
         }
-        if let Some(pid) = child.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?))
+        if let Some(pid) = child
+            .id()
+            .and_then(|pid| Pid::from_raw(pid.try_into().ok()?))
             && let Err(error) = kill_process(pid, self.0)
         {
             tracing::warn!(%error, "failed to forward a signal");
@@ -87,9 +79,10 @@ fn is_in_foreground() -> bool {
     File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()))
 }
 
-/// Re-executes the plugin as the home directory's owner if root runs it in another user's home, for example under `sudo kubefwd`.
-/// Otherwise root would create files there that the user cannot access. CI jobs and pods (`is_workload`) are exempt: their home may belong
-/// to anyone, and they may need files that only root can read.
+/// Re-executes the plugin as the home directory's owner if root runs it in another user's home, for
+/// example under `sudo kubefwd`. Otherwise root would create files there that the user cannot
+/// access. CI jobs and pods (`is_workload`) are exempt: their home may belong to anyone, and they
+/// may need files that only root can read.
 pub fn reexec_as_home_owner(home: &Path, is_workload: bool) {
     if geteuid().is_root()
         && !is_workload
@@ -97,16 +90,24 @@ pub fn reexec_as_home_owner(home: &Path, is_workload: bool) {
         && home.uid() != 0
     {
         let mut command = Command::new(program);
-        command.args(args_os().skip(1)).uid(home.uid()).gid(home.gid());
-        // `exec` returns if root cannot switch users, as in some containers. Continuing is then harmless, because such a restricted root
-        // cannot write to the home directory either.
+        command
+            .args(args_os().skip(1))
+            .uid(home.uid())
+            .gid(home.gid());
+        // `exec` returns if root cannot switch users, as in some containers. Continuing is then
+        // harmless, because such a restricted root cannot write to the home directory either.
         let _ = command.exec();
     }
 }
 
-/// Opens a URL with a detached program, and fails if that program fails within `timeout`. The program inherits neither stdout
-/// (kubectl reads it) nor stdin, and does not receive Ctrl-C.
-pub fn launch_browser(program: &str, arguments: &[String], url: &str, timeout: Duration) -> io::Result<()> {
+/// Opens a URL with a detached program, and fails if that program fails within `timeout`. The
+/// program inherits neither stdout (kubectl reads it) nor stdin, and does not receive Ctrl-C.
+pub fn launch_browser(
+    program: &str,
+    arguments: &[String],
+    url: &str,
+    timeout: Duration,
+) -> io::Result<()> {
     let mut command = Command::new(program);
     command.args(arguments).arg(url).process_group(0);
     command
@@ -124,9 +125,10 @@ pub fn launch_browser(program: &str, arguments: &[String], url: &str, timeout: D
     }
 }
 
-/// Runs the plugin again in the background, without this process's stdin, stdout and stderr: kubectl waits until every process has closed
-/// the plugin's output. Waits until the new process has called [`detach`], because until then, Ctrl-C or a terminal that closes with kubectl
-/// would end it.
+/// Runs the plugin again in the background, without this process's stdin, stdout and stderr:
+/// kubectl waits until every process has closed the plugin's output. Waits until the new process
+/// has called [`detach`], because until then, Ctrl-C or a terminal that closes with kubectl would
+/// end it.
 pub fn spawn_detached(arguments: &[String]) -> io::Result<()> {
     const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
     let mut command = Command::new(current_exe()?);
@@ -146,8 +148,9 @@ pub fn spawn_detached(arguments: &[String]) -> io::Result<()> {
     Ok(())
 }
 
-/// Leaves the terminal's session, and closes the other files that were inherited through kubectl, such as a script's lock or pipe. Call this
-/// before opening any file. On macOS, it also turns off the keychain's dialogs, which no command of the user would explain.
+/// Leaves the terminal's session, and closes the other files that were inherited through kubectl,
+/// such as a script's lock or pipe. Call this before opening any file. On macOS, it also turns off
+/// the keychain's dialogs, which no command of the user would explain.
 pub fn detach() {
     // This fails only if a user has run the command in a shell, where it may as well stay.
     let _ = process::setsid();
@@ -163,7 +166,9 @@ pub fn detach() {
     }
     // Dropping the result would turn the dialogs on again.
     #[cfg(target_os = "macos")]
-    std::mem::forget(security_framework::os::macos::keychain::SecKeychain::disable_user_interaction());
+    std::mem::forget(
+        security_framework::os::macos::keychain::SecKeychain::disable_user_interaction(),
+    );
 }
 
 /// Opens a file without blocking on a pipe. A new file is accessible only to its owner.
@@ -179,7 +184,8 @@ pub fn make_private_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// Returns a reason if a file or directory belongs to another user, or has any of the mode bits in `forbidden_bits` set.
+/// Returns a reason if a file or directory belongs to another user, or has any of the mode bits in
+/// `forbidden_bits` set.
 pub fn insecure_permissions(metadata: &Metadata, forbidden_bits: u32) -> Option<&'static str> {
     if metadata.uid() != geteuid().as_raw() {
         return Some("it belongs to another user");
@@ -190,8 +196,8 @@ pub fn insecure_permissions(metadata: &Metadata, forbidden_bits: u32) -> Option<
     })
 }
 
-/// Whether a full-screen program such as k9s has put the terminal in raw mode. An Emacs shell only disables echo, and a [`LineEditor`]
-/// only line editing, so neither qualifies.
+/// Whether a full-screen program such as k9s has put the terminal in raw mode. An Emacs shell only
+/// disables echo, and a [`LineEditor`] only line editing, so neither qualifies.
 pub fn is_in_raw_mode(terminal: impl AsFd) -> bool {
     tcgetattr(terminal).is_ok_and(|termios| {
         !termios
@@ -200,7 +206,8 @@ pub fn is_in_raw_mode(terminal: impl AsFd) -> bool {
     })
 }
 
-/// Whether this process can read stdin. A background process cannot: reading from the terminal would suspend it with `SIGTTIN`.
+/// Whether this process can read stdin. A background process cannot: reading from the terminal
+/// would suspend it with `SIGTTIN`.
 pub fn can_read_stdin() -> bool {
     tcgetpgrp(io::stdin()).map_or(true, |group| group == getpgrp())
 }
@@ -214,8 +221,12 @@ fn has_unread_input(terminal: impl AsFd) -> bool {
     let poll_result = retry_on_intr(|| poll(&mut poll_fds, timeout.as_ref()));
     let events = poll_fds[0].revents();
     if poll_result.is_err() || events.contains(PollFlags::NVAL) {
-        // This system cannot poll terminals, so give a paste time to arrive and then report no input, even if some has arrived.
-        #[expect(clippy::disallowed_methods, reason = "there is no condition to wait for")]
+        // This system cannot poll terminals, so give a paste time to arrive and then report no
+        // input, even if some has arrived.
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "there is no condition to wait for"
+        )]
         thread::sleep(PASTE_IDLE_TIMEOUT);
     }
     // A terminal that has hung up has no pending input.
@@ -241,17 +252,16 @@ impl<T: Read + AsFd + Send> LineInput for TerminalInput<T> {
 
     fn discard_pending(&mut self) {
         self.0.consume(self.0.buffer().len());
-        // If flushing fails, the leftover input is prepended to the user's next response, which is then not accepted as "yes".
+        // If flushing fails, the leftover input is prepended to the user's next response, which is
+        // then not accepted as "yes".
         let _ = tcflush(self.0.get_ref(), QueueSelector::IFlush);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use rustix::{
-        pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt},
-        termios::{OptionalActions, tcsetattr},
-    };
+    use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
+    use rustix::termios::{OptionalActions, tcsetattr};
 
     use super::*;
 

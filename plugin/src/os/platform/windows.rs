@@ -1,31 +1,26 @@
 //! Windows. Home directories are private by default, so the plugin sets no file permissions.
 
-use std::{
-    collections::VecDeque,
-    env::{current_dir, current_exe, set_current_dir},
-    fs::{self, File, Metadata, OpenOptions},
-    io::{self, BufRead, BufReader, IsTerminal, Stdin},
-    path::Path,
-    thread,
-    time::Duration,
-};
+use std::collections::VecDeque;
+use std::env::{current_dir, current_exe, set_current_dir};
+use std::fs::{self, File, Metadata, OpenOptions};
+use std::io::{self, BufRead, BufReader, IsTerminal, Stdin};
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
 
-use crossterm::{
-    event::{self, Event, KeyCode, KeyEventKind},
-    terminal::is_raw_mode_enabled,
-    tty::IsTty as _,
-};
+use crossterm::event::{self, Event, KeyCode, KeyEventKind};
+use crossterm::terminal::is_raw_mode_enabled;
+use crossterm::tty::IsTty as _;
 use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System, get_current_pid};
-
-use tokio::{
-    process::Child,
-    signal::windows::{CtrlC, CtrlClose, ctrl_c, ctrl_close},
-};
-use winsafe::{CreateProcess, STARTUPINFO, co::CREATE};
+use tokio::process::Child;
+use tokio::signal::windows::{CtrlC, CtrlClose, ctrl_c, ctrl_close};
+use winsafe::co::CREATE;
+use winsafe::{CreateProcess, STARTUPINFO};
 
 use super::LineInput;
 
-/// The environment variable that holds the home directory. `HOME` is not used, because its value differs between shells.
+/// The environment variable that holds the home directory. `HOME` is not used, because its value
+/// differs between shells.
 pub const HOME: &str = "USERPROFILE";
 
 /// Intercepts the console events that would otherwise terminate this process.
@@ -51,8 +46,9 @@ pub enum Signal {
 }
 
 impl Signal {
-    /// Kills the child if the console was closed, because this process then has only seconds for its own cleanup and cannot wait. Nothing
-    /// else needs forwarding: Windows delivers console events directly to the child.
+    /// Kills the child if the console was closed, because this process then has only seconds for
+    /// its own cleanup and cannot wait. Nothing else needs forwarding: Windows delivers console
+    /// events directly to the child.
     pub fn forward(self, child: &mut Child) {
         if matches!(self, Self::Close)
             && let Err(error) = child.start_kill()
@@ -93,10 +89,17 @@ pub fn parent_pid() -> u32 {
 /// Not needed on Windows, where administrators have their own home directories.
 pub fn reexec_as_home_owner(_: &Path, _: bool) {}
 
-/// Opens a URL with a detached program. The Windows shell launches the program, because a direct child of this process would hold
-/// kubectl's pipe open and make kubectl wait. An argument that contains a space must include its own quotes.
-pub fn launch_browser(program: &str, arguments: &[String], url: &str, _: Duration) -> io::Result<()> {
-    // Switch to the plugin's own directory, because Windows would otherwise look for the program in the untrusted current one first.
+/// Opens a URL with a detached program. The Windows shell launches the program, because a direct
+/// child of this process would hold kubectl's pipe open and make kubectl wait. An argument that
+/// contains a space must include its own quotes.
+pub fn launch_browser(
+    program: &str,
+    arguments: &[String],
+    url: &str,
+    _: Duration,
+) -> io::Result<()> {
+    // Switch to the plugin's own directory, because Windows would otherwise look for the program in
+    // the untrusted current one first.
     let original_dir = current_dir()?;
     set_current_dir(current_exe()?.parent().ok_or(io::ErrorKind::NotFound)?)?;
     let opened = open::with_detached(format!("{} \"{url}\"", arguments.join(" ")), program);
@@ -104,8 +107,9 @@ pub fn launch_browser(program: &str, arguments: &[String], url: &str, _: Duratio
     opened
 }
 
-/// Runs the plugin again in the background, without a console. `std::process::Command` would pass on kubectl's pipe, and kubectl would wait
-/// until the new process exits. The arguments must contain no spaces or quotes.
+/// Runs the plugin again in the background, without a console. `std::process::Command` would pass
+/// on kubectl's pipe, and kubectl would wait until the new process exits. The arguments must
+/// contain no spaces or quotes.
 pub fn spawn_detached(arguments: &[String]) -> io::Result<()> {
     let program = current_exe()?;
     let program = program.to_str().ok_or(io::ErrorKind::InvalidFilename)?;
@@ -124,7 +128,8 @@ pub fn spawn_detached(arguments: &[String]) -> io::Result<()> {
             &mut startup,
         )
     };
-    // Leave the terminal's job if it allows that, because other terminals' shells depend on the process too.
+    // Leave the terminal's job if it allows that, because other terminals' shells depend on the
+    // process too.
     let flags = CREATE::DETACHED_PROCESS | CREATE::NEW_PROCESS_GROUP;
     let spawned = spawn(flags | CREATE::BREAKAWAY_FROM_JOB).or_else(|_| spawn(flags));
     spawned
@@ -135,7 +140,8 @@ pub fn spawn_detached(arguments: &[String]) -> io::Result<()> {
 /// Not needed on Windows, where [`spawn_detached`] passes nothing on.
 pub fn detach() {}
 
-/// Opens a file, with brief retries: while another process replaces the file, Windows reports it as inaccessible or missing.
+/// Opens a file, with brief retries: while another process replaces the file, Windows reports it as
+/// inaccessible or missing.
 pub fn open_file(path: &Path, options: &mut OpenOptions, _: bool) -> io::Result<File> {
     use io::ErrorKind::{NotFound, PermissionDenied};
     for _ in 0..10 {
@@ -168,7 +174,8 @@ pub fn is_in_raw_mode(terminal: impl IsTerminal) -> bool {
     terminal.is_terminal() && is_raw_mode_enabled().unwrap_or(false)
 }
 
-/// Whether this process can read stdin. Returns false in Git Bash, whose terminal is a pipe instead of a console.
+/// Whether this process can read stdin. Returns false in Git Bash, whose terminal is a pipe instead
+/// of a console.
 pub fn can_read_stdin() -> bool {
     !io::stdin().is_terminal() || io::stdin().is_tty()
 }

@@ -58,7 +58,8 @@ fn recovers_from_crashed_writer() {
     for file in &temp_files {
         fs::write(file, b"half a secr").unwrap();
     }
-    let an_hour_ago = fs::metadata(&entry.path).unwrap().modified().unwrap() - Duration::from_secs(3600);
+    let an_hour_ago =
+        fs::metadata(&entry.path).unwrap().modified().unwrap() - Duration::from_secs(3600);
     File::options()
         .write(true)
         .open(&temp_files[0])
@@ -149,7 +150,11 @@ mod permissions {
     fn refuses_file_owned_by_another_user() {
         let (_home, entry) = temp_entry();
         entry.set_secret(b"s3cret").unwrap();
-        if let Err(error) = chown(&entry.path, Some(rustix::process::geteuid().as_raw() + 1), None) {
+        if let Err(error) = chown(
+            &entry.path,
+            Some(rustix::process::geteuid().as_raw() + 1),
+            None,
+        ) {
             let _ = writeln!(
                 io::stderr(),
                 "skipped: only root can change a file's owner: {error}"

@@ -1,4 +1,7 @@
-use std::{collections::HashSet, io::Write as _, thread, time::Instant};
+use std::collections::HashSet;
+use std::io::Write as _;
+use std::thread;
+use std::time::Instant;
 
 use super::*;
 
@@ -39,7 +42,12 @@ impl TestEntries {
         secret.map(|secret| secret.to_vec())
     }
 
-    fn try_set(&mut self, name: &str, secret: &[u8], expires_in: Option<Duration>) -> Result<(), StoreError> {
+    fn try_set(
+        &mut self,
+        name: &str,
+        secret: &[u8],
+        expires_in: Option<Duration>,
+    ) -> Result<(), StoreError> {
         let attributes = Attributes {
             expires_in,
             ..Attributes::default()
@@ -149,7 +157,10 @@ fn maps_kernel_errors() {
     }
     for (cause, expected) in [
         (KeyError::AccessDenied, StoreError::Denied { store: NAME }),
-        (KeyError::PermissionDenied, StoreError::Denied { store: NAME }),
+        (
+            KeyError::PermissionDenied,
+            StoreError::Denied { store: NAME },
+        ),
         (KeyError::QuotaExceeded, StoreError::Full { store: NAME }),
         (
             KeyError::Unknown(38),

@@ -1,9 +1,7 @@
-use std::{
-    env,
-    io::{BufRead as _, BufReader, Read as _, Write as _},
-    process::{Child, Command, Stdio},
-    time::Instant,
-};
+use std::env;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::process::{Child, Command, Stdio};
+use std::time::Instant;
 
 use super::*;
 
@@ -34,7 +32,11 @@ fn each_kind_and_session_has_its_own_lock() {
         client_id: "gatepass",
         profile: "work",
     };
-    assert!(locks.try_acquire(&other_session, LockKind::Refresh).is_some());
+    assert!(
+        locks
+            .try_acquire(&other_session, LockKind::Refresh)
+            .is_some()
+    );
 }
 
 #[tokio::test]
@@ -48,7 +50,10 @@ async fn acquires_lock_once_released() {
         tokio::task::yield_now().await;
         drop(guard);
     };
-    let (result, ()) = tokio::join!(locks.acquire(&SESSION, LockKind::Login, WAIT_TIMEOUT), release);
+    let (result, ()) = tokio::join!(
+        locks.acquire(&SESSION, LockKind::Login, WAIT_TIMEOUT),
+        release
+    );
     let _guard = result.unwrap();
     assert!(is_held(&locks, LockKind::Login));
 }
@@ -69,7 +74,8 @@ async fn timed_out_wait_does_not_keep_lock() {
         .unwrap();
 }
 
-/// Starts a process that tries to take the lock of `SESSION` in its working directory, prints the result and keeps running.
+/// Starts a process that tries to take the lock of `SESSION` in its working directory, prints the
+/// result and keeps running.
 fn spawn_lock_holder(locks: &Locks) -> (Child, String) {
     let mut child = Command::new(env::current_exe().unwrap())
         .args([
@@ -96,7 +102,12 @@ fn holds_lock_until_stdin_closes() {
     let locks = Locks::new(env::current_dir().unwrap().canonicalize().unwrap());
     let guard = locks.try_acquire(&SESSION, LockKind::Refresh);
     let mut out = std::io::stdout();
-    writeln!(out, "lock: {}", if guard.is_some() { "acquired" } else { "busy" }).unwrap();
+    writeln!(
+        out,
+        "lock: {}",
+        if guard.is_some() { "acquired" } else { "busy" }
+    )
+    .unwrap();
     out.flush().unwrap();
     let _ = std::io::stdin().read(&mut [0]);
 }

@@ -1,6 +1,7 @@
 //! Compares the gateway with direct API server access and with other proxies.
 //!
-//! The two endpoints of a row are measured alternately, so machine noise affects both equally. Only the ratio is meaningful.
+//! The two endpoints of a row are measured alternately, so machine noise affects both equally. Only
+//! the ratio is meaningful.
 
 use std::io;
 use std::time::Duration;
@@ -24,7 +25,8 @@ pub(crate) fn direct_access_and_proxies(world: &World) -> io::Result<()> {
     let (_process, haproxy) = proxies::start_haproxy(world, &direct);
     for (protocol, name) in Protocol::BOTH {
         print_line(format!(
-            "\n{name} clients. Columns: gateway median, baseline median, median ratio, its interquartile range, rounds, goal"
+            "\n{name} clients. Columns: gateway median, baseline median, median ratio, its \
+             interquartile range, rounds, goal"
         ))?;
         let p50 = |endpoint: &Endpoint| endpoint.latency(protocol, 50);
         let (list, watch) = (
@@ -32,7 +34,8 @@ pub(crate) fn direct_access_and_proxies(world: &World) -> io::Result<()> {
             |endpoint: &Endpoint| endpoint.time_watch(protocol),
         );
         let throughput = |endpoint: &Endpoint| endpoint.throughput(protocol, 32);
-        // With this many clients, the gateway multiplexes read requests over shared connections to the API server.
+        // With this many clients, the gateway multiplexes read requests over shared connections to
+        // the API server.
         let burst = |endpoint: &Endpoint| endpoint.throughput(protocol, 200);
         let row = |label, baseline: (&str, &Endpoint), goal, measure: &dyn Fn(&Endpoint) -> f64| {
             print_row(label, &gateway, baseline, goal, measure)
@@ -42,7 +45,8 @@ pub(crate) fn direct_access_and_proxies(world: &World) -> io::Result<()> {
         row("requests/s", ("haproxy", &haproxy), "≥ 1", &throughput)?;
         row("requests/s, 200 clients", ("haproxy", &haproxy), "", &burst)?;
         for program in programs_from_env("GATEWAYS").filter(|_| protocol == Protocol::Http2) {
-            let (_process, name, third_party) = proxies::start_third_party(world, &direct, &program);
+            let (_process, name, third_party) =
+                proxies::start_third_party(world, &direct, &program);
             row("GET, p50, ms", (&name, &third_party), "", &p50)?;
             row("requests/s", (&name, &third_party), "", &throughput)?;
             row("list of 10,000 pods, s", (&name, &third_party), "", &list)?;
@@ -59,11 +63,18 @@ fn print_row(
     goal: &str,
     measure: &dyn Fn(&Endpoint) -> f64,
 ) -> io::Result<()> {
-    let rounds = alternate(ROW_DURATION, &[gateway, baseline], |endpoint| measure(endpoint));
-    let [gateway_median, baseline_median] = [0, 1].map(|index| quartiles(&rounds, |round| round[index])[1]);
-    let ([low, ratio, high], round_count) = (quartiles(&rounds, |round| round[0] / round[1]), rounds.len());
+    let rounds = alternate(ROW_DURATION, &[gateway, baseline], |endpoint| {
+        measure(endpoint)
+    });
+    let [gateway_median, baseline_median] =
+        [0, 1].map(|index| quartiles(&rounds, |round| round[index])[1]);
+    let ([low, ratio, high], round_count) = (
+        quartiles(&rounds, |round| round[0] / round[1]),
+        rounds.len(),
+    );
     print_line(format!(
-        "{label:<24}{gateway_median:>9.2} gateway{baseline_median:>9.2} {name:<16}{ratio:>5.2}  {low:.2}–{high:.2}{round_count:>4}  {goal}"
+        "{label:<24}{gateway_median:>9.2} gateway{baseline_median:>9.2} {name:<16}{ratio:>5.2}  \
+         {low:.2}–{high:.2}{round_count:>4}  {goal}"
     ))
 }
 
@@ -80,7 +91,8 @@ pub(crate) fn idle_watches(world: &World) -> io::Result<()> {
         let kb_per_watch = f64::from(replica.memory() - memory_before) / WATCHES as f64;
         let connections = world.cluster.connections() - connections_before;
         print_line(format!(
-            "{name:<11}{kb_per_watch:>9.1} KB per watch, {connections} connections to the API server"
+            "{name:<11}{kb_per_watch:>9.1} KB per watch, {connections} connections to the API \
+             server"
         ))?;
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! Compares the overhead of the gateway and HAProxy: the time that each adds to large responses, and the CPU time that each uses.
+//! Compares the overhead of the gateway and HAProxy: the time that each adds to large responses,
+//! and the CPU time that each uses.
 
 use std::io;
 use std::time::Duration;
@@ -30,7 +31,11 @@ struct Route<'a> {
 }
 
 impl<'a> Route<'a> {
-    fn new(name: impl Into<String>, endpoint: Endpoint, cpu_time: impl Fn() -> Duration + 'a) -> Self {
+    fn new(
+        name: impl Into<String>,
+        endpoint: Endpoint,
+        cpu_time: impl Fn() -> Duration + 'a,
+    ) -> Self {
         Self {
             name: name.into(),
             endpoint,
@@ -115,13 +120,15 @@ fn print_streaming_table(
             [0, 1, 2].map(|column| quartiles(&rounds, |round| round[index][column])[1]);
         let [low, ratio, high] = quartiles(&rounds, |round| round[index][0] / round[0][0]);
         print_line(format!(
-            "{seconds:>9.2}{ratio:>7.2}  {low:.2}–{high:.2}{proxy_cpu:>17.2}{api_server_cpu:>12.2}  {name}"
+            "{seconds:>9.2}{ratio:>7.2}  \
+             {low:.2}–{high:.2}{proxy_cpu:>17.2}{api_server_cpu:>12.2}  {name}"
         ))?;
     }
     Ok(())
 }
 
-/// Measures the CPU time of HAProxy, of each build of the issuer, and of the gateway with each credential form. Handshakes are not included.
+/// Measures the CPU time of HAProxy, of each build of the issuer, and of the gateway with each
+/// credential form. Handshakes are not included.
 pub(crate) fn cpu_time(world: &World) -> io::Result<()> {
     world.cluster.add_pods(0..2_000, 10_000);
     world.cluster.add_pod("small", 10_000);
@@ -173,7 +180,11 @@ pub(crate) fn under_h2load(world: &World) -> io::Result<()> {
 }
 
 /// The first route is the baseline.
-fn print_cpu_table(title: &str, routes: &[Route<'_>], measure: impl Fn(&Route<'_>) -> f64) -> io::Result<()> {
+fn print_cpu_table(
+    title: &str,
+    routes: &[Route<'_>],
+    measure: impl Fn(&Route<'_>) -> f64,
+) -> io::Result<()> {
     let rounds = alternate(CPU_TABLE_DURATION, routes, measure);
     print_line(format!(
         "\nCPU {title}, {} rounds\n   median  ratio  quartiles",
@@ -182,7 +193,9 @@ fn print_cpu_table(title: &str, routes: &[Route<'_>], measure: impl Fn(&Route<'_
     for (index, Route { name, .. }) in routes.iter().enumerate() {
         let [_, median, _] = quartiles(&rounds, |round| round[index]);
         let [low, ratio, high] = quartiles(&rounds, |round| round[index] / round[0]);
-        print_line(format!("{median:>9.2}{ratio:>7.2}  {low:.2}–{high:.2}  {name}"))?;
+        print_line(format!(
+            "{median:>9.2}{ratio:>7.2}  {low:.2}–{high:.2}  {name}"
+        ))?;
     }
     Ok(())
 }

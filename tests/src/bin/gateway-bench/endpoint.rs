@@ -80,8 +80,8 @@ impl Endpoint {
         }
     }
 
-    /// Returns an endpoint for the API server itself. It sends the same token as `gateway`, so that requests have the same size. The API
-    /// server ignores the token if it accepts the certificate.
+    /// Returns an endpoint for the API server itself. It sends the same token as `gateway`, so that
+    /// requests have the same size. The API server ignores the token if it accepts the certificate.
     pub(crate) fn direct(world: &World, gateway: &Self) -> Self {
         Self {
             port: world.cluster.port(),
@@ -126,8 +126,13 @@ impl Endpoint {
         Connections((0..clients).map(|_| self.connect(protocol)).collect())
     }
 
-    /// Opens at least `count` idle watches: 100 on each HTTP/2 connection, or one on each HTTP/1.1 connection.
-    pub(crate) fn open_idle_watches(&self, protocol: Protocol, count: usize) -> Vec<Response<Incoming>> {
+    /// Opens at least `count` idle watches: 100 on each HTTP/2 connection, or one on each HTTP/1.1
+    /// connection.
+    pub(crate) fn open_idle_watches(
+        &self,
+        protocol: Protocol,
+        count: usize,
+    ) -> Vec<Response<Incoming>> {
         let per_connection = if protocol == Protocol::Http2 { 100 } else { 1 };
         let mut watches = Vec::new();
         while watches.len() < count {
@@ -137,7 +142,8 @@ impl Endpoint {
         watches
     }
 
-    /// Returns a latency percentile, in milliseconds, for a small response on a persistent connection.
+    /// Returns a latency percentile, in milliseconds, for a small response on a persistent
+    /// connection.
     pub(crate) fn latency(&self, protocol: Protocol, percent: usize) -> f64 {
         let mut connection = self.connect(protocol);
         let mut times: Vec<_> = (0..300)
@@ -154,7 +160,8 @@ impl Endpoint {
         requests as f64 / seconds
     }
 
-    /// Requests a small response with h2load, on eight connections and without a client certificate. Returns the number of requests.
+    /// Requests a small response with h2load, on eight connections and without a client
+    /// certificate. Returns the number of requests.
     pub(crate) fn run_h2load(&self, protocol: Protocol) -> usize {
         const REQUESTS: usize = 1600;
         let token = self.token.as_ref().expect("the endpoint has a token");
@@ -184,7 +191,8 @@ impl Endpoint {
 }
 
 impl Connections {
-    /// Requests a small response `per_connection` times on every connection. Returns the number of requests.
+    /// Requests a small response `per_connection` times on every connection. Returns the number of
+    /// requests.
     pub(crate) fn get_concurrently(self, per_connection: usize) -> usize {
         let requests = self.0.len() * per_connection;
         std::thread::scope(|scope| {
@@ -214,9 +222,13 @@ impl Connection {
                     Ok(sender.send_request(request.body(Body::empty())?).await?)
                 }
                 Sender::Http1(sender) => {
-                    let request = request.uri(format!("{PODS}{path}")).header("host", "localhost");
+                    let request = request
+                        .uri(format!("{PODS}{path}"))
+                        .header("host", "localhost");
                     sender.ready().await?;
-                    Ok::<_, axum::BoxError>(sender.send_request(request.body(Body::empty())?).await?)
+                    Ok::<_, axum::BoxError>(
+                        sender.send_request(request.body(Body::empty())?).await?,
+                    )
                 }
             }
         });
@@ -230,7 +242,8 @@ impl Connection {
         read_body(response, usize::MAX)
     }
 
-    /// Reads 100 MB from a watch, which starts with one event per pod. Returns the exact number of bytes.
+    /// Reads 100 MB from a watch, which starts with one event per pod. Returns the exact number of
+    /// bytes.
     pub(crate) fn read_watch(&mut self) -> usize {
         let bytes = read_body(self.watch(), 100_000_000);
         assert!(bytes >= 100_000_000);

@@ -1,4 +1,5 @@
-//! Part of `make bench`: measures the gateway's overhead. `gateway-bench PART…` runs only the named [`PARTS`].
+//! Part of `make bench`: measures the gateway's overhead. `gateway-bench PART…` runs only the named
+//! [`PARTS`].
 
 mod comparison;
 mod cost;
@@ -51,7 +52,8 @@ fn main() -> ExitCode {
         for (name, measure) in PARTS {
             if selected.is_empty() || selected.iter().any(|part| part == name) {
                 let mut world = World::behind_gateway_with(&DIRS, name, &[]);
-                // Extend the credentials' lifetime, because a part never renews them and may run for more than the default ten minutes.
+                // Extend the credentials' lifetime, because a part never renews them and may run
+                // for more than the default ten minutes.
                 world.idp.set(&json!({"ttl": {"IdToken": 3600}}));
                 world.issuer.edit(|config| {
                     config["certificate"]["ttl"] = "1h".into();

@@ -1,4 +1,5 @@
-//! Measures how much other work on a replica delays a small GET, for the issuer and for the other builds of it that `ISSUERS` lists.
+//! Measures how much other work on a replica delays a small GET, for the issuer and for the other
+//! builds of it that `ISSUERS` lists.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -60,7 +61,8 @@ fn print_table(
         })
     });
     print_line(format!(
-        "\nms per small GET at the 99th percentile while {clients} {activity}, {} rounds\n   median  quartiles",
+        "\nms per small GET at the 99th percentile while {clients} {activity}, {} rounds\n   \
+         median  quartiles",
         rounds.len()
     ))?;
     for (index, (name, _)) in routes.iter().enumerate() {

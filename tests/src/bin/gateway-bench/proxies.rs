@@ -1,4 +1,5 @@
-//! Other proxies in front of the same API server, for comparison. They use the issuer's serving certificate.
+//! Other proxies in front of the same API server, for comparison. They use the issuer's serving
+//! certificate.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,11 +13,13 @@ use e2e::world::World;
 use crate::PODS;
 use crate::endpoint::Endpoint;
 
-/// Starts haproxy. It does not authenticate users, and connects to the API server with the certificate of `direct`.
+/// Starts haproxy. It does not authenticate users, and connects to the API server with the
+/// certificate of `direct`.
 pub(crate) fn start_haproxy(world: &World, direct: &Endpoint) -> (ManagedProcess, Endpoint) {
     let path_of = |name: &str| world.dir.join(name);
-    let read =
-        |name| std::fs::read_to_string(world.issuer.dir().join(name)).expect("the issuer's file exists");
+    let read = |name| {
+        std::fs::read_to_string(world.issuer.dir().join(name)).expect("the issuer's file exists")
+    };
     write_atomically(
         &path_of("serving.pem"),
         &(read("serving.crt") + &read("serving.key")),
@@ -55,8 +58,9 @@ listen api-server
     )
 }
 
-/// Starts a third-party gateway as `PROGRAM PORT IDENTITY-PROVIDER CLIENT-ID`, in a directory that contains the files listed below.
-/// Requests to it present the certificate of `direct` and an ID token.
+/// Starts a third-party gateway as `PROGRAM PORT IDENTITY-PROVIDER CLIENT-ID`, in a directory that
+/// contains the files listed below. Requests to it present the certificate of `direct` and an ID
+/// token.
 pub(crate) fn start_third_party(
     world: &World,
     direct: &Endpoint,
@@ -90,11 +94,19 @@ pub(crate) fn start_third_party(
             ..direct.clone()
         },
     );
-    let name = program.file_name().expect("a program").display().to_string();
+    let name = program
+        .file_name()
+        .expect("a program")
+        .display()
+        .to_string();
     (process, name, endpoint)
 }
 
-fn start(world: &World, mut command: Command, mut endpoint: Endpoint) -> (ManagedProcess, Endpoint) {
+fn start(
+    world: &World,
+    mut command: Command,
+    mut endpoint: Endpoint,
+) -> (ManagedProcess, Endpoint) {
     endpoint.ca.clone_from(&world.issuer.serving_ca);
     let log = world.dir.join("proxies.log");
     let process = ManagedProcess::spawn(

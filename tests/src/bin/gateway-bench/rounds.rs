@@ -2,11 +2,17 @@
 
 use std::time::{Duration, Instant};
 
-/// Measures all subjects repeatedly for at least `duration`. Returns the rounds, each with one result per subject.
-pub(crate) fn alternate<S, T>(duration: Duration, subjects: &[S], measure: impl Fn(&S) -> T) -> Vec<Vec<T>> {
+/// Measures all subjects repeatedly for at least `duration`. Returns the rounds, each with one
+/// result per subject.
+pub(crate) fn alternate<S, T>(
+    duration: Duration,
+    subjects: &[S],
+    measure: impl Fn(&S) -> T,
+) -> Vec<Vec<T>> {
     let (start, mut rounds) = (Instant::now(), Vec::new());
     while start.elapsed() < duration {
-        // Use both orders: a run can be affected by the previous one, for example by garbage left in the API server.
+        // Use both orders: a run can be affected by the previous one, for example by garbage left
+        // in the API server.
         rounds.push(subjects.iter().map(&measure).collect());
         let mut reverse_round: Vec<_> = subjects.iter().rev().map(&measure).collect();
         reverse_round.reverse();

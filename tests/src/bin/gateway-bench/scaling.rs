@@ -32,7 +32,10 @@ fn compare<const N: usize>(
         10 * typical_load
     ))?;
     for ((label, low), high) in labels.into_iter().zip(low).zip(high) {
-        print_line(format!("  {label:<42}{low:>9.2}{high:>9.2}{:>8.1}", high / low))?;
+        print_line(format!(
+            "  {label:<42}{low:>9.2}{high:>9.2}{:>8.1}",
+            high / low
+        ))?;
     }
     Ok(())
 }
@@ -49,16 +52,24 @@ fn print_rejection(endpoint: &Endpoint) -> io::Result<()> {
         .block_on(response.collect())
         .expect("the body is complete");
     let status: serde_json::Value = serde_json::from_slice(&body.to_bytes())?;
-    print_line(format!("  one more request is rejected: {}", status["message"]))
+    print_line(format!(
+        "  one more request is rejected: {}",
+        status["message"]
+    ))
 }
 
 pub(crate) fn pods(world: &World) -> io::Result<()> {
     let gateway = Endpoint::through_gateway(world, &world.machine_via_gateway("alice"));
     let direct = Endpoint::direct(world, &gateway);
-    let labels = ["list, s", "list without the gateway, s", "issuer memory, MB"];
+    let labels = [
+        "list, s",
+        "list without the gateway, s",
+        "issuer memory, MB",
+    ];
     compare("pods of 2 KB", 10_000, labels, |count| {
         world.cluster.add_pods(0..count, 1000);
-        let best_of_two = |endpoint: &Endpoint| endpoint.time_list(Http2).min(endpoint.time_list(Http2));
+        let best_of_two =
+            |endpoint: &Endpoint| endpoint.time_list(Http2).min(endpoint.time_list(Http2));
         [
             best_of_two(&gateway),
             best_of_two(&direct),
@@ -82,12 +93,13 @@ pub(crate) fn watches(world: &World) -> io::Result<()> {
     ];
     compare("watches, each with a connection", 1000, labels, |count| {
         let mut seconds = 0.0;
-        // Each user opens 1,000 watches, the per-user limit. The first opens 999, so that one of the gateway's 10,000 connections stays
-        // free for the latency measurement.
+        // Each user opens 1,000 watches, the per-user limit. The first opens 999, so that one of
+        // the gateway's 10,000 connections stays free for the latency measurement.
         for user in &active_users[open_watches.len()..count / 1000] {
             seconds = elapsed_seconds(|| {
-                open_watches
-                    .push(user.open_idle_watches(Http1, if open_watches.is_empty() { 999 } else { 1000 }))
+                open_watches.push(
+                    user.open_idle_watches(Http1, if open_watches.is_empty() { 999 } else { 1000 }),
+                )
             });
         }
         [
@@ -98,7 +110,9 @@ pub(crate) fn watches(world: &World) -> io::Result<()> {
     })?;
     let _last_watch = active_users[10].open_idle_watches(Http1, 1);
     print_rejection(&active_users[10])?;
-    world.cluster.revoke("all", &json!({"target": {"group": "dev"}}));
+    world
+        .cluster
+        .revoke("all", &json!({"target": {"group": "dev"}}));
     let seconds = elapsed_seconds(|| {
         within(TIMEOUT, "all watches are closed", || {
             let metrics = world.issuer.metrics();
@@ -107,7 +121,9 @@ pub(crate) fn watches(world: &World) -> io::Result<()> {
                 .then_some(())
         });
     });
-    print_line(format!("  a revocation closes all watches in {seconds:.2} s"))
+    print_line(format!(
+        "  a revocation closes all watches in {seconds:.2} s"
+    ))
 }
 
 pub(crate) fn revocations(world: &World) -> io::Result<()> {
@@ -160,7 +176,8 @@ pub(crate) fn groups(world: &World) -> io::Result<()> {
     ];
     compare("groups of a user", 100, labels, |count| {
         let machine = machine_with_groups(count);
-        let login_seconds = elapsed_seconds(|| drop(machine.get_credential(&world.issuer).expect_ok()));
+        let login_seconds =
+            elapsed_seconds(|| drop(machine.get_credential(&world.issuer).expect_ok()));
         let (endpoint, mut watches) = (Endpoint::through_gateway(world, &machine), Vec::new());
         let (latency, watch_seconds) = (
             endpoint.latency(Http2, 50),
@@ -194,9 +211,13 @@ pub(crate) fn kubectls(world: &World) -> io::Result<()> {
         kubectl
             .envs(kubeconfig.map(|file| ("KUBECONFIG", file)))
             .stdin(Stdio::piped());
-        let mut children: Vec<_> = (0..count).map(|_| kubectl.spawn().expect("sh runs")).collect();
+        let mut children: Vec<_> = (0..count)
+            .map(|_| kubectl.spawn().expect("sh runs"))
+            .collect();
         elapsed_seconds(|| {
-            children.iter_mut().for_each(|child| drop(child.stdin.take()));
+            children
+                .iter_mut()
+                .for_each(|child| drop(child.stdin.take()));
             for mut child in children {
                 assert!(child.wait().is_ok_and(|status| status.success()));
             }
@@ -207,15 +228,20 @@ pub(crate) fn kubectls(world: &World) -> io::Result<()> {
         "time without Gatepass, s",
         "certificates issued",
     ];
-    compare("concurrent kubectls, expired credential", 50, labels, |count| {
-        alice.forget_credential();
-        let issued_before = world.issuer.issued_count();
-        let gateway_seconds = run_concurrently(count, None);
-        let direct_seconds = run_concurrently(count, Some(world.cluster.admin_kubeconfig()));
-        [
-            gateway_seconds,
-            direct_seconds,
-            (world.issuer.issued_count() - issued_before) as f64,
-        ]
-    })
+    compare(
+        "concurrent kubectls, expired credential",
+        50,
+        labels,
+        |count| {
+            alice.forget_credential();
+            let issued_before = world.issuer.issued_count();
+            let gateway_seconds = run_concurrently(count, None);
+            let direct_seconds = run_concurrently(count, Some(world.cluster.admin_kubeconfig()));
+            [
+                gateway_seconds,
+                direct_seconds,
+                (world.issuer.issued_count() - issued_before) as f64,
+            ]
+        },
+    )
 }

@@ -1,5 +1,5 @@
-//! Simulated attackers. Each has a user's gateway token, its key and an open shell. The user is then revoked or logs out, and the attacker
-//! keeps trying every replica until the run ends.
+//! Simulated attackers. Each has a user's gateway token, its key and an open shell. The user is
+//! then revoked or logs out, and the attacker keeps trying every replica until the run ends.
 
 use std::fmt;
 use std::sync::mpsc::{Receiver, channel};
@@ -14,15 +14,17 @@ use serde_json::json;
 
 use crate::{Scenario, pause};
 
-/// The run fails if an attacker keeps access for this long. It allows for a gateway that is cut off from revocation updates, which keeps
-/// serving for 30 s.
+/// The run fails if an attacker keeps access for this long. It allows for a gateway that is cut off
+/// from revocation updates, which keeps serving for 30 s.
 const MAX_ACCESS_DURATION: Duration = Duration::from_secs(32);
-/// The time in which a revocation normally takes effect. Later access is reported, and tolerated up to [`MAX_ACCESS_DURATION`].
+/// The time in which a revocation normally takes effect. Later access is reported, and tolerated up
+/// to [`MAX_ACCESS_DURATION`].
 const MAX_REVOCATION_DELAY: Duration = Duration::from_secs(2);
 
 struct StolenCredential {
     identity: Identity,
-    /// A client with connections from before the revocation. Only the newest attacker keeps it, so that the load does not grow over time.
+    /// A client with connections from before the revocation. Only the newest attacker keeps it, so
+    /// that the load does not grow over time.
     warm_client: Option<Http>,
     token: String,
     revoked_at: Instant,
@@ -43,7 +45,8 @@ pub(crate) fn attack(scenario: &Scenario, replica_urls: &[String]) -> AttackStat
     std::thread::scope(|scope| {
         let retry_thread = scope.spawn(|| keep_trying(scenario, replica_urls, receiver));
         for number in (0..).take_while(|_| scenario.is_running()) {
-            // Faults start once a minute. This interval does not divide a minute, so revocations occur in every phase of a fault.
+            // Faults start once a minute. This interval does not divide a minute, so revocations
+            // occur in every phase of a fault.
             pause(17.0);
             if let Some(stolen) = steal_credential(
                 scenario,
@@ -58,8 +61,8 @@ pub(crate) fn attack(scenario: &Scenario, replica_urls: &[String]) -> AttackStat
     })
 }
 
-/// Creates a user, opens a shell, copies the user's credential, and then logs the user out or revokes them. Returns `None` if a fault
-/// prevents the user from opening the shell.
+/// Creates a user, opens a shell, copies the user's credential, and then logs the user out or
+/// revokes them. Returns `None` if a fault prevents the user from opening the shell.
 fn steal_credential(
     scenario: &Scenario,
     replica_urls: &[String],
@@ -67,7 +70,15 @@ fn steal_credential(
     by_logout: bool,
 ) -> Option<StolenCredential> {
     let machine = scenario.new_user(name, None);
-    let mut shell = machine.start_kubectl(&["exec", "-i", "shell", "--", "sh", "-c", "echo open >&2; cat"]);
+    let mut shell = machine.start_kubectl(&[
+        "exec",
+        "-i",
+        "shell",
+        "--",
+        "sh",
+        "-c",
+        "echo open >&2; cat",
+    ]);
     let is_open = within(
         Duration::from_secs(300),
         "the shell is open or has failed",
@@ -85,9 +96,11 @@ fn steal_credential(
         revoke(scenario, name, &machine);
     }
     let revoked_at = Instant::now();
-    within(Duration::from_secs(300), "the attacker's shell is closed", || {
-        shell.exit_status()
-    });
+    within(
+        Duration::from_secs(300),
+        "the attacker's shell is closed",
+        || shell.exit_status(),
+    );
     Some(StolenCredential {
         identity,
         warm_client: Some(warm_client),
@@ -104,7 +117,9 @@ fn revoke(scenario: &Scenario, name: &str, machine: &Machine) {
     );
     write_atomically(&file, &revocation(name, &spec).to_string());
     within(Duration::from_secs(300), "the revocation is stored", || {
-        let applied = scenario.node.admin(&["apply", "-f", &file.display().to_string()]);
+        let applied = scenario
+            .node
+            .admin(&["apply", "-f", &file.display().to_string()]);
         applied.status.success().then_some(())
     });
 }
@@ -153,7 +168,11 @@ fn keep_trying(
 }
 
 fn mtls_client(scenario: &Scenario, identity: &Identity) -> Http {
-    Http::with_client_cert(&scenario.issuer.serving_ca, &identity.certificate, &identity.key)
+    Http::with_client_cert(
+        &scenario.issuer.serving_ca,
+        &identity.certificate,
+        &identity.key,
+    )
 }
 
 fn is_accepted(http: &Http, replica_url: &str, token: &str) -> bool {
@@ -162,7 +181,8 @@ fn is_accepted(http: &Http, replica_url: &str, token: &str) -> bool {
         [("authorization", token)],
     );
     let request = http.send_async("GET", &url, &headers, Vec::new());
-    let response = runtime().block_on(async { tokio::time::timeout(MAX_REVOCATION_DELAY, request).await });
+    let response =
+        runtime().block_on(async { tokio::time::timeout(MAX_REVOCATION_DELAY, request).await });
     matches!(response, Ok(Ok(response)) if response.status == 200)
 }
 
@@ -200,7 +220,8 @@ impl fmt::Display for AttackStats {
         )?;
         write!(
             f,
-            "Attackers who still had access {MAX_REVOCATION_DELAY:?} after the revocation: {late_count}. Longest access after a revocation: {:.1?}",
+            "Attackers who still had access {MAX_REVOCATION_DELAY:?} after the revocation: \
+             {late_count}. Longest access after a revocation: {:.1?}",
             longest_access.unwrap_or_default()
         )
     }

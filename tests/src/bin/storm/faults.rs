@@ -14,7 +14,8 @@ const FAULT_SECONDS: f64 = 30.0;
 
 pub(crate) struct FaultInjector<'a> {
     pub(crate) scenario: &'a Scenario,
-    /// The two replicas that are killed and get clock jumps. The third, `Scenario::issuer`, keeps running.
+    /// The two replicas that are killed and get clock jumps. The third, `Scenario::issuer`, keeps
+    /// running.
     pub(crate) replicas: [Replica; 2],
     /// The disk that holds the audit log of all replicas.
     pub(crate) disk: PathBuf,
@@ -24,7 +25,8 @@ pub(crate) struct FaultInjector<'a> {
 }
 
 impl FaultInjector<'_> {
-    /// Injects faults until the run ends. Returns the memory use, in KB, of the long-lived replica after each fault.
+    /// Injects faults until the run ends. Returns the memory use, in KB, of the long-lived replica
+    /// after each fault.
     pub(crate) fn run(&mut self) -> io::Result<Vec<u32>> {
         let (mut memory_samples, scenario) = (Vec::new(), self.scenario);
         while scenario.is_running() {
@@ -65,7 +67,11 @@ impl FaultInjector<'_> {
                 scenario.log("etcd is killed");
                 scenario.node.restart("etcd", "KILL");
             }
-            3 => jump_clock("the clocks of two replicas", &self.server_clock, offset_seconds),
+            3 => jump_clock(
+                "the clocks of two replicas",
+                &self.server_clock,
+                offset_seconds,
+            ),
             4 => {
                 scenario.log("the identity provider takes 8 s for each response");
                 scenario.idp.set(&json!({"latencyMs": {"*": 8000}}));

@@ -1,7 +1,9 @@
-//! `make storm`: a chaos test. Users and attackers send requests while the components around the gateway fail in turn. Requires root.
+//! `make storm`: a chaos test. Users and attackers send requests while the components around the
+//! gateway fail in turn. Requires root.
 //!
-//! It fails if a stolen token works without its key or long after its revocation, if a user is locked out for more than a minute, or if
-//! the issuer's memory grows by more than 10% in the second half of an hour or more.
+//! It fails if a stolen token works without its key or long after its revocation, if a user is
+//! locked out for more than a minute, or if the issuer's memory grows by more than 10% in the
+//! second half of an hour or more.
 
 mod attackers;
 mod faults;
@@ -22,9 +24,11 @@ use e2e::system::test_dirs::TestDirs;
 use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("storm");
-/// The longest time that a user may be without access. It equals the lifetime of a gateway token in this test.
+/// The longest time that a user may be without access. It equals the lifetime of a gateway token in
+/// this test.
 const MAX_LOCKOUT: Duration = Duration::from_secs(60);
-/// The shortest run whose memory is checked. The first half is the baseline, and must outlast the growth after startup.
+/// The shortest run whose memory is checked. The first half is the baseline, and must outlast the
+/// growth after startup.
 const MIN_MEMORY_RUN: Duration = Duration::from_hours(1);
 
 /// The environment that users and attackers share.
@@ -43,7 +47,10 @@ fn main() -> ExitCode {
 }
 
 fn storm() -> Result<(), Box<dyn Error>> {
-    let minutes = std::env::args().nth(1).ok_or("usage: storm MINUTES")?.parse()?;
+    let minutes = std::env::args()
+        .nth(1)
+        .ok_or("usage: storm MINUTES")?
+        .parse()?;
     let dir = DIRS.dir("world");
     let (node, idp) = (Node::start(&DIRS.dir("node")), Idp::start(&dir.join("idp")));
     for command in [
@@ -62,7 +69,8 @@ fn storm() -> Result<(), Box<dyn Error>> {
     });
     idp.set(&json!({"ttl": {"IdToken": 120}}));
     let issuer = setup.for_cluster(&node).serve();
-    let [server_clock, client_clock] = ["servers", "clients"].map(|name| Clock::new(&DIRS.dir(name), 0));
+    let [server_clock, client_clock] =
+        ["servers", "clients"].map(|name| Clock::new(&DIRS.dir(name), 0));
     let replicas = ["second", "third"].map(|name| issuer.replica_with_clock(name, &server_clock));
     let mut replica_urls = vec![issuer.direct_url()];
     replica_urls.extend(replicas.iter().map(|replica| replica.direct_url.clone()));
@@ -91,7 +99,9 @@ fn storm() -> Result<(), Box<dyn Error>> {
         attack_stats.expect("the thread does not panic"),
     );
 
-    print_line("\nuser                       successes  failures  longest time between two successes")?;
+    print_line(
+        "\nuser                       successes  failures  longest time between two successes",
+    )?;
     user_stats.iter().try_for_each(print_line)?;
     print_line(&attack_stats)?;
     let memory_samples = memory_samples?;
@@ -102,7 +112,11 @@ fn storm() -> Result<(), Box<dyn Error>> {
         "Peak issuer memory: {first_peak} KB in the first half, {second_peak} KB in the second"
     ))?;
     if !attack_stats.all_blocked() {
-        return Err("an attacker gained access, or the test is inconclusive because the attackers obtained no credential".into());
+        return Err(
+            "an attacker gained access, or the test is inconclusive because the attackers \
+                    obtained no credential"
+                .into(),
+        );
     }
     if user_stats.iter().any(|user| user.longest_gap > MAX_LOCKOUT) {
         return Err("a user was locked out for more than a minute".into());
@@ -123,8 +137,12 @@ impl Scenario {
     /// Prints a line with the elapsed time.
     fn log(&self, message: &str) {
         let seconds = self.started_at.elapsed().as_secs();
-        print_line(format!("{:>3}:{:02}  {message}", seconds / 60, seconds % 60))
-            .expect("stdout is writable");
+        print_line(format!(
+            "{:>3}:{:02}  {message}",
+            seconds / 60,
+            seconds % 60
+        ))
+        .expect("stdout is writable");
     }
 
     /// Creates a user in the group `dev`.

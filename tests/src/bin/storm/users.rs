@@ -37,7 +37,8 @@ pub(crate) struct UserStats {
     pub(crate) longest_gap: Duration,
 }
 
-/// Runs kubectl, and presses Ctrl-C if it still runs after 30 seconds, because the plugin waits for minutes after a failed browser login.
+/// Runs kubectl, and presses Ctrl-C if it still runs after 30 seconds, because the plugin waits for
+/// minutes after a failed browser login.
 fn kubectl(machine: &Machine, line: &str) -> CommandOutput {
     let (start, mut kubectl) = (
         Instant::now(),
@@ -65,15 +66,20 @@ pub(crate) fn simulate(scenario: &Scenario, client_clock: &Clock) -> Vec<UserSta
         .stderr(Stdio::null());
     let mut client = client.spawn().expect("the program runs");
     let all_stats = std::thread::scope(|scope| {
-        let threads =
-            JOBS.map(|(name, job)| scope.spawn(move || repeat_job(scenario, name, job, client_clock)));
+        let threads = JOBS
+            .map(|(name, job)| scope.spawn(move || repeat_job(scenario, name, job, client_clock)));
         threads.map(|thread| thread.join().expect("the thread does not panic"))
     });
     client.wait().expect("the client exits when stdin closes");
     all_stats.into()
 }
 
-fn repeat_job(scenario: &Scenario, name: &'static str, job: Job, client_clock: &Clock) -> UserStats {
+fn repeat_job(
+    scenario: &Scenario,
+    name: &'static str,
+    job: Job,
+    client_clock: &Clock,
+) -> UserStats {
     let machine = scenario.new_user(name, Some(client_clock));
     let mut stats = UserStats {
         name,
@@ -95,7 +101,12 @@ fn repeat_job(scenario: &Scenario, name: &'static str, job: Job, client_clock: &
             (last_success, last_error) = (Instant::now(), String::new());
             stats.successes += 1;
         } else {
-            last_error = run.stderr.chars().take_while(|c| *c != '\n').take(140).collect();
+            last_error = run
+                .stderr
+                .chars()
+                .take_while(|c| *c != '\n')
+                .take(140)
+                .collect();
             stats.failures += 1;
         }
         pause(4.0);
@@ -111,6 +122,9 @@ impl fmt::Display for UserStats {
             failures,
             longest_gap,
         } = self;
-        write!(f, "{name:<26}{successes:>10}{failures:>10}  {longest_gap:.0?}")
+        write!(
+            f,
+            "{name:<26}{successes:>10}{failures:>10}  {longest_gap:.0?}"
+        )
     }
 }

@@ -17,7 +17,8 @@ use crate::system::process::{
 /// The browser that handles logins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Browser {
-    /// A scripted HTTP client that follows forms and redirects. A login takes a quarter of a second.
+    /// A scripted HTTP client that follows forms and redirects. A login takes a quarter of a
+    /// second.
     Fast,
     /// Debian's Chromium, headless.
     Chromium,
@@ -32,7 +33,8 @@ pub enum Browser {
 pub enum Keyring {
     /// gnome-keyring, unlocked as after a desktop login. [`super::Machine`] can lock and stop it.
     Unlocked,
-    /// gnome-keyring without a password, as on a desktop that logs in automatically. It is a text file.
+    /// gnome-keyring without a password, as on a desktop that logs in automatically. It is a text
+    /// file.
     NoPassword,
     /// gnome-keyring that was never set up.
     NoCollection,
@@ -89,7 +91,8 @@ impl Desktop {
             require_secret_service();
         }
 
-        // The wrapped command prints its environment, then sleeps until the managed process is stopped.
+        // The wrapped command prints its environment, then sleeps until the managed process is
+        // stopped.
         let mut command = Command::new("bash");
         command.arg(asset("keyring/headless-keyring.sh")).args([
             mode,
@@ -137,7 +140,8 @@ impl Desktop {
         }
     }
 
-    /// Sends a signal to gnome-keyring. If the daemon exits, `headless-keyring.sh` restarts it unlocked.
+    /// Sends a signal to gnome-keyring. If the daemon exits, `headless-keyring.sh` restarts it
+    /// unlocked.
     pub(super) fn signal(&self, signal: &str) {
         let pid = fs::read_to_string(&self.pid_file).expect("this keyring runs a daemon");
         assert!(send_signal(signal, pid.trim()));
@@ -153,13 +157,17 @@ impl Drop for Desktop {
     }
 }
 
-/// Writes `bin/simulated-user`, which opens a URL in the chosen browser and logs in. Also writes `bin/browser`, which records each URL
-/// and then, except with [`Browser::Idle`], passes it to `bin/simulated-user`.
+/// Writes `bin/simulated-user`, which opens a URL in the chosen browser and logs in. Also writes
+/// `bin/browser`, which records each URL and then, except with [`Browser::Idle`], passes it to
+/// `bin/simulated-user`.
 pub(super) fn write_browser(dir: &Path, user: &str, idp: &Provider, browser: Browser) {
     let path = search_path();
     // Search the PATH, because a test may switch to a user who cannot read this interpreter.
-    let python_dir = python().parent().expect("the interpreter is in a directory");
-    // The script needs only the standard library, and -S saves the time to scan the installed packages.
+    let python_dir = python()
+        .parent()
+        .expect("the interpreter is in a directory");
+    // The script needs only the standard library, and -S saves the time to scan the installed
+    // packages.
     let script = format!(
         r#"env PATH={}:"$PATH" python3 -S {}"#,
         quote_path(python_dir),
@@ -174,7 +182,8 @@ pub(super) fn write_browser(dir: &Path, user: &str, idp: &Provider, browser: Bro
         Browser::Denying => format!("{script} --deny"),
     };
     let login_script = format!(
-        "#!/bin/sh\nPATH={path} IDP_USER=$(cat {user}) IDP_CA={ca} IDP_SPKI={pin} IDP_MODULES={modules} \\\n  exec {browser_command} \"$@\" >> {out} 2>&1\n",
+        "#!/bin/sh\nPATH={path} IDP_USER=$(cat {user}) IDP_CA={ca} IDP_SPKI={pin} \
+         IDP_MODULES={modules} \\\n  exec {browser_command} \"$@\" >> {out} 2>&1\n",
         path = quote(&path.to_string_lossy()),
         user = quote_path(&dir.join(BROWSER_USER_FILE)),
         ca = quote_path(&dir.join(BROWSER_CA_FILE)),
@@ -187,7 +196,10 @@ pub(super) fn write_browser(dir: &Path, user: &str, idp: &Provider, browser: Bro
     write_script(dir, "simulated-user", &login_script);
     let next_command = match browser {
         Browser::Idle => String::new(),
-        _ => format!("exec {} \"$@\"\n", quote_path(&dir.join("bin/simulated-user"))),
+        _ => format!(
+            "exec {} \"$@\"\n",
+            quote_path(&dir.join("bin/simulated-user"))
+        ),
     };
     write_logging_browser(dir, &next_command);
 }

@@ -39,7 +39,8 @@ impl Store {
 }
 
 impl Machine {
-    /// Returns the plugin's secrets in the desktop keyring, which any program of the same user can read.
+    /// Returns the plugin's secrets in the desktop keyring, which any program of the same user can
+    /// read.
     pub fn keyring_secrets(&self) -> Vec<String> {
         require_secret_service();
 
@@ -73,9 +74,13 @@ impl Machine {
     pub fn lock_keyring(&self) {
         require_secret_service();
 
-        let lock_args = "--session --print-reply --dest=org.freedesktop.secrets /org/freedesktop/secrets \
-                    org.freedesktop.Secret.Service.Lock array:objpath:/org/freedesktop/secrets/collection/login";
-        let output = command_output(self.command("dbus-send").args(lock_args.split_ascii_whitespace()));
+        let lock_args = "--session --print-reply --dest=org.freedesktop.secrets \
+            /org/freedesktop/secrets org.freedesktop.Secret.Service.Lock \
+            array:objpath:/org/freedesktop/secrets/collection/login";
+        let output = command_output(
+            self.command("dbus-send")
+                .args(lock_args.split_ascii_whitespace()),
+        );
         assert!(output.status.success(), "{output:?}");
     }
 
@@ -99,7 +104,10 @@ impl Machine {
 
     /// Counts this machine's entries of any kind in the kernel's user keyring.
     pub fn kernel_credential_count(&self) -> usize {
-        self.kernel_keys("").iter().filter(|key| key.is_linked()).count()
+        self.kernel_keys("")
+            .iter()
+            .filter(|key| key.is_linked())
+            .count()
     }
 
     /// Returns this machine's keys in the kernel keyring whose entry name starts with `kind`.
@@ -170,7 +178,8 @@ impl Machine {
     }
 }
 
-/// Returns the tmpfs directory that the plugin uses when it cannot write to the home directory or the kernel keyring.
+/// Returns the tmpfs directory that the plugin uses when it cannot write to the home directory or
+/// the kernel keyring.
 fn tmpfs_dir() -> PathBuf {
     let login_uid = fs::read_to_string("/proc/self/loginuid").unwrap_or_default();
     format!(

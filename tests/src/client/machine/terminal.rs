@@ -12,8 +12,9 @@ use crate::system::process::open_for_append;
 use crate::system::pty;
 
 impl Machine {
-    /// Starts kubectl in its own terminal, because kubectl runs a credential plugin interactively only if stdin is a terminal. Stdout
-    /// and stderr go to separate files, so that they are not interleaved.
+    /// Starts kubectl in its own terminal, because kubectl runs a credential plugin interactively
+    /// only if stdin is a terminal. Stdout and stderr go to separate files, so that they are not
+    /// interleaved.
     pub fn start_kubectl(&self, args: &[&str]) -> RunningCommand {
         self.start("kubectl", args)
     }
@@ -32,7 +33,9 @@ impl Machine {
             .expect("Python starts");
 
         // Discard the echo, or the program could block on it.
-        let mut screen = keyboard.try_clone().expect("a file handle can be duplicated");
+        let mut screen = keyboard
+            .try_clone()
+            .expect("a file handle can be duplicated");
         std::thread::spawn(move || io::copy(&mut screen, &mut io::sink()));
 
         RunningCommand {
@@ -66,7 +69,8 @@ impl RunningCommand {
         read(&self.stderr_file)
     }
 
-    /// Returns the exit status if the program has exited. The status follows the shell's convention, so it is 130 after Ctrl-C.
+    /// Returns the exit status if the program has exited. The status follows the shell's
+    /// convention, so it is 130 after Ctrl-C.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         let status = self
             .child

@@ -1,4 +1,5 @@
-//! Creates objects in bulk by writing directly to etcd, which is twenty times faster than one API request per object.
+//! Creates objects in bulk by writing directly to etcd, which is twenty times faster than one API
+//! request per object.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -13,9 +14,11 @@ use crate::system::process::within;
 const BATCH_SIZE: usize = 100;
 
 impl Cluster {
-    /// Creates a pod through the API server. It is never scheduled, and has an annotation of `annotation_size` bytes.
+    /// Creates a pod through the API server. It is never scheduled, and has an annotation of
+    /// `annotation_size` bytes.
     ///
-    /// Call this only once per cluster: it also creates the `default` service account, and fails if that exists.
+    /// Call this only once per cluster: it also creates the `default` service account, and fails if
+    /// that exists.
     pub fn add_pod(&self, name: &str, annotation_size: usize) {
         self.admin_ok(&["create", "serviceaccount", "default"]);
         let file = self.dir.join("pod.json");
@@ -24,13 +27,15 @@ impl Cluster {
         self.admin_ok(&["create", "-f", &file.display().to_string()]);
     }
 
-    /// Writes one pod per number directly to etcd. The pods are like the one that `add_pod` creates.
+    /// Writes one pod per number directly to etcd. The pods are like the one that `add_pod`
+    /// creates.
     pub fn add_pods(&self, numbers: Range<usize>, annotation_size: usize) {
         let pods = numbers.map(|number| pod(&format!("p{number}"), annotation_size));
         self.write_to_etcd("pods/default", "/api/v1/namespaces/default/pods", pods);
     }
 
-    /// Writes objects under `prefix` in etcd, and waits until the API server's cache serves the last one at `path`.
+    /// Writes objects under `prefix` in etcd, and waits until the API server's cache serves the
+    /// last one at `path`.
     pub fn write_to_etcd(&self, prefix: &str, path: &str, objects: impl Iterator<Item = Value>) {
         let (http, mut objects, mut last_name) = (Http::plain(), objects.peekable(), String::new());
         while objects.peek().is_some() {
@@ -45,13 +50,16 @@ impl Cluster {
             let transaction = json!({"success": puts.collect::<Vec<_>>()});
             http.post_json(&format!("{}/v3/kv/txn", self.etcd_url), &transaction);
         }
-        let cache_query = format!("{path}?resourceVersion=0&fieldSelector=metadata.name={last_name}");
+        let cache_query =
+            format!("{path}?resourceVersion=0&fieldSelector=metadata.name={last_name}");
         within(
             Duration::from_secs(300),
             "the API server's cache contains the new objects",
             || {
                 let list = self.admin(&["get", "--raw", &cache_query]).stdout;
-                String::from_utf8_lossy(&list).contains(&last_name).then_some(())
+                String::from_utf8_lossy(&list)
+                    .contains(&last_name)
+                    .then_some(())
             },
         );
     }

@@ -1,4 +1,5 @@
-//! The client CAs that an API server trusts: its bundle, and the list that it advertises in the TLS handshake.
+//! The client CAs that an API server trusts: its bundle, and the list that it advertises in the TLS
+//! handshake.
 
 use std::net::TcpStream;
 use std::path::PathBuf;
@@ -42,7 +43,11 @@ impl Cluster {
         }
         until("the API server has read the client CA bundle", || {
             // Read the bundle on every poll, because other tests may add CAs in the meantime.
-            let bundle = self.client_cas.lock().expect("the mutex is not poisoned").clone();
+            let bundle = self
+                .client_cas
+                .lock()
+                .expect("the mutex is not poisoned")
+                .clone();
             (self.advertised_cas() == subjects(&bundle)).then_some(())
         });
     }
@@ -52,8 +57,8 @@ impl Cluster {
         self.dir.join("client-ca.crt")
     }
 
-    /// Returns the client CA names from the API server's handshake. The API server trusts a new bundle before it advertises it, so every
-    /// listed CA is already trusted.
+    /// Returns the client CA names from the API server's handshake. The API server trusts a new
+    /// bundle before it advertises it, so every listed CA is already trusted.
     fn advertised_cas(&self) -> Vec<Vec<u8>> {
         let recorder = Arc::new(CaNameRecorder::default());
         let config = ClientConfig::builder_with_provider(tls_provider())
@@ -62,7 +67,8 @@ impl Cluster {
             .with_root_certificates(roots(&self.ca))
             .with_client_cert_resolver(Arc::clone(&recorder) as Arc<dyn ResolvesClientCert>);
         let name = ServerName::try_from("localhost").expect("a name");
-        let mut tls = ClientConnection::new(Arc::new(config), name).expect("a usable configuration");
+        let mut tls =
+            ClientConnection::new(Arc::new(config), name).expect("a usable configuration");
         let address = self.url.trim_start_matches("https://");
         let mut tcp = TcpStream::connect(address).expect("the API server listens");
         tls.complete_io(&mut tcp)

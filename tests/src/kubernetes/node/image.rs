@@ -21,7 +21,9 @@ impl Image {
         for line in text.lines().filter(|line| !line.starts_with('#')) {
             match line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
                 ["FROM", "scratch"] => {}
-                ["COPY", source, destination] => copies.push((source.to_owned(), destination.to_owned())),
+                ["COPY", source, destination] => {
+                    copies.push((source.to_owned(), destination.to_owned()))
+                }
                 ["USER", user] => config["User"] = user.into(),
                 ["ENTRYPOINT", program] => {
                     config["Entrypoint"] =
@@ -36,7 +38,8 @@ impl Image {
         Self { copies, config }
     }
 
-    /// Writes the image's files under `root`. `context` maps a name in the build context to a local file.
+    /// Writes the image's files under `root`. `context` maps a name in the build context to a local
+    /// file.
     pub(super) fn unpack(&self, root: &Path, context: impl Fn(&str) -> PathBuf) {
         for (source, destination) in &self.copies {
             copy_with_libraries(root, &context(source), destination);
@@ -44,7 +47,8 @@ impl Image {
     }
 }
 
-/// Copies a program and its shared libraries. The release binary is static, but the test build is not.
+/// Copies a program and its shared libraries. The release binary is static, but the test build is
+/// not.
 pub(super) fn copy_with_libraries(root: &Path, source: &Path, destination: &str) {
     let out = Command::new("ldd").arg(source).output().expect("ldd runs");
     let text = String::from_utf8_lossy(&out.stdout).into_owned();

@@ -12,7 +12,8 @@ use crate::break_glass::fleet::assert_row;
 
 /// Alice logs in and creates a kit with these arguments. She and Bob hold its shares.
 fn make_kit(world: &World, args: &[&str]) -> Quorum {
-    let alice = Participant::on_machine(world.machine_via_gateway("alice"), "alice", KeyKind::X25519);
+    let alice =
+        Participant::on_machine(world.machine_via_gateway("alice"), "alice", KeyKind::X25519);
     alice.machine.whoami();
     Quorum::create_by_holder(
         alice,
@@ -21,7 +22,8 @@ fn make_kit(world: &World, args: &[&str]) -> Quorum {
     )
 }
 
-/// Creates a kit whose server URL is the API server instead of the gateway, like the kits of earlier releases.
+/// Creates a kit whose server URL is the API server instead of the gateway, like the kits of
+/// earlier releases.
 fn make_api_server_kit(world: &World, extra_args: &[&str]) -> Quorum {
     let ca = path_arg(&world.cluster.ca_file());
     let args = [
@@ -36,7 +38,10 @@ fn make_api_server_kit(world: &World, extra_args: &[&str]) -> Quorum {
 }
 
 fn doctor_check(participant: &Participant, check_name: &str) -> Value {
-    let results = participant.machine.gatepass(&["doctor", "-o", "json"]).json();
+    let results = participant
+        .machine
+        .gatepass(&["doctor", "-o", "json"])
+        .json();
     let mut results = results.as_array().expect("a list").iter();
     results
         .rfind(|result| result["check"] == check_name)
@@ -77,7 +82,10 @@ fn new_kit_works_once_gateway_lists_it() {
     assert_eq!(grant["reason"], OPEN_ARGS[2]);
     assert_eq!(grant["holders"], json!(["alice", "bob"]));
     alice.kubectl_in_emergency_session(&["get", "secrets"]);
-    alice.machine.gatepass(&["who", "--all-contexts"]).expect_ok();
+    alice
+        .machine
+        .gatepass(&["who", "--all-contexts"])
+        .expect_ok();
     let kubeconfig = alice.file("break-glass.kubeconfig");
     std::fs::write(
         &kubeconfig,
@@ -127,11 +135,15 @@ fn api_server_kit_works_at_gateway_once_listed() {
     assert_row(
         &drill,
         "here",
-        &format!("NOTE: the gateway {} does not accept the kit's", world.issuer.url),
+        &format!(
+            "NOTE: the gateway {} does not accept the kit's",
+            world.issuer.url
+        ),
     );
     quorum.grant_access_to(&world.cluster);
     alice.run_suggested_command(&quorum.run_ceremony(&OPEN_ARGS).expect_ok().stderr);
-    // Only the API server trusts the kit so far, so kubectl uses Alice's normal login at the gateway.
+    // Only the API server trusts the kit so far, so kubectl uses Alice's normal login at the
+    // gateway.
     let whoami = alice
         .machine
         .kubectl(&["auth", "whoami", "-o", "json"])
@@ -152,9 +164,15 @@ fn api_server_kit_works_at_gateway_once_listed() {
 #[test]
 fn api_server_kit_is_ready_only_if_that_server_accepts_it() {
     let mut world = World::behind_gateway(&DIRS, "issuer-outage");
-    let alice = Participant::on_machine(world.machine_via_gateway("alice"), "alice", KeyKind::X25519);
+    let alice =
+        Participant::on_machine(world.machine_via_gateway("alice"), "alice", KeyKind::X25519);
     alice.machine.whoami();
-    let kubectl_config = |args: &[&str]| alice.machine.kubectl(&[&["config"], args].concat()).expect_ok();
+    let kubectl_config = |args: &[&str]| {
+        alice
+            .machine
+            .kubectl(&[&["config"], args].concat())
+            .expect_ok()
+    };
     let ca = path_arg(&world.cluster.ca_file());
     kubectl_config(&[
         "set-cluster",
@@ -180,9 +198,10 @@ fn api_server_kit_is_ready_only_if_that_server_accepts_it() {
 
     // The gateway alone gives access, but does not cover an outage of the issuer.
     world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
-    quorum
-        .run_ceremony(&["drill"])
-        .expect_refused(&["the API server does not accept", "create a kit for it alone"]);
+    quorum.run_ceremony(&["drill"]).expect_refused(&[
+        "the API server does not accept",
+        "create a kit for it alone",
+    ]);
     assert_eq!(doctor_check(alice, "break-glass")["state"], "failed");
     alice.run_suggested_command(&quorum.run_ceremony(&OPEN_ARGS).expect_ok().stderr);
     alice.run(&["close"]).expect_ok();
@@ -214,7 +233,12 @@ fn open_avoids_contexts_that_cannot_use_the_session() {
 
     // `plain` tells the plugin nothing about its cluster, and `broken` has lost its CA file.
     let alice = quorum.participant("alice");
-    let kubectl_config = |args: &[&str]| alice.machine.kubectl(&[&["config"], args].concat()).expect_ok();
+    let kubectl_config = |args: &[&str]| {
+        alice
+            .machine
+            .kubectl(&[&["config"], args].concat())
+            .expect_ok()
+    };
     kubectl_config(&["delete-context", "here"]);
     kubectl_config(&[
         "set-credentials",
@@ -237,7 +261,9 @@ fn open_avoids_contexts_that_cannot_use_the_session() {
     kubectl_config(&["use-context", "plain"]);
 
     for flags in [&[][..], &["--context=broken"]] {
-        let opened = quorum.run_ceremony(&[&OPEN_ARGS[..], flags].concat()).expect_ok();
+        let opened = quorum
+            .run_ceremony(&[&OPEN_ARGS[..], flags].concat())
+            .expect_ok();
         alice.run_suggested_command(&opened.stderr);
         alice.run(&["close"]).expect_ok();
     }
@@ -269,7 +295,9 @@ fn kit_is_probed_by_the_route_of_its_context() {
     alice
         .run(&["drill", "--context=here"])
         .expect_refused(&["no usable context here"]);
-    quorum.run_ceremony(&["drill", "--context=my prod"]).expect_ok();
+    quorum
+        .run_ceremony(&["drill", "--context=my prod"])
+        .expect_ok();
     alice.run_suggested_command(&quorum.run_ceremony(&OPEN_ARGS).expect_ok().stderr);
 }
 
@@ -292,7 +320,9 @@ fn open_falls_back_to_the_kits_server() {
     quorum
         .run_ceremony(&["drill"])
         .expect_refused(&["the context's proxy-url"]);
-    alice.run(&["status"]).expect_refused(&["1 of the checks failed"]);
+    alice
+        .run(&["status"])
+        .expect_refused(&["1 of the checks failed"]);
     open_and_use();
 
     let kubeconfig = alice.machine.dir.join("kubeconfig");
@@ -343,6 +373,9 @@ fn kit_for_public_gateway_uses_system_cas() {
         process.finish()
     };
     let stderr = run_drill(world.issuer.serving_ca_file()).expect_ok().stderr;
-    assert!(stderr.contains("accepts the kit's certificates"), "{stderr}");
+    assert!(
+        stderr.contains("accepts the kit's certificates"),
+        "{stderr}"
+    );
     run_drill(world.cluster.ca_file()).expect_refused(&["was not issued by the"]);
 }

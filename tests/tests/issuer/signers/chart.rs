@@ -22,8 +22,9 @@ use crate::deploy::helm::{install, prepare, set_up_user};
 const CHECK: &str =
     "exec deploy/gatepass -c issuer -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
 
-/// Runs an attacker's issuer with a copy of the Secret. Returns the real gateway's status codes for two forged gateway tokens: an ordinary
-/// one, made with `marker.key`, and a scoped one, made with `ca.key`.
+/// Runs an attacker's issuer with a copy of the Secret. Returns the real gateway's status codes for
+/// two forged gateway tokens: an ordinary one, made with `marker.key`, and a scoped one, made with
+/// `ca.key`.
 fn attacker_statuses(release: &Release<'_>, name: &'static str) -> [u16; 2] {
     let keys = release.keys();
     let stolen_file = |file: &str| {
@@ -64,12 +65,15 @@ fn attacker_statuses(release: &Release<'_>, name: &'static str) -> [u16; 2] {
     let request = || login.request(&attacker).with_member("csr", &*csr);
     [
         request(),
-        request().with_member("purpose", json!({"by": "attacker", "until": unix_time() + 600})),
+        request().with_member(
+            "purpose",
+            json!({"by": "attacker", "until": unix_time() + 600}),
+        ),
     ]
     .map(|request| {
         let response = request.send(&login.keys.key, &attacker);
-        let [certificate, token] =
-            ["certificate", "pass"].map(|name| response.expect_issued()[name].as_str().expect("a string"));
+        let [certificate, token] = ["certificate", "pass"]
+            .map(|name| response.expect_issued()[name].as_str().expect("a string"));
         let http = Http::with_client_cert(&ca, certificate, &key.serialize_pem());
         http.open(
             &format!("{url}/api"),
@@ -80,7 +84,8 @@ fn attacker_statuses(release: &Release<'_>, name: &'static str) -> [u16; 2] {
     })
 }
 
-/// Writes `signer` to a values file, and returns the Helm flag for that file. File paths are left out, because the chart provides them.
+/// Writes `signer` to a values file, and returns the Helm flag for that file. File paths are left
+/// out, because the chart provides them.
 fn signer_values_flag(name: &'static str, mut signer: Value) -> String {
     for section in signer.as_object_mut().expect("a section").values_mut() {
         section
@@ -141,10 +146,16 @@ fn external_signer_makes_stolen_secret_useless() {
         kim.forget_credential();
         assert_eq!(kim.whoami()["username"], "kim");
     };
-    // Backdate the switch, because tokens made with the previous key stay valid for `certificate.ttl` plus five minutes.
+    // Backdate the switch, because tokens made with the previous key stay valid for
+    // `certificate.ttl` plus five minutes.
     let switched_long_ago = "--set signer.switchedAt=$(date -u -d '16 minutes ago' +%FT%TZ)";
     upgrade(&format!("{flags} {switched_long_ago}"), "attacker-vault");
-    let aws = Aws::start(&DIRS.dir("aws-for-pods"), &host_address(), release.node, "moving");
+    let aws = Aws::start(
+        &DIRS.dir("aws-for-pods"),
+        &host_address(),
+        release.node,
+        "moving",
+    );
     upgrade(
         &signer_values_flag("aws-values", aws.config_section()),
         "attacker-aws",

@@ -1,4 +1,5 @@
-//! An issuer that watches a cluster's revocations with its own service account, and a client that calls its webhook as an API server does.
+//! An issuer that watches a cluster's revocations with its own service account, and a client that
+//! calls its webhook as an API server does.
 
 use std::path::Path;
 use std::process::Output;
@@ -42,7 +43,9 @@ pub(super) fn try_apply(cluster: &Cluster, name: &str, spec: &Value) -> Output {
     let object = json!({
         "apiVersion": "gatepass.dev/v1alpha1", "kind": "Revocation", "metadata": {"name": name}, "spec": spec,
     });
-    let file = cluster.admin_kubeconfig().with_file_name(format!("{name}.json"));
+    let file = cluster
+        .admin_kubeconfig()
+        .with_file_name(format!("{name}.json"));
     write_atomically(&file, &object.to_string());
     cluster.admin(&["apply", "-f", &file.display().to_string()])
 }
@@ -140,8 +143,8 @@ impl<'a> Fixture<'a> {
 impl Webhook {
     /// Reads the webhook kubeconfig that `init` writes for API servers.
     pub(crate) fn from_files(files: &Path) -> Self {
-        let text =
-            std::fs::read_to_string(files.join("authorize.kubeconfig")).expect("init wrote the kubeconfig");
+        let text = std::fs::read_to_string(files.join("authorize.kubeconfig"))
+            .expect("init wrote the kubeconfig");
         let kubeconfig: Value = serde_saphyr::from_str(&text).expect("YAML");
         let (cluster, user) = (
             &kubeconfig["clusters"][0]["cluster"],
@@ -165,7 +168,13 @@ impl Webhook {
     }
 
     /// Sends a SubjectAccessReview, as an API server does.
-    pub(super) fn review(&self, user: &str, uid: &str, group: &str, credential_id: &str) -> HttpResponse {
+    pub(super) fn review(
+        &self,
+        user: &str,
+        uid: &str,
+        group: &str,
+        credential_id: &str,
+    ) -> HttpResponse {
         let review = json!({
             "apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "metadata": {},
             "spec": {
@@ -201,7 +210,13 @@ impl Webhook {
     }
 
     /// Waits until the request is denied, and returns the reason.
-    pub(crate) fn until_denied(&self, user: &str, uid: &str, group: &str, credential_id: &str) -> String {
+    pub(crate) fn until_denied(
+        &self,
+        user: &str,
+        uid: &str,
+        group: &str,
+        credential_id: &str,
+    ) -> String {
         until("the request is denied", || {
             self.denial_reason(user, uid, group, credential_id)
         })

@@ -10,13 +10,17 @@ fn parses_valid_json_like_serde_json() {
         r#"{"":18446744073709551615}"#,
     ] {
         let expected: Value = serde_json::from_str(text).unwrap();
-        assert_eq!(Value::Object(parse_object(text.as_bytes()).unwrap()), expected);
+        assert_eq!(
+            Value::Object(parse_object(text.as_bytes()).unwrap()),
+            expected
+        );
     }
 }
 
 #[test]
 fn reports_each_json_error() {
-    let nested_arrays = |levels: usize| format!("{{\"a\":{}{}}}", "[".repeat(levels), "]".repeat(levels));
+    let nested_arrays =
+        |levels: usize| format!("{{\"a\":{}{}}}", "[".repeat(levels), "]".repeat(levels));
     let array_of_length = |count: usize| format!("{{\"a\":[{}]}}", vec!["0"; count].join(","));
     for (text, expected) in [
         (String::new(), Some(Error::Syntax)),
@@ -32,7 +36,10 @@ fn reports_each_json_error() {
         ("1".into(), Some(Error::NotAnObject)),
         (r#"{"a":1,"a":1}"#.into(), Some(Error::Duplicate)),
         (r#"{"a":1,"\u0061":2}"#.into(), Some(Error::Duplicate)),
-        (r#"{"x":[{"a":1,"b":2,"a":3}]}"#.into(), Some(Error::Duplicate)),
+        (
+            r#"{"x":[{"a":1,"b":2,"a":3}]}"#.into(),
+            Some(Error::Duplicate),
+        ),
         (nested_arrays(31), None),
         (nested_arrays(32), Some(Error::TooDeep)),
         (nested_arrays(100_000), Some(Error::TooDeep)),

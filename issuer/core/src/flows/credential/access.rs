@@ -1,4 +1,5 @@
-//! Decides whether an authenticated user still has access. The gateway asks for every request, and repeatedly while a request is open.
+//! Decides whether an authenticated user still has access. The gateway asks for every request, and
+//! repeatedly while a request is open.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -11,7 +12,8 @@ use crate::policy::authorize::{DenyReason, allows_new_login};
 use crate::policy::revocation::{Denial, LoginSession, Principal, RevocationCache, RevocationView};
 use crate::timestamp::Timestamp;
 
-/// Maximum age of the revocation cache. If the cache is older, the gateway closes open requests and rejects new ones.
+/// Maximum age of the revocation cache. If the cache is older, the gateway closes open requests and
+/// rejects new ones.
 const MAX_CACHE_AGE: Duration = Duration::from_secs(30);
 
 /// Why an authenticated user's request is rejected or closed.
@@ -19,7 +21,8 @@ const MAX_CACHE_AGE: Duration = Duration::from_secs(30);
 pub enum AccessDenied {
     #[error("the issuer cannot read revocations, so it rejects all requests: {0}")]
     RevocationsUnknown(&'static str),
-    /// `is_replaceable` is true if the plugin could obtain an unrevoked credential, after a new login if necessary.
+    /// `is_replaceable` is true if the plugin could obtain an unrevoked credential, after a new
+    /// login if necessary.
     #[error("{reason}")]
     Revoked {
         reason: DenyReason,
@@ -28,8 +31,8 @@ pub enum AccessDenied {
     #[error(transparent)]
     Credential(#[from] CredentialError),
     #[error(
-        "the issuer's gateway.bearerTokens setting no longer allows this bearer token; run `kubectl gatepass login`, then restart the \
-         program"
+        "the issuer's gateway.bearerTokens setting no longer allows this bearer token; run \
+         `kubectl gatepass login`, then restart the program"
     )]
     BearerTokensDisabled,
     #[error("browser access has been disabled; use kubectl instead")]
@@ -47,8 +50,9 @@ pub enum AccessDenied {
     OpenTooLong,
     /// See [`GatewayCredential::check_renewed`].
     #[error(
-        "your session was not renewed in time. Your account may be disabled, you may have logged in again, or your machine may have been \
-         offline; run `kubectl gatepass doctor`. If that has no `renewal` line while a shell is open, upgrade kubectl-gatepass"
+        "your session was not renewed in time. Your account may be disabled, you may have logged \
+         in again, or your machine may have been offline; run `kubectl gatepass doctor`. If that \
+         has no `renewal` line while a shell is open, upgrade kubectl-gatepass"
     )]
     NotRenewed,
 }
@@ -65,9 +69,12 @@ impl AccessDenied {
         "revocations-unavailable",
     ];
 
-    /// The reason without the program's name, which revocations include for the API server's messages.
+    /// The reason without the program's name, which revocations include for the API server's
+    /// messages.
     pub fn message(&self) -> String {
-        self.to_string().trim_start_matches(MESSAGE_PREFIX).to_owned()
+        self.to_string()
+            .trim_start_matches(MESSAGE_PREFIX)
+            .to_owned()
     }
 
     /// The kind of reason, for audit records and metrics.
@@ -100,18 +107,20 @@ impl Cluster {
         revocations: &RevocationCache,
         now: Timestamp,
     ) -> Result<(), AccessDenied> {
-        // While the watch is disconnected, a revocation could be missing from the cache: an API server that has just started may store
-        // revocations and serve users before it can list revocations.
+        // While the watch is disconnected, a revocation could be missing from the cache: an API
+        // server that has just started may store revocations and serve users before it can list
+        // revocations.
         if let Some(reason) = revocations.disconnect_reason(now) {
             return Err(AccessDenied::RevocationsUnknown(reason));
         }
         self.authorize(credential, revocations, now)?;
-        // Check expiry last, so that a revoked user's browser shows the reason instead of starting another login.
+        // Check expiry last, so that a revoked user's browser shows the reason instead of starting
+        // another login.
         Ok(credential.check_expiry(now)?)
     }
 
-    /// Decides whether the credential's requests may stay open. Except under break-glass, this ignores the expiry of the certificate or
-    /// token, so that watches and shells can outlive it.
+    /// Decides whether the credential's requests may stay open. Except under break-glass, this
+    /// ignores the expiry of the certificate or token, so that watches and shells can outlive it.
     pub fn authorize(
         &self,
         credential: &GatewayCredential,
@@ -119,7 +128,8 @@ impl Cluster {
         now: Timestamp,
     ) -> Result<(), AccessDenied> {
         let stale = AccessDenied::RevocationsUnknown("no recent updates from the API server");
-        // Check the cache's age here, because with `revocation.mode: best-effort`, `query` would use a stale cache indefinitely.
+        // Check the cache's age here, because with `revocation.mode: best-effort`, `query` would
+        // use a stale cache indefinitely.
         if revocations.age(now).is_none_or(|age| age > MAX_CACHE_AGE) {
             return Err(stale);
         }
@@ -127,11 +137,14 @@ impl Cluster {
         outcome.unwrap_or(Err(stale))?;
         match &credential.origin {
             Origin::Login(login) => self.authorize_login(credential, login, now),
-            Origin::Emergency(session) => Ok(session.check(self, now).map_err(CredentialError::from)?),
+            Origin::Emergency(session) => {
+                Ok(session.check(self, now).map_err(CredentialError::from)?)
+            }
         }
     }
 
-    /// Checks that the current configuration still allows a login's credential, and that its scope and session have not expired.
+    /// Checks that the current configuration still allows a login's credential, and that its scope
+    /// and session have not expired.
     fn authorize_login(
         &self,
         credential: &GatewayCredential,
@@ -143,7 +156,9 @@ impl Cluster {
             Proof::BearerToken if !self.bearer_tokens.allows(login.scope.is_some()) => {
                 return Err(AccessDenied::BearerTokensDisabled);
             }
-            Proof::Cookie if self.browser_auth.is_none() => return Err(AccessDenied::BrowsersDisabled),
+            Proof::Cookie if self.browser_auth.is_none() => {
+                return Err(AccessDenied::BrowsersDisabled);
+            }
             Proof::BoundToken | Proof::Certificate | Proof::BearerToken | Proof::Cookie => {}
         }
         login.check_scope(now)?;
@@ -181,8 +196,11 @@ impl GatewayCredential {
         let by_id = ids.find_map(|id| view.denies_credential(id, now));
         let login = match &self.origin {
             Origin::Login(login) => login,
-            // Break-glass is the access of last resort, so revoking a user or a group must not block it. The plugin has no replacement.
-            Origin::Emergency(_) => return by_id.map_or(Ok(()), |denial| Err(revoked(denial, false))),
+            // Break-glass is the access of last resort, so revoking a user or a group must not
+            // block it. The plugin has no replacement.
+            Origin::Emergency(_) => {
+                return by_id.map_or(Ok(()), |denial| Err(revoked(denial, false)));
+            }
         };
         let groups: Vec<&str> = self.identity.groups.iter().map(String::as_str).collect();
         let principal = |session| Principal {
@@ -198,16 +216,18 @@ impl GatewayCredential {
         };
         let denial = by_id.or_else(|| view.denies(&principal(&login.session), now));
         // A scoped credential is also denied if the login session that it came from is revoked.
-        let denial = denial.or_else(|| view.denies(&principal(&login.scope.as_ref()?.session), now));
+        let denial =
+            denial.or_else(|| view.denies(&principal(&login.scope.as_ref()?.session), now));
         let Some(denial) = denial else { return Ok(()) };
         let may_log_in = allows_new_login(view, &principal(&login.session), now);
         // The client of a scoped credential does not run the plugin.
         Err(revoked(denial, may_log_in && login.scope.is_none()))
     }
 
-    /// Whether `newer` has later claims than this credential for the same user or CI job, and has lost a group or changed its username. Both
-    /// must have the same subject ID. CI jobs can share a subject and username but have different groups, so two workload credentials belong
-    /// to the same job only if they have the same key.
+    /// Whether `newer` has later claims than this credential for the same user or CI job, and has
+    /// lost a group or changed its username. Both must have the same subject ID. CI jobs can share
+    /// a subject and username but have different groups, so two workload credentials belong to the
+    /// same job only if they have the same key.
     pub fn has_lost_permissions(&self, newer: &Self) -> bool {
         let (Some(old), Some(new)) = (self.login(), newer.login()) else {
             return false;
@@ -218,17 +238,20 @@ impl GatewayCredential {
         } else {
             old.session == new.session || is_same_name
         };
-        // An idle machine may renew with an older ID token than another machine has used. Lifetimes vary, so the credential that expires
-        // later is not necessarily the newer one either.
-        let is_newer = match (old.claims_time.zip(new.claims_time), old.issued.zip(new.issued)) {
+        // An idle machine may renew with an older ID token than another machine has used. Lifetimes
+        // vary, so the credential that expires later is not necessarily the newer one either.
+        let is_newer = match (
+            old.claims_time.zip(new.claims_time),
+            old.issued.zip(new.issued),
+        ) {
             (Some((old, new)), _) if old != new => old < new,
             (_, Some((old, new))) => old < new,
             _ => old.not_after < new.not_after,
         };
         is_same_user_or_job
             && is_newer
-            // Compare browser credentials only with each other, because the identity provider may report different groups for the browser's
-            // OIDC client.
+            // Compare browser credentials only with each other, because the identity provider may
+            // report different groups for the browser's OIDC client.
             && (self.proof == Proof::Cookie) == (newer.proof == Proof::Cookie)
             && (!is_same_name || !newer.has_all_groups_of(self))
     }
@@ -238,6 +261,10 @@ impl GatewayCredential {
             return true;
         }
         let groups: HashSet<_> = self.identity.groups.iter().collect();
-        other.identity.groups.iter().all(|group| groups.contains(group))
+        other
+            .identity
+            .groups
+            .iter()
+            .all(|group| groups.contains(group))
     }
 }

@@ -1,8 +1,9 @@
 //! Bearer tokens, which authenticate without a key: `gatepass-bearer.<claims>.<tag>.<signature>`.
 //!
-//! The tag is a MAC that binds the token to this cluster and is cheap to check. The CA also signs everything before the last dot, so that
-//! if the CA key is held by an external signer, a stolen MAC key is not enough to forge a token. The prefix ensures that the signed bytes
-//! can never be parsed as a certificate.
+//! The tag is a MAC that binds the token to this cluster and is cheap to check. The CA also signs
+//! everything before the last dot, so that if the CA key is held by an external signer, a stolen
+//! MAC key is not enough to forge a token. The prefix ensures that the signed bytes can never be
+//! parsed as a certificate.
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, ParsedPublicKey};
 use data_encoding::BASE64URL_NOPAD;
@@ -40,8 +41,8 @@ impl UnsignedBearerToken {
 }
 
 impl Cluster {
-    /// The unsigned bearer token for a certificate, if one was requested and is allowed. It shares the certificate's credential ID, so that
-    /// one revocation covers both.
+    /// The unsigned bearer token for a certificate, if one was requested and is allowed. It shares
+    /// the certificate's credential ID, so that one revocation covers both.
     pub fn draft_bearer_token(
         &self,
         approved: &ApprovedCertificate,
@@ -59,8 +60,10 @@ impl Cluster {
 
     pub(super) fn verify_bearer_token(&self, token: &str) -> Option<GatewayCredential> {
         let (message, signature) = token.rsplit_once('.')?;
-        let (BearerClaims { claims, scope }, marker_key) =
-            self.decode_with_mac_key(MacDomain::BearerToken, message.strip_prefix(BEARER_TOKEN_PREFIX)?)?;
+        let (BearerClaims { claims, scope }, marker_key) = self.decode_with_mac_key(
+            MacDomain::BearerToken,
+            message.strip_prefix(BEARER_TOKEN_PREFIX)?,
+        )?;
         let signature = BASE64URL_NOPAD.decode(signature.as_bytes()).ok()?;
         let signing_keys = SigningKeys::with_ca(self, marker_key, |key| {
             ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)

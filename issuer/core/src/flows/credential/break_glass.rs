@@ -1,8 +1,9 @@
 //! Break-glass certificates at the gateway.
 //!
-//! A kit is the public file that describes a break-glass CA. That CA is trusted less than a client CA: [`Kit::verify_leaf`] accepts only a
-//! `break-glass:` username, the break-glass group and a validity of at most an hour. Verification does not depend on an identity provider
-//! or on the issuer's own keys.
+//! A kit is the public file that describes a break-glass CA. That CA is trusted less than a client
+//! CA: [`Kit::verify_leaf`] accepts only a `break-glass:` username, the break-glass group and a
+//! validity of at most an hour. Verification does not depend on an identity provider or on the
+//! issuer's own keys.
 
 use gatepass_break_glass::certificate::{GROUP, LeafError, USER_PREFIX, VerifiedLeaf};
 use gatepass_break_glass::kit::{Hash, Kit};
@@ -30,16 +31,20 @@ pub struct EmergencySession {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BreakGlassError {
     #[error(
-        "the gateway does not trust this break-glass certificate, because the kit file that contains its CA is not listed under \
-         `breakGlass` in the issuer's configuration"
+        "the gateway does not trust this break-glass certificate, because the kit file that \
+         contains its CA is not listed under `breakGlass` in the issuer's configuration"
     )]
     UnknownKit,
     #[error(transparent)]
     Invalid(LeafError),
-    #[error("the break-glass certificate is not valid yet; check the clock of the machine that requested it")]
+    #[error(
+        "the break-glass certificate is not valid yet; check the clock of the machine that \
+         requested it"
+    )]
     NotYetValid,
     #[error(
-        "the break-glass certificate has expired; to get another, run `kubectl gatepass break-glass open`"
+        "the break-glass certificate has expired; to get another, run `kubectl gatepass \
+         break-glass open`"
     )]
     Expired,
 }
@@ -66,7 +71,8 @@ pub enum EvidenceError {
 }
 
 impl Cluster {
-    /// Verifies the ceremony's `granted` log event (JSON) for the certificate that the client authenticated with.
+    /// Verifies the ceremony's `granted` log event (JSON) for the certificate that the client
+    /// authenticated with.
     pub fn verify_evidence(
         &self,
         credential: &GatewayCredential,
@@ -75,8 +81,15 @@ impl Cluster {
         let Origin::Emergency(session) = &credential.origin else {
             return Err(EvidenceError::NotBreakGlass);
         };
-        let kit = self.break_glass.iter().find(|kit| kit.hash() == session.kit_hash);
-        let grant = kit.and_then(|kit| serde_json::from_slice::<Event>(json).ok()?.verify_grant(kit));
+        let kit = self
+            .break_glass
+            .iter()
+            .find(|kit| kit.hash() == session.kit_hash);
+        let grant = kit.and_then(|kit| {
+            serde_json::from_slice::<Event>(json)
+                .ok()?
+                .verify_grant(kit)
+        });
         let grant = grant.ok_or(EvidenceError::Invalid)?;
         let terms = grant.request.terms();
         match (&terms.ask, grant.certificate) {
@@ -94,13 +107,19 @@ impl Cluster {
         }
     }
 
-    /// Verifies a TLS client certificate that claims a break-glass name. `None` if it claims no such name.
+    /// Verifies a TLS client certificate that claims a break-glass name. `None` if it claims no
+    /// such name.
     pub(super) fn authenticate_break_glass(
         &self,
         der: &[u8],
     ) -> Option<Result<GatewayCredential, CredentialError>> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
-        let name = certificate.subject().iter_common_name().next()?.as_str().ok()?;
+        let name = certificate
+            .subject()
+            .iter_common_name()
+            .next()?
+            .as_str()
+            .ok()?;
         name.starts_with(USER_PREFIX).then(|| {
             for kit in &self.break_glass {
                 match kit.verify_leaf(der, &self.url) {
@@ -128,7 +147,9 @@ impl GatewayCredential {
             origin: Origin::Emergency(EmergencySession {
                 kit_hash: kit.hash(),
                 not_before: Timestamp::from_unix(leaf.not_before.unix_timestamp()),
-                not_after: Timestamp::from_unix(leaf.not_after.min(kit.validity().end).unix_timestamp()),
+                not_after: Timestamp::from_unix(
+                    leaf.not_after.min(kit.validity().end).unix_timestamp(),
+                ),
             }),
             credential_id: credential_id(der),
             alternate_id: None,
@@ -138,10 +159,14 @@ impl GatewayCredential {
 }
 
 impl EmergencySession {
-    /// Checks that the session is valid now. The gateway also runs this check on open requests, so they are closed when the certificate
-    /// expires or its kit is removed.
+    /// Checks that the session is valid now. The gateway also runs this check on open requests, so
+    /// they are closed when the certificate expires or its kit is removed.
     pub(super) fn check(&self, cluster: &Cluster, now: Timestamp) -> Result<(), BreakGlassError> {
-        if cluster.break_glass.iter().all(|kit| kit.hash() != self.kit_hash) {
+        if cluster
+            .break_glass
+            .iter()
+            .all(|kit| kit.hash() != self.kit_hash)
+        {
             return Err(BreakGlassError::UnknownKit);
         }
         self.check_validity(now)
@@ -184,8 +209,12 @@ mod tests {
         }
     }
 
-    fn authenticate(cluster: &Cluster, grant: &Grant) -> Result<GatewayCredential, CredentialError> {
-        let (_, certificate) = parse_x509_pem(grant.certificate.as_ref().unwrap().pem.as_bytes()).unwrap();
+    fn authenticate(
+        cluster: &Cluster,
+        grant: &Grant,
+    ) -> Result<GatewayCredential, CredentialError> {
+        let (_, certificate) =
+            parse_x509_pem(grant.certificate.as_ref().unwrap().pem.as_bytes()).unwrap();
         cluster.authenticate_certificate(&certificate.contents)
     }
 
@@ -206,7 +235,8 @@ mod tests {
         let cluster = cluster_trusting(&quorum);
         let own_grant = grant(&quorum, URL);
         let credential = authenticate(&cluster, &own_grant).unwrap();
-        let verify = |event: &Value| cluster.verify_evidence(&credential, event.to_string().as_bytes());
+        let verify =
+            |event: &Value| cluster.verify_evidence(&credential, event.to_string().as_bytes());
         let genuine = json!(Event::from(&own_grant));
         let evidence = verify(&genuine).unwrap();
         assert_eq!(evidence.reason.as_str(), "a test");
@@ -226,10 +256,18 @@ mod tests {
         let swapped = shares.keys().cloned().zip(shares.values().rev().cloned());
         let only_first = shares.clone().into_iter().take(1);
         for forged in [
-            with(&genuine, "request", request.replace("a test", "routine").into()),
+            with(
+                &genuine,
+                "request",
+                request.replace("a test", "routine").into(),
+            ),
             with(&genuine, "shares", Value::Object(swapped.collect())),
             with(&genuine, "shares", Value::Object(only_first.collect())),
-            with(&other, "credential", credential.credential_id.as_str().into()),
+            with(
+                &other,
+                "credential",
+                credential.credential_id.as_str().into(),
+            ),
             json!(Event::from(&grant(&Quorum::for_fleet(), URL))),
             json!(Event::Asked(own_grant.request.clone())),
             json!({"reason": "routine", "holders": ["alice", "bob"]}),

@@ -1,4 +1,5 @@
-//! Verifies a certificate that this cluster's CA signed, whether it was presented in TLS, as a token or in a cookie.
+//! Verifies a certificate that this cluster's CA signed, whether it was presented in TLS, as a
+//! token or in a cookie.
 
 use std::collections::BTreeMap;
 
@@ -23,12 +24,15 @@ use crate::policy::scope::Scope;
 use crate::timestamp::Timestamp;
 use crate::token::ids::key_id;
 
-/// The extension that holds an `IssuanceContext`, as JSON in a UTF8String. The OID uses the private enterprise number 32473, which RFC 5612
-/// reserves for examples, because Gatepass has not registered its own.
-pub const ISSUANCE_CONTEXT_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.32473.1");
+/// The extension that holds an `IssuanceContext`, as JSON in a UTF8String. The OID uses the private
+/// enterprise number 32473, which RFC 5612 reserves for examples, because Gatepass has not
+/// registered its own.
+pub const ISSUANCE_CONTEXT_OID: ObjectIdentifier =
+    ObjectIdentifier::new_unwrap("1.3.6.1.4.1.32473.1");
 /// Kubernetes' attribute for a user's UID (k8s.io/apimachinery `pkg/apis/asn1`).
 pub const UID_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.57683.2");
-/// The common name of the certificate that accompanies a scoped token. It only proves possession of the key.
+/// The common name of the certificate that accompanies a scoped token. It only proves possession of
+/// the key.
 pub const PLACEHOLDER_NAME: &str = "gatepass:lent";
 
 /// The data that a certificate carries in addition to its subject and validity.
@@ -41,18 +45,20 @@ struct IssuanceContext {
     extra: BTreeMap<String, Vec<String>>,
     issued: Option<Timestamp>,
     claims_time: Option<Timestamp>,
-    /// The JSON name must remain `lent`. During an upgrade, a replica that knows only that name would otherwise treat the credential as
-    /// unscoped.
+    /// The JSON name must remain `lent`. During an upgrade, a replica that knows only that name
+    /// would otherwise treat the credential as unscoped.
     #[serde(rename = "lent")]
     scope: Option<Scope>,
 }
 
-/// The credential IDs of a certificate. Its tokens carry both, so that a revocation of either covers them too.
+/// The credential IDs of a certificate. Its tokens carry both, so that a revocation of either
+/// covers them too.
 #[derive(Debug)]
 pub struct CredentialIds {
     /// `X509SHA256=<hex SHA-256 of the DER>`, as the API server writes it.
     pub id: String,
-    /// The ID that the certificate has with the other valid form of its ECDSA signature. `None` if the signature is malformed.
+    /// The ID that the certificate has with the other valid form of its ECDSA signature. `None` if
+    /// the signature is malformed.
     pub alternate: Option<String>,
 }
 
@@ -66,15 +72,24 @@ impl CredentialIds {
 }
 
 impl Cluster {
-    /// Authenticates a client that sent no token by its TLS certificate. The handshake must have proven possession of the key.
+    /// Authenticates a client that sent no token by its TLS certificate. The handshake must have
+    /// proven possession of the key.
     ///
-    /// This verifies a signature, so cache the result for the connection, and call [`GatewayCredential::check`] for every request.
-    pub fn authenticate_certificate(&self, der: &[u8]) -> Result<GatewayCredential, CredentialError> {
+    /// This verifies a signature, so cache the result for the connection, and call
+    /// [`GatewayCredential::check`] for every request.
+    pub fn authenticate_certificate(
+        &self,
+        der: &[u8],
+    ) -> Result<GatewayCredential, CredentialError> {
         if let Some(credential) = self.authenticate_break_glass(der) {
             return credential;
         }
         match self.verify_certificate(der, Proof::Certificate) {
-            Some(credential) if credential.login().is_some_and(|login| login.scope.is_none()) => {
+            Some(credential)
+                if credential
+                    .login()
+                    .is_some_and(|login| login.scope.is_none()) =>
+            {
                 Ok(credential)
             }
             Some(_) => Err(CredentialError::NeedsToken),
@@ -100,8 +115,9 @@ impl Cluster {
             }
         }
         let [marker] = markers[..] else { return None };
-        // The same CA may sign for other clusters, but the session marker's MAC is specific to this cluster. The MAC is checked first, so
-        // that unauthenticated clients cannot trigger the much slower signature verification.
+        // The same CA may sign for other clusters, but the session marker's MAC is specific to this
+        // cluster. The MAC is checked first, so that unauthenticated clients cannot trigger the
+        // much slower signature verification.
         let marker_key = self.hmac_keys.marker_signer(
             &self.id,
             username,
@@ -138,7 +154,8 @@ impl Cluster {
 }
 
 impl ApprovedCertificate {
-    /// The value of the [`ISSUANCE_CONTEXT_OID`] extension; `None` unless the certificate is for a gateway.
+    /// The value of the [`ISSUANCE_CONTEXT_OID`] extension; `None` unless the certificate is for a
+    /// gateway.
     pub fn issuance_context(&self) -> Option<String> {
         let context = IssuanceContext {
             provider: self.provider().to_owned(),
@@ -154,8 +171,8 @@ impl ApprovedCertificate {
     }
 }
 
-/// Reads the [`ISSUANCE_CONTEXT_OID`] extension. Returns `None` if it is missing or malformed, or if the certificate has an unknown
-/// critical extension.
+/// Reads the [`ISSUANCE_CONTEXT_OID`] extension. Returns `None` if it is missing or malformed, or
+/// if the certificate has an unknown critical extension.
 fn read_issuance_context(certificate: &X509Certificate<'_>) -> Option<IssuanceContext> {
     let mut context = None;
     for extension in certificate.extensions() {
@@ -169,7 +186,8 @@ fn read_issuance_context(certificate: &X509Certificate<'_>) -> Option<IssuanceCo
     context
 }
 
-/// Whether the common name is [`PLACEHOLDER_NAME`]. The certificate is not verified, so use this only to select an error message.
+/// Whether the common name is [`PLACEHOLDER_NAME`]. The certificate is not verified, so use this
+/// only to select an error message.
 fn has_placeholder_name(der: &[u8]) -> bool {
     X509Certificate::from_der(der).is_ok_and(|(_, certificate)| {
         let mut names = certificate.subject().iter_common_name();
@@ -177,8 +195,9 @@ fn has_placeholder_name(der: &[u8]) -> bool {
     })
 }
 
-/// Whether the fields outside the signed part of the certificate have the encoding that issuers use. An attacker could otherwise re-encode
-/// them to change the credential ID and evade a revocation.
+/// Whether the fields outside the signed part of the certificate have the encoding that issuers
+/// use. An attacker could otherwise re-encode them to change the credential ID and evade a
+/// revocation.
 fn is_canonical(der: &[u8]) -> bool {
     x509_cert::Certificate::from_der(der).is_ok_and(|parsed| {
         parsed.signature_algorithm() == parsed.tbs_certificate().signature()
@@ -191,8 +210,9 @@ pub(super) fn credential_id(der: &[u8]) -> String {
     format!("{CREDENTIAL_ID_PREFIX}{hash}")
 }
 
-/// Returns the certificate with its ECDSA signature (r, s) replaced by (r, -s), which is equally valid and which anyone can compute.
-/// Issuers produce signatures of both forms, so the gateway cannot reject either form.
+/// Returns the certificate with its ECDSA signature (r, s) replaced by (r, -s), which is equally
+/// valid and which anyone can compute. Issuers produce signatures of both forms, so the gateway
+/// cannot reject either form.
 pub(super) fn with_negated_signature(der: &[u8]) -> Option<Vec<u8>> {
     let mut fields = Vec::<Any>::from_der(der).ok()?;
     let signature_field = fields.last_mut()?;

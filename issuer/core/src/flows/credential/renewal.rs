@@ -1,7 +1,9 @@
-//! With `gateway.streams.requireRenewal`, a request stays open only while its session keeps renewing. A renewal needs a recent ID token, so
-//! the requests of an account that the identity provider has disabled are closed.
+//! With `gateway.streams.requireRenewal`, a request stays open only while its session keeps
+//! renewing. A renewal needs a recent ID token, so the requests of an account that the identity
+//! provider has disabled are closed.
 //!
-//! A renewal moves only this deadline. [`Cluster::authorize`] still applies to the credential that opened the request.
+//! A renewal moves only this deadline. [`Cluster::authorize`] still applies to the credential that
+//! opened the request.
 
 use std::time::Duration;
 
@@ -11,8 +13,8 @@ use crate::policy::revocation::RevocationCache;
 use crate::timestamp::Timestamp;
 
 impl Cluster {
-    /// Verifies a token that is presented as a renewal. It may have expired less than `grace` ago, so that its client can learn
-    /// whether any request is still open.
+    /// Verifies a token that is presented as a renewal. It may have expired less than `grace` ago,
+    /// so that its client can learn whether any request is still open.
     pub fn authenticate_renewal(
         &self,
         token: &str,
@@ -33,19 +35,22 @@ impl Cluster {
 }
 
 impl GatewayCredential {
-    /// If `renewal` keeps this credential's requests open, returns the expiry that it gives them. That is the renewal's own expiry, so
-    /// presenting a token again gains nothing.
+    /// If `renewal` keeps this credential's requests open, returns the expiry that it gives them.
+    /// That is the renewal's own expiry, so presenting a token again gains nothing.
     pub fn renewed_until(&self, renewal: &Self) -> Option<Timestamp> {
         let (old, new) = (self.login()?, renewal.login()?);
-        // The session ID of a scoped credential depends only on its key, so an hour-long `sudo` token could share it with a delegation.
+        // The session ID of a scoped credential depends only on its key, so an hour-long `sudo`
+        // token could share it with a delegation.
         let is_same_kind = old.scope.is_none() && new.scope.is_none()
             || self.delegation().and(renewal.delegation()).is_some();
-        let is_renewal =
-            old.session == new.session && is_same_kind && self.identity.username == renewal.identity.username;
+        let is_renewal = old.session == new.session
+            && is_same_kind
+            && self.identity.username == renewal.identity.username;
         (is_renewal && renewal.has_all_groups_of(self)).then_some(new.not_after)
     }
 
-    /// Decides whether a request may stay open. `renewed_until` is the latest result of [`Self::renewed_until`] for that request, if any.
+    /// Decides whether a request may stay open. `renewed_until` is the latest result of
+    /// [`Self::renewed_until`] for that request, if any.
     pub fn check_renewed(
         &self,
         renewed_until: Timestamp,
@@ -97,7 +102,8 @@ mod tests {
         if let Origin::Login(login) = &mut credential.origin {
             login.session = session.into();
             login.not_after = not_after;
-            login.scope = serde_json::from_value(json!({"purpose": purpose, "session": "parent"})).ok();
+            login.scope =
+                serde_json::from_value(json!({"purpose": purpose, "session": "parent"})).ok();
         }
         credential
     }
@@ -121,7 +127,8 @@ mod tests {
 
     #[test]
     fn only_a_delegation_renews_a_delegation() {
-        let sudo = json!({"role": "admin", "reason": "", "request": "", "approvedBy": [], "until": 3600});
+        let sudo =
+            json!({"role": "admin", "reason": "", "request": "", "approvedBy": [], "until": 3600});
         let purposes = [
             Value::Null,
             json!({"by": "agent", "until": 3600}),
@@ -179,7 +186,9 @@ mod tests {
             .pem;
         cluster.break_glass.push(quorum.kit);
         let (_, certificate) = parse_x509_pem(pem.as_bytes()).unwrap();
-        let emergency = cluster.authenticate_certificate(&certificate.contents).unwrap();
+        let emergency = cluster
+            .authenticate_certificate(&certificate.contents)
+            .unwrap();
         assert_eq!(
             emergency.check_renewed(at(0), GRACE, NOW.add_seconds(2999)),
             Ok(())

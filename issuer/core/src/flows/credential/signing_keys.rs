@@ -1,4 +1,5 @@
-//! Remembers which keys vouch for a credential, so that removing one of them also closes the credential's open requests.
+//! Remembers which keys vouch for a credential, so that removing one of them also closes the
+//! credential's open requests.
 
 use super::CredentialError;
 use crate::cluster::Cluster;
@@ -30,7 +31,11 @@ impl SigningKeys {
         marker_key: MarkerKeyId,
         verifies: impl Fn(&[u8]) -> bool,
     ) -> Option<Self> {
-        let (ca_key, trusted_until) = cluster.trust.ca_keys.iter().rfind(|(key, _)| verifies(key))?;
+        let (ca_key, trusted_until) = cluster
+            .trust
+            .ca_keys
+            .iter()
+            .rfind(|(key, _)| verifies(key))?;
         Some(Self {
             marker_key,
             ca_key: Some(ca_key.clone()),
@@ -38,9 +43,13 @@ impl SigningKeys {
         })
     }
 
-    /// Fails if a reload has removed one of the keys, or has ended its trust early. Trust that runs out as scheduled, as it does after a
-    /// routine change of the signer, stops only new requests.
-    pub(super) fn check_not_removed(&self, cluster: &Cluster, now: Timestamp) -> Result<(), CredentialError> {
+    /// Fails if a reload has removed one of the keys, or has ended its trust early. Trust that runs
+    /// out as scheduled, as it does after a routine change of the signer, stops only new requests.
+    pub(super) fn check_not_removed(
+        &self,
+        cluster: &Cluster,
+        now: Timestamp,
+    ) -> Result<(), CredentialError> {
         let trusted_until = match &self.ca_key {
             Some(ca_key) => cluster
                 .trust
@@ -50,7 +59,8 @@ impl SigningKeys {
                 .map(|(_, until)| *until),
             None => Some(cluster.trust.mac_tokens_until),
         };
-        let is_trusted = trusted_until.is_some_and(|until| now < until || until >= self.trusted_until);
+        let is_trusted =
+            trusted_until.is_some_and(|until| now < until || until >= self.trusted_until);
         if !is_trusted || !cluster.hmac_keys.contains(self.marker_key) {
             return Err(CredentialError::RetiredSigner);
         }

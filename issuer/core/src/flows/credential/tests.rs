@@ -1,7 +1,8 @@
 use std::time::Duration;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CustomExtension, DnType, IsCa, Issuer, KeyPair, PublicKeyData as _,
+    BasicConstraints, CertificateParams, CustomExtension, DnType, IsCa, Issuer, KeyPair,
+    PublicKeyData as _,
 };
 use serde_json::json;
 use x509_cert::der::asn1::Utf8StringRef;
@@ -61,8 +62,8 @@ pub(super) fn fixture() -> Fixture {
     }
 }
 
-/// A gateway token for alice, signed by the CA of `signer`, with a session marker for `marker_cluster`. Each extension is an OID, a
-/// value and whether it is critical.
+/// A gateway token for alice, signed by the CA of `signer`, with a session marker for
+/// `marker_cluster`. Each extension is an OID, a value and whether it is critical.
 pub(super) fn signed_token(
     signer: &Fixture,
     marker_cluster: &Cluster,
@@ -77,7 +78,10 @@ fn sign(signer: &Fixture, params: &CertificateParams) -> String {
     BASE64URL_NOPAD.encode(certificate.der())
 }
 
-fn certificate_params(marker_cluster: &Cluster, extensions: &[(&[u64], &str, bool)]) -> CertificateParams {
+fn certificate_params(
+    marker_cluster: &Cluster,
+    extensions: &[(&[u64], &str, bool)],
+) -> CertificateParams {
     let marker = marker_cluster.hmac_keys.create(
         &marker_cluster.id,
         "alice",
@@ -88,7 +92,9 @@ fn certificate_params(marker_cluster: &Cluster, extensions: &[(&[u64], &str, boo
     );
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "alice");
-    params.distinguished_name.push(DnType::OrganizationName, marker);
+    params
+        .distinguished_name
+        .push(DnType::OrganizationName, marker);
     for (id, text, is_critical) in extensions {
         let text = Utf8StringRef::new(text)
             .and_then(|text| text.to_der())
@@ -119,7 +125,10 @@ fn authenticates_certificate_as_token() {
     let credential = credential.expect("a credential");
     let login = credential.login().expect("a login");
     assert_eq!(credential.identity.username, "alice");
-    assert_eq!((&*login.provider, &login.scope), ("https://idp.test", &None));
+    assert_eq!(
+        (&*login.provider, &login.scope),
+        ("https://idp.test", &None)
+    );
     assert_eq!(
         credential.check(Some(&credential.key), NOW.add_seconds(599)),
         Ok(())
@@ -133,10 +142,18 @@ fn authenticates_certificate_as_token() {
         Err(CredentialError::KeyMismatch)
     );
 
-    let delegated_context =
-        context_json(json!({"purpose": {"by": "claude", "until": NOW.add_seconds(60)}, "session": SESSION}));
-    let token = signed_token(&local, &local.cluster, &[(CONTEXT_OID, &delegated_context, true)]);
-    let credential = local.cluster.authenticate_token(&token).expect("a credential");
+    let delegated_context = context_json(
+        json!({"purpose": {"by": "claude", "until": NOW.add_seconds(60)}, "session": SESSION}),
+    );
+    let token = signed_token(
+        &local,
+        &local.cluster,
+        &[(CONTEXT_OID, &delegated_context, true)],
+    );
+    let credential = local
+        .cluster
+        .authenticate_token(&token)
+        .expect("a credential");
     assert_eq!(credential.delegation().expect("a delegation").by, "claude");
 }
 
@@ -151,7 +168,9 @@ fn rejects_foreign_or_malformed_certificate() {
     };
     let valid_token = signed_token(&local, &local.cluster, &extensions);
     let mut with_country = certificate_params(&local.cluster, &extensions);
-    with_country.distinguished_name.push(DnType::CountryName, "NL");
+    with_country
+        .distinguished_name
+        .push(DnType::CountryName, "NL");
     for (token, case) in [
         (
             signed_token(&other, &local.cluster, &extensions),
@@ -182,7 +201,10 @@ fn rejects_foreign_or_malformed_certificate() {
             "its subject has an unexpected attribute",
         ),
         (format!("{valid_token}AAAA"), "it has trailing bytes"),
-        (valid_token[..valid_token.len() - 8].to_owned(), "it is truncated"),
+        (
+            valid_token[..valid_token.len() - 8].to_owned(),
+            "it is truncated",
+        ),
         (String::new(), "it is empty"),
     ] {
         assert_eq!(
@@ -192,7 +214,11 @@ fn rejects_foreign_or_malformed_certificate() {
         );
         let der = BASE64URL_NOPAD.decode(token.as_bytes()).unwrap_or_default();
         let as_certificate = local.cluster.authenticate_certificate(&der);
-        assert_eq!(as_certificate, Err(CredentialError::UnknownCertificate), "{case}");
+        assert_eq!(
+            as_certificate,
+            Err(CredentialError::UnknownCertificate),
+            "{case}"
+        );
     }
     assert!(local.cluster.authenticate_token(&valid_token).is_ok());
 }
@@ -206,7 +232,8 @@ fn rejects_altered_or_reencoded_certificate() {
             .authenticate_token(&BASE64URL_NOPAD.encode(der))
             .is_ok()
     };
-    // Use a signature whose last bit is 0. DER allows such a bit to be marked as unused, which gives an attacker another encoding to try.
+    // Use a signature whose last bit is 0. DER allows such a bit to be marked as unused, which
+    // gives an attacker another encoding to try.
     let valid_der = std::iter::repeat_with(|| unscoped_token(&local))
         .map(|text| BASE64URL_NOPAD.decode(text.as_bytes()).expect("base64url"))
         .find(|der| der[der.len() - 1] & 1 == 0)
@@ -230,7 +257,10 @@ fn trusts_previous_signer_until_it_expires() {
     let mut local = fixture();
     local.cluster.trust.ca_keys[0].1 = NOW.add_seconds(10);
     let token = unscoped_token(&local);
-    let credential = local.cluster.authenticate_token(&token).expect("a credential");
+    let credential = local
+        .cluster
+        .authenticate_token(&token)
+        .expect("a credential");
     assert_eq!(
         [9, 10].map(|offset| credential.check(Some(&credential.key), NOW.add_seconds(offset))),
         [Ok(()), Err(CredentialError::RetiredSigner)]
@@ -247,7 +277,10 @@ fn open_requests_outlive_only_scheduled_end_of_trust() {
     };
     trust_until(&mut local.cluster, NOW.add_seconds(10));
     for token in [certificate, mac_token(&local.cluster)] {
-        let credential = local.cluster.authenticate_token(&token).expect("a credential");
+        let credential = local
+            .cluster
+            .authenticate_token(&token)
+            .expect("a credential");
         let keys = &credential.login().expect("a login").signing_keys;
         for (until, now, is_open) in [
             (Timestamp::MIN, NOW, false),
@@ -273,7 +306,9 @@ fn revocation_matches_both_forms_of_a_signature() {
     let negated = certificate::with_negated_signature(&der).expect("ECDSA with P-256");
     let forms = [der, negated].map(|der| {
         let as_certificate = local.cluster.authenticate_certificate(&der);
-        let as_token = local.cluster.authenticate_token(&BASE64URL_NOPAD.encode(&der));
+        let as_token = local
+            .cluster
+            .authenticate_token(&BASE64URL_NOPAD.encode(&der));
         [as_certificate, as_token].map(|credential| credential.expect("the signature is valid"))
     });
     assert_ne!(forms[0][0].credential_id, forms[1][0].credential_id);
@@ -296,8 +331,14 @@ fn revocation_matches_both_forms_of_a_signature() {
 
 /// A gateway token of `deploy`, who is in the group `dev`.
 fn mac_token(cluster: &Cluster) -> String {
-    let marker =
-        (cluster.hmac_keys).create(&cluster.id, "deploy", ["dev"], SESSION, NOW, NOW.add_seconds(600));
+    let marker = (cluster.hmac_keys).create(
+        &cluster.id,
+        "deploy",
+        ["dev"],
+        SESSION,
+        NOW,
+        NOW.add_seconds(600),
+    );
     let claims = json!({
         "provider": "", "username": "deploy", "uid": "", "groups": ["dev"], "marker": marker, "credentialId": "", "bound": true, "key": "old",
     });
@@ -350,7 +391,11 @@ fn id_token_orders_credentials_before_issue_time() {
         (None, 30, true),
     ] {
         let other = credential(&[], claims_time, issued);
-        assert_eq!(opened.has_lost_permissions(&other), has_lost, "{claims_time:?}");
+        assert_eq!(
+            opened.has_lost_permissions(&other),
+            has_lost,
+            "{claims_time:?}"
+        );
     }
 }
 
@@ -371,7 +416,11 @@ fn lost_group_affects_only_the_same_user_or_job() {
             login.session = "another".into();
         });
         new.key = key.into();
-        assert_eq!(old.has_lost_permissions(&new), has_lost, "{is_workload} {key}");
+        assert_eq!(
+            old.has_lost_permissions(&new),
+            has_lost,
+            "{is_workload} {key}"
+        );
     }
 }
 
@@ -389,14 +438,19 @@ fn only_newer_reduced_credential_closes_streams() {
             login.session = session.into();
             login.not_after = login.not_after.add_seconds(seconds_later);
         });
-        assert_eq!(changed(|_, _| ()).has_lost_permissions(&new), has_lost, "{new:?}");
+        assert_eq!(
+            changed(|_, _| ()).has_lost_permissions(&new),
+            has_lost,
+            "{new:?}"
+        );
     }
 }
 
 #[test]
 fn compares_browser_credentials_only_with_each_other() {
     let mut old = changed(|_, _| ());
-    let mut new = changed(|user, login| (user.groups, login.not_after) = (Vec::new(), NOW.add_seconds(700)));
+    let mut new =
+        changed(|user, login| (user.groups, login.not_after) = (Vec::new(), NOW.add_seconds(700)));
     old.proof = Proof::Cookie;
     assert!(!old.has_lost_permissions(&new));
     new.proof = Proof::Cookie;

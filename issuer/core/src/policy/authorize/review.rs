@@ -1,4 +1,5 @@
-//! The wire format of the API server's SubjectAccessReview (authorization.k8s.io/v1) and of the response.
+//! The wire format of the API server's SubjectAccessReview (authorization.k8s.io/v1) and of the
+//! response.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -59,14 +60,19 @@ impl<'a> SubjectAccessReview<'a> {
     pub fn user_info(&self) -> UserInfo<'_> {
         let spec = &self.spec;
         let extra_values = |key| {
-            let values = spec.extra.as_ref().and_then(|extra| extra.get(key)?.as_ref());
+            let values = spec
+                .extra
+                .as_ref()
+                .and_then(|extra| extra.get(key)?.as_ref());
             values.into_iter().flatten().map(|value| &**value)
         };
         let groups = spec.groups.iter().flatten().map(|group| &**group);
-        // Ignore sudo role groups in requests from the gateway: it adds them itself, so the session marker's MAC does not cover them. In
-        // other requests they are kept, so that a certificate with such a group is denied as forged.
+        // Ignore sudo role groups in requests from the gateway: it adds them itself, so the session
+        // marker's MAC does not cover them. In other requests they are kept, so that a certificate
+        // with such a group is denied as forged.
         let is_from_gateway = extra_values(EXTRA_SESSION).next().is_some();
-        let groups = groups.filter(|group| !(is_from_gateway && group.starts_with(ROLE_GROUP_PREFIX)));
+        let groups =
+            groups.filter(|group| !(is_from_gateway && group.starts_with(ROLE_GROUP_PREFIX)));
         UserInfo {
             user: &spec.user,
             uid: &spec.uid,
@@ -84,8 +90,8 @@ pub struct ReviewResponse {
     status: Status,
 }
 
-/// `allowed` is always false. Only a denial has a reason: if a "no opinion" response had one, the API server would append it to every RBAC
-/// denial.
+/// `allowed` is always false. Only a denial has a reason: if a "no opinion" response had one, the
+/// API server would append it to every RBAC denial.
 #[derive(Debug, Serialize)]
 struct Status {
     allowed: bool,

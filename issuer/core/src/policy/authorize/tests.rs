@@ -8,7 +8,8 @@ use crate::token::marker::MarkerKey;
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const PROVIDER: &str = "https://idp.test";
 const SESSION: &str = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
-const CREDENTIAL_ID: &str = "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+const CREDENTIAL_ID: &str =
+    "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 fn keys() -> MarkerKeys {
     MarkerKeys::new(vec![MarkerKey::new(&[7; 32]).unwrap()]).unwrap()
@@ -154,7 +155,10 @@ fn denies_revoked_user_with_reason() {
 
 #[test]
 fn suggests_login_unless_blocked() {
-    for (block_issuance, hint) in [(false, "; log in again: kubectl gatepass login"), (true, "")] {
+    for (block_issuance, hint) in [
+        (false, "; log in again: kubectl gatepass login"),
+        (true, ""),
+    ] {
         let spec = RevocationSpec {
             target: Target::Group("sre".into()),
             logged_in_before: None,
@@ -165,7 +169,8 @@ fn suggests_login_unless_blocked() {
         let mut view = view_revoking(&[Target::User("alice".into())]);
         view.insert("group", &ValidRevocation::new(&spec, Some(NOW)).unwrap());
 
-        let Decision::Deny(reason) = decision("alice", &["dev", "sre", &marker()], &view, NOW) else {
+        let Decision::Deny(reason) = decision("alice", &["dev", "sre", &marker()], &view, NOW)
+        else {
             panic!("the user is revoked");
         };
         assert_eq!(
@@ -178,9 +183,17 @@ fn suggests_login_unless_blocked() {
 #[test]
 fn only_credential_id_revokes_break_glass() {
     let groups = ["gatepass:break-glass", "system:authenticated"];
-    let user_targets = [Target::User("break-glass:alice".into()), Target::Uid("u1".into())];
+    let user_targets = [
+        Target::User("break-glass:alice".into()),
+        Target::Uid("u1".into()),
+    ];
     assert_eq!(
-        decision("break-glass:alice", &groups, &view_revoking(&user_targets), NOW),
+        decision(
+            "break-glass:alice",
+            &groups,
+            &view_revoking(&user_targets),
+            NOW
+        ),
         Decision::NoOpinion
     );
     let credential_revoked = view_revoking(&[Target::CredentialId(CREDENTIAL_ID.into())]);

@@ -49,13 +49,23 @@ fn allows_only_permitted_reads() {
         ("GET", "/api/v1/secrets", false, false),
         ("GET", "/api/v1/namespaces/shop%2Fsecrets", false, false),
         ("GET", "/api/v1/namespaces/shop//secrets", false, false),
-        ("GET", "/api/v1/namespaces/shop/pods/../secrets", false, false),
+        (
+            "GET",
+            "/api/v1/namespaces/shop/pods/../secrets",
+            false,
+            false,
+        ),
         ("GET", "//api/v1/pods", false, false),
         ("GET", "/api/v1/pods/", false, false),
         ("GET", "/api/v1/watch/namespaces/shop/secrets", false, false),
         ("GET", "/api/v1/watch/secrets", false, false),
         ("GET", "/api/v1/namespaces/shop/pods/web/exec", false, false),
-        ("GET", "/api/v1/namespaces/shop/pods/web/attach", false, false),
+        (
+            "GET",
+            "/api/v1/namespaces/shop/pods/web/attach",
+            false,
+            false,
+        ),
         (
             "GET",
             "/api/v1/namespaces/shop/pods/web/portforward",
@@ -251,7 +261,11 @@ fn access_review_matches_delegation_scope() {
         ),
         (json!({}), false),
     ] {
-        assert_eq!(allows_review(&delegation(&["shop"]), &spec), expected, "{spec}");
+        assert_eq!(
+            allows_review(&delegation(&["shop"]), &spec),
+            expected,
+            "{spec}"
+        );
     }
 }
 

@@ -65,8 +65,9 @@ impl Event<'_> {
     }
 }
 
-/// The maximum size of an event. An API server accepts 1 MiB of headers, and escaping can turn each byte into six. Audit policies that
-/// include bodies can produce larger events. Analysis of a list stops at the first such event.
+/// The maximum size of an event. An API server accepts 1 MiB of headers, and escaping can turn each
+/// byte into six. Audit policies that include bodies can produce larger events. Analysis of a list
+/// stops at the first such event.
 const MAX_EVENT_BYTES: usize = 32 * 1024 * 1024;
 /// The JSON nesting depth inside the `items` array.
 const ITEMS_DEPTH: usize = 2;
@@ -77,13 +78,17 @@ pub enum EventListError {
     Malformed,
     #[error("the body must have kind EventList and apiVersion audit.k8s.io/v1")]
     Kind,
-    #[error("an audit event is larger than 32 MiB; use the level Metadata in the API server's audit policy")]
+    #[error(
+        "an audit event is larger than 32 MiB; use the level Metadata in the API server's audit \
+         policy"
+    )]
     TooLong,
 }
 
 /// A streaming parser for an event list. It holds one event in memory at a time.
 ///
-/// The length of a list is not limited. Users can make their own events large, and rejecting the list would hide other users' events.
+/// The length of a list is not limited. Users can make their own events large, and rejecting the
+/// list would hide other users' events.
 #[derive(Debug, Default)]
 pub struct EventListParser {
     scanner: JsonScanner,
@@ -106,8 +111,9 @@ struct Envelope {
 }
 
 impl EventListParser {
-    /// Consumes the next chunk of the body, and calls `on_event` for every event that is now complete. A malformed event is passed as
-    /// `None` and parsing continues, so that it cannot hide other users' events.
+    /// Consumes the next chunk of the body, and calls `on_event` for every event that is now
+    /// complete. A malformed event is passed as `None` and parsing continues, so that it cannot
+    /// hide other users' events.
     pub fn feed(&mut self, chunk: &[u8], on_event: &mut dyn FnMut(Option<Event<'_>>)) {
         for byte in chunk {
             if self.event.len().max(self.envelope.len()) > MAX_EVENT_BYTES {
@@ -132,7 +138,10 @@ impl EventListParser {
                 self.envelope.push(*byte);
             }
             match delimiter {
-                Some(b'[') if self.scanner.depth == ITEMS_DEPTH && self.scanner.last_string == b"items" => {
+                Some(b'[')
+                    if self.scanner.depth == ITEMS_DEPTH
+                        && self.scanner.last_string == b"items" =>
+                {
                     self.is_in_items = true
                 }
                 Some(b']') if ends_event => self.is_in_items = false,

@@ -4,17 +4,22 @@ use crate::policy::pattern::{Pattern, Patterns};
 #[derive(Clone, Debug)]
 pub struct AllowedUser {
     pub username: Pattern,
-    /// The groups that their certificates may have. `system:authenticated`, which the API server adds, is always allowed.
+    /// The groups that their certificates may have. `system:authenticated`, which the API server
+    /// adds, is always allowed.
     pub groups: Patterns,
 }
 
-/// The control plane's certificates, as kubeadm creates them. The API server is not listed because it authenticates to itself with a
-/// token. `kubernetes-admin` is deliberately not listed: it is a human user's certificate, valid for a year.
+/// The control plane's certificates, as kubeadm creates them. The API server is not listed because
+/// it authenticates to itself with a token. `kubernetes-admin` is deliberately not listed: it is a
+/// human user's certificate, valid for a year.
 const CONTROL_PLANE: [(&str, &[&str]); 4] = [
     ("system:kube-controller-manager", &[]),
     ("system:kube-scheduler", &[]),
     ("system:kube-proxy", &["system:node-proxier"]),
-    ("system:node:[a-z0-9]([-.a-z0-9]*[a-z0-9])?", &["system:nodes"]),
+    (
+        "system:node:[a-z0-9]([-.a-z0-9]*[a-z0-9])?",
+        &["system:nodes"],
+    ),
 ];
 
 /// Which names and groups certificates may have.
@@ -32,8 +37,9 @@ impl Default for DetectionRules {
 }
 
 impl DetectionRules {
-    /// Creates the rules. The control plane and the users in `allowed_users` may have certificates that Gatepass did not issue. `usernames`
-    /// and `groups` match the names that Gatepass issues; `None` matches every name that is not reserved.
+    /// Creates the rules. The control plane and the users in `allowed_users` may have certificates
+    /// that Gatepass did not issue. `usernames` and `groups` match the names that Gatepass issues;
+    /// `None` matches every name that is not reserved.
     pub fn new(
         allowed_users: Vec<AllowedUser>,
         usernames: Option<Patterns>,
@@ -55,7 +61,8 @@ impl DetectionRules {
         }
     }
 
-    /// The `audit.expected` keys that are not set. Without them, every name that is not reserved is treated as expected.
+    /// The `audit.expected` keys that are not set. Without them, every name that is not reserved is
+    /// treated as expected.
     pub fn unset_keys(&self) -> Vec<&'static str> {
         [
             ("audit.expected.usernames", &self.expected_usernames),
@@ -66,7 +73,8 @@ impl DetectionRules {
         .collect()
     }
 
-    /// The groups that this user may have in a certificate that Gatepass did not issue; `None` if the user may not have such a certificate.
+    /// The groups that this user may have in a certificate that Gatepass did not issue; `None` if
+    /// the user may not have such a certificate.
     pub(super) fn allowed_groups(&self, username: &str) -> Option<Vec<&Patterns>> {
         let groups: Vec<_> = self
             .allowed_users

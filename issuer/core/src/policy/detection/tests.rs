@@ -10,10 +10,14 @@ use crate::token::marker::MarkerKey;
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const SESSION: &str = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
-const CREDENTIAL_ID: &str = "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
-const REVOKED_ID: &str = "X509SHA256=ffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff";
+const CREDENTIAL_ID: &str =
+    "X509SHA256=0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+const REVOKED_ID: &str =
+    "X509SHA256=ffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffff";
 
-use Finding::{BreakGlassUsed, ForeignCertificate, KnownBadCredential, UnexpectedGroup, UnexpectedUsername};
+use Finding::{
+    BreakGlassUsed, ForeignCertificate, KnownBadCredential, UnexpectedGroup, UnexpectedUsername,
+};
 
 fn keys() -> MarkerKeys {
     MarkerKeys::new(vec![
@@ -35,7 +39,12 @@ fn marker() -> String {
 }
 
 fn patterns(strings: &[&str]) -> Patterns {
-    Patterns::new(strings.iter().map(|text| Pattern::new(text).unwrap()).collect())
+    Patterns::new(
+        strings
+            .iter()
+            .map(|text| Pattern::new(text).unwrap())
+            .collect(),
+    )
 }
 
 fn rules() -> DetectionRules {
@@ -69,7 +78,10 @@ fn event(user: &str, groups: &[&str], credential_id: &str) -> Value {
 }
 
 /// Parses a list that arrives in small chunks.
-fn read_events(text: &[u8], on_event: &mut dyn FnMut(Option<Event<'_>>)) -> Result<usize, EventListError> {
+fn read_events(
+    text: &[u8],
+    on_event: &mut dyn FnMut(Option<Event<'_>>),
+) -> Result<usize, EventListError> {
     let mut list = EventListParser::default();
     text.chunks(7).for_each(|chunk| list.feed(chunk, on_event));
     list.finish()
@@ -89,8 +101,7 @@ fn revocations() -> RevocationCache {
 }
 
 fn analyze_event(event: &Value, rules: &DetectionRules) -> Option<(Option<String>, Vec<Finding>)> {
-    let text =
-        json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": [event]});
+    let text = json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "metadata": {}, "items": [event]});
     let text = text.to_string();
     let context = DetectionContext {
         rules,
@@ -119,12 +130,17 @@ fn assert_findings(user: &str, groups: &[&str], expected: &[Finding]) {
 #[test]
 fn gatepass_certificate_has_no_findings() {
     let marker = marker();
-    assert_findings("idp:alice", &["dev", "sre", &marker, "system:authenticated"], &[]);
+    assert_findings(
+        "idp:alice",
+        &["dev", "sre", &marker, "system:authenticated"],
+        &[],
+    );
     // A marker from the second key is also valid, as happens during a key rotation.
     let second_key = MarkerKeys::new(vec![MarkerKey::new(&[8; 32]).unwrap()]).unwrap();
     let marker = second_key.create("c1", "idp:alice", [], SESSION, NOW, NOW.add_seconds(600));
     assert_findings("idp:alice", &[&marker, "system:authenticated"], &[]);
-    let (session, _) = analyze_event(&event("idp:alice", &[&marker], CREDENTIAL_ID), &rules()).unwrap();
+    let (session, _) =
+        analyze_event(&event("idp:alice", &[&marker], CREDENTIAL_ID), &rules()).unwrap();
     assert_eq!(session.as_deref(), Some(SESSION));
 }
 
@@ -145,18 +161,25 @@ fn ignores_users_without_certificate() {
 #[test]
 fn control_plane_has_no_findings() {
     for (user, groups) in [
-        ("system:kube-controller-manager", &["system:authenticated"][..]),
+        (
+            "system:kube-controller-manager",
+            &["system:authenticated"][..],
+        ),
         ("system:kube-scheduler", &["system:authenticated"]),
         (
             "system:kube-proxy",
             &["system:node-proxier", "system:authenticated"],
         ),
-        ("system:node:worker-1", &["system:nodes", "system:authenticated"]),
+        (
+            "system:node:worker-1",
+            &["system:nodes", "system:authenticated"],
+        ),
         (
             "system:node:ip-10-0-0-1.eu.internal",
             &["system:nodes", "system:authenticated"],
         ),
-        // The configuration allows the group `proxies`, both for a new username and for a built-in one.
+        // The configuration allows the group `proxies`, both for a new username and for a built-in
+        // one.
         ("monitoring", &["proxies", "system:authenticated"]),
         (
             "system:kube-proxy",
@@ -176,7 +199,8 @@ fn reports_extra_control_plane_group() {
         ("system:node:worker-1", "xsystem:nodes"),
         ("system:kube-proxy", "system:nodes"),
         ("monitoring", "system:node-proxier"),
-        // The API server adds `system:authenticated` once, so a second occurrence came from the certificate.
+        // The API server adds `system:authenticated` once, so a second occurrence came from the
+        // certificate.
         ("system:kube-scheduler", "system:authenticated"),
     ] {
         assert_findings(user, &[group, "system:authenticated"], &[UnexpectedGroup]);
@@ -205,7 +229,11 @@ fn reports_control_plane_lookalike() {
         );
     }
     let long_username = format!("system:node:{}", "a".repeat(2000));
-    assert_findings(&long_username, &[], &[UnexpectedUsername, ForeignCertificate]);
+    assert_findings(
+        &long_username,
+        &[],
+        &[UnexpectedUsername, ForeignCertificate],
+    );
 }
 
 #[test]
@@ -274,17 +302,33 @@ fn marker_used_after_expiry_is_foreign() {
         [ForeignCertificate]
     );
     // The API server's timestamp is used, however late the event arrives.
-    assert_eq!(findings_at(json!((NOW.add_seconds(-100_000)).to_rfc3339())), []);
+    assert_eq!(
+        findings_at(json!((NOW.add_seconds(-100_000)).to_rfc3339())),
+        []
+    );
     // Without a timestamp, the issuer's clock is used.
     assert_eq!(findings_at(json!("")), []);
 }
 
 #[test]
 fn reports_unexpected_username_if_configured() {
-    let marker = keys().create("c1", "other:alice", ["dev"], SESSION, NOW, NOW.add_seconds(600));
+    let marker = keys().create(
+        "c1",
+        "other:alice",
+        ["dev"],
+        SESSION,
+        NOW,
+        NOW.add_seconds(600),
+    );
     let event = event("other:alice", &["dev", &marker], CREDENTIAL_ID);
-    assert_eq!(analyze_event(&event, &rules()).unwrap().1, [UnexpectedUsername]);
-    assert_eq!(analyze_event(&event, &DetectionRules::default()).unwrap().1, []);
+    assert_eq!(
+        analyze_event(&event, &rules()).unwrap().1,
+        [UnexpectedUsername]
+    );
+    assert_eq!(
+        analyze_event(&event, &DetectionRules::default()).unwrap().1,
+        []
+    );
 }
 
 #[test]
@@ -302,15 +346,22 @@ fn reports_unexpected_group_if_configured() {
         &["ops", "dev", &marker, "system:authenticated"],
         CREDENTIAL_ID,
     );
-    assert_eq!(analyze_event(&event, &rules()).unwrap().1, [UnexpectedGroup]);
-    assert_eq!(analyze_event(&event, &DetectionRules::default()).unwrap().1, []);
+    assert_eq!(
+        analyze_event(&event, &rules()).unwrap().1,
+        [UnexpectedGroup]
+    );
+    assert_eq!(
+        analyze_event(&event, &DetectionRules::default()).unwrap().1,
+        []
+    );
 }
 
 #[test]
 fn always_reports_reserved_names() {
     let match_all = || Some(patterns(&[".*"]));
     let rules = DetectionRules::new(Vec::new(), match_all(), match_all());
-    // This marker is valid, so either an attacker has the issuer's keys or the claim mapping is broken.
+    // This marker is valid, so either an attacker has the issuer's keys or the claim mapping is
+    // broken.
     let marker = keys().create(
         "c1",
         "system:x",
@@ -334,7 +385,11 @@ fn reports_revoked_credential_for_any_user() {
         ("idp:alice", &["dev", "sre", &marker][..], &[][..]),
         ("idp:alice", &["dev"], &[ForeignCertificate]),
         ("system:kube-scheduler", &[], &[]),
-        ("break-glass:bob", &["gatepass:break-glass"], &[BreakGlassUsed]),
+        (
+            "break-glass:bob",
+            &["gatepass:break-glass"],
+            &[BreakGlassUsed],
+        ),
     ] {
         let (_, findings) = analyze_event(&event(user, groups, REVOKED_ID), &rules()).unwrap();
         assert_eq!(
@@ -383,7 +438,11 @@ fn patterns_match_entire_names() {
         ("(?m)sre$", "sre\nroot", false),
         ("", "", true),
     ] {
-        assert_eq!(patterns(&[pattern]).matches(name), matches, "{pattern} {name:?}");
+        assert_eq!(
+            patterns(&[pattern]).matches(name),
+            matches,
+            "{pattern} {name:?}"
+        );
     }
     assert!(!patterns(&[".*"]).matches(&"a".repeat(1025)));
     for invalid in ["(", "a)|(b", "[", "(?x)a #"] {
@@ -396,7 +455,10 @@ fn rejects_malformed_event_list() {
     for (text, error) in [
         ("", EventListError::Malformed),
         ("[]", EventListError::Malformed),
-        (r#"{"kind":"EventList","items":[]}"#, EventListError::Malformed),
+        (
+            r#"{"kind":"EventList","items":[]}"#,
+            EventListError::Malformed,
+        ),
         (
             r#"{"kind":"EventList","apiVersion":"audit.k8s.io/v1","items":{}}"#,
             EventListError::Malformed,
@@ -414,7 +476,11 @@ fn rejects_malformed_event_list() {
             EventListError::Kind,
         ),
     ] {
-        assert_eq!(read_events(text.as_bytes(), &mut |_| {}), Err(error), "{text}");
+        assert_eq!(
+            read_events(text.as_bytes(), &mut |_| {}),
+            Err(error),
+            "{text}"
+        );
     }
     for empty_list in [
         r#"{"kind":"EventList","apiVersion":"audit.k8s.io/v1","metadata":{},"items":null}"#,
@@ -434,7 +500,8 @@ fn malformed_event_does_not_hide_others() {
         format!(r#"{{"userAgent": {nested_arrays}}}"#),
         r#"{"userAgent": "\ud800"}"#.into(),
     ];
-    // Deep nesting and unpaired surrogates do not make an event malformed if they are in fields that Gatepass ignores.
+    // Deep nesting and unpaired surrogates do not make an event malformed if they are in fields
+    // that Gatepass ignores.
     let mut valid_event = event("idp:mallory", &[], CREDENTIAL_ID);
     valid_event["requestObject"] = json!("DEEP");
     valid_event["responseObject"] = json!("SURROGATE");
@@ -452,10 +519,15 @@ fn malformed_event_does_not_hide_others() {
     });
     assert_eq!(count, Ok(malformed_events.len() + 1));
     assert!(
-        usernames[..malformed_events.len()].iter().all(Option::is_none),
+        usernames[..malformed_events.len()]
+            .iter()
+            .all(Option::is_none),
         "{usernames:?}"
     );
-    assert_eq!(usernames[malformed_events.len()].as_deref(), Some("idp:mallory"));
+    assert_eq!(
+        usernames[malformed_events.len()].as_deref(),
+        Some("idp:mallory")
+    );
 }
 
 fn any_json() -> impl Strategy<Value = Value> {

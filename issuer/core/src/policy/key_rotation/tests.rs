@@ -61,7 +61,10 @@ fn overlap_outlasts_every_session() {
         due_at: Some(NOW),
         ..UNSCHEDULED
     };
-    assert_eq!(overlap.rotation.next_action(timing, NOW.add_seconds(3719)), None);
+    assert_eq!(
+        overlap.rotation.next_action(timing, NOW.add_seconds(3719)),
+        None
+    );
     assert_eq!(
         overlap.rotation.next_action(timing, NOW.add_seconds(3720)),
         Some(Action::Advance)
@@ -74,9 +77,18 @@ fn schedule_starts_rotation_when_due() {
         due_at: Some(NOW),
         ..UNSCHEDULED
     };
-    assert_eq!(Rotation::default().next_action(timing, NOW.add_seconds(-1)), None);
-    assert_eq!(Rotation::default().next_action(timing, NOW), Some(Action::Start));
-    assert_eq!(Rotation::default().next_action(UNSCHEDULED, Timestamp::MAX), None);
+    assert_eq!(
+        Rotation::default().next_action(timing, NOW.add_seconds(-1)),
+        None
+    );
+    assert_eq!(
+        Rotation::default().next_action(timing, NOW),
+        Some(Action::Start)
+    );
+    assert_eq!(
+        Rotation::default().next_action(UNSCHEDULED, Timestamp::MAX),
+        None
+    );
 }
 
 #[test]
@@ -92,7 +104,11 @@ fn keeps_retired_keys_as_long_as_sudo_requests() {
     for _ in 0..4 {
         keys = keys.advance(NOW.add_seconds(1));
     }
-    assert!(keys.rotation.retired_keys().eq(["old marker", "new marker"]));
+    assert!(
+        keys.rotation
+            .retired_keys()
+            .eq(["old marker", "new marker"])
+    );
     let expiry = NOW.add_seconds(30 * 24 * 3600);
     assert_eq!(
         keys.rotation
@@ -103,7 +119,12 @@ fn keeps_retired_keys_as_long_as_sudo_requests() {
         keys.rotation.next_action(UNSCHEDULED, expiry),
         Some(Action::Advance)
     );
-    assert!(keys.advance(expiry).rotation.retired_keys().eq(["new marker"]));
+    assert!(
+        keys.advance(expiry)
+            .rotation
+            .retired_keys()
+            .eq(["new marker"])
+    );
 }
 
 #[test]

@@ -1,8 +1,10 @@
-//! The Common Expression Language (CEL) expressions of the API server's AuthenticationConfiguration, evaluated by the `cel` crate.
+//! The Common Expression Language (CEL) expressions of the API server's
+//! AuthenticationConfiguration, evaluated by the `cel` crate.
 //!
-//! An expression must have the same meaning as in the API server, and must finish quickly. However, the `cel` crate has a different set of
-//! functions, returns different results for some of them, and has no cost limit. So [`compile`] rejects anything that the API server could
-//! interpret differently, and [`functions`] implements the rest as the API server does and tracks the cost.
+//! An expression must have the same meaning as in the API server, and must finish quickly. However,
+//! the `cel` crate has a different set of functions, returns different results for some of them,
+//! and has no cost limit. So [`compile`] rejects anything that the API server could interpret
+//! differently, and [`functions`] implements the rest as the API server does and tracks the cost.
 
 mod case;
 mod compile;
@@ -11,15 +13,13 @@ mod functions;
 mod lists;
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::{Arc, LazyLock};
-use std::thread;
+use std::{fmt, thread};
 
 use cel::{Context, Env, ExecutionError, Value};
-use serde_json::{Map, Value as Json};
-
 pub use compile::CompileError;
 use compile::Compiled;
+use serde_json::{Map, Value as Json};
 
 /// The maximum length of an expression, in bytes.
 const MAX_SOURCE_LEN: usize = 4096;
@@ -86,8 +86,8 @@ impl Expression {
         self.compiled.claims.iter().map(String::as_str)
     }
 
-    /// The constant prefix that all of the expression's results share, as far as static analysis can determine it. `None` if the expression
-    /// never returns a string.
+    /// The constant prefix that all of the expression's results share, as far as static analysis
+    /// can determine it. `None` if the expression never returns a string.
     pub fn static_prefix(&self) -> Option<&str> {
         self.compiled.static_prefix.as_deref()
     }

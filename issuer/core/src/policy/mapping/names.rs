@@ -2,10 +2,11 @@ use std::fmt;
 
 use gatepass_escape::classify_chars;
 
-/// These prefixes are reserved by Kubernetes, kubeadm or Gatepass. No claim may map to a name that has one.
+/// These prefixes are reserved by Kubernetes, kubeadm or Gatepass. No claim may map to a name that
+/// has one.
 const RESERVED_PREFIXES: [&str; 4] = ["system:", "kubeadm:", "gatepass:", "break-glass:"];
-/// Usernames that managed clusters bind to privileged roles by default. Their prefixes stay available, because an installation may use one,
-/// such as `eks:`, for its own users.
+/// Usernames that managed clusters bind to privileged roles by default. Their prefixes stay
+/// available, because an installation may use one, such as `eks:`, for its own users.
 const CLOUD_USERNAMES: &[&str] = &[
     // AKS
     "aks-support",
@@ -41,8 +42,8 @@ const CLOUD_USERNAMES: &[&str] = &[
     "kubelet-nodepool-bootstrap",
 ];
 const MAX_USERNAME_LEN: usize = 253;
-/// The maximum length of a group name or UID, in bytes. It is far longer than any real name, and prevents a single claim from bloating the
-/// credential that every request carries.
+/// The maximum length of a group name or UID, in bytes. It is far longer than any real name, and
+/// prevents a single claim from bloating the credential that every request carries.
 const MAX_GROUP_OR_UID_LEN: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +91,8 @@ pub(crate) enum Violation {
     OtherProvider,
 }
 
-/// A mapped name that must not appear in a certificate. The message does not quote the name, which could be crafted to deceive the reader.
+/// A mapped name that must not appear in a certificate. The message does not quote the name, which
+/// could be crafted to deceive the reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} {violation}", .kind.noun())]
 pub struct ForbiddenName {
@@ -99,8 +101,8 @@ pub struct ForbiddenName {
 }
 
 impl Violation {
-    /// Whether the name has a reserved prefix or another provider's prefix. Such a name could carry permissions that this provider is not
-    /// allowed to grant.
+    /// Whether the name has a reserved prefix or another provider's prefix. Such a name could carry
+    /// permissions that this provider is not allowed to grant.
     pub(super) fn is_forbidden_prefix(self) -> bool {
         matches!(self, Self::Reserved(_) | Self::OtherProvider)
     }
@@ -115,7 +117,9 @@ impl fmt::Display for Violation {
             Self::SurroundingSpace => f.write_str("begins or ends with whitespace"),
             Self::InvisibleCharacter => f.write_str("contains an invisible character"),
             Self::TooLong(limit) => write!(f, "is longer than {limit} bytes"),
-            Self::OtherProvider => f.write_str("begins with the prefix of another identity provider"),
+            Self::OtherProvider => {
+                f.write_str("begins with the prefix of another identity provider")
+            }
         }
     }
 }

@@ -32,7 +32,8 @@ pub struct Condition {
 }
 
 impl RequiredClaim {
-    /// As in the API server, only strings match. `null` equals the empty string, but a missing claim does not.
+    /// As in the API server, only strings match. `null` equals the empty string, but a missing
+    /// claim does not.
     pub(super) fn check(&self, token: &TokenClaims<'_>) -> Result<(), Error> {
         let is_match = match token.get(&self.claim) {
             Some(Value::String(text)) => *text == self.value,
@@ -46,7 +47,11 @@ impl RequiredClaim {
 }
 
 impl Condition {
-    pub(super) fn check(&self, location: &str, result: Result<CelValue, EvalError>) -> Result<(), Error> {
+    pub(super) fn check(
+        &self,
+        location: &str,
+        result: Result<CelValue, EvalError>,
+    ) -> Result<(), Error> {
         match result {
             Ok(CelValue::Bool(true)) => Ok(()),
             Ok(_) => Err(Error::Condition {

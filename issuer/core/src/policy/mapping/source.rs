@@ -11,11 +11,12 @@ use super::{Error, NameKind, standard_scope};
 use crate::encoding::escape::sanitize;
 
 const MAX_NAME_BYTES: usize = 128;
-const WRONG_TYPE: &str = "has the wrong type: it must be a string (or, for groups, a list of strings)";
+const WRONG_TYPE: &str =
+    "has the wrong type: it must be a string (or, for groups, a list of strings)";
 /// The hint for nested claims, which Keycloak uses for roles.
-const NESTED_CLAIMS_HINT: &str = "contains nested claims, but `claim` supports only top-level claims. Select the nested claim with an \
-                                  `expression` such as `claims.realm_access.roles`, or configure the identity provider to send the values \
-                                  in a top-level claim";
+const NESTED_CLAIMS_HINT: &str = "contains nested claims, but `claim` supports only top-level \
+    claims. Select the nested claim with an `expression` such as `claims.realm_access.roles`, or \
+    configure the identity provider to send the values in a top-level claim";
 
 /// A claim whose value gets a prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,8 +102,8 @@ impl<'a> TokenClaims<'a> {
         let (claim, prefix) = match source {
             NameSource::Claim(PrefixedClaim { claim, prefix }) => (claim, prefix),
             NameSource::Expression(expression) => {
-                let values =
-                    to_strings(self.evaluate_name(kind, expression)?).ok_or(Error::NotAString(kind))?;
+                let values = to_strings(self.evaluate_name(kind, expression)?)
+                    .ok_or(Error::NotAString(kind))?;
                 return Ok(("", values));
             }
         };
@@ -111,9 +112,12 @@ impl<'a> TokenClaims<'a> {
             None | Some(Value::Null) => Vec::new(),
             Some(Value::String(text)) => vec![text.clone()],
             Some(Value::Array(list)) => {
-                let values = list
-                    .iter()
-                    .map(|value| value.as_str().map(str::to_owned).ok_or_else(|| type_error(value)));
+                let values = list.iter().map(|value| {
+                    value
+                        .as_str()
+                        .map(str::to_owned)
+                        .ok_or_else(|| type_error(value))
+                });
                 values.collect::<Result<_, _>>()?
             }
             Some(other) => return Err(type_error(other)),
@@ -137,10 +141,13 @@ impl<'a> TokenClaims<'a> {
     }
 
     pub(super) fn evaluate(&self, expression: &Expression) -> Result<CelValue, EvalError> {
-        let variable = self.variable.get_or_init(|| Variable::new("claims", self.claims));
+        let variable = self
+            .variable
+            .get_or_init(|| Variable::new("claims", self.claims));
         expression.evaluate(variable).map_err(|fault| match fault {
             EvalError::NoKey(claim)
-                if expression.claims().any(|name| name == claim) && !self.claims.contains_key(&claim) =>
+                if expression.claims().any(|name| name == claim)
+                    && !self.claims.contains_key(&claim) =>
             {
                 let hint = self.missing_claim_hint(&claim);
                 EvalError::Missing { claim, hint }
@@ -149,7 +156,8 @@ impl<'a> TokenClaims<'a> {
         })
     }
 
-    /// A sentence to append to a hint, which names the claims that may hold the user's groups. It is empty if the token has none.
+    /// A sentence to append to a hint, which names the claims that may hold the user's groups. It
+    /// is empty if the token has none.
     pub(super) fn suggest_groups_claims(&self) -> String {
         const MAX_CLAIMS: usize = 5;
         const OTHER_LISTS: [&str; 4] = ["aud", "amr", "acrs", "allowed-origins"];
@@ -167,21 +175,22 @@ impl<'a> TokenClaims<'a> {
             return String::new();
         }
         format!(
-            ". If the groups are in {}, which the token has, set `claimMappings.groups` to that claim",
+            ". If the groups are in {}, which the token has, set `claimMappings.groups` to that \
+             claim",
             names.join(" or ")
         )
     }
 
     /// Advice on how to get a missing claim into the token.
     pub(super) fn missing_claim_hint(&self, claim: &str) -> String {
-        // The token has a reference to the claim instead of its values (a distributed claim, OpenID Connect Core section 5.6.2). Entra ID
-        // does this for users with more than 200 groups.
+        // The token has a reference to the claim instead of its values (a distributed claim, OpenID
+        // Connect Core section 5.6.2). Entra ID does this for users with more than 200 groups.
         if self
             .get("_claim_names")
             .is_some_and(|names| names.get(claim).is_some())
         {
-            return "it has too many values, so the identity provider omits it. In Entra ID, choose \"Groups assigned to the \
-                    application\" for this claim"
+            return "it has too many values, so the identity provider omits it. In Entra ID, choose \
+                    \"Groups assigned to the application\" for this claim"
                 .into();
         }
         if let Some((outer, _)) = claim.split_once('.')
@@ -201,13 +210,13 @@ impl<'a> TokenClaims<'a> {
             .iter()
             .any(|requested| requested == scope.unwrap_or(claim))
         {
-            return "configure the identity provider to include it in ID tokens, or use another claim in \
-             `authentication.jwt[].claimMappings` in the issuer's configuration"
+            return "configure the identity provider to include it in ID tokens, or use another \
+                    claim in `authentication.jwt[].claimMappings` in the issuer's configuration"
                 .into();
         }
         format!(
-            "add {} to `authentication.jwt[].clients[].scopes` in the issuer's configuration, or add a mapper for ID tokens at the \
-             identity provider",
+            "add {} to `authentication.jwt[].clients[].scopes` in the issuer's configuration, or \
+             add a mapper for ID tokens at the identity provider",
             scope.map_or("the scope that provides it".into(), |scope| format!(
                 "the scope `{scope}`"
             ))
@@ -215,7 +224,8 @@ impl<'a> TokenClaims<'a> {
     }
 }
 
-/// Whether an operator who configured the missing claim `configured` probably meant the token's claim `actual`.
+/// Whether an operator who configured the missing claim `configured` probably meant the token's
+/// claim `actual`.
 fn is_misspelling(configured: &str, actual: &str) -> bool {
     // Short names such as `oid` and `sid` are all alike.
     let tolerance = (configured.len() / 4).min(2);
@@ -224,8 +234,8 @@ fn is_misspelling(configured: &str, actual: &str) -> bool {
     configured != actual && is_similar || (configured, actual) == ("username", "preferred_username")
 }
 
-/// Converts an expression's result to strings; `None` unless it is a string, a list of strings or null. As in the API server, empty strings
-/// are dropped.
+/// Converts an expression's result to strings; `None` unless it is a string, a list of strings or
+/// null. As in the API server, empty strings are dropped.
 pub(super) fn to_strings(result: CelValue) -> Option<Vec<String>> {
     let values = match result {
         CelValue::Null => Vec::new(),

@@ -1,4 +1,5 @@
-//! Tests of expressions and validation rules. Plain claims are tested through the router, in `issuer/src/routes/tests/exchange/names.rs`.
+//! Tests of expressions and validation rules. Plain claims are tested through the router, in
+//! `issuer/src/routes/tests/exchange/names.rs`.
 
 use super::*;
 
@@ -16,8 +17,7 @@ fn mapping_with_username(text: &str) -> Mapping {
 }
 
 fn claims() -> Map<String, Value> {
-    let claims =
-        json!({"sub": "alice", "team": "sre", "nothing": null, "inner": {}, "reserved": "system:admin"});
+    let claims = json!({"sub": "alice", "team": "sre", "nothing": null, "inner": {}, "reserved": "system:admin"});
     claims.as_object().unwrap().clone()
 }
 
@@ -29,11 +29,16 @@ fn omits_empty_extra_values() {
         ("c", "['', claims.sub]"),
     ];
     let mapping = Mapping {
-        extra: extra.map(|(key, text)| (key.into(), expression(text))).into(),
+        extra: extra
+            .map(|(key, text)| (key.into(), expression(text)))
+            .into(),
         ..mapping_with_username("claims.sub")
     };
     let identity = mapping.identity(&claims(), "id", &[]).unwrap();
-    assert_eq!(json!(identity.extra()), json!({"a": ["sre"], "c": ["alice"]}));
+    assert_eq!(
+        json!(identity.extra()),
+        json!({"a": ["sre"], "c": ["alice"]})
+    );
 }
 
 fn identity_with_extra(office: Value, groups: &[String]) -> Result<Identity, Error> {
@@ -58,7 +63,12 @@ fn omits_header_unsafe_extra_values_with_warning() {
             identity.warnings()[0].contains("`extra` attribute example.com/office"),
             "{value:?}"
         );
-        assert!(identity_with_extra(json!(value), &[]).unwrap().extra().is_empty());
+        assert!(
+            identity_with_extra(json!(value), &[])
+                .unwrap()
+                .extra()
+                .is_empty()
+        );
     }
     assert!(
         identity_with_extra(json!("Köln"), &[])
@@ -73,7 +83,10 @@ fn extra_values_share_the_size_limit_with_groups() {
     let groups: Vec<_> = (0..30).map(|number| format!("{number:01000}")).collect();
     let office = json!("x".repeat(30_000));
     assert!(identity_with_extra(office.clone(), &[]).is_ok());
-    assert_eq!(identity_with_extra(office, &groups), Err(Error::ExtraTooLarge));
+    assert_eq!(
+        identity_with_extra(office, &groups),
+        Err(Error::ExtraTooLarge)
+    );
     // Each quotation mark takes two bytes in a token, because JSON escapes it.
     assert_eq!(
         identity_with_extra(json!("\"".repeat(30_000)), &[]),
@@ -101,7 +114,10 @@ fn one_failing_rule_rejects_user() {
         .iter()
         .map(|entry| (entry.rule, entry.result.is_ok()))
         .collect();
-    assert_eq!(results, [("nothing", true), ("user.username == 'bob'", false)]);
+    assert_eq!(
+        results,
+        [("nothing", true), ("user.username == 'bob'", false)]
+    );
     assert!(mapping.identity(&claims(), "id", &[]).is_err());
 }
 

@@ -20,7 +20,10 @@ fn spec(target: Target) -> RevocationSpec {
 fn view(specs: &[RevocationSpec]) -> RevocationView {
     let mut view = RevocationView::default();
     for (i, spec) in specs.iter().enumerate() {
-        view.insert(&format!("r{i}"), &ValidRevocation::new(spec, Some(NOW)).unwrap());
+        view.insert(
+            &format!("r{i}"),
+            &ValidRevocation::new(spec, Some(NOW)).unwrap(),
+        );
     }
     view
 }
@@ -73,7 +76,11 @@ fn each_target_kind_denies_only_its_match() {
         let kind = target.kind();
         let denial = view(&[spec(target.clone())]).denies(&alice, NOW);
         let reason = Some("stolen".to_owned());
-        assert_eq!(denial, is_denied.then_some(Denial { kind, reason }), "{target:?}");
+        assert_eq!(
+            denial,
+            is_denied.then_some(Denial { kind, reason }),
+            "{target:?}"
+        );
     }
 }
 
@@ -161,7 +168,10 @@ fn strictest_revocation_sets_login_after() {
         login_after(&[by_session, by_user.clone()]),
         Some(Some(NOW.add_seconds(LEEWAY)))
     );
-    assert_eq!(Timestamp::parse_rfc3339("2026-09-21T15:13:20+01:00"), Some(NOW));
+    assert_eq!(
+        Timestamp::parse_rfc3339("2026-09-21T15:13:20+01:00"),
+        Some(NOW)
+    );
     assert_eq!(
         login_after(&[by_user.clone(), by_group]),
         Some(Some(NOW.add_seconds(LEEWAY)))
@@ -248,7 +258,9 @@ fn rejects_invalid_spec() {
     let error_after = |change: fn(&mut RevocationSpec)| {
         let mut spec = valid_spec();
         change(&mut spec);
-        ValidRevocation::new(&spec, Some(NOW)).map(|_| ()).unwrap_err()
+        ValidRevocation::new(&spec, Some(NOW))
+            .map(|_| ())
+            .unwrap_err()
     };
     assert_eq!(
         error_after(|spec| spec.logged_in_before = Some("yesterday".into())),
@@ -281,7 +293,10 @@ fn rejects_invalid_spec() {
 fn unloaded_or_stale_view_is_an_error() {
     for (mode, expected_when_stale) in [
         (Mode::BestEffort, Ok(0)),
-        (Mode::Strict, Err(StaleView::TooOld(Duration::from_secs(11)))),
+        (
+            Mode::Strict,
+            Err(StaleView::TooOld(Duration::from_secs(11))),
+        ),
     ] {
         let revocations = RevocationCache::new(mode);
         assert_eq!(
@@ -289,7 +304,10 @@ fn unloaded_or_stale_view_is_an_error() {
             Err(StaleView::NotLoaded)
         );
         revocations.mark_synced(NOW);
-        assert_eq!(revocations.query(NOW + MAX_VIEW_AGE, RevocationView::len), Ok(0));
+        assert_eq!(
+            revocations.query(NOW + MAX_VIEW_AGE, RevocationView::len),
+            Ok(0)
+        );
         assert_eq!(
             revocations.query((NOW + MAX_VIEW_AGE).add_seconds(1), RevocationView::len),
             expected_when_stale
@@ -429,7 +447,12 @@ fn strictness_needs_block_duration_and_cutoff() {
         ),
         (revocation(false, DAY), revocation(false, DAY), NOW, true),
         (revocation(false, DAY), revocation(true, DAY), NOW, false),
-        (revocation(true, DAY), revocation(true, 30 * DAY), NOW, false),
+        (
+            revocation(true, DAY),
+            revocation(true, 30 * DAY),
+            NOW,
+            false,
+        ),
         (
             revocation(false, DAY),
             revocation(false, DAY),
@@ -438,8 +461,12 @@ fn strictness_needs_block_duration_and_cutoff() {
         ),
     ] {
         let other = ValidRevocation::new(&wanted, Some(NOW)).unwrap();
-        let actual =
-            view(std::slice::from_ref(&existing)).is_revoked_like(&existing.target, login_time, &other, NOW);
+        let actual = view(std::slice::from_ref(&existing)).is_revoked_like(
+            &existing.target,
+            login_time,
+            &other,
+            NOW,
+        );
         assert_eq!(actual, is_as_strict, "{existing:?} {wanted:?}");
     }
 }

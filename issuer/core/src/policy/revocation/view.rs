@@ -9,22 +9,25 @@ use super::ValidRevocation;
 use crate::timestamp::Timestamp;
 use crate::token::ids;
 
-/// A revocation is as strict as another if it expires up to this much earlier, or up to a tenth of the other's remaining time if
-/// that is more. Without this tolerance, an earlier revocation with the same duration would never be strict enough.
+/// A revocation is as strict as another if it expires up to this much earlier, or up to a tenth of
+/// the other's remaining time if that is more. Without this tolerance, an earlier revocation with
+/// the same duration would never be strict enough.
 const MIN_EXPIRY_TOLERANCE: Duration = Duration::from_mins(10);
 
 /// All revocations, indexed by their target.
 #[derive(Debug, Default)]
 pub struct RevocationView {
-    /// Indexed by the target's kind, then by its value. Several revocations may have the same target.
+    /// Indexed by the target's kind, then by its value. Several revocations may have the same
+    /// target.
     rules: BTreeMap<Kind, BTreeMap<Box<str>, Vec<Rule>>>,
-    /// By a revocation's name, its `loggedInBefore` and the accounts that it extends to. Each has rules of the kinds
-    /// [`Kind::Subject`] and [`Kind::Uid`].
+    /// By a revocation's name, its `loggedInBefore` and the accounts that it extends to. Each has
+    /// rules of the kinds [`Kind::Subject`] and [`Kind::Uid`].
     accounts: HashMap<Box<str>, (Timestamp, Vec<Account>)>,
     count: usize,
 }
 
-/// The kinds of [`Target`], in the order in which they are checked. A new kind compiles only once [`Principal::keys`] enforces it.
+/// The kinds of [`Target`], in the order in which they are checked. A new kind compiles only once
+/// [`Principal::keys`] enforces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     User,
@@ -54,7 +57,8 @@ struct Rule {
     denied_logins: Logins,
     expires_at: Timestamp,
     reason: Option<Box<str>>,
-    /// The identity provider, if this is the rule for an account. Two providers may give their users the same UID.
+    /// The identity provider, if this is the rule for an account. Two providers may give their
+    /// users the same UID.
     provider: Option<Box<str>>,
 }
 
@@ -77,7 +81,8 @@ impl Rule {
                 _ => Logins::UpTo(revocation.logged_in_before.add_seconds(LOGIN_LEEWAY)),
             },
             expires_at: revocation.expires_at.unwrap_or(Timestamp::MAX),
-            // Treat an empty reason as absent, so that the denial message does not end with a colon.
+            // Treat an empty reason as absent, so that the denial message does not end with a
+            // colon.
             reason: spec
                 .reason
                 .as_deref()
@@ -121,7 +126,8 @@ impl<'a> Principal<'a> {
         let subject_id = self.login.map(|login| login.subject_id);
         let (ids, groups): ([Option<&str>; 2], &[&str]) = match kind {
             Kind::User => ([Some(self.user), None], &[]),
-            // The subject ID is also the default UID, whose revocation must still apply after a claim is mapped to the UID.
+            // The subject ID is also the default UID, whose revocation must still apply after a
+            // claim is mapped to the UID.
             Kind::Uid => ([Some(self.uid), subject_id], &[]),
             Kind::Session => ([self.login.map(|login| login.session), None], &[]),
             Kind::Subject => ([subject_id, None], &[]),
@@ -175,7 +181,8 @@ impl RevocationView {
         self.add_rule(kind, key, Rule::new(name, revocation));
         self.count += 1;
         for account in revocation.accounts {
-            // A subject ID includes its provider, so it applies even if another cluster has reported a wrong provider with it.
+            // A subject ID includes its provider, so it applies even if another cluster has
+            // reported a wrong provider with it.
             self.add_rule(
                 Kind::Subject,
                 account.subject_id.as_str().into(),
@@ -249,7 +256,8 @@ impl RevocationView {
             .map(|rule| &*rule.name)
     }
 
-    /// The accounts of the unexpired revocations that the named one repeats: those that have its target and are not newer.
+    /// The accounts of the unexpired revocations that the named one repeats: those that have its
+    /// target and are not newer.
     pub fn earlier_accounts(
         &self,
         name: &str,
@@ -265,8 +273,8 @@ impl RevocationView {
             .collect()
     }
 
-    /// Whether `target`, whose latest login was at `login_time`, is revoked as strictly as `other` revokes its own target: for about as
-    /// long, and with a block if `other` has one.
+    /// Whether `target`, whose latest login was at `login_time`, is revoked as strictly as `other`
+    /// revokes its own target: for about as long, and with a block if `other` has one.
     pub fn is_revoked_like(
         &self,
         target: &Target,
@@ -283,11 +291,14 @@ impl RevocationView {
             .any(|rule| rule.denies(Some(login_time)) && rule.expires_at >= min_expiry)
     }
 
-    /// The number of revoked session IDs that start with `prefix`. An expired revocation is counted until it is deleted.
+    /// The number of revoked session IDs that start with `prefix`. An expired revocation is counted
+    /// until it is deleted.
     pub(super) fn count_sessions(&self, prefix: &str) -> usize {
         self.rules.get(&Kind::Session).map_or(0, |sessions| {
             let from_prefix = sessions.range::<str, _>((Included(prefix), Unbounded));
-            from_prefix.take_while(|(id, _)| id.starts_with(prefix)).count()
+            from_prefix
+                .take_while(|(id, _)| id.starts_with(prefix))
+                .count()
         })
     }
 
@@ -297,8 +308,8 @@ impl RevocationView {
             .map(|rule| denial(Kind::CredentialId, rule))
     }
 
-    /// The denial for this principal's credential, if any. This does not check the credential ID, so also call
-    /// [`RevocationView::denies_credential`].
+    /// The denial for this principal's credential, if any. This does not check the credential ID,
+    /// so also call [`RevocationView::denies_credential`].
     pub fn denies(&self, principal: &Principal<'_>, now: Timestamp) -> Option<Denial> {
         self.denies_at_providers(principal, |_| true, now)
     }
@@ -319,7 +330,11 @@ impl RevocationView {
     }
 
     /// Why this principal is refused a new certificate; `None` if no revocation applies.
-    pub fn denies_issuance(&self, principal: &Principal<'_>, now: Timestamp) -> Option<IssuanceDenial> {
+    pub fn denies_issuance(
+        &self,
+        principal: &Principal<'_>,
+        now: Timestamp,
+    ) -> Option<IssuanceDenial> {
         let login_time = principal.login.map(|login| login.time);
         self.rules_targeting(principal, now)
             .filter(|(_, rule)| rule.denies(login_time))
@@ -353,7 +368,12 @@ impl RevocationView {
         })
     }
 
-    fn unexpired_rules(&self, kind: Kind, key: &str, now: Timestamp) -> impl Iterator<Item = &Rule> {
+    fn unexpired_rules(
+        &self,
+        kind: Kind,
+        key: &str,
+        now: Timestamp,
+    ) -> impl Iterator<Item = &Rule> {
         let rules = self.rules.get(&kind).and_then(|rules| rules.get(key));
         rules
             .into_iter()
@@ -380,7 +400,10 @@ fn index_key(target: &Target) -> (Kind, Box<str>) {
         Target::Uid(uid) => (Kind::Uid, uid),
         Target::Session(id) => (Kind::Session, id),
         // A session marker contains the subject ID, not the provider and subject themselves.
-        Target::Subject(subject) => (Kind::Subject, &ids::subject_id(&subject.issuer, &subject.subject)),
+        Target::Subject(subject) => (
+            Kind::Subject,
+            &ids::subject_id(&subject.issuer, &subject.subject),
+        ),
         Target::Group(name) => (Kind::Group, name),
         Target::CredentialId(id) => (Kind::CredentialId, id),
     };

@@ -1,5 +1,6 @@
-//! How a user authenticated when they made or approved a request. This is stored in the role request, so that it can be checked again if
-//! the role's `login` rule changes before the role is granted.
+//! How a user authenticated when they made or approved a request. This is stored in the role
+//! request, so that it can be checked again if the role's `login` rule changes before the role is
+//! granted.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -10,9 +11,9 @@ use crate::timestamp::Timestamp;
 use crate::token::id_token::Claims;
 use crate::token::id_token::claims::numeric_date;
 
-/// An [`AuthnContext`] is stored as one of the user's groups, with this prefix. A new field would not work, because replicas before
-/// 723c59ff reject unknown fields, whereas they preserve groups. The request's MAC covers the groups, and no claim can map to a `gatepass:`
-/// group.
+/// An [`AuthnContext`] is stored as one of the user's groups, with this prefix. A new field would
+/// not work, because replicas before 723c59ff reject unknown fields, whereas they preserve groups.
+/// The request's MAC covers the groups, and no claim can map to a `gatepass:` group.
 const GROUP_PREFIX: &str = "gatepass:authn:";
 
 /// The strength and age of a login, according to its ID token.
@@ -22,15 +23,16 @@ pub(crate) struct AuthnContext {
     pub(super) provider: String,
     /// The values of `acr`, `acrs` and `amr`.
     pub(super) acr: Vec<String>,
-    /// The age of the login in seconds when the issuer received the ID token; `None` without a valid `auth_time`.
+    /// The age of the login in seconds when the issuer received the ID token; `None` without a
+    /// valid `auth_time`.
     pub(super) age: Option<i64>,
 }
 
 impl AuthnContext {
     pub(crate) fn from_token(token: &Claims, now: Timestamp) -> Self {
         let claims = token.all();
-        // Entra ID reports authentication contexts in the list `acrs`. authentik, Authelia and Zitadel report only methods, such as `mfa`,
-        // in `amr`.
+        // Entra ID reports authentication contexts in the list `acrs`. authentik, Authelia and
+        // Zitadel report only methods, such as `mfa`, in `amr`.
         let list_values = ["acrs", "amr"]
             .into_iter()
             .filter_map(|name| claims.get(name)?.as_array())
@@ -39,7 +41,10 @@ impl AuthnContext {
         let auth_time = numeric_date(claims, "auth_time", f64::floor).ok().flatten();
         Self {
             provider: token.issuer().to_owned(),
-            acr: values.filter_map(Value::as_str).map(str::to_owned).collect(),
+            acr: values
+                .filter_map(Value::as_str)
+                .map(str::to_owned)
+                .collect(),
             age: auth_time.map(|time| now.to_unix() - time.to_unix()),
         }
     }

@@ -25,8 +25,9 @@ const ID_LEN: usize = 8;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoleRequest(Spec);
 
-/// The stored form of a request. The MAC covers the JSON of these fields in this order, and a replica ignores a request with a field that
-/// it does not know, so a new field would break upgrades.
+/// The stored form of a request. The MAC covers the JSON of these fields in this order, and a
+/// replica ignores a request with a field that it does not know, so a new field would break
+/// upgrades.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Spec {
@@ -49,8 +50,9 @@ pub fn is_request_id(text: &str) -> bool {
 }
 
 impl RoleRequest {
-    /// Creates a request. `authn` describes the login that confirmed it; without one, the request is only a draft for the user to confirm.
-    /// The role is granted immediately if it needs no approval.
+    /// Creates a request. `authn` describes the login that confirmed it; without one, the request
+    /// is only a draft for the user to confirm. The role is granted immediately if it needs no
+    /// approval.
     pub(crate) fn new(
         cluster_id: &str,
         terms: Terms,
@@ -62,7 +64,10 @@ impl RoleRequest {
         role.check_terms(&terms)?;
         Ok(Self(Spec {
             cluster: cluster_id.to_owned(),
-            asker: with_authn(requester.with_groups_limited_to(&role.eligible_groups), authn),
+            asker: with_authn(
+                requester.with_groups_limited_to(&role.eligible_groups),
+                authn,
+            ),
             asked: now,
             approvals: Vec::new(),
             until: (role.approval.count == 0).then(|| now.add_seconds(terms.seconds.into())),
@@ -71,14 +76,21 @@ impl RoleRequest {
         }))
     }
 
-    /// The fields of the Kubernetes object. A user with an elevated role may be able to write such objects, but cannot forge a request,
-    /// because only an issuer can compute the MAC in the `seal` field.
+    /// The fields of the Kubernetes object. A user with an elevated role may be able to write such
+    /// objects, but cannot forge a request, because only an issuer can compute the MAC in the
+    /// `seal` field.
     pub fn to_object(&self, keys: &MarkerKeys) -> Value {
         json!({"spec": self.0, "seal": keys.mac(MacDomain::SudoRequest, &self.0.cluster, &self.spec_json())})
     }
 
-    /// Reads the object named `id`; `None` unless an issuer of this cluster wrote it with this name and content.
-    pub fn from_object(id: &str, object: &Value, cluster_id: &str, keys: &MarkerKeys) -> Option<Self> {
+    /// Reads the object named `id`; `None` unless an issuer of this cluster wrote it with this name
+    /// and content.
+    pub fn from_object(
+        id: &str,
+        object: &Value,
+        cluster_id: &str,
+        keys: &MarkerKeys,
+    ) -> Option<Self> {
         let mut request = Self(Spec::deserialize(&object["spec"]).ok()?);
         for user in request.0.approvals.iter_mut().chain([&mut request.0.asker]) {
             user.provider = AuthnContext::stored_in(user).map(|authn| authn.provider);
@@ -102,7 +114,8 @@ impl RoleRequest {
         digest(&SHA256, self.0.terms.preimage(&self.0.cluster).as_bytes())
     }
 
-    /// The object's name. It is derived from the terms, so submitting the same terms again does not create a second request.
+    /// The object's name. It is derived from the terms, so submitting the same terms again does not
+    /// create a second request.
     pub fn id(&self) -> String {
         base32(self.terms_digest().as_ref())[..ID_LEN].to_owned()
     }
@@ -130,16 +143,28 @@ impl RoleRequest {
             (Some(user), _) if user.is_same_user(requester) => State::Withdrawn,
             (Some(_), _) => State::Denied,
             (None, None) if now >= self.0.asked + PENDING_TIMEOUT => State::Expired,
-            _ if requester.issuance_denial(&terms.session, view, now).is_some() => State::Ended,
+            _ if requester
+                .issuance_denial(&terms.session, view, now)
+                .is_some() =>
+            {
+                State::Ended
+            }
             (None, None) => State::Waiting,
             (None, Some(until)) if now < until => State::Granted,
             (None, Some(_)) => State::Ended,
         }
     }
 
-    fn require_state(&self, expected: State, view: &RevocationView, now: Timestamp) -> Result<(), Error> {
+    fn require_state(
+        &self,
+        expected: State,
+        view: &RevocationView,
+        now: Timestamp,
+    ) -> Result<(), Error> {
         let state = self.state(view, now);
-        (state == expected).then_some(()).ok_or(Error::WrongState(state))
+        (state == expected)
+            .then_some(())
+            .ok_or(Error::WrongState(state))
     }
 
     /// The requested role, if this user may approve the request.
@@ -161,7 +186,8 @@ impl RoleRequest {
         user.is_same_user(&self.0.asker) || self.role_for_approver(user, roles).is_ok()
     }
 
-    /// The approvals that are valid under the current role configuration, identity providers and revocations.
+    /// The approvals that are valid under the current role configuration, identity providers and
+    /// revocations.
     fn valid_approvals(
         &self,
         role: &Role,
@@ -175,7 +201,9 @@ impl RoleRequest {
             approver.is_in_any(&role.approval.by)
                 && rule.was_met_by(approver)
                 && AuthnContext::stored_in(approver).is_none_or(|login| login.is_trusted_by(policy))
-                && approver.issuance_denial(&approver.session, view, now).is_none()
+                && approver
+                    .issuance_denial(&approver.session, view, now)
+                    .is_none()
         })
     }
 
@@ -195,9 +223,14 @@ impl RoleRequest {
         now: Timestamp,
     ) -> Result<(), Error> {
         self.require_state(State::Waiting, view, now)?;
-        self.0.approvals.retain(|earlier| !earlier.is_same_user(user));
+        self.0
+            .approvals
+            .retain(|earlier| !earlier.is_same_user(user));
         self.0.approvals.push(with_authn(user.clone(), authn));
-        let valid: Vec<_> = self.valid_approvals(role, policy, view, now).cloned().collect();
+        let valid: Vec<_> = self
+            .valid_approvals(role, policy, view, now)
+            .cloned()
+            .collect();
         if valid.len() >= role.approval.count {
             self.0.approvals = valid;
             self.0.until = Some(now.add_seconds(self.0.terms.seconds.into()));
@@ -221,8 +254,8 @@ impl RoleRequest {
         Ok(())
     }
 
-    /// The granted role, for the token with this session ID. Eligibility and approvals are checked again, because rules and groups may have
-    /// changed while the request was pending.
+    /// The granted role, for the token with this session ID. Eligibility and approvals are checked
+    /// again, because rules and groups may have changed while the request was pending.
     pub(crate) fn elevation(
         &self,
         user: &UserSession,
@@ -258,12 +291,20 @@ impl RoleRequest {
     }
 
     /// The request as the API shows it to users.
-    pub fn to_api(&self, policy: &SudoPolicy<'_>, view: &RevocationView, now: Timestamp) -> SudoRequest {
+    pub fn to_api(
+        &self,
+        policy: &SudoPolicy<'_>,
+        view: &RevocationView,
+        now: Timestamp,
+    ) -> SudoRequest {
         let (role, state) = (policy.roles.get(&self.0.terms.role), self.state(view, now));
         let approval = role.map(|role| &role.approval);
-        // A pending request lists only the approvals that are still valid. In any other state, all recorded approvals are listed.
+        // A pending request lists only the approvals that are still valid. In any other state, all
+        // recorded approvals are listed.
         let approvals: Vec<_> = match role {
-            Some(role) if state == State::Waiting => self.valid_approvals(role, policy, view, now).collect(),
+            Some(role) if state == State::Waiting => {
+                self.valid_approvals(role, policy, view, now).collect()
+            }
             _ => self.0.approvals.iter().collect(),
         };
         SudoRequest {

@@ -40,16 +40,19 @@ pub struct Approval {
 impl Roles {
     /// The roles that a member of these groups may request.
     pub fn available_to(&self, groups: &[String]) -> impl Iterator<Item = &Role> {
-        self.0
-            .iter()
-            .filter(|role| role.eligible_groups.iter().any(|group| groups.contains(group)))
+        self.0.iter().filter(|role| {
+            role.eligible_groups
+                .iter()
+                .any(|group| groups.contains(group))
+        })
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&Role> {
         self.0.iter().find(|role| role.name == name)
     }
 
-    /// Selects the named role among those that the user may request. The name may be omitted if there is only one such role.
+    /// Selects the named role among those that the user may request. The name may be omitted if
+    /// there is only one such role.
     pub(crate) fn select(&self, name: Option<&str>, user: &UserSession) -> Result<&Role, Error> {
         let available: Vec<_> = self.available_to(&user.groups).collect();
         let chosen = match (name, available.as_slice()) {
@@ -69,7 +72,8 @@ impl Role {
         if terms.seconds > self.max_seconds {
             return Err(Error::TooLong(self.max_seconds));
         }
-        // Approvers read the reason in a terminal, so it must be short and must not contain control characters.
+        // Approvers read the reason in a terminal, so it must be short and must not contain control
+        // characters.
         if terms.reason.len() > MAX_REASON_LEN || !is_one_line(&terms.reason) {
             return Err(Error::InvalidReason);
         }

@@ -13,10 +13,12 @@ use crate::encoding::escape::sanitize;
 use crate::policy::user::UserSession;
 use crate::token::id_token;
 
-/// The time by which a login may exceed `max_age`. Entra ID sets `auth_time` when the password is entered, so this must allow
-/// time for the second factor, for pasting the redirect URL into a terminal, and for clock skew.
+/// The time by which a login may exceed `max_age`. Entra ID sets `auth_time` when the password is
+/// entered, so this must allow time for the second factor, for pasting the redirect URL into a
+/// terminal, and for clock skew.
 const GRACE_PERIOD: Duration = Duration::from_mins(5);
-/// The smallest `max_age` to request. authentik ignores 0, and with a small value GitLab prompts in a loop.
+/// The smallest `max_age` to request. authentik ignores 0, and with a small value GitLab prompts in
+/// a loop.
 const MIN_REQUESTED_AGE: u32 = 120;
 /// The maximum number of bytes of a token's `acr` values that an error quotes.
 const MAX_DISPLAY_BYTES: usize = 200;
@@ -24,10 +26,12 @@ const MAX_DISPLAY_BYTES: usize = 200;
 /// A role's requirements for the confirming login.
 #[derive(Clone, Debug)]
 pub struct StepUpRule {
-    /// The accepted authentication levels (`acr` values), such as one that requires a second factor. The first is requested, and any of
-    /// them is accepted. If the list is empty, any level is accepted.
+    /// The accepted authentication levels (`acr` values), such as one that requires a second
+    /// factor. The first is requested, and any of them is accepted. If the list is empty, any level
+    /// is accepted.
     pub acr: Vec<String>,
-    /// The maximum number of seconds since the provider authenticated the user; `None` for no limit.
+    /// The maximum number of seconds since the provider authenticated the user; `None` for no
+    /// limit.
     pub max_age: Option<u32>,
 }
 
@@ -37,14 +41,17 @@ pub enum StepUpError {
     #[error("the ID token from your sudo confirmation login is invalid: {0}")]
     Token(#[from] id_token::Error),
     #[error(
-        "you confirmed the sudo request with a different account: try again with the account that you use for kubectl"
+        "you confirmed the sudo request with a different account: try again with the account that \
+         you use for kubectl"
     )]
     OtherAccount,
-    #[error("the ID token from your sudo confirmation login belongs to a different request: try again")]
+    #[error(
+        "the ID token from your sudo confirmation login belongs to a different request: try again"
+    )]
     NonceMismatch,
     #[error(
-        "the identity provider did not confirm the authentication level `{}` (it reported {}): use your second factor, or ask your \
-         platform team",
+        "the identity provider did not confirm the authentication level `{}` (it reported {}): use \
+         your second factor, or ask your platform team",
         .required.join("` or `"),
         format_acr_values(.reported)
     )]
@@ -53,12 +60,13 @@ pub enum StepUpError {
         reported: Vec<String>,
     },
     #[error(
-        "the identity provider did not report when you authenticated. Ask your platform team to add the `auth_time` claim to ID tokens, \
-         or to set `login: {{maxAge: off}}` for the role"
+        "the identity provider did not report when you authenticated. Ask your platform team to \
+         add the `auth_time` claim to ID tokens, or to set `login: {{maxAge: off}}` for the role"
     )]
     MissingAuthTime,
     #[error(
-        "this role requires a recent login, but you last authenticated {} s ago: log out at the identity provider and try again",
+        "this role requires a recent login, but you last authenticated {} s ago: log out at the \
+         identity provider and try again",
         .0.as_secs()
     )]
     TooOld(Duration),
@@ -72,7 +80,8 @@ fn format_acr_values(values: &[String]) -> String {
 }
 
 impl StepUpRule {
-    /// The parameters of the authentication request to this provider (OpenID Connect Core, section 3.1.2.1).
+    /// The parameters of the authentication request to this provider (OpenID Connect Core, section
+    /// 3.1.2.1).
     pub fn parameters(&self, provider: &str) -> BTreeMap<String, String> {
         let acr = self.acr.first().map(|acr| match is_entra(provider) {
             true => (
@@ -90,11 +99,14 @@ impl StepUpRule {
             .filter(|age| *age < MIN_REQUESTED_AGE)
             .map(|_| ("prompt", "login".to_owned()));
         let pairs = [acr, max_age, prompt].into_iter().flatten();
-        pairs.map(|(name, value)| (name.to_owned(), value)).collect()
+        pairs
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect()
     }
 
-    /// The rule for an approver. If the role limits the age of a login, the approver must authenticate again. Otherwise, opening a crafted
-    /// link could reuse an earlier login and approve a request unnoticed.
+    /// The rule for an approver. If the role limits the age of a login, the approver must
+    /// authenticate again. Otherwise, opening a crafted link could reuse an earlier login and
+    /// approve a request unnoticed.
     pub(crate) fn for_approver(&self) -> Self {
         Self {
             acr: self.acr.clone(),
@@ -124,8 +136,9 @@ impl StepUpRule {
     pub(super) fn was_met_by(&self, user: &UserSession) -> bool {
         match AuthnContext::stored_in(user) {
             Some(login) => self.check(&login).is_ok(),
-            // Replicas before 723c59ff do not record the login. Assume that it was recent enough, because nearly every role limits the age
-            // and all requests would otherwise fail during an upgrade. Never assume that it used a second factor.
+            // Replicas before 723c59ff do not record the login. Assume that it was recent enough,
+            // because nearly every role limits the age and all requests would otherwise fail during
+            // an upgrade. Never assume that it used a second factor.
             None => self.acr.is_empty(),
         }
     }

@@ -46,8 +46,8 @@ proptest! {
             Frame::from_payload(header, payload.into()).format(&mut wire).unwrap();
             boundaries.push(wire.len());
         }
-        // Split the stream at random positions, and also just after the start of frames, because random positions rarely fall inside a
-        // header.
+        // Split the stream at random positions, and also just after the start of frames, because
+        // random positions rarely fall inside a header.
         let cuts = cuts.iter().flat_map(|(index, offset)| [index.index(wire.len() + 1), wire.len().min(index.get(&boundaries) + offset)]);
         let mut cuts: Vec<_> = cuts.chain([0, wire.len()]).collect();
         cuts.sort_unstable();
@@ -74,7 +74,11 @@ fn rejects_ambiguous_frames() {
     ] {
         let mut decoder = Decoder::default();
         for bytes in [wire, &Channel::Stdin.frame(b"ls")] {
-            assert_eq!(decoder.decode(bytes, |_, _| panic!()), Err(error), "{wire:?}");
+            assert_eq!(
+                decoder.decode(bytes, |_, _| panic!()),
+                Err(error),
+                "{wire:?}"
+            );
         }
     }
 }

@@ -21,7 +21,10 @@ fn reads_container_and_command() {
     let exec = shell(EXEC, query);
     assert_eq!(exec.container.unwrap(), "app");
     assert_eq!(exec.command.unwrap(), ["sh", "-c", "echo a&b"]);
-    let attach = shell("/api/v1/namespaces/shop/pods/web/attach", "command=sh&container=");
+    let attach = shell(
+        "/api/v1/namespaces/shop/pods/web/attach",
+        "command=sh&container=",
+    );
     assert_eq!((attach.command, attach.container), (None, None));
 }
 

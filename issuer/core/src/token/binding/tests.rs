@@ -1,5 +1,5 @@
-//! The exact expiry of a session cannot be tested through the HTTP route, which returns the same error code during the session's last
-//! minute.
+//! The exact expiry of a session cannot be tested through the HTTP route, which returns the same
+//! error code during the session's last minute.
 
 use fakes::{ClientSession, Idp};
 use serde_json::json;
@@ -13,7 +13,10 @@ const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 
 #[test]
 fn session_expires_exactly_at_its_end() {
-    let (idp, login) = (Idp::new("i"), ClientSession::new(NOW.to_unix().unsigned_abs()));
+    let (idp, login) = (
+        Idp::new("i"),
+        ClientSession::new(NOW.to_unix().unsigned_abs()),
+    );
     let provider = IdentityProvider {
         issuer: "i".into(),
         clients: vec![Client {

@@ -62,8 +62,8 @@ fn rejects_valid_signature_with_other_hash() {
     let signing_key =
         EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &key.serialize_der()).unwrap();
     let mut request = CertReq::from_der(&csr_der(&key)).unwrap();
-    // aws-lc-rs does not sign with P-256 and SHA-384. ECDSA on P-256 uses only the first 32 bytes of a digest, so signing those bytes as
-    // if they were a SHA-256 digest is equivalent.
+    // aws-lc-rs does not sign with P-256 and SHA-384. ECDSA on P-256 uses only the first 32 bytes
+    // of a digest, so signing those bytes as if they were a SHA-256 digest is equivalent.
     let hash = digest(&SHA384, &request.info.to_der().unwrap());
     let hash = Digest::import_less_safe(&hash.as_ref()[..32], &SHA256).unwrap();
     let signature = signing_key.sign_digest(&hash).unwrap();

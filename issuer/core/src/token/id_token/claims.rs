@@ -1,9 +1,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use serde_json::{Map, Value};
-
 use gatepass_api::{Binding, seconds_dated_back};
+use serde_json::{Map, Value};
 
 use super::{Error, LEEWAY, TokenUse};
 use crate::timestamp::Timestamp;
@@ -27,12 +26,17 @@ pub struct Claims {
 
 impl Claims {
     /// Reads the claims of a payload whose signature has been verified.
-    pub(super) fn from_signed(payload: Map<String, Value>, idp: &IdentityProvider) -> Result<Self, Error> {
-        // Logout tokens have `events` (OpenID Connect Back-Channel Logout section 2.4), ID tokens do not.
+    pub(super) fn from_signed(
+        payload: Map<String, Value>,
+        idp: &IdentityProvider,
+    ) -> Result<Self, Error> {
+        // Logout tokens have `events` (OpenID Connect Back-Channel Logout section 2.4), ID tokens
+        // do not.
         if payload.contains_key("events") {
             return Err(Error::NotAnIdToken("claim `events`"));
         }
-        // Some providers state the kind of token in the payload: "ID" for an ID token, and "Bearer" or "Refresh" for the others.
+        // Some providers state the kind of token in the payload: "ID" for an ID token, and "Bearer"
+        // or "Refresh" for the others.
         if payload.get("typ").is_some_and(|typ| typ != "ID") {
             return Err(Error::NotAnIdToken("claim `typ`"));
         }
@@ -46,7 +50,8 @@ impl Claims {
         }
         let audience = match (authorized_party, audiences.as_slice()) {
             (None, [only]) => *only,
-            // Ignore `azp` for workloads, because some platforms put the workload's own identity there.
+            // Ignore `azp` for workloads, because some platforms put the workload's own identity
+            // there.
             (_, [only])
                 if idp
                     .resolve_audience(only)
@@ -71,7 +76,9 @@ impl Claims {
             expires_at: numeric_date(&payload, "exp", f64::floor)?.ok_or(Error::Claim("exp"))?,
             issued_at: numeric_date(&payload, "iat", f64::floor)?.ok_or(Error::Claim("iat"))?,
             not_before: numeric_date(&payload, "nbf", f64::ceil)?,
-            nonce: nonce.or(string_claim(&payload, "nonce")?).map(str::to_owned),
+            nonce: nonce
+                .or(string_claim(&payload, "nonce")?)
+                .map(str::to_owned),
             may_be_unbound: client.binding == Binding::Off,
             all: payload,
         })
@@ -86,12 +93,16 @@ impl Claims {
         if usage == TokenUse::Fresh && now >= self.expires_at + LEEWAY {
             return Err(Error::Expired(now.since(self.expires_at)));
         }
-        let valid_from = self.not_before.unwrap_or(self.issued_at).max(self.issued_at);
+        let valid_from = self
+            .not_before
+            .unwrap_or(self.issued_at)
+            .max(self.issued_at);
         if valid_from > now + LEEWAY {
             return Err(Error::NotYetValid(valid_from.since(now)));
         }
         let age = now.since(self.claims_time());
-        // No leeway: `max_age` limits how long a group membership that was removed at the provider remains in effect here.
+        // No leeway: `max_age` limits how long a group membership that was removed at the provider
+        // remains in effect here.
         if usage == TokenUse::Fresh && age > max_age {
             return Err(Error::NotFresh { age, max: max_age });
         }
@@ -128,7 +139,8 @@ impl Claims {
         self.nonce.as_deref()
     }
 
-    /// An ID that distinguishes the token from the subject's other tokens: `jti`, or `iat` if there is no `jti`.
+    /// An ID that distinguishes the token from the subject's other tokens: `jti`, or `iat` if there
+    /// is no `jti`.
     pub fn id(&self) -> String {
         let id = self.all.get("jti").and_then(Value::as_str);
         id.map_or_else(|| self.issued_at.to_unix().to_string(), str::to_owned)
@@ -176,8 +188,8 @@ pub(crate) fn audiences(claims: &Map<String, Value>) -> Result<Vec<&str>, Error>
     }
 }
 
-/// Reads a NumericDate (RFC 7519 section 2), which may have a fraction. Callers choose `round` so that the token is valid for less
-/// time, never for more.
+/// Reads a NumericDate (RFC 7519 section 2), which may have a fraction. Callers choose `round` so
+/// that the token is valid for less time, never for more.
 pub(crate) fn numeric_date(
     claims: &Map<String, Value>,
     name: &'static str,

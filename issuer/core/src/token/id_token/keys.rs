@@ -9,11 +9,12 @@ use serde_json::{Map, Value};
 use crate::encoding::strict_json;
 use crate::token::jws;
 
-/// The maximum number of keys tried for one token. It limits the CPU time that an unauthenticated request can consume.
+/// The maximum number of keys tried for one token. It limits the CPU time that an unauthenticated
+/// request can consume.
 const MAX_CANDIDATES: usize = 16;
 
-/// The accepted signature algorithms of ID tokens: the algorithms that the Kubernetes API server accepts, and EdDSA. All are asymmetric;
-/// `none` is not among them.
+/// The accepted signature algorithms of ID tokens: the algorithms that the Kubernetes API server
+/// accepts, and EdDSA. All are asymmetric; `none` is not among them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Algorithm {
     Rs256,
@@ -56,7 +57,8 @@ const RSA_ALGORITHMS: [(Algorithm, &RsaParameters); 6] = [
     (Algorithm::Ps512, &signature::RSA_PSS_2048_8192_SHA512),
 ];
 
-/// A published key with one algorithm that it may be used with. An RSA key without `alg` becomes several of these.
+/// A published key with one algorithm that it may be used with. An RSA key without `alg` becomes
+/// several of these.
 pub(crate) struct Key {
     kid: Option<String>,
     algorithm: Algorithm,
@@ -74,12 +76,13 @@ pub struct KeySet {
     keys: Vec<Key>,
 }
 
-/// One key set for each identity provider, in the order of [`Cluster::authenticators`](crate::cluster::Cluster); `None` if it could not be
-/// fetched.
+/// One key set for each identity provider, in the order of
+/// [`Cluster::authenticators`](crate::cluster::Cluster); `None` if it could not be fetched.
 pub type KeySets = Vec<Option<Arc<KeySet>>>;
 
 impl KeySet {
-    /// Parses a JWK set. Skips keys that are private, too small, for encryption, or of an unknown type or curve.
+    /// Parses a JWK set. Skips keys that are private, too small, for encryption, or of an unknown
+    /// type or curve.
     pub fn parse(bytes: &[u8]) -> Result<Self, KeySetError> {
         let set = strict_json::parse_object(bytes)?;
         let Some(Value::Array(list)) = set.get("keys") else {
@@ -103,8 +106,8 @@ impl KeySet {
         self.keys.is_empty()
     }
 
-    /// The keys that may have signed a token with this algorithm and `kid`. If the token has no `kid`, as is the case with ADFS, every key
-    /// for the algorithm is a candidate.
+    /// The keys that may have signed a token with this algorithm and `kid`. If the token has no
+    /// `kid`, as is the case with ADFS, every key for the algorithm is a candidate.
     pub(crate) fn candidates(&self, algorithm: Algorithm, kid: Option<&str>) -> Vec<&Key> {
         let is_candidate =
             |key: &&Key| key.algorithm == algorithm && (kid.is_none() || key.kid.as_deref() == kid);
@@ -149,11 +152,28 @@ fn signing_keys(jwk: &Map<String, Value>) -> Option<Vec<Key>> {
     }
     let parsed: Vec<(Algorithm, ParsedPublicKey)> = match (member("kty")?, member("crv")) {
         ("RSA", _) => rsa_keys(jwk)?,
-        ("EC", Some("P-256")) => ec_keys(jwk, Algorithm::Es256, &signature::ECDSA_P256_SHA256_FIXED, 32)?,
-        ("EC", Some("P-384")) => ec_keys(jwk, Algorithm::Es384, &signature::ECDSA_P384_SHA384_FIXED, 48)?,
-        ("EC", Some("P-521")) => ec_keys(jwk, Algorithm::Es512, &signature::ECDSA_P521_SHA512_FIXED, 66)?,
+        ("EC", Some("P-256")) => ec_keys(
+            jwk,
+            Algorithm::Es256,
+            &signature::ECDSA_P256_SHA256_FIXED,
+            32,
+        )?,
+        ("EC", Some("P-384")) => ec_keys(
+            jwk,
+            Algorithm::Es384,
+            &signature::ECDSA_P384_SHA384_FIXED,
+            48,
+        )?,
+        ("EC", Some("P-521")) => ec_keys(
+            jwk,
+            Algorithm::Es512,
+            &signature::ECDSA_P521_SHA512_FIXED,
+            66,
+        )?,
         ("OKP", Some("Ed25519")) => {
-            let x = jws::base64url(member("x")?).ok().filter(|x| x.len() == 32)?;
+            let x = jws::base64url(member("x")?)
+                .ok()
+                .filter(|x| x.len() == 32)?;
             vec![(
                 Algorithm::EdDsa,
                 ParsedPublicKey::new(&signature::ED25519, x).ok()?,
@@ -205,7 +225,10 @@ fn ec_keys(
     length: usize,
 ) -> Option<Vec<(Algorithm, ParsedPublicKey)>> {
     let point = ec_point(jwk, length)?;
-    Some(vec![(algorithm, ParsedPublicKey::new(verification, point).ok()?)])
+    Some(vec![(
+        algorithm,
+        ParsedPublicKey::new(verification, point).ok()?,
+    )])
 }
 
 /// The uncompressed point of an EC JWK whose coordinates have exactly the curve's length.

@@ -11,8 +11,8 @@ pub enum LoginTokenError {
     Mismatch(&'static str),
 }
 
-/// Verifies a login token, which is the ID token that the session's login returned. It must pass every ID token check except age and
-/// `exp`, and must have the same user and client as `id_token`.
+/// Verifies a login token, which is the ID token that the session's login returned. It must pass
+/// every ID token check except age and `exp`, and must have the same user and client as `id_token`.
 pub fn verify_login_token(
     token: Result<UnverifiedToken<'_>, Error>,
     idp: &IdentityProvider,
@@ -31,8 +31,10 @@ pub fn verify_login_token(
     if login.client_id() != id_token.client_id() {
         return Err(LoginTokenError::Mismatch("azp"));
     }
-    // Some providers send a session ID. If the `sid` claims differ, the two tokens come from different logins.
-    if let (Some(login_sid), Some(current_sid)) = (login.all().get("sid"), id_token.all().get("sid"))
+    // Some providers send a session ID. If the `sid` claims differ, the two tokens come from
+    // different logins.
+    if let (Some(login_sid), Some(current_sid)) =
+        (login.all().get("sid"), id_token.all().get("sid"))
         && login_sid != current_sid
     {
         return Err(LoginTokenError::Mismatch("sid"));

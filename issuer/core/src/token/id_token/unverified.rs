@@ -3,7 +3,8 @@ use crate::token::jws::UnverifiedJws;
 
 /// A well-formed token whose signature has not been verified.
 ///
-/// Its `iss`, `kid` and `alg` may be used only to select a configured provider and its published key.
+/// Its `iss`, `kid` and `alg` may be used only to select a configured provider and its published
+/// key.
 pub struct UnverifiedToken<'a> {
     pub(super) jws: UnverifiedJws<'a>,
     issuer: String,

@@ -1,4 +1,5 @@
-//! The expected values were computed independently (with Python's hashlib) from the protocol specification.
+//! The expected values were computed independently (with Python's hashlib) from the protocol
+//! specification.
 
 use super::*;
 
@@ -29,5 +30,8 @@ fn session_id_matches_test_vector() {
 
 #[test]
 fn key_id_is_sha256_digest() {
-    assert_eq!(key_id(b"abc"), "ungWv48Bz-pBQUDeXa4iI7ADYaOWF3qctBD_YfIAFa0");
+    assert_eq!(
+        key_id(b"abc"),
+        "ungWv48Bz-pBQUDeXa4iI7ADYaOWF3qctBD_YfIAFa0"
+    );
 }

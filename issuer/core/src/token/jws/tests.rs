@@ -24,7 +24,10 @@ fn parses_compact_jws() {
     );
     assert_eq!(jws.payload["a"], 1);
     assert_eq!(jws.signature, b"signature");
-    assert_eq!(jws.signing_input, text.rsplit_once('.').unwrap().0.as_bytes());
+    assert_eq!(
+        jws.signing_input,
+        text.rsplit_once('.').unwrap().0.as_bytes()
+    );
 }
 
 #[test]
@@ -80,7 +83,10 @@ fn reports_each_jws_error() {
             Some(Error::PrivateKey)
         );
         assert_eq!(
-            parse_error(&jws(&format!(r#"{{"alg":"x","jwk":{{"{member}":""}}}}"#), "{}")),
+            parse_error(&jws(
+                &format!(r#"{{"alg":"x","jwk":{{"{member}":""}}}}"#),
+                "{}"
+            )),
             Some(Error::PrivateKey)
         );
     }

@@ -1,11 +1,17 @@
-//! The expected values were computed independently (with Python's hmac) from the protocol specification.
+//! The expected values were computed independently (with Python's hmac) from the protocol
+//! specification.
 
 use super::*;
 
 const SESSION: &str = "wgpt3ylysjjcwdof44ls52t7nq-nhrfgzxfee7glty55p4hlz7qhi";
 
 fn keys(keys: &[&[u8]]) -> MarkerKeys {
-    MarkerKeys::new(keys.iter().map(|key| MarkerKey::new(key).unwrap()).collect()).unwrap()
+    MarkerKeys::new(
+        keys.iter()
+            .map(|key| MarkerKey::new(key).unwrap())
+            .collect(),
+    )
+    .unwrap()
 }
 
 fn marker(groups: &[&str]) -> String {
@@ -23,7 +29,8 @@ fn marker(groups: &[&str]) -> String {
 
 #[test]
 fn marker_matches_vector_in_any_group_order() {
-    let expected = format!("gatepass:session:{SESSION}:1790000000:1790000600:fg3yhmpc4stcoyalirpy2tg4wm");
+    let expected =
+        format!("gatepass:session:{SESSION}:1790000000:1790000600:fg3yhmpc4stcoyalirpy2tg4wm");
     assert_eq!(marker(&["sre", "dev", "Zoë"]), expected);
     assert_eq!(marker(&["dev", "Zoë", "sre"]), expected);
 }
@@ -51,9 +58,24 @@ fn marker_verifies_only_with_original_key_and_fields() {
         keys.verify(cluster, name, groups.iter().copied(), &marker)
     };
     let rotated_keys = keys(&[&[9; 32], &key]);
-    assert!(verify(&rotated_keys, "cluster-1", "idp:alice", &["dev", "sre"]));
-    assert!(!verify(&rotated_keys, "cluster-2", "idp:alice", &["dev", "sre"]));
-    assert!(!verify(&rotated_keys, "cluster-1", "idp:bob", &["dev", "sre"]));
+    assert!(verify(
+        &rotated_keys,
+        "cluster-1",
+        "idp:alice",
+        &["dev", "sre"]
+    ));
+    assert!(!verify(
+        &rotated_keys,
+        "cluster-2",
+        "idp:alice",
+        &["dev", "sre"]
+    ));
+    assert!(!verify(
+        &rotated_keys,
+        "cluster-1",
+        "idp:bob",
+        &["dev", "sre"]
+    ));
     for groups in [
         &["dev"][..],
         &["dev", "sre", "ops"],

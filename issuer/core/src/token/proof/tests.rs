@@ -4,7 +4,8 @@ use serde_json::json;
 
 use super::*;
 
-/// Uses the example key of RFC 7517 appendix A.1. The thumbprint and nonce were computed independently (with Python's hashlib).
+/// Uses the example key of RFC 7517 appendix A.1. The thumbprint and nonce were computed
+/// independently (with Python's hashlib).
 #[test]
 fn commitment_matches_test_vector() {
     let (x, y) = (
@@ -22,7 +23,10 @@ fn commitment_matches_test_vector() {
         id: "1".into(),
         wants_bearer_token: false,
     };
-    assert_eq!(proof.commitment(), "1Fz-inoDvAS1o35a4i1jodPw2peC5H-ih7QfNUYDIVY");
+    assert_eq!(
+        proof.commitment(),
+        "1Fz-inoDvAS1o35a4i1jodPw2peC5H-ih7QfNUYDIVY"
+    );
 }
 
 #[test]
@@ -37,7 +41,10 @@ fn commitment_matches_nonce_of_fake_client() {
         body: b"{}",
         now: Timestamp::from_unix(1),
     };
-    let proof = UnverifiedProof::parse(&text).unwrap().verify(&expected).unwrap();
+    let proof = UnverifiedProof::parse(&text)
+        .unwrap()
+        .verify(&expected)
+        .unwrap();
     assert_eq!(proof.thumbprint(), login.key.thumbprint());
     assert_eq!(proof.commitment(), login.nonce());
     assert_eq!(proof.login_time(), 1_790_000_000);
@@ -84,6 +91,11 @@ proptest! {
 
 #[test]
 fn size_limit_is_inclusive() {
-    let is_too_large = |size| matches!(UnverifiedProof::parse(&"a".repeat(size)), Err(Error::TooLarge));
+    let is_too_large = |size| {
+        matches!(
+            UnverifiedProof::parse(&"a".repeat(size)),
+            Err(Error::TooLarge)
+        )
+    };
     assert!(!is_too_large(limit::PROOF) && is_too_large(limit::PROOF + 1));
 }

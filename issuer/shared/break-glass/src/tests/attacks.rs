@@ -3,13 +3,11 @@
 use frost_ed25519::{SigningPackage, round2};
 
 use super::*;
-use crate::{
-    approver::{ApprovalError, RoundTwo},
-    armor::{self, Armored as _},
-    kit::KitError,
-    request::RequestError,
-    requester::CeremonyError,
-};
+use crate::approver::{ApprovalError, RoundTwo};
+use crate::armor::{self, Armored as _};
+use crate::kit::KitError;
+use crate::request::RequestError;
+use crate::requester::CeremonyError;
 
 /// Modifies a serialized request, as an attacker who relays it could.
 fn tamper(request: &Request, from: &str, to: &str) -> Request {
@@ -23,12 +21,14 @@ fn cannot_sign_below_threshold() {
     let (kit, shares) = generate_kit(3);
     let ceremony = begin_ceremony(&kit, &shares[..2]);
     assert!(matches!(ceremony.finish(), Err(CeremonyError::Incomplete)));
-    // Signing also fails if the attacker bypasses the plugin's threshold check and calls FROST directly.
+    // Signing also fails if the attacker bypasses the plugin's threshold check and calls FROST
+    // directly.
     let message = begin_ceremony(&kit, &[]).request().message(&kit).unwrap();
     let mut nonces = std::collections::BTreeMap::new();
     let mut signers = std::collections::BTreeMap::new();
     for share in &shares[..2] {
-        let (nonce, commitments) = frost_ed25519::round1::commit(share.key().signing_share(), &mut OsRng);
+        let (nonce, commitments) =
+            frost_ed25519::round1::commit(share.key().signing_share(), &mut OsRng);
         nonces.insert(*share.key().identifier(), nonce);
         signers.insert(*share.key().identifier(), commitments);
     }
@@ -56,11 +56,21 @@ fn rejects_kit_that_one_user_could_use_alone() {
     );
     let (key1, key2): (&[&str], &[&str]) = (&[&key1], &[&key2]);
     let ssh = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAID4rEy0QKKyNNfWzLE7r0mhUVbg4JIFbpEaET7Bungtk";
-    let (ssh_work, ssh_home): (&[&str], &[&str]) =
-        (&[&format!("{ssh} alice@work")], &[&format!("{ssh} bob@home")]);
+    let (ssh_work, ssh_home): (&[&str], &[&str]) = (
+        &[&format!("{ssh} alice@work")],
+        &[&format!("{ssh} bob@home")],
+    );
     for (threshold, holders, expected) in [
-        (1, vec![("alice", key1), ("bob", key2)], "must be at least 2"),
-        (0, vec![("alice", key1), ("bob", key2)], "must be at least 2"),
+        (
+            1,
+            vec![("alice", key1), ("bob", key2)],
+            "must be at least 2",
+        ),
+        (
+            0,
+            vec![("alice", key1), ("bob", key2)],
+            "must be at least 2",
+        ),
         (
             3,
             vec![("alice", key1), ("bob", key2)],
@@ -126,24 +136,38 @@ fn rejects_modified_kit() {
     for signature in ["signature", "authoritySignature"] {
         let other_signature = other_file[signature].as_str().unwrap();
         assert!(
-            matches!(parse_with(signature, other_signature), Err(KitError::Signature)),
+            matches!(
+                parse_with(signature, other_signature),
+                Err(KitError::Signature)
+            ),
             "{signature}"
         );
     }
     let old_version = payload.replace(r#""version":2"#, r#""version":1"#);
     let error = parse_with("payload", &old_version).unwrap_err().to_string();
     assert!(error.contains("init --rotate"), "{error}");
-    let error = parse_with("payload", "{\"\\u001b\":1}").unwrap_err().to_string();
+    let error = parse_with("payload", "{\"\\u001b\":1}")
+        .unwrap_err()
+        .to_string();
     assert!(!error.contains('\u{1b}'), "{error}");
-    // An attacker with a quorum of shares could sign these payloads, so validation must reject them regardless of the signature.
+    // An attacker with a quorum of shares could sign these payloads, so validation must reject them
+    // regardless of the signature.
     for (from, to, expected) in [
-        (r#""min_signers":2"#, r#""min_signers":1"#, "must be at least 2"),
+        (
+            r#""min_signers":2"#,
+            r#""min_signers":1"#,
+            "must be at least 2",
+        ),
         (
             r#",{"name":"dave","lock":["passphrase"]}"#,
             "",
             "a key for each holder",
         ),
-        (r#""cluster":"prod""#, r#""cluster":"prod  x""#, "on one line"),
+        (
+            r#""cluster":"prod""#,
+            r#""cluster":"prod  x""#,
+            "on one line",
+        ),
         ("https://server", "http://server", "not a valid https URL"),
     ] {
         assert!(payload.contains(from), "{from}: {payload}");
@@ -185,8 +209,13 @@ fn rejects_share_file_with_mismatched_parts() {
             .encrypt(&ScriptedPrompter::with_secrets(&[passphrase, passphrase]))
             .unwrap()
     };
-    let decrypt =
-        |file: &str| Share::decrypt(file, &[], ScriptedPrompter::with_secrets(&[passphrase]).as_ref());
+    let decrypt = |file: &str| {
+        Share::decrypt(
+            file,
+            &[],
+            ScriptedPrompter::with_secrets(&[passphrase]).as_ref(),
+        )
+    };
     let (bob_file, other_file) = (encrypt(&own_quorum.1[1]), encrypt(&other_quorum.1[1]));
     assert!(decrypt(&bob_file).is_ok());
     let age_header = "-----BEGIN AGE";
@@ -199,12 +228,20 @@ fn rejects_share_file_with_mismatched_parts() {
     let error = decrypt(&swapped).unwrap_err();
     assert!(matches!(error, ShareError::KitMismatch), "{error:?}");
     // Bob's real share under carol's name is rejected, and so is a share from another quorum.
-    let renamed_share = Share::new(own_quorum.0.clone(), name("carol"), own_quorum.1[1].key().clone());
+    let renamed_share = Share::new(
+        own_quorum.0.clone(),
+        name("carol"),
+        own_quorum.1[1].key().clone(),
+    );
     assert!(matches!(
         decrypt(&encrypt(&renamed_share)),
         Err(ShareError::KitMismatch)
     ));
-    let foreign_share = Share::new(own_quorum.0.clone(), name("bob"), other_quorum.1[1].key().clone());
+    let foreign_share = Share::new(
+        own_quorum.0.clone(),
+        name("bob"),
+        other_quorum.1[1].key().clone(),
+    );
     assert!(matches!(
         decrypt(&encrypt(&foreign_share)),
         Err(ShareError::KitMismatch)
@@ -238,7 +275,10 @@ fn rejects_request_with_invalid_terms() {
         "less than ten minutes",
     );
     let time = format!(r#""time":{}"#, NOW.unix_timestamp());
-    assert_rejected(tamper(request, &time, r#""time":-1"#), "an invalid timestamp");
+    assert_rejected(
+        tamper(request, &time, r#""time":-1"#),
+        "an invalid timestamp",
+    );
     assert_rejected(
         tamper(request, r#""key":"B"#, r#""key":"A"#),
         "an invalid public key",
@@ -252,7 +292,10 @@ fn rejects_request_with_invalid_terms() {
     // A request cannot smuggle in a group, a certificate extension or a terminal escape sequence.
     let text = String::from(request.clone());
     for (from, to) in [
-        (r#""by":"alice""#, r#""by":"alice","groups":["system:masters"]"#),
+        (
+            r#""by":"alice""#,
+            r#""by":"alice","groups":["system:masters"]"#,
+        ),
         (r#""seconds":3600"#, r#""seconds":3600,"isCa":true"#),
         (&time, r#""time":9223372036854775807"#),
         (r#""by":"alice""#, r#""by":"alice,O=system:masters""#),
@@ -294,7 +337,8 @@ fn tampered_request_yields_no_signature() {
             ceremony.add_response(&response),
             Err(CeremonyError::RequestMismatch { .. })
         ));
-        // The attacker also rewrites the request hash in the response, but the signature share still covers the tampered request.
+        // The attacker also rewrites the request hash in the response, but the signature share
+        // still covers the tampered request.
         response.request = ceremony.request().hash();
         assert!(matches!(
             ceremony.add_response(&response),
@@ -314,7 +358,10 @@ fn forged_responses_do_not_block_genuine_one() {
         request: genuine.request,
         holder: name("carol"),
         commitments: earlier_grant.signers[shares[2].key().identifier()],
-        share: earlier_grant.shares.get(shares[2].key().identifier()).copied(),
+        share: earlier_grant
+            .shares
+            .get(shares[2].key().identifier())
+            .copied(),
     };
     let altered_response = |change: &dyn Fn(&mut HolderResponse)| {
         let mut response = genuine.clone();
@@ -388,7 +435,8 @@ fn recovers_from_forged_commitment() {
     let sign = |pending: Box<crate::approver::PendingApproval>, round_two: &RoundTwo| {
         pending.sign(round_two).map_err(|(_, error)| error)
     };
-    // A forged signature must fail as `InvalidShare`. `ConflictingResponse` would prompt the requester to restart the ceremony.
+    // A forged signature must fail as `InvalidShare`. `ConflictingResponse` would prompt the
+    // requester to restart the ceremony.
     let genuine = sign(bob, &round_two).unwrap();
     forged.share = genuine.share;
     assert!(matches!(
@@ -424,8 +472,12 @@ fn round_two_signs_only_the_approved_request() {
     let (kit, shares) = generate_kit(2);
     let mut ceremony = begin_ceremony(&kit, &[]);
     let other_ceremony = begin_ceremony(&kit, &[]);
-    let commit = |share: &Share| match approve_request(share.clone(), ceremony.request().clone(), &mut OsRng)
-        .unwrap()
+    let commit = |share: &Share| match approve_request(
+        share.clone(),
+        ceremony.request().clone(),
+        &mut OsRng,
+    )
+    .unwrap()
     {
         Approval::Committed(pending, commitment) => (*pending, commitment),
         Approval::Signed(_) => panic!("signed although the quorum needs two more holders"),
@@ -479,16 +531,21 @@ fn round_two_signs_only_the_approved_request() {
         };
         bob = pending;
     }
-    // The rejected messages did not consume the nonces. This call consumes them, because `sign` takes `self`.
+    // The rejected messages did not consume the nonces. This call consumes them, because `sign`
+    // takes `self`.
     assert!(bob.sign(&genuine).is_ok());
 }
 
 #[test]
 fn signed_messages_are_domain_separated() {
     let (kit, shares) = generate_kit(2);
-    let drill = begin_drill(&kit, &shares[..2]).request().message(&kit).unwrap();
+    let drill = begin_drill(&kit, &shares[..2])
+        .request()
+        .message(&kit)
+        .unwrap();
     assert!(drill.starts_with(b"gatepass/drill/v2\0"));
     let certificate = begin_ceremony(&kit, &[]).request().message(&kit).unwrap();
-    // DER starts with the SEQUENCE tag, whereas a kit's signed message starts with its domain prefix.
+    // DER starts with the SEQUENCE tag, whereas a kit's signed message starts with its domain
+    // prefix.
     assert_eq!(certificate[0], 0x30);
 }

@@ -1,15 +1,18 @@
-//! Files that the first release wrote must stay readable. A holder may need their key share twenty years from now, to sign together with
-//! holders who run other releases.
+//! Files that the first release wrote must stay readable. A holder may need their key share twenty
+//! years from now, to sign together with holders who run other releases.
 
 use serde_json::{Value, json};
-use x509_cert_before::{
-    TbsCertificate,
-    der::{Decode, Encode, asn1::OctetString, oid::AssociatedOid as _},
-    ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage},
-};
+use x509_cert_before::TbsCertificate;
+use x509_cert_before::der::asn1::OctetString;
+use x509_cert_before::der::oid::AssociatedOid as _;
+use x509_cert_before::der::{Decode, Encode};
+use x509_cert_before::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
 
 use super::*;
-use crate::{approver::RoundTwo, armor::read, requester::verify_share, words::sha256};
+use crate::approver::RoundTwo;
+use crate::armor::read;
+use crate::requester::verify_share;
+use crate::words::sha256;
 
 const ALICE: &str = include_str!("first_release/alice.share");
 const BOB: &str = include_str!("first_release/bob.share");
@@ -22,7 +25,12 @@ const TBS_LEAF: &str = include_str!("first_release/leaf.hex");
 const PASSPHRASE: &str = "plausible dogmatic walnut";
 
 fn decrypt_share(file: &str) -> Share {
-    Share::decrypt(file, &[], ScriptedPrompter::with_secrets(&[PASSPHRASE]).as_ref()).unwrap()
+    Share::decrypt(
+        file,
+        &[],
+        ScriptedPrompter::with_secrets(&[PASSPHRASE]).as_ref(),
+    )
+    .unwrap()
 }
 
 #[test]
@@ -69,7 +77,8 @@ fn first_release_files_work_with_each_key_type() {
         Share::decrypt(share, &keys, prompter.as_ref()).unwrap()
     });
     let request: Request = read(include_str!("first_release/keys/request.txt")).unwrap();
-    let bobs_response: HolderResponse = read(include_str!("first_release/keys/answer.txt")).unwrap();
+    let bobs_response: HolderResponse =
+        read(include_str!("first_release/keys/answer.txt")).unwrap();
     let message = request.message(carol.kit()).unwrap();
     for (share, holder_response) in [
         (&bob, bobs_response),
@@ -89,7 +98,8 @@ fn first_release_files_work_with_each_key_type() {
     }
 }
 
-/// Parsers reject unknown members, so adding a JSON member would lock out every holder who has not upgraded.
+/// Parsers reject unknown members, so adding a JSON member would lock out every holder who has not
+/// upgraded.
 #[test]
 fn writes_first_release_format() {
     let bob = decrypt_share(BOB);
@@ -128,7 +138,8 @@ fn encoding_is_stable_across_library_versions() {
     let ca = kit.ca().tbs_certificate().unwrap();
     for tbs in [leaf, ca] {
         let mut parsed = TbsCertificate::from_der(&tbs).unwrap();
-        // Parsing preserves the raw bytes of names and extensions, so rebuild them to make the comparison meaningful.
+        // Parsing preserves the raw bytes of names and extensions, so rebuild them to make the
+        // comparison meaningful.
         for name in [&mut parsed.issuer, &mut parsed.subject] {
             *name = name.to_string().parse().unwrap();
         }
@@ -163,7 +174,10 @@ fn first_fleet_kit_still_issues_certificate() {
     });
     let kit = shares[0].kit();
     let payload = serde_json::to_string(kit.payload()).unwrap();
-    assert_eq!(sha256(&[b"gatepass/kit/v2\0", payload.as_bytes()]), kit.hash().0);
+    assert_eq!(
+        sha256(&[b"gatepass/kit/v2\0", payload.as_bytes()]),
+        kit.hash().0
+    );
     let certificate = fleet::grant(kit, &shares, &[ISSUER]).certificate.unwrap();
     assert!(
         kit.verify_leaf(pem::parse(certificate.pem).unwrap().contents(), ISSUER)

@@ -1,11 +1,9 @@
 //! Kits for a fleet, whose requests and certificates list gateways.
 
 use super::*;
-use crate::{
-    certificate::LeafError,
-    issuers::{IssuersError, MAX_ISSUERS},
-    request::{RequestError, Terms},
-};
+use crate::certificate::LeafError;
+use crate::issuers::{IssuersError, MAX_ISSUERS};
+use crate::request::{RequestError, Terms};
 
 const EU: &str = "https://eu.example";
 const US: &str = "https://us.example:8443";

@@ -1,19 +1,18 @@
-//! Verification of client certificates, including those that a quorum signed with a modified plugin.
+//! Verification of client certificates, including those that a quorum signed with a modified
+//! plugin.
 
-use std::{str::FromStr as _, time::Duration};
+use std::str::FromStr as _;
+use std::time::Duration;
 
-use x509_cert_before::{
-    Certificate, TbsCertificate,
-    der::{Decode as _, DecodePem as _, Encode as _, asn1::UtcTime},
-    name::Name as Subject,
-};
+use x509_cert_before::der::asn1::UtcTime;
+use x509_cert_before::der::{Decode as _, DecodePem as _, Encode as _};
+use x509_cert_before::name::Name as Subject;
+use x509_cert_before::{Certificate, TbsCertificate};
 
 use super::*;
-use crate::{
-    certificate::{LeafError, assemble},
-    keygen::sign_with_keys,
-    kit::signature_bytes,
-};
+use crate::certificate::{LeafError, assemble};
+use crate::keygen::sign_with_keys;
+use crate::kit::signature_bytes;
 
 struct Fixture {
     kit: Kit,
@@ -49,7 +48,11 @@ impl Fixture {
         let mut tbs = self.certificate.tbs_certificate.clone();
         modify(&mut tbs);
         let tbs = tbs.to_der().unwrap();
-        let keys: Vec<_> = self.shares.iter().map(|share| share.key().clone()).collect();
+        let keys: Vec<_> = self
+            .shares
+            .iter()
+            .map(|share| share.key().clone())
+            .collect();
         let signature = sign_with_keys(&keys, &self.kit.payload().keys, &tbs, &mut OsRng).unwrap();
         let der = assemble(&tbs, &signature_bytes(&signature)).unwrap();
         self.kit.verify_leaf(&der, ISSUER).map(drop)
@@ -71,7 +74,10 @@ fn accepts_what_the_quorum_signs() {
     assert_eq!(leaf.user, name("alice"));
     assert_eq!(
         (leaf.not_before, leaf.not_after),
-        (NOW - Duration::from_secs(300), NOW + Duration::from_secs(3300))
+        (
+            NOW - Duration::from_secs(300),
+            NOW + Duration::from_secs(3300)
+        )
     );
     let key = &fixture.certificate.tbs_certificate.subject_public_key_info;
     assert_eq!(leaf.key, key.subject_public_key.raw_bytes());
@@ -149,7 +155,9 @@ fn refuses_a_certificate_without_the_quorums_signature() {
     let mut forged = fixture.certificate.clone();
     forged.signature = other.certificate.signature.clone();
     for certificate in [forged, other.certificate] {
-        let result = fixture.kit.verify_leaf(&certificate.to_der().unwrap(), ISSUER);
+        let result = fixture
+            .kit
+            .verify_leaf(&certificate.to_der().unwrap(), ISSUER);
         assert_eq!(result, Err(LeafError::Signature));
     }
 }
@@ -162,8 +170,8 @@ fn refuses_a_second_encoding_of_a_valid_certificate() {
     other_algorithm.signature_algorithm.oid = "1.3.101.113".parse().unwrap();
     let mut unused_bits = der.clone();
     unused_bits[der.len() - 65] = 1;
-    // The certificate ends with the signature's scalar S, little-endian. Adding the group order to S yields a second signature that
-    // satisfies the verification equation (RFC 8032, section 8.4).
+    // The certificate ends with the signature's scalar S, little-endian. Adding the group order to
+    // S yields a second signature that satisfies the verification equation (RFC 8032, section 8.4).
     let order = b"edd3f55c1a631258d69cf7a2def9de1400000000000000000000000000000010";
     let (mut unreduced, mut carry) = (der.clone(), 0);
     let scalar = &mut unreduced[der.len() - 32..];
@@ -188,7 +196,8 @@ fn refuses_a_second_encoding_of_a_valid_certificate() {
 fn fleet_certificate_needs_its_list_in_a_critical_extension() {
     let fixture = Fixture::for_fleet();
     assert_eq!(fixture.verify_modified(|_| ()), Ok(()));
-    let result = fixture.verify_modified(|tbs| tbs.extensions.as_mut().unwrap()[2].critical = false);
+    let result =
+        fixture.verify_modified(|tbs| tbs.extensions.as_mut().unwrap()[2].critical = false);
     assert_eq!(result, Err(LeafError::UnexpectedContent));
     let result = fixture.verify_modified(|tbs| tbs.extensions.as_mut().unwrap().truncate(2));
     assert_eq!(result, Err(LeafError::UnexpectedContent));

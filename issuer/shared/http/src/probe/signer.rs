@@ -1,12 +1,11 @@
-//! Records which CA signed a server's certificate. reqwest does not report the certificate of a connection through a proxy.
+//! Records which CA signed a server's certificate. reqwest does not report the certificate of a
+//! connection through a proxy.
 
 use std::sync::{Arc, OnceLock};
 
-use rustls::{
-    DigitallySignedStruct, Error, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    pki_types::{CertificateDer, ServerName, UnixTime},
-};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 use x509_parser::parse_x509_certificate;
 
 /// A verifier that records the name of the issuing CA, and delegates all verification to `inner`.
@@ -22,16 +21,26 @@ impl SignerRecorder {
         Self { inner, name }
     }
 
-    /// The issuer name in the server certificate of the earliest handshake, whether or not that certificate was accepted.
+    /// The issuer name in the server certificate of the earliest handshake, whether or not that
+    /// certificate was accepted.
     pub(super) fn name(&self) -> String {
-        self.name.get().map_or("an unnamed CA", String::as_str).to_owned()
+        self.name
+            .get()
+            .map_or("an unnamed CA", String::as_str)
+            .to_owned()
     }
 }
 
 fn issuer_name(der: &[u8]) -> Option<String> {
     let (_, certificate) = parse_x509_certificate(der).ok()?;
-    let name = certificate.issuer().iter_common_name().last()?.as_str().ok()?;
-    // RFC 5280 limits a common name to 64 characters, but an attacker's certificate may exceed that limit.
+    let name = certificate
+        .issuer()
+        .iter_common_name()
+        .last()?
+        .as_str()
+        .ok()?;
+    // RFC 5280 limits a common name to 64 characters, but an attacker's certificate may exceed that
+    // limit.
     Some(name.chars().take(64).collect())
 }
 
@@ -57,7 +66,8 @@ impl ServerCertVerifier for SignerRecorder {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls12_signature(message, certificate, signature)
+        self.inner
+            .verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -66,7 +76,8 @@ impl ServerCertVerifier for SignerRecorder {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls13_signature(message, certificate, signature)
+        self.inner
+            .verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -1,18 +1,17 @@
 use rcgen::{
-    BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa,
-    KeyPair, date_time_ymd,
+    BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose,
+    IsCa, KeyPair, date_time_ymd,
 };
-use rustls::{
-    ClientConnection, Connection, ServerConfig, ServerConnection,
-    pki_types::PrivatePkcs8KeyDer,
-    sign::{CertifiedKey, SingleCertAndKey},
-};
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConnection, Connection, ServerConfig, ServerConnection};
 
 use super::*;
 
 const HOST: &str = "idp.example.com";
 
-/// The parameters of a server certificate that is marked as a CA, as `openssl req -x509` creates by default.
+/// The parameters of a server certificate that is marked as a CA, as `openssl req -x509` creates by
+/// default.
 fn ca_params() -> CertificateParams {
     let mut params = CertificateParams::new([HOST.to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -36,13 +35,19 @@ fn transfer(sender: &mut Connection, receiver: &mut Connection) -> Result<(), ru
     Ok(())
 }
 
-/// Connects to a server that presents `certificate` and signs with `key`. TLS 1.2 and 1.3 must give the same kind of result.
-fn handshake(trusted: &str, certificate: &Certificate, key: &KeyPair) -> Result<(), CertificateError> {
+/// Connects to a server that presents `certificate` and signs with `key`. TLS 1.2 and 1.3 must give
+/// the same kind of result.
+fn handshake(
+    trusted: &str,
+    certificate: &Certificate,
+    key: &KeyPair,
+) -> Result<(), CertificateError> {
     let [tls12, tls13] = [&rustls::version::TLS12, &rustls::version::TLS13].map(|version| {
         let provider = Arc::new(default_provider());
         let key = PrivatePkcs8KeyDer::from(key.serialize_der());
         let key = provider.key_provider.load_private_key(key.into()).unwrap();
-        let identity = SingleCertAndKey::from(CertifiedKey::new(vec![certificate.der().clone()], key));
+        let identity =
+            SingleCertAndKey::from(CertifiedKey::new(vec![certificate.der().clone()], key));
         let server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[version])
             .unwrap()
@@ -50,7 +55,8 @@ fn handshake(trusted: &str, certificate: &Certificate, key: &KeyPair) -> Result<
             .with_cert_resolver(Arc::new(identity));
         let mut server = Connection::from(ServerConnection::new(Arc::new(server)).unwrap());
         let client = Arc::new(client_config(trusted).unwrap());
-        let mut client = Connection::from(ClientConnection::new(client, HOST.try_into().unwrap()).unwrap());
+        let mut client =
+            Connection::from(ClientConnection::new(client, HOST.try_into().unwrap()).unwrap());
         while client.is_handshaking() {
             transfer(&mut client, &mut server).unwrap();
             transfer(&mut server, &mut client).map_err(|error| match error {
@@ -93,22 +99,28 @@ fn rejects_pinned_certificate_for_another_host() {
     let other = CertificateParams::new(["other.example.com".to_owned()]).unwrap();
     for names in [other.subject_alt_names, Vec::new()] {
         let error = pinned_handshake(|params| params.subject_alt_names = names).unwrap_err();
-        assert!(matches!(error, CertificateError::NotValidForNameContext { .. }));
+        assert!(matches!(
+            error,
+            CertificateError::NotValidForNameContext { .. }
+        ));
     }
 }
 
 #[test]
 fn rejects_pinned_certificate_outside_its_validity() {
-    let error = pinned_handshake(|params| params.not_after = date_time_ymd(2001, 1, 1)).unwrap_err();
+    let error =
+        pinned_handshake(|params| params.not_after = date_time_ymd(2001, 1, 1)).unwrap_err();
     assert!(matches!(error, CertificateError::ExpiredContext { .. }));
-    let error = pinned_handshake(|params| params.not_before = date_time_ymd(3001, 1, 1)).unwrap_err();
+    let error =
+        pinned_handshake(|params| params.not_before = date_time_ymd(3001, 1, 1)).unwrap_err();
     assert!(matches!(error, CertificateError::NotValidYetContext { .. }));
 }
 
 #[test]
 fn rejects_pinned_client_certificate() {
-    let result =
-        pinned_handshake(|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth]);
+    let result = pinned_handshake(|params| {
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth]
+    });
     assert_eq!(result, Err(CertificateError::InvalidPurpose));
 }
 

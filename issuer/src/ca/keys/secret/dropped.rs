@@ -1,5 +1,6 @@
-//! The record of the keys that `rotate --emergency` has dropped. It is a ConfigMap that the chart does not render, so no sync, rollback or
-//! uninstallation resets it. Each pod keeps a copy, and restores from it whatever the ConfigMap loses.
+//! The record of the keys that `rotate --emergency` has dropped. It is a ConfigMap that the chart
+//! does not render, so no sync, rollback or uninstallation resets it. Each pod keeps a copy, and
+//! restores from it whatever the ConfigMap loses.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,8 @@ use super::{FIELD_MANAGER, SecretError};
 const LOCAL_COPY: &str = "..dropped-keys";
 const WRITE_BACK: &str = "written-back";
 
-/// When each key was dropped, by fingerprint, and when and by whom one was last written back. Every value starts with its time.
+/// When each key was dropped, by fingerprint, and when and by whom one was last written back. Every
+/// value starts with its time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DroppedKeys(BTreeMap<String, String>);
 
@@ -32,7 +34,9 @@ impl DroppedKeys {
     }
 
     pub(crate) fn contains_any(&self, fingerprints: impl IntoIterator<Item = String>) -> bool {
-        fingerprints.into_iter().any(|key| self.0.contains_key(&key))
+        fingerprints
+            .into_iter()
+            .any(|key| self.0.contains_key(&key))
     }
 
     /// Whether a client CA or a marker key of this set was dropped.
@@ -66,12 +70,14 @@ impl Record {
     /// Adds the ConfigMap to the local copy, and returns that.
     pub(super) async fn load(&self) -> Result<DroppedKeys, SecretError> {
         match self.fetch().await {
-            // The Role of an earlier chart lacks this permission, and the issuer must still start with it.
+            // The Role of an earlier chart lacks this permission, and the issuer must still start
+            // with it.
             Err(kube::Error::Api(status)) if status.code == 403 => {
                 self.permission_warning.call_once(|| {
                     tracing::warn!(
                         config_map = self.name,
-                        "the issuer may not read its record of dropped keys, so a new pod would accept them; apply the current chart's Role"
+                        "the issuer may not read its record of dropped keys, so a new pod would \
+                         accept them; apply the current chart's Role"
                     );
                 });
                 self.merge([])
@@ -80,41 +86,63 @@ impl Record {
         }
     }
 
-    /// Adds the local copy to the ConfigMap. A merge patch removes nothing, so concurrent writers cannot lose each other's keys.
+    /// Adds the local copy to the ConfigMap. A merge patch removes nothing, so concurrent writers
+    /// cannot lose each other's keys.
     pub(crate) async fn publish(&self) -> Result<(), SecretError> {
         let DroppedKeys(data) = DroppedKeys::read(&self.directory)?;
         if data.is_empty() || data == self.fetch().await? {
             return Ok(());
         }
-        // Create the ConfigMap with server-side apply, because only then can RBAC limit `create` to one name.
-        let empty = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": self.name}});
+        // Create the ConfigMap with server-side apply, because only then can RBAC limit `create` to
+        // one name.
+        let empty =
+            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": self.name}});
         let parameters = PatchParams::apply(FIELD_MANAGER);
         for patch in [Patch::Apply(empty), Patch::Merge(json!({"data": data}))] {
-            self.config_maps.patch(&self.name, &parameters, &patch).await?;
+            self.config_maps
+                .patch(&self.name, &parameters, &patch)
+                .await?;
         }
         Ok(())
     }
 
-    /// Adds the keys in `stored` to the local copy, and the pod's own keys, which differ while the Secret holds an old copy.
-    pub(crate) fn add_keys(&self, stored: &Entries, now: Timestamp) -> Result<DroppedKeys, SecretError> {
+    /// Adds the keys in `stored` to the local copy, and the pod's own keys, which differ while the
+    /// Secret holds an old copy.
+    pub(crate) fn add_keys(
+        &self,
+        stored: &Entries,
+        now: Timestamp,
+    ) -> Result<DroppedKeys, SecretError> {
         let mut keys = stored.fingerprints();
         keys.extend(Entries::read(&self.directory)?.fingerprints());
         self.merge(keys.into_iter().map(|key| (key, now.to_rfc3339())))
     }
 
-    pub(super) fn add_write_back(&self, writer: &str, now: Timestamp) -> Result<DroppedKeys, SecretError> {
+    pub(super) fn add_write_back(
+        &self,
+        writer: &str,
+        now: Timestamp,
+    ) -> Result<DroppedKeys, SecretError> {
         // Each change reloads every replica, so record at most one a minute.
         let minute = now.add_seconds(-now.to_unix() % 60);
-        self.merge([(WRITE_BACK.into(), format!("{} {writer}", minute.to_rfc3339()))])
+        self.merge([(
+            WRITE_BACK.into(),
+            format!("{} {writer}", minute.to_rfc3339()),
+        )])
     }
 
     async fn fetch(&self) -> kube::Result<BTreeMap<String, String>> {
         let config_map = self.config_maps.get_opt(&self.name).await?;
-        Ok(config_map.and_then(|object| object.data).unwrap_or_default())
+        Ok(config_map
+            .and_then(|object| object.data)
+            .unwrap_or_default())
     }
 
     /// Of two values, the later one stays.
-    fn merge(&self, new: impl IntoIterator<Item = (String, String)>) -> Result<DroppedKeys, SecretError> {
+    fn merge(
+        &self,
+        new: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<DroppedKeys, SecretError> {
         let DroppedKeys(mut data) = DroppedKeys::read(&self.directory)?;
         let is_later = |(key, value): &(String, String)| data.get(key) < Some(value);
         let later: Vec<_> = new.into_iter().filter(is_later).collect();

@@ -52,7 +52,8 @@ const OWN: [&str; 14] = [
 ];
 /// Placeholder for the issuer's address in the webhook kubeconfigs. An operator replaces it.
 const ADDRESS_PLACEHOLDER: &str = "ADDRESS";
-/// Starts the name of every local file that is not an entry. Kubernetes allows no entry with this prefix.
+/// Starts the name of every local file that is not an entry. Kubernetes allows no entry with this
+/// prefix.
 const RESERVED_PREFIX: &str = "..";
 
 /// The contents of the Secret or of its local copy, by name.
@@ -105,7 +106,9 @@ impl Entries {
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.0.get(name).is_some_and(|content| !content.0.is_empty())
+        self.0
+            .get(name)
+            .is_some_and(|content| !content.0.is_empty())
     }
 
     pub(crate) fn set(&mut self, name: &str, content: impl Into<Vec<u8>>) {
@@ -120,9 +123,12 @@ impl Entries {
         Rotation::parse(&self.text(ROTATION), &self.text(MARKER_KEY)).unwrap_or_default()
     }
 
-    /// The fingerprints of all client CAs and marker keys: the signing, next, previous and retired ones.
+    /// The fingerprints of all client CAs and marker keys: the signing, next, previous and retired
+    /// ones.
     pub(super) fn fingerprints(&self) -> Vec<String> {
-        let signing = SIGNING.iter().flat_map(|name| fingerprints(&self.text(name)));
+        let signing = SIGNING
+            .iter()
+            .flat_map(|name| fingerprints(&self.text(name)));
         let rotation = self.rotation();
         signing
             .chain(rotation.key_files().flat_map(fingerprints))
@@ -130,7 +136,11 @@ impl Entries {
     }
 
     /// Replaces all entries that the issuer creates or is configured with, and keeps the others.
-    pub(super) fn with_own_entries_of(&self, mut other: Self, configured: &BTreeSet<String>) -> Self {
+    pub(super) fn with_own_entries_of(
+        &self,
+        mut other: Self,
+        configured: &BTreeSet<String>,
+    ) -> Self {
         // A sync that empties the Secret does not mean to remove anything.
         if self.is_empty() {
             return other;
@@ -160,7 +170,8 @@ pub(crate) fn parse_marker_key(text: &str) -> Option<MarkerKey> {
     MarkerKey::new(&bytes)
 }
 
-/// Identifies the certificates' keys, the private key or the marker key in a file, whatever their encoding. A key pair has one fingerprint.
+/// Identifies the certificates' keys, the private key or the marker key in a file, whatever their
+/// encoding. A key pair has one fingerprint.
 pub(crate) fn fingerprints(file: &str) -> Vec<String> {
     let pem = pki::extract_certificates(file.as_bytes()).unwrap_or_default();
     let certificates = Certificate::load_pem_chain(pem.as_bytes()).unwrap_or_default();

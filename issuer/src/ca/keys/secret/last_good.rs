@@ -67,7 +67,9 @@ impl LastGood {
     }
 
     pub(crate) async fn read(&self) -> Result<SavedSet, Unavailable> {
-        self.attempt(self.secrets.get(&self.name)).await.map(SavedSet)
+        self.attempt(self.secrets.get(&self.name))
+            .await
+            .map(SavedSet)
     }
 
     /// Replaces `previous` with the entries of `source`.
@@ -79,7 +81,9 @@ impl LastGood {
         let mut secret = previous.0.clone();
         secret.data.clone_from(&source.data);
         let uid = source.uid().unwrap_or_default();
-        secret.annotations_mut().insert(SOURCE_ANNOTATION.into(), uid);
+        secret
+            .annotations_mut()
+            .insert(SOURCE_ANNOTATION.into(), uid);
 
         match self.attempt(replace(&self.secrets, &secret)).await {
             Ok(true) => {
@@ -91,14 +95,20 @@ impl LastGood {
         }
     }
 
-    async fn attempt<T>(&self, request: impl Future<Output = kube::Result<T>>) -> Result<T, Unavailable> {
+    async fn attempt<T>(
+        &self,
+        request: impl Future<Output = kube::Result<T>>,
+    ) -> Result<T, Unavailable> {
         let (cause, error) = match timeout(REQUEST_TIMEOUT, request).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(kube::Error::Api(status))) if matches!(status.code, 403 | 404) => {
                 (Unavailable::NotInstalled, status.message)
             }
             Ok(Err(error)) => (Unavailable::RequestFailed, error_message(&error)),
-            Err(_) => (Unavailable::RequestFailed, "the request timed out".to_owned()),
+            Err(_) => (
+                Unavailable::RequestFailed,
+                "the request timed out".to_owned(),
+            ),
         };
 
         if !self.has_warned.swap(true, Ordering::Relaxed) {

@@ -120,7 +120,11 @@ impl Candidates<'_> {
         }
 
         if self.is_starting || uses_dropped_key {
-            return Ok((Action::TakeUnusable, self.stored.clone(), grace + RESTORE_TIMEOUT));
+            return Ok((
+                Action::TakeUnusable,
+                self.stored.clone(),
+                grace + RESTORE_TIMEOUT,
+            ));
         }
         Err(SecretError::Unusable(reason.to_owned()))
     }

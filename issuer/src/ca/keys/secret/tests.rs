@@ -1,4 +1,5 @@
-//! Replicas with real directories, and a fake API server that stores the Secret and the record of dropped keys.
+//! Replicas with real directories, and a fake API server that stores the Secret and the record of
+//! dropped keys.
 
 mod agreement;
 mod loading;
@@ -97,8 +98,10 @@ impl Cluster {
     }
 
     fn store_in(&self, name: &str, entries: &Entries) {
-        let managed = json!([{"manager": "pipeline", "fieldsV1": {"f:data": {"f:marker.key": {}}}}]);
-        let secret = json!({"metadata": {"name": name, "managedFields": managed}, "data": entries.0});
+        let managed =
+            json!([{"manager": "pipeline", "fieldsV1": {"f:data": {"f:marker.key": {}}}}]);
+        let secret =
+            json!({"metadata": {"name": name, "managedFields": managed}, "data": entries.0});
         self.0.state().insert(name, secret);
     }
 
@@ -338,7 +341,9 @@ async fn running_replica_undoes_every_write_of_a_dropped_key() {
     let keys = cluster.drop_keys(&replica).await;
     let stolen = old.signing_keys();
     let ca_key = KeyPair::from_pem(&stolen.ca_key).unwrap();
-    let reissued = pki::self_signed_ca(ca_key, "renamed", &[], NOW).unwrap().pem();
+    let reissued = pki::self_signed_ca(ca_key, "renamed", &[], NOW)
+        .unwrap()
+        .pem();
     // HMAC pads a short key with zeros.
     let marker_key = BASE64
         .decode(stolen.verifying.marker_key.trim().as_bytes())
@@ -348,7 +353,8 @@ async fn running_replica_undoes_every_write_of_a_dropped_key() {
         signing: stolen.clone(),
         rotation: old.rotating_to(keys.signing_keys()).rotation(),
     };
-    let after_steps = |count| keys.with_keys(&(0..count).fold(retiring.clone(), |keys, _| keys.advance(NOW)));
+    let after_steps =
+        |count| keys.with_keys(&(0..count).fold(retiring.clone(), |keys, _| keys.advance(NOW)));
     for written_back in [
         old.clone(),
         old.without(&["serving-ca.key"]),
@@ -357,7 +363,10 @@ async fn running_replica_undoes_every_write_of_a_dropped_key() {
         keys.with_ca(&stolen),
         keys.with(CA_KEY, &stolen.ca_key),
         keys.with(CA_CERTIFICATE, &(keys.text(CA_CERTIFICATE) + &reissued)),
-        keys.with(MARKER_KEY, &stolen.verifying.marker_key.replace('\n', "\r\n")),
+        keys.with(
+            MARKER_KEY,
+            &stolen.verifying.marker_key.replace('\n', "\r\n"),
+        ),
         keys.with(MARKER_KEY, &padded),
         keys.rotating_to(stolen.clone()),
         after_steps(1),
@@ -381,7 +390,9 @@ async fn source_with_new_signing_keys_takes_effect() {
     cluster.store(&old);
     cluster.drop_keys(&replica).await;
     let new = new_keys();
-    let updated = old.with_ca(&new).with(MARKER_KEY, &new.verifying.marker_key);
+    let updated = old
+        .with_ca(&new)
+        .with(MARKER_KEY, &new.verifying.marker_key);
     cluster.store(&updated);
     let expected = updated.with(DIRECT_MODE_CA, &new.verifying.ca_certificate);
     assert!(replica.sync().await == expected);
@@ -459,7 +470,11 @@ async fn hanging_write_to_the_record_does_not_delay_keys() {
     let (cluster, replica, old) = Cluster::running().await;
     let gate = Arc::clone(&cluster.0.state().create_gate);
     let _hang = gate.lock().await;
-    replica.secret.record.add_write_back("pipeline", NOW).unwrap();
+    replica
+        .secret
+        .record
+        .add_write_back("pipeline", NOW)
+        .unwrap();
     let new = old.with_keys(&Keys::replace_all(new_keys()));
     let replace_keys = async {
         sleep(POLL_INTERVAL * 2).await;

@@ -8,7 +8,8 @@ use serde_json::json;
 use super::*;
 use crate::oidc::jwks::tests::{FakeProvider, METADATA};
 
-/// Runs the check against a provider whose metadata also has the members in `extra_metadata`, and returns the output.
+/// Runs the check against a provider whose metadata also has the members in `extra_metadata`, and
+/// returns the output.
 async fn run_check(provider: &FakeProvider, extra_metadata: Value) -> String {
     let issuer = provider.idp.issuer();
     let mut metadata = provider.idp.metadata(&format!("{issuer}/jwks"));
@@ -51,8 +52,11 @@ async fn run_check(provider: &FakeProvider, extra_metadata: Value) -> String {
 async fn predicts_login_outcome() {
     let provider = FakeProvider::start().await;
     let redirect_to = |url: &str| Some(("location", url.to_owned()));
-    let callback_with_error =
-        |error: &str| redirect_to(&format!("http://127.0.0.1:{ANY_PORT}/callback?error={error}"));
+    let callback_with_error = |error: &str| {
+        redirect_to(&format!(
+            "http://127.0.0.1:{ANY_PORT}/callback?error={error}"
+        ))
+    };
     let invalid_grant = (400, r#"{"error": "invalid_grant"}"#);
     for (prompt_none_response, authorize_response, token_response, expected) in [
         (
@@ -77,15 +81,18 @@ async fn predicts_login_outcome() {
             (302, redirect_to("/oops?error=invalid_client")),
             (200, None),
             invalid_grant,
-            "FAILED   login with client ID gatepass: the provider rejected the login request (invalid_client",
+            "FAILED   login with client ID gatepass: the provider rejected the login request \
+             (invalid_client",
         ),
         (
             (302, callback_with_error("invalid_scope")),
             (200, None),
             invalid_grant,
-            "FAILED   login with client ID gatepass: the provider rejected the login request (invalid_scope",
+            "FAILED   login with client ID gatepass: the provider rejected the login request \
+             (invalid_scope",
         ),
-        // The next two cases are the responses of Keycloak with *Client authentication* on, and of Google.
+        // The next two cases are the responses of Keycloak with *Client authentication* on, and of
+        // Google.
         (
             (302, callback_with_error("login_required")),
             (200, None),
@@ -118,7 +125,8 @@ async fn predicts_login_outcome() {
 #[tokio::test]
 async fn distinguishes_custom_claims_from_typos() {
     let provider = FakeProvider::start().await;
-    let report_for = async |claims: Value| run_check(&provider, json!({"claims_supported": claims})).await;
+    let report_for =
+        async |claims: Value| run_check(&provider, json!({"claims_supported": claims})).await;
     let keycloak_report = report_for(json!(["sub", "preferred_username", "email"])).await;
     assert!(
         keycloak_report.contains("ok       claim groups: ") && !keycloak_report.contains("WARNING"),
@@ -155,7 +163,10 @@ async fn says_why_id_tokens_cannot_be_verified() {
         )
         .await;
         let line = report.lines().next().unwrap();
-        assert!(line.starts_with("FAILED") && line.contains(expected), "{line}");
+        assert!(
+            line.starts_with("FAILED") && line.contains(expected),
+            "{line}"
+        );
         assert!(!line.contains("idp.ca"), "{line}");
     }
 }
@@ -172,6 +183,12 @@ async fn advertised_encryption_fails_only_at_authentik() {
     );
 
     check_id_tokens(issuer, &metadata, &fetcher).await.unwrap();
-    let at_authentik = check_id_tokens(&format!("{issuer}/application/o/k8s/"), &metadata, &fetcher).await;
-    assert!(at_authentik.unwrap_err().to_string().contains("Encryption Key"));
+    let at_authentik =
+        check_id_tokens(&format!("{issuer}/application/o/k8s/"), &metadata, &fetcher).await;
+    assert!(
+        at_authentik
+            .unwrap_err()
+            .to_string()
+            .contains("Encryption Key")
+    );
 }

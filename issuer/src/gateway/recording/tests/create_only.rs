@@ -1,4 +1,5 @@
-//! Tests the recorder with an S3 bucket that allows creating objects, but not overwriting them: its policy requires `If-None-Match`.
+//! Tests the recorder with an S3 bucket that allows creating objects, but not overwriting them: its
+//! policy requires `If-None-Match`.
 
 use std::future::pending;
 use std::sync::{Arc, Mutex};
@@ -11,8 +12,8 @@ use gatepass_core::shell::frames::Channel;
 use object_store::ClientOptions;
 use object_store::aws::AmazonS3Builder;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
-    HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
+    HttpResponseBody, HttpService,
 };
 use tokio::time::sleep;
 
@@ -30,7 +31,8 @@ struct State {
     loses_next_response: bool,
     breaks_next_connection: bool,
     forbids_all_writes: bool,
-    /// The response to `If-None-Match` if the server does not support it. Such a server also forbids overwriting without it.
+    /// The response to `If-None-Match` if the server does not support it. Such a server also
+    /// forbids overwriting without it.
     unsupported_status: Option<StatusCode>,
     conditional_writes: usize,
 }
@@ -73,7 +75,13 @@ impl Bucket {
 
     fn segment_numbers(&self) -> Vec<u32> {
         let state = self.0.lock().unwrap();
-        let parse_number = |key: &String| key.strip_suffix(".age")?.rsplit_once('/')?.1.parse::<u32>().ok();
+        let parse_number = |key: &String| {
+            key.strip_suffix(".age")?
+                .rsplit_once('/')?
+                .1
+                .parse::<u32>()
+                .ok()
+        };
         state.keys.iter().filter_map(parse_number).collect()
     }
 }
@@ -109,7 +117,9 @@ impl HttpService for Bucket {
                 return pending().await;
             };
             let response = Response::builder().status(status).header(ETAG, "\"1\"");
-            Ok(response.body(HttpResponseBody::from(String::new())).unwrap())
+            Ok(response
+                .body(HttpResponseBody::from(String::new()))
+                .unwrap())
         })
     }
 }

@@ -58,7 +58,8 @@ impl Fixture {
     /// A block on `bob` with an account that another cluster has reported.
     fn with_reported(account: &str) -> Self {
         let mut fixture = Self::block("bob");
-        fixture.object["metadata"]["annotations"] = json!({ANNOTATION: json!([account]).to_string()});
+        fixture.object["metadata"]["annotations"] =
+            json!({ANNOTATION: json!([account]).to_string()});
         fixture
     }
 
@@ -101,7 +102,8 @@ impl Fixture {
                     merge_status(&mut self.object, &update.patch);
                 }
                 if self.has_old_crd {
-                    self.object["status"] = json!({"conditions": self.object["status"]["conditions"]});
+                    self.object["status"] =
+                        json!({"conditions": self.object["status"]["conditions"]});
                 }
             }
         }
@@ -124,7 +126,10 @@ impl Fixture {
 }
 
 fn users(names: &[&str]) -> Vec<Target> {
-    names.iter().map(|name| Target::User((*name).into())).collect()
+    names
+        .iter()
+        .map(|name| Target::User((*name).into()))
+        .collect()
 }
 
 #[test]
@@ -132,7 +137,10 @@ fn invalid_revocation_is_refused_until_corrected() {
     let mut fixture = Fixture::new(json!({"target": {"group": "gatepass:x"}}));
     let condition = fixture.settle().conditions.remove(0);
     assert_eq!(condition.status, "False");
-    assert!(condition.message.contains("groups that begin"), "{condition:?}");
+    assert!(
+        condition.message.contains("groups that begin"),
+        "{condition:?}"
+    );
     // Another release words the message differently.
     fixture.object["status"]["conditions"][0]["message"] = "old".into();
     assert!(fixture.update(0).is_none());
@@ -144,7 +152,8 @@ fn invalid_revocation_is_refused_until_corrected() {
 
 #[test]
 fn revocation_that_starts_expired_is_unconfirmed() {
-    let mut fixture = Fixture::new(json!({"target": {"user": "bob"}, "expiresAt": NOW.to_rfc3339()}));
+    let mut fixture =
+        Fixture::new(json!({"target": {"user": "bob"}, "expiresAt": NOW.to_rfc3339()}));
     assert!(matches!(fixture.verdict(), Verdict::Unconfirmed(why) if why.contains("expired")));
 }
 
@@ -163,9 +172,15 @@ fn only_direct_mode_reports_open_streams() {
     for is_direct in [false, true] {
         let mut fixture = Fixture::block("bob");
         fixture.is_direct = is_direct;
-        assert_eq!(fixture.settle().condition(STREAMS_CLOSED).is_some(), is_direct);
+        assert_eq!(
+            fixture.settle().condition(STREAMS_CLOSED).is_some(),
+            is_direct
+        );
         fixture.is_direct = true;
-        assert!(fixture.update(0).is_none(), "an existing status is not rewritten");
+        assert!(
+            fixture.update(0).is_none(),
+            "an existing status is not rewritten"
+        );
     }
 }
 
@@ -247,7 +262,10 @@ fn remembers_a_bounded_number_of_ids() {
         seen.add_id(&id.to_string());
     }
     let is_seen = |id: &str| seen.contains(&Target::Session(id.into()));
-    assert_eq!(["49999", "50000", "100000"].map(is_seen), [false, true, true]);
+    assert_eq!(
+        ["49999", "50000", "100000"].map(is_seen),
+        [false, true, true]
+    );
 }
 
 #[test]
@@ -335,7 +353,8 @@ fn rename_after_the_block_does_not_lift_it() {
 fn repeated_revocation_takes_over_accounts() {
     let block = json!({"target": {"user": "bob"}, "blockIssuance": true});
     let uid = json!({"target": {"uid": "oid"}});
-    let expired = json!({"target": {"user": "bob"}, "blockIssuance": true, "expiresAt": NOW.to_rfc3339()});
+    let expired =
+        json!({"target": {"user": "bob"}, "blockIssuance": true, "expiresAt": NOW.to_rfc3339()});
     let login = |name, time| Sighting {
         uid: "oid",
         ..sighting(name, "a", time)
@@ -388,7 +407,11 @@ fn reported_account_cannot_lock_out_a_known_user() {
                 ..sighting("root", "admin", NOW.add_seconds(-10))
             },
         );
-        assert_eq!(fixture.blocked_accounts().is_empty(), is_spared, "{reported}");
+        assert_eq!(
+            fixture.blocked_accounts().is_empty(),
+            is_spared,
+            "{reported}"
+        );
         assert_eq!(
             fixture.verdict() == Verdict::ProbablyMissed(users(&["root"])),
             is_spared,
@@ -400,12 +423,16 @@ fn reported_account_cannot_lock_out_a_known_user() {
 /// This is the annotation as 9b9d6cfb stored it. That release accepted any subject ID.
 #[test]
 fn blocks_stored_reported_accounts() {
-    let accounts =
-        r#"["wgpt3ylysjjcwdof44ls52t7nq,https://idp.test,cn=bob,dc=a","00u1,https://idp.test,00u1"]"#;
+    let accounts = r#"["wgpt3ylysjjcwdof44ls52t7nq,https://idp.test,cn=bob,dc=a","00u1,https://idp.test,00u1"]"#;
     let mut fixture = Fixture::block("bob");
     fixture.object["metadata"]["annotations"] = json!({"gatepass.dev/accounts": accounts});
 
-    let blocked: Vec<_> = fixture.settle().accounts.iter().map(Account::to_string).collect();
+    let blocked: Vec<_> = fixture
+        .settle()
+        .accounts
+        .iter()
+        .map(Account::to_string)
+        .collect();
     assert_eq!(
         blocked,
         [

@@ -122,7 +122,8 @@ async fn rejects_wrong_nonce_in_id_token() {
     assert_refusal(request, 401, "binding_mismatch").await;
 }
 
-/// Returns a request for a session that started at `login_time`. The time is encoded in the salt from which the nonce is derived.
+/// Returns a request for a session that started at `login_time`. The time is encoded in the salt
+/// from which the nonce is derived.
 fn request_with_login_time(login_time: Timestamp) -> ExchangeRequest {
     let mut request = ExchangeRequest::new();
     request.login = ClientSession::new(login_time.to_unix().unsigned_abs());
@@ -146,7 +147,8 @@ async fn rejects_login_time_after_iat() {
 
 #[tokio::test]
 async fn allows_for_entra_backdating_iat() {
-    const ENTRA: &str = "https://login.microsoftonline.com/11111111-2222-3333-4444-555555555555/v2.0";
+    const ENTRA: &str =
+        "https://login.microsoftonline.com/11111111-2222-3333-4444-555555555555/v2.0";
     let issuer = TestIssuer::configured(|yaml| yaml.replace(ISSUER, ENTRA));
     let exchange = async |login_time, iat| {
         let mut request = request_with_login_time(login_time);
@@ -154,7 +156,8 @@ async fn allows_for_entra_backdating_iat() {
         request.token = Some(OTHER_IDP.sign("ES256", &request.claims));
         issuer.exchange(&request).await
     };
-    // Entra ID backdates `iat` by five minutes, so the login time may be that much later than `iat`, plus 30 s of leeway.
+    // Entra ID backdates `iat` by five minutes, so the login time may be that much later than
+    // `iat`, plus 30 s of leeway.
     exchange(NOW, NOW.add_seconds(-330)).await.assert_issued();
     exchange(NOW, NOW.add_seconds(-331))
         .await
@@ -178,8 +181,8 @@ async fn rejects_overflowing_login_time() {
 
 #[tokio::test]
 async fn checks_login_time_against_login_token() {
-    // The login token was issued an hour ago, but the client claims to have logged in half an hour ago. The refreshed ID token is new, so
-    // only the login token reveals the false claim.
+    // The login token was issued an hour ago, but the client claims to have logged in half an hour
+    // ago. The refreshed ID token is new, so only the login token reveals the false claim.
     for id_token_changes in [json!({}), json!({"nonce": null})] {
         let mut request = request_with_login_time(NOW.add_seconds(-1800));
         request.login_claims = Some(request.claims.clone());

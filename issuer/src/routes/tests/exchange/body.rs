@@ -61,7 +61,10 @@ async fn rejects_missing_token_or_csr() {
 
 #[tokio::test]
 async fn rejects_null_member() {
-    assert_malformed(with_body(|body| body.replacen('{', r#"{"loginToken":null,"#, 1))).await;
+    assert_malformed(with_body(|body| {
+        body.replacen('{', r#"{"loginToken":null,"#, 1)
+    }))
+    .await;
 }
 
 #[tokio::test]
@@ -95,7 +98,8 @@ async fn rejects_malformed_csr() {
 
 #[tokio::test]
 async fn rejects_csr_with_bad_signature() {
-    // First corrupt the signature, which ends at the last byte. Then corrupt the subject, which is part of the signed data.
+    // First corrupt the signature, which ends at the last byte. Then corrupt the subject, which is
+    // part of the signed data.
     let mut der = csr_der(&CsrKey::P256.generate());
     *der.last_mut().unwrap() ^= 1;
     assert_refusal(with_csr(pem(&der)), 400, "bad_csr_signature").await;

@@ -7,7 +7,8 @@ use super::*;
 
 fn certificate_der(response: &Value) -> Vec<u8> {
     let (_, block) =
-        x509_parser::pem::parse_x509_pem(response["certificate"].as_str().unwrap().as_bytes()).unwrap();
+        x509_parser::pem::parse_x509_pem(response["certificate"].as_str().unwrap().as_bytes())
+            .unwrap();
     assert_eq!(block.label, "CERTIFICATE");
     block.contents
 }
@@ -79,8 +80,14 @@ async fn certificate_matches_documented_profile() {
         "the response omits the session marker"
     );
 
-    assert_eq!(certificate.validity().not_before.timestamp(), NOW.to_unix() - 120);
-    assert_eq!(certificate.validity().not_after.timestamp(), NOW.to_unix() + 600);
+    assert_eq!(
+        certificate.validity().not_before.timestamp(),
+        NOW.to_unix() - 120
+    );
+    assert_eq!(
+        certificate.validity().not_after.timestamp(),
+        NOW.to_unix() + 600
+    );
     assert_eq!(certificate.raw_serial().len(), 20);
     assert!(certificate.raw_serial()[0] < 0x80);
 
@@ -89,7 +96,10 @@ async fn certificate_matches_documented_profile() {
     assert!(constraints.critical && !constraints.value.ca);
     let key_usage = certificate.key_usage().unwrap().unwrap();
     assert!(key_usage.critical);
-    assert_eq!(key_usage.value.flags, 1, "digitalSignature and nothing else");
+    assert_eq!(
+        key_usage.value.flags, 1,
+        "digitalSignature and nothing else"
+    );
     let extended_key_usage = certificate.extended_key_usage().unwrap().unwrap();
     let client_auth_only = ExtendedKeyUsage {
         any: false,
@@ -130,7 +140,10 @@ async fn certificate_matches_documented_profile() {
         "no extension is copied from the CSR"
     );
 
-    let hash: String = sha256(&der).iter().map(|byte| format!("{byte:02x}")).collect();
+    let hash: String = sha256(&der)
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
     assert_eq!(response["credentialId"], format!("X509SHA256={hash}"));
 }
 
@@ -147,7 +160,10 @@ async fn response_has_exactly_the_documented_members() {
     }
     let session = response["session"].as_str().unwrap().to_owned();
     let (subject_id, login_id) = session.split_once('-').unwrap();
-    assert_eq!((subject_id, login_id.len()), ("wgpt3ylysjjcwdof44ls52t7nq", 26));
+    assert_eq!(
+        (subject_id, login_id.len()),
+        ("wgpt3ylysjjcwdof44ls52t7nq", 26)
+    );
     response["session"] = json!("…");
     let expected = json!({
         "certificate": "…", "notBefore": "2026-09-21T14:11:20Z", "notAfter": "2026-09-21T14:23:20Z",
@@ -162,7 +178,10 @@ async fn response_has_exactly_the_documented_members() {
 async fn serial_numbers_differ_for_the_same_key() {
     let issuer = TestIssuer::new();
     let request = ExchangeRequest::new();
-    let (first, second) = (issuer.exchange(&request).await, issuer.exchange(&request).await);
+    let (first, second) = (
+        issuer.exchange(&request).await,
+        issuer.exchange(&request).await,
+    );
     let serial = |response: &Value| {
         X509Certificate::from_der(&certificate_der(response))
             .unwrap()
@@ -170,7 +189,10 @@ async fn serial_numbers_differ_for_the_same_key() {
             .raw_serial()
             .to_vec()
     };
-    assert_ne!(serial(first.assert_issued()), serial(second.assert_issued()));
+    assert_ne!(
+        serial(first.assert_issued()),
+        serial(second.assert_issued())
+    );
     assert_eq!(
         first.body["session"], second.body["session"],
         "one login, one session"
@@ -196,8 +218,9 @@ async fn caps_lifetime_at_token_expiry_by_default() {
     let request = ExchangeRequest::with_claims(json!({"exp": NOW.add_seconds(300)}));
     let response = TestIssuer::new().exchange(&request).await;
     assert_eq!(response.assert_issued()["notAfter"], "2026-09-21T14:18:20Z");
-    let uncapped_issuer =
-        TestIssuer::configured(|yaml| yaml.replace("capAtTokenExpiry: true", "capAtTokenExpiry: false"));
+    let uncapped_issuer = TestIssuer::configured(|yaml| {
+        yaml.replace("capAtTokenExpiry: true", "capAtTokenExpiry: false")
+    });
     assert_eq!(
         uncapped_issuer.exchange(&request).await.assert_issued()["notAfter"],
         "2026-09-21T14:23:20Z"
@@ -208,9 +231,10 @@ async fn caps_lifetime_at_token_expiry_by_default() {
 async fn caps_lifetime_at_ca_expiry() {
     let issuer = TestIssuer::new();
     let ca_expiry = issuer.app.config.load().signer.ca().validity().not_after;
-    issuer
-        .clock
-        .store((ca_expiry - Duration::from_secs(59)).to_unix(), Ordering::Relaxed);
+    issuer.clock.store(
+        (ca_expiry - Duration::from_secs(59)).to_unix(),
+        Ordering::Relaxed,
+    );
     let request_at = |now: Timestamp| {
         let login = ClientSession::new(now.to_unix().unsigned_abs());
         let mut claims = claims(&login);
@@ -232,15 +256,19 @@ async fn caps_lifetime_at_ca_expiry() {
         (response.status.as_u16(), &response.body["code"]),
         (500, &json!("internal"))
     );
-    issuer
-        .clock
-        .store((ca_expiry - Duration::from_secs(61)).to_unix(), Ordering::Relaxed);
+    issuer.clock.store(
+        (ca_expiry - Duration::from_secs(61)).to_unix(),
+        Ordering::Relaxed,
+    );
     let response = issuer
         .exchange(&request_at(ca_expiry - Duration::from_secs(61)))
         .await;
     let der = certificate_der(response.assert_issued());
     let (_, certificate) = X509Certificate::from_der(&der).unwrap();
-    assert_eq!(certificate.validity().not_after.timestamp(), ca_expiry.to_unix());
+    assert_eq!(
+        certificate.validity().not_after.timestamp(),
+        ca_expiry.to_unix()
+    );
 }
 
 #[tokio::test]
@@ -324,7 +352,11 @@ async fn rate_limits_anonymous_refusals_separately() {
         raw_proofs: Some(Vec::new()),
         ..ExchangeRequest::new()
     };
-    for path in ["/v1/certificates", "/v1/logout"].into_iter().cycle().take(2000) {
+    for path in ["/v1/certificates", "/v1/logout"]
+        .into_iter()
+        .cycle()
+        .take(2000)
+    {
         issuer
             .post_to(path, &anonymous_request)
             .await
@@ -343,10 +375,17 @@ async fn rate_limits_anonymous_refusals_separately() {
         .store(NOW.add_seconds(1).to_unix(), Ordering::Relaxed);
     issuer.exchange(&anonymous_request).await;
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
-    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    issuer
+        .exchange(&ExchangeRequest::new())
+        .await
+        .assert_issued();
     let records = issuer.audit_sink.records();
-    let records_with_code =
-        |code: &str| -> Vec<_> { records.iter().filter(|record| record["code"] == code).collect() };
+    let records_with_code = |code: &str| -> Vec<_> {
+        records
+            .iter()
+            .filter(|record| record["code"] == code)
+            .collect()
+    };
     assert_eq!(records_with_code("binding_mismatch").len(), 1);
     let anonymous_records = records_with_code("missing_proof");
     assert_eq!(
@@ -383,7 +422,10 @@ async fn does_not_leak_request_secrets() {
     let mut request = ExchangeRequest::with_login_token(json!({"sub": "subject-2"}));
     request.raw_body = Some(request.body());
     let response = issuer.exchange(&request).await;
-    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    issuer
+        .exchange(&ExchangeRequest::new())
+        .await
+        .assert_issued();
     let records = String::from_utf8(issuer.audit_sink.lines.lock().unwrap().clone()).unwrap();
     for secret in request.body().split('"').filter(|text| text.len() > 60) {
         for part in secret.split('.') {

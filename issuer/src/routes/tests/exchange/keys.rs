@@ -70,10 +70,15 @@ async fn recovers_from_provider_outage_at_startup() {
         .exchange(&request_from(&provider))
         .await
         .assert_refused(503, "idp_unavailable");
-    let metadata = provider.idp.metadata(&format!("{}/jwks", provider.idp.issuer()));
+    let metadata = provider
+        .idp
+        .metadata(&format!("{}/jwks", provider.idp.issuer()));
     provider.respond(METADATA, &metadata.to_string());
     advance_time(Duration::from_secs(11)).await;
-    issuer.exchange(&request_from(&provider)).await.assert_issued();
+    issuer
+        .exchange(&request_from(&provider))
+        .await
+        .assert_issued();
 }
 
 #[tokio::test]
@@ -87,7 +92,10 @@ async fn reload_does_not_affect_request_in_flight() {
         active_config.store(Arc::clone(&config_without_provider));
         NOW
     });
-    issuer.exchange(&request_from(&provider)).await.assert_issued();
+    issuer
+        .exchange(&request_from(&provider))
+        .await
+        .assert_issued();
     issuer
         .exchange(&request_from(&provider))
         .await
@@ -98,7 +106,10 @@ async fn reload_does_not_affect_request_in_flight() {
 async fn refreshes_keys_on_unknown_kid() {
     let provider = FakeProvider::start().await;
     let issuer = issuer_trusting(&provider);
-    issuer.exchange(&request_from(&provider)).await.assert_issued();
+    issuer
+        .exchange(&request_from(&provider))
+        .await
+        .assert_issued();
     let key = SigningKey::p256();
     issuer
         .exchange(&request_signed_by_new_key(&provider, &key))
@@ -126,10 +137,14 @@ async fn refreshes_keys_on_unknown_kid() {
 async fn refreshes_keys_on_bad_signature() {
     let provider = FakeProvider::start().await;
     let (old_key, new_key) = (SigningKey::p256(), SigningKey::p256());
-    let request_with_key = |key| request_signed_by(&provider, key, &json!({"alg": "ES256", "kid": "only"}));
+    let request_with_key =
+        |key| request_signed_by(&provider, key, &json!({"alg": "ES256", "kid": "only"}));
     publish(&provider, &[("only", &old_key)]);
     let issuer = issuer_trusting(&provider);
-    issuer.exchange(&request_with_key(&old_key)).await.assert_issued();
+    issuer
+        .exchange(&request_with_key(&old_key))
+        .await
+        .assert_issued();
     publish(&provider, &[("only", &new_key)]);
     for _ in 0..3 {
         issuer
@@ -143,7 +158,10 @@ async fn refreshes_keys_on_bad_signature() {
         "no second fetch within 10 s"
     );
     advance_time(Duration::from_secs(11)).await;
-    issuer.exchange(&request_with_key(&new_key)).await.assert_issued();
+    issuer
+        .exchange(&request_with_key(&new_key))
+        .await
+        .assert_issued();
     issuer
         .exchange(&request_with_key(&old_key))
         .await
@@ -187,8 +205,8 @@ async fn fetches_keys_for_logouts() {
         "iss": provider.idp.issuer(), "aud": CLIENT, "sub": "subject-1", "iat": NOW, "jti": "j-1",
         "events": {"http://schemas.openid.net/event/backchannel-logout": {}},
     });
-    let request =
-        Request::post("/v1/backchannel-logout").header("Content-Type", "application/x-www-form-urlencoded");
+    let request = Request::post("/v1/backchannel-logout")
+        .header("Content-Type", "application/x-www-form-urlencoded");
     let body = format!("logout_token={}", provider.idp.sign("ES256", &claims));
     let response = issuer_trusting(&provider)
         .send(request.body(Body::from(body)).unwrap())
@@ -200,10 +218,16 @@ async fn fetches_keys_for_logouts() {
 async fn uses_only_cached_keys_during_outage() {
     let provider = FakeProvider::start().await;
     let issuer = issuer_trusting(&provider);
-    issuer.exchange(&request_from(&provider)).await.assert_issued();
+    issuer
+        .exchange(&request_from(&provider))
+        .await
+        .assert_issued();
     provider.respond_with(METADATA, 503, None, "");
     advance_time(Duration::from_secs(11)).await;
-    issuer.exchange(&request_from(&provider)).await.assert_issued();
+    issuer
+        .exchange(&request_from(&provider))
+        .await
+        .assert_issued();
     let key = SigningKey::p256();
     issuer
         .exchange(&request_signed_by_new_key(&provider, &key))
@@ -215,7 +239,10 @@ async fn uses_only_cached_keys_during_outage() {
 async fn unrelated_refusal_does_not_refresh_keys() {
     let provider = FakeProvider::start().await;
     let issuer = issuer_trusting(&provider);
-    issuer.exchange(&request_from(&provider)).await.assert_issued();
+    issuer
+        .exchange(&request_from(&provider))
+        .await
+        .assert_issued();
     advance_time(Duration::from_secs(11)).await;
     issuer.set_clock_offset(86_400);
     assert_eq!(issuer.exchange(&request_from(&provider)).await.status, 401);

@@ -1,5 +1,5 @@
-//! The login token: a session's first ID token, whose nonce binds the session to its key. The issuer validates it like any other ID token,
-//! except that it may be old or expired.
+//! The login token: a session's first ID token, whose nonce binds the session to its key. The
+//! issuer validates it like any other ID token, except that it may be old or expired.
 
 use fakes::{SigningKey, compact};
 
@@ -52,24 +52,32 @@ async fn rejects_bad_signature() {
     let key = SigningKey::p256();
     let header = json!({"alg": "ES256", "kid": "p256"}).to_string();
     assert_invalid(with_raw_login_token(|claims| {
-        compact(&header, &claims.to_string(), |message| key.sign("ES256", message))
+        compact(&header, &claims.to_string(), |message| {
+            key.sign("ES256", message)
+        })
     }))
     .await;
 }
 
 #[tokio::test]
 async fn rejects_different_subject() {
-    assert_invalid(ExchangeRequest::with_login_token(json!({"sub": "subject-2"}))).await;
+    assert_invalid(ExchangeRequest::with_login_token(
+        json!({"sub": "subject-2"}),
+    ))
+    .await;
 }
 
 #[tokio::test]
 async fn rejects_different_client() {
     let issuer = TestIssuer::configured(|yaml| {
-        yaml.replace(r#"audiences: ["gatepass"]"#, "audiences: [gatepass, second]")
-            .replace(
-                "      binding: required",
-                "      binding: required\n    - clientId: second",
-            )
+        yaml.replace(
+            r#"audiences: ["gatepass"]"#,
+            "audiences: [gatepass, second]",
+        )
+        .replace(
+            "      binding: required",
+            "      binding: required\n    - clientId: second",
+        )
     });
     let request = ExchangeRequest::with_login_token(json!({"aud": "second"}));
     issuer

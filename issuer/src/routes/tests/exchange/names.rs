@@ -73,16 +73,21 @@ async fn drops_invalid_group_with_warning() {
         );
         let warnings = &response.body["warnings"];
         assert_eq!(warnings.as_array().unwrap().len(), 1, "{warnings}");
-        assert_eq!(issuer.audit_sink.records().last().unwrap()["warnings"], *warnings);
+        assert_eq!(
+            issuer.audit_sink.records().last().unwrap()["warnings"],
+            *warnings
+        );
     }
     let response = issuer
-        .exchange(&ExchangeRequest::with_claims(json!({"groups": "Platform Team "})))
+        .exchange(&ExchangeRequest::with_claims(
+            json!({"groups": "Platform Team "}),
+        ))
         .await;
     assert_eq!(
         response.assert_issued()["warnings"],
         json!([
-            "your group \"Platform Team \" is ignored, because its name begins or ends with whitespace: correct the name at the \
-             identity provider"
+            "your group \"Platform Team \" is ignored, because its name begins or ends with \
+             whitespace: correct the name at the identity provider"
         ])
     );
 }
@@ -126,7 +131,10 @@ async fn prefix_does_not_make_empty_name_valid() {
             json!({"groups": ["system:masters"]}),
         ))
         .await;
-    assert_eq!(response.assert_issued()["groups"], json!(["g:system:masters"]));
+    assert_eq!(
+        response.assert_issued()["groups"],
+        json!(["g:system:masters"])
+    );
 }
 
 #[tokio::test]
@@ -164,13 +172,15 @@ async fn reports_missing_claim_with_advice() {
         // The `profile` scope is already requested, so the advice does not mention it.
         (
             json!({"preferred_username": null}),
-            "`preferred_username`, which is mapped to the username: configure the identity provider to include it in ID tokens, or use \
-             another claim in `authentication.jwt[].claimMappings` in the issuer's configuration",
+            "`preferred_username`, which is mapped to the username: configure the identity \
+             provider to include it in ID tokens, or use another claim in \
+             `authentication.jwt[].claimMappings` in the issuer's configuration",
         ),
         (
             json!({}),
-            "`employee_id`, which is mapped to the uid: add the scope that provides it to `authentication.jwt[].clients[].scopes` in the \
-             issuer's configuration, or add a mapper for ID tokens at the identity provider",
+            "`employee_id`, which is mapped to the uid: add the scope that provides it to \
+             `authentication.jwt[].clients[].scopes` in the issuer's configuration, or add a \
+             mapper for ID tokens at the identity provider",
         ),
     ] {
         let response = issuer.exchange(&ExchangeRequest::with_claims(claims)).await;
@@ -197,9 +207,12 @@ async fn reports_missing_claim_with_advice() {
 
 #[tokio::test]
 async fn suggests_scope_that_is_not_requested() {
-    let issuer = TestIssuer::configured(|yaml| yaml.replace("binding: required", "scopes: [openid]"));
+    let issuer =
+        TestIssuer::configured(|yaml| yaml.replace("binding: required", "scopes: [openid]"));
     let response = issuer
-        .exchange(&ExchangeRequest::with_claims(json!({"preferred_username": null})))
+        .exchange(&ExchangeRequest::with_claims(
+            json!({"preferred_username": null}),
+        ))
         .await;
     let detail = response.body["detail"].as_str().unwrap();
     assert!(detail.contains(": add the scope `profile` to "), "{detail}");
@@ -213,8 +226,11 @@ async fn suggests_spelling_of_mistyped_claim() {
         "preferred-username",
         "username",
     ] {
-        let issuer = TestIssuer::configured(move |yaml| yaml.replace("preferred_username", mistyped));
-        let response = issuer.exchange(&ExchangeRequest::with_claims(json!({}))).await;
+        let issuer =
+            TestIssuer::configured(move |yaml| yaml.replace("preferred_username", mistyped));
+        let response = issuer
+            .exchange(&ExchangeRequest::with_claims(json!({})))
+            .await;
         let detail = response.body["detail"].as_str().unwrap();
         assert!(
             detail.contains(": the token has `preferred_username`, so check"),
@@ -317,8 +333,9 @@ async fn normalizes_groups_claim() {
 async fn rejects_unverified_email() {
     let issuer = TestIssuer::configured(|yaml| yaml.replace(r#""preferred_username""#, "email"));
     for verified in [json!(false), json!("true"), json!(1)] {
-        let request =
-            ExchangeRequest::with_claims(json!({"email": "a@example.com", "email_verified": verified}));
+        let request = ExchangeRequest::with_claims(
+            json!({"email": "a@example.com", "email_verified": verified}),
+        );
         issuer
             .exchange(&request)
             .await
@@ -335,8 +352,8 @@ async fn rejects_unverified_email() {
 
 #[tokio::test]
 async fn requires_email_verified_from_entra() {
-    // Other providers' tokens may omit `email_verified`. Entra ID omits it even for an unverified address, so its tokens are refused
-    // without it.
+    // Other providers' tokens may omit `email_verified`. Entra ID omits it even for an unverified
+    // address, so its tokens are refused without it.
     let entra_url = "https://login.microsoftonline.com/0a1b/v2.0";
     let issuer = TestIssuer::configured(|yaml| {
         yaml.replace(r#""preferred_username""#, "email")

@@ -12,11 +12,15 @@ fn with_proof_header(changes: Value) -> ExchangeRequest {
 }
 
 /// Sends a request with the proofs that `make_proofs` derives from the valid one.
-async fn exchange_with_proofs(make_proofs: impl FnOnce(&ExchangeRequest, String) -> Vec<String>) -> Outcome {
+async fn exchange_with_proofs(
+    make_proofs: impl FnOnce(&ExchangeRequest, String) -> Vec<String>,
+) -> Outcome {
     let issuer = TestIssuer::new();
     let mut request = ExchangeRequest::new();
     request.raw_body = Some(request.body());
-    let valid_proof = request.proofs(issuer.cluster_id(), &request.body()).remove(0);
+    let valid_proof = request
+        .proofs(issuer.cluster_id(), &request.body())
+        .remove(0);
     request.raw_proofs = Some(make_proofs(&request, valid_proof));
     issuer.exchange(&request).await
 }
@@ -72,12 +76,10 @@ async fn rejects_duplicate_claim() {
     let response = exchange_with_proofs(|request, valid_proof| {
         let payload = String::from_utf8(unb64(valid_proof.split('.').nth(1).unwrap())).unwrap();
         let duplicate_claims = payload.replacen('{', r#"{"cluster":"x","#, 1);
-        vec![
-            request
-                .login
-                .key
-                .proof_text(&request.login.key.proof_header().to_string(), &duplicate_claims),
-        ]
+        vec![request.login.key.proof_text(
+            &request.login.key.proof_header().to_string(),
+            &duplicate_claims,
+        )]
     });
     response.await.assert_refused(400, "malformed_proof");
 }
@@ -92,7 +94,12 @@ async fn rejects_wrong_typ() {
         json!("DPOP+JWT"),
         json!(1),
     ] {
-        assert_refusal(with_proof_header(json!({"typ": typ})), 400, "malformed_proof").await;
+        assert_refusal(
+            with_proof_header(json!({"typ": typ})),
+            400,
+            "malformed_proof",
+        )
+        .await;
     }
 }
 
@@ -106,7 +113,12 @@ async fn rejects_wrong_algorithm() {
         json!("EdDSA"),
         json!("RS256"),
     ] {
-        assert_refusal(with_proof_header(json!({"alg": alg})), 400, "malformed_proof").await;
+        assert_refusal(
+            with_proof_header(json!({"alg": alg})),
+            400,
+            "malformed_proof",
+        )
+        .await;
     }
 }
 
@@ -135,7 +147,12 @@ async fn requires_p256_jwk() {
         json!({"kty": "EC", "crv": "P-256", "x": format!("{x}="), "y": x}),
         json!({"kty": "oct", "k": x}),
     ] {
-        assert_refusal(with_proof_header(json!({"jwk": jwk})), 400, "malformed_proof").await;
+        assert_refusal(
+            with_proof_header(json!({"jwk": jwk})),
+            400,
+            "malformed_proof",
+        )
+        .await;
     }
 }
 
@@ -158,7 +175,12 @@ async fn rejects_private_key_in_header() {
 #[tokio::test]
 async fn rejects_point_not_on_curve() {
     let jwk = json!({"kty": "EC", "crv": "P-256", "x": b64([1; 32]), "y": b64([1; 32])});
-    assert_refusal(with_proof_header(json!({"jwk": jwk})), 401, "bad_proof_signature").await;
+    assert_refusal(
+        with_proof_header(json!({"jwk": jwk})),
+        401,
+        "bad_proof_signature",
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -201,7 +223,12 @@ async fn rejects_malformed_claim() {
         json!({"body": b64([0; 31])}),
         json!({"body": "not base64!"}),
     ] {
-        assert_refusal(ExchangeRequest::with_proof_claims(claims), 400, "malformed_proof").await;
+        assert_refusal(
+            ExchangeRequest::with_proof_claims(claims),
+            400,
+            "malformed_proof",
+        )
+        .await;
     }
 }
 

@@ -44,7 +44,10 @@ async fn revocation_refusal_includes_login_after() {
         let refusal = issuer.exchange(&ExchangeRequest::new()).await;
         refusal.assert_refused(403, "revoked");
         assert_eq!(refusal.body["loginAfter"], "2026-09-21T14:14:20Z");
-        assert_eq!(refusal.body["detail"], "access was revoked: laptop\\u{a}stolen");
+        assert_eq!(
+            refusal.body["detail"],
+            "access was revoked: laptop\\u{a}stolen"
+        );
     }
 }
 
@@ -52,14 +55,20 @@ async fn revocation_refusal_includes_login_after() {
 async fn session_revocation_allows_other_logins() {
     let (issuer, request) = (TestIssuer::new(), ExchangeRequest::new());
     let session = issuer.exchange(&request).await.assert_issued()["session"].clone();
-    revoke(&issuer, &spec(Target::Session(session.as_str().unwrap().into())));
+    revoke(
+        &issuer,
+        &spec(Target::Session(session.as_str().unwrap().into())),
+    );
     let refusal = issuer.exchange(&request).await;
     refusal.assert_refused(403, "revoked");
     assert_eq!(
         refusal.body["loginAfter"], "2026-09-21T14:13:20Z",
         "`loginAfter` is the revoked session's login time"
     );
-    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    issuer
+        .exchange(&ExchangeRequest::new())
+        .await
+        .assert_issued();
 }
 
 #[tokio::test]
@@ -84,7 +93,10 @@ async fn accepts_only_logins_over_a_minute_after_cutoff() {
     };
     let issuer = TestIssuer::new();
     revoke(&issuer, &outside_leeway);
-    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    issuer
+        .exchange(&ExchangeRequest::new())
+        .await
+        .assert_issued();
     let within_leeway = RevocationSpec {
         logged_in_before: Some("2026-09-21T14:12:20Z".into()),
         ..outside_leeway
@@ -99,8 +111,9 @@ async fn accepts_only_logins_over_a_minute_after_cutoff() {
 #[tokio::test]
 async fn stale_cache_prevents_issuance_only_in_strict_mode() {
     for (mode, is_issued) in [("best-effort", true), ("strict", false)] {
-        let issuer =
-            TestIssuer::configured(|yaml| yaml.replace("mode: best-effort", &format!("mode: {mode}")));
+        let issuer = TestIssuer::configured(|yaml| {
+            yaml.replace("mode: best-effort", &format!("mode: {mode}"))
+        });
         issuer.app.revocations.mark_synced(NOW.add_seconds(-11));
         let response = issuer.exchange(&ExchangeRequest::new()).await;
         if is_issued {
@@ -109,7 +122,10 @@ async fn stale_cache_prevents_issuance_only_in_strict_mode() {
             response.assert_refused(503, "revocation_view_stale");
         }
         issuer.app.revocations.mark_synced(NOW.add_seconds(-10));
-        issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+        issuer
+            .exchange(&ExchangeRequest::new())
+            .await
+            .assert_issued();
     }
     let mut unsynced_issuer = TestIssuer::new();
     unsynced_issuer.app.revocations = Arc::new(RevocationCache::new(

@@ -24,19 +24,28 @@ fn with_raw_token(sign: impl FnOnce(&Value) -> String) -> ExchangeRequest {
 async fn rejects_too_many_groups_and_reports_count() {
     let issuer = TestIssuer::new();
     // LDAP-style names. Each counts toward the limit with its length plus 12 bytes of overhead.
-    let group =
-        |number| format!("CN=app-{number:04}-administrators,OU=Groups,OU=Region West,DC=example,DC=com");
-    let request_with_groups =
-        |count| ExchangeRequest::with_claims(json!({"groups": (0..count).map(group).collect::<Vec<_>>()}));
+    let group = |number| {
+        format!("CN=app-{number:04}-administrators,OU=Groups,OU=Region West,DC=example,DC=com")
+    };
+    let request_with_groups = |count| {
+        ExchangeRequest::with_claims(json!({"groups": (0..count).map(group).collect::<Vec<_>>()}))
+    };
     let max_groups = limit::NAMES / (group(0).len() + 12);
     let issued = issuer.exchange(&request_with_groups(max_groups)).await;
-    let der_len = issued.assert_issued()["certificate"].as_str().unwrap().len() / 4 * 3;
+    let der_len = issued.assert_issued()["certificate"]
+        .as_str()
+        .unwrap()
+        .len()
+        / 4
+        * 3;
     assert!(der_len < 64 * 1024, "too large for TLS: {der_len}");
     let groups_at_limit: Vec<_> = (0..limit::NAMES / 48)
         .map(|number| format!("{number:036}"))
         .collect();
     issuer
-        .exchange(&ExchangeRequest::with_claims(json!({"groups": groups_at_limit})))
+        .exchange(&ExchangeRequest::with_claims(
+            json!({"groups": groups_at_limit}),
+        ))
         .await
         .assert_issued();
     for count in [max_groups + 1, 800, 1900] {
@@ -92,7 +101,9 @@ async fn rejects_non_canonical_base64() {
 #[tokio::test]
 async fn rejects_duplicate_claim() {
     let request = with_raw_token(|claims| {
-        let payload = claims.to_string().replacen('{', r#"{"sub":"subject-2","#, 1);
+        let payload = claims
+            .to_string()
+            .replacen('{', r#"{"sub":"subject-2","#, 1);
         IDP.sign_text("ES256", &header("ES256").to_string(), &payload)
     });
     assert_refusal(request, 400, "malformed_token").await;
@@ -101,7 +112,9 @@ async fn rejects_duplicate_claim() {
 #[tokio::test]
 async fn rejects_duplicate_header_member() {
     let request = with_raw_token(|claims| {
-        let header_json = header("ES256").to_string().replacen('{', r#"{"alg":"none","#, 1);
+        let header_json = header("ES256")
+            .to_string()
+            .replacen('{', r#"{"alg":"none","#, 1);
         IDP.sign_text("ES256", &header_json, &claims.to_string())
     });
     assert_refusal(request, 400, "malformed_token").await;
@@ -117,7 +130,9 @@ async fn rejects_nesting_deeper_than_32() {
     )
     .await;
     TestIssuer::new()
-        .exchange(&ExchangeRequest::with_claims(json!({"deep": nested_array(31)})))
+        .exchange(&ExchangeRequest::with_claims(
+            json!({"deep": nested_array(31)}),
+        ))
         .await
         .assert_issued();
 }
@@ -180,8 +195,11 @@ async fn ignores_unknown_header_members() {
 async fn does_not_trust_embedded_jwk() {
     let key = SigningKey::p256();
     let header = json!({"alg": "ES256", "kid": "p256", "jwk": key.public_jwk()}).to_string();
-    let request =
-        with_raw_token(|claims| compact(&header, &claims.to_string(), |message| key.sign("ES256", message)));
+    let request = with_raw_token(|claims| {
+        compact(&header, &claims.to_string(), |message| {
+            key.sign("ES256", message)
+        })
+    });
     assert_refusal(request, 401, "bad_signature").await;
 }
 
@@ -226,7 +244,12 @@ async fn rejects_null_nonce() {
 
 #[tokio::test]
 async fn rejects_unknown_provider() {
-    for issuer in ["https://evil.test", "https://idp.test/", "https://IDP.test", ""] {
+    for issuer in [
+        "https://evil.test",
+        "https://idp.test/",
+        "https://IDP.test",
+        "",
+    ] {
         assert_refusal(
             ExchangeRequest::with_claims(json!({"iss": issuer})),
             401,
@@ -268,7 +291,9 @@ async fn rejects_hs256_key_confusion() {
 
 #[tokio::test]
 async fn rejects_unsupported_algorithms() {
-    for alg in ["HS384", "ES521", "ES256K", "RS1", "rs256", "Ed25519", "RSA-OAEP"] {
+    for alg in [
+        "HS384", "ES521", "ES256K", "RS1", "rs256", "Ed25519", "RSA-OAEP",
+    ] {
         assert_refusal(
             with_raw_token(|claims| unsigned(&header(alg), claims)),
             401,
@@ -287,7 +312,8 @@ async fn rejects_kid_of_wrong_key_type() {
         ("ES256", "p384"),
         ("EdDSA", "p256"),
     ] {
-        let request = with_raw_token(|claims| IDP.sign_with_header(&json!({"alg": alg, "kid": kid}), claims));
+        let request =
+            with_raw_token(|claims| IDP.sign_with_header(&json!({"alg": alg, "kid": kid}), claims));
         assert_refusal(request, 401, "unknown_key").await;
     }
 }
@@ -307,8 +333,9 @@ async fn rejects_other_key_under_published_kid() {
 
 #[tokio::test]
 async fn rejects_mismatched_rsa_algorithm() {
-    let request =
-        with_raw_token(|claims| IDP.sign_text("PS256", &header("RS256").to_string(), &claims.to_string()));
+    let request = with_raw_token(|claims| {
+        IDP.sign_text("PS256", &header("RS256").to_string(), &claims.to_string())
+    });
     assert_refusal(request, 401, "bad_signature").await;
 }
 
@@ -430,14 +457,20 @@ async fn requires_azp_with_multiple_audiences() {
 #[tokio::test]
 async fn rejects_azp_outside_audience() {
     let issuer = TestIssuer::configured(|yaml| {
-        yaml.replace(r#"audiences: ["gatepass"]"#, "audiences: [gatepass, second]")
-            .replace(
-                "      binding: required",
-                "      binding: required\n    - clientId: second",
-            )
+        yaml.replace(
+            r#"audiences: ["gatepass"]"#,
+            "audiences: [gatepass, second]",
+        )
+        .replace(
+            "      binding: required",
+            "      binding: required\n    - clientId: second",
+        )
     });
     let request = ExchangeRequest::with_claims(json!({"azp": "second"}));
-    issuer.exchange(&request).await.assert_refused(401, "wrong_party");
+    issuer
+        .exchange(&request)
+        .await
+        .assert_refused(401, "wrong_party");
     issuer
         .exchange(&ExchangeRequest::with_claims(json!({"aud": ["second"]})))
         .await
@@ -457,7 +490,11 @@ async fn rejects_expired_token_after_leeway() {
 #[tokio::test]
 async fn nearly_expired_token_gets_one_minute_certificate() {
     let issuer = TestIssuer::new();
-    for exp in [NOW.add_seconds(-29), NOW.add_seconds(59), NOW.add_seconds(60)] {
+    for exp in [
+        NOW.add_seconds(-29),
+        NOW.add_seconds(59),
+        NOW.add_seconds(60),
+    ] {
         let response = issuer
             .exchange(&ExchangeRequest::with_claims(json!({"exp": exp})))
             .await;
@@ -474,7 +511,9 @@ async fn rejects_future_nbf() {
     )
     .await;
     TestIssuer::new()
-        .exchange(&ExchangeRequest::with_claims(json!({"nbf": NOW.add_seconds(30)})))
+        .exchange(&ExchangeRequest::with_claims(
+            json!({"nbf": NOW.add_seconds(30)}),
+        ))
         .await
         .assert_issued();
 }
@@ -495,7 +534,9 @@ async fn rejects_future_iat() {
     )
     .await;
     TestIssuer::new()
-        .exchange(&ExchangeRequest::with_claims(json!({"iat": NOW.add_seconds(30)})))
+        .exchange(&ExchangeRequest::with_claims(
+            json!({"iat": NOW.add_seconds(30)}),
+        ))
         .await
         .assert_issued();
 }

@@ -14,7 +14,8 @@ fn workload_issuer_with(binding: &str, extra_yaml: &str) -> TestIssuer {
             .replace("binding: required", &format!("binding: {binding}"))
             .replace(
                 "    claimMappings:",
-                "    claimValidationRules: [{claim: owner, requiredValue: example}]\n    claimMappings:",
+                "    claimValidationRules: [{claim: owner, requiredValue: example}]\n    \
+                 claimMappings:",
             )
     })
 }
@@ -36,7 +37,10 @@ async fn nonce_in_audience_binds_token() {
     // In a Kubernetes service account token, `aud` is a list.
     let list_audience_request = with_audience(|nonce| json!([format!("{CLIENT}/{nonce}")]));
     for request in [bound_request(), list_audience_request] {
-        assert_eq!(issuer.exchange(&request).await.assert_issued()["bound"], true);
+        assert_eq!(
+            issuer.exchange(&request).await.assert_issued()["bound"],
+            true
+        );
         assert_eq!(issuer.audit_sink.records().last().unwrap()["bound"], true);
     }
     let attacker_request = ExchangeRequest {
@@ -74,7 +78,8 @@ async fn binding_off_allows_missing_but_not_wrong_nonce() {
     let response = issuer.exchange(&unbound_request).await;
     assert_eq!(response.assert_issued()["bound"], false);
     assert_eq!(issuer.audit_sink.records().last().unwrap()["bound"], false);
-    // An attacker who uses the token with their own key gets the same session ID, so revoking the session stops the attacker too.
+    // An attacker who uses the token with their own key gets the same session ID, so revoking the
+    // session stops the attacker too.
     let stolen_token_request = ExchangeRequest {
         claims: unbound_request.claims.clone(),
         ..ExchangeRequest::new()
@@ -177,6 +182,11 @@ async fn marks_gateway_token_as_workload() {
     let issuer = workload_issuer_with("required", "\ngateway: {}\n");
     let response = issuer.exchange(&bound_request()).await;
     let gateway_token = response.assert_issued()["pass"].as_str().unwrap();
-    let credential = issuer.app.config.load().cluster.authenticate_token(gateway_token);
+    let credential = issuer
+        .app
+        .config
+        .load()
+        .cluster
+        .authenticate_token(gateway_token);
     assert!(credential.unwrap().login().unwrap().is_workload);
 }

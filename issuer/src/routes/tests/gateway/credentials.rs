@@ -1,4 +1,5 @@
-//! The ways to authenticate: a certificate alone, a gateway token with its certificate, and a bearer token.
+//! The ways to authenticate: a certificate alone, a gateway token with its certificate, and a
+//! bearer token.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -22,7 +23,8 @@ struct ClientCredential {
 impl ClientCredential {
     fn from_outcome(outcome: &Outcome) -> Self {
         let response = outcome.assert_issued().clone();
-        let (_, pem) = parse_x509_pem(response["certificate"].as_str().unwrap().as_bytes()).unwrap();
+        let (_, pem) =
+            parse_x509_pem(response["certificate"].as_str().unwrap().as_bytes()).unwrap();
         Self {
             response,
             certificate: pem.contents,
@@ -79,12 +81,17 @@ impl GatewayFixture {
         if let Some(token) = token {
             request = request.header("authorization", format!("Bearer {token}"));
         }
-        self.send_on(request, connection.clone(), Body::empty()).await
+        self.send_on(request, connection.clone(), Body::empty())
+            .await
     }
 
     /// Lists pods. Returns the status and the body.
     async fn list_pods_on(&self, connection: &Connection, token: Option<&str>) -> (u16, Value) {
-        read_json(self.start_request_on(Request::get(PODS), connection, token).await).await
+        read_json(
+            self.start_request_on(Request::get(PODS), connection, token)
+                .await,
+        )
+        .await
     }
 
     async fn list_pods_as_bearer(&self, token: &str) -> (u16, Value) {
@@ -111,21 +118,28 @@ impl GatewayFixture {
 fn assert_unauthorized((status, body): (u16, Value), expected: impl ToString) {
     assert_eq!(status, 401, "{body}");
     assert!(
-        body["message"].as_str().unwrap().contains(&expected.to_string()),
+        body["message"]
+            .as_str()
+            .unwrap()
+            .contains(&expected.to_string()),
         "{body}"
     );
 }
 
 #[tokio::test]
 async fn every_auth_method_yields_the_same_identity() {
-    let extra = "    claimMappings:\n      extra: [{key: example.com/team, valueExpression: claims.sub}]\n";
+    let extra =
+        "    claimMappings:\n      extra: [{key: example.com/team, valueExpression: claims.sub}]\n";
     let issuer = TestIssuer::configured(|yaml| {
         yaml.replacen("    claimMappings:\n", extra, 1) + "gateway: {bearerTokens: always}\n"
     });
     let fixture = GatewayFixture::with_issuer(issuer, |_| Router::new()).await;
     let credential = fixture.obtain_credential(ExchangeRequest::new()).await;
     let expected = fixture
-        .list_pods_on(&credential.mtls_connection(), Some(credential.gateway_token()))
+        .list_pods_on(
+            &credential.mtls_connection(),
+            Some(credential.gateway_token()),
+        )
         .await;
     assert_eq!(
         (expected.0, &expected.1["impersonate-user"]),
@@ -136,7 +150,9 @@ async fn every_auth_method_yields_the_same_identity() {
         json!(["subject-1"])
     );
     assert_eq!(
-        fixture.list_pods_on(&credential.mtls_connection(), None).await,
+        fixture
+            .list_pods_on(&credential.mtls_connection(), None)
+            .await,
         expected
     );
     assert_eq!(
@@ -210,13 +226,17 @@ async fn scoped_certificates_need_their_token() {
     let request_id = user.request_role("debug").await;
     let elevated = ClientCredential::from_outcome(&user.request_token(&request_id).await);
     for scoped in [
-        fixture.obtain_credential(delegation::delegation_request()).await,
+        fixture
+            .obtain_credential(delegation::delegation_request())
+            .await,
         elevated,
     ] {
         assert_eq!(scoped.response["gateway"]["certificateAlone"], false);
-        // The gateway token of a scoped credential is itself a certificate for the same key, so a client could present it in the TLS
-        // handshake.
-        let token = BASE64URL_NOPAD.decode(scoped.gateway_token().as_bytes()).unwrap();
+        // The gateway token of a scoped credential is itself a certificate for the same key, so a
+        // client could present it in the TLS handshake.
+        let token = BASE64URL_NOPAD
+            .decode(scoped.gateway_token().as_bytes())
+            .unwrap();
         for connection in [scoped.mtls_connection(), connection(Some(&token))] {
             assert_unauthorized(
                 fixture.list_pods_on(&connection, None).await,
@@ -239,11 +259,20 @@ async fn gateway_token_needs_its_key_in_every_mode() {
         let fixture = fixture_with_mode(mode).await;
         let (standard, delegated) = (
             fixture.obtain_credential(ExchangeRequest::new()).await,
-            fixture.obtain_credential(delegation::delegation_request()).await,
+            fixture
+                .obtain_credential(delegation::delegation_request())
+                .await,
         );
         let certificate = BASE64URL_NOPAD.encode(&standard.certificate);
-        for token in [standard.gateway_token(), delegated.gateway_token(), &certificate] {
-            assert_unauthorized(fixture.list_pods_as_bearer(token).await, "kubectl gatepass setup");
+        for token in [
+            standard.gateway_token(),
+            delegated.gateway_token(),
+            &certificate,
+        ] {
+            assert_unauthorized(
+                fixture.list_pods_as_bearer(token).await,
+                "kubectl gatepass setup",
+            );
             let disguised_token = format!("gatepass-bearer.{token}.AA");
             assert_unauthorized(
                 fixture.list_pods_as_bearer(&disguised_token).await,
@@ -261,10 +290,14 @@ async fn credentials_of_another_cluster_are_refused() {
     );
     let (own_credential, foreign_credential) = (
         fixture.obtain_credential(ExchangeRequest::new()).await,
-        other_cluster.obtain_credential(ExchangeRequest::new()).await,
+        other_cluster
+            .obtain_credential(ExchangeRequest::new())
+            .await,
     );
     let assert_refused = async |credential: &ClientCredential| {
-        let certificate_result = fixture.list_pods_on(&credential.mtls_connection(), None).await;
+        let certificate_result = fixture
+            .list_pods_on(&credential.mtls_connection(), None)
+            .await;
         assert_unauthorized(certificate_result, CredentialError::UnknownCertificate);
         let bearer_result = fixture.list_pods_as_bearer(credential.bearer_token()).await;
         assert_unauthorized(bearer_result, CredentialError::Forged);
@@ -289,7 +322,9 @@ async fn token_takes_precedence_over_certificate() {
         let refusal = fixture.list_pods_on(&connection, Some(token)).await;
         assert_unauthorized(refusal, "the API server's own address");
     }
-    let delegated = fixture.obtain_credential(delegation::delegation_request()).await;
+    let delegated = fixture
+        .obtain_credential(delegation::delegation_request())
+        .await;
     let secrets = Request::get("/api/v1/namespaces/a/secrets");
     let response = fixture
         .start_request_on(secrets, &connection, Some(delegated.gateway_token()))
@@ -332,7 +367,10 @@ async fn revocation_applies_to_every_auth_method() {
         let credential = fixture.obtain_credential(ExchangeRequest::new()).await;
         let clients = [
             (credential.mtls_connection(), None),
-            (credential.mtls_connection(), Some(credential.gateway_token())),
+            (
+                credential.mtls_connection(),
+                Some(credential.gateway_token()),
+            ),
             (connection(None), Some(credential.bearer_token())),
         ];
         let mut watches = Vec::new();
@@ -352,7 +390,9 @@ async fn revocation_applies_to_every_auth_method() {
                 .all(|(connection, _)| !connection.cancel_handle().is_cancelled())
         );
         fixture.issuer.set_clock_offset(0);
-        let alternate_id = CredentialIds::new(&credential.certificate).alternate.unwrap();
+        let alternate_id = CredentialIds::new(&credential.certificate)
+            .alternate
+            .unwrap();
         let target = if is_alternate {
             &alternate_id
         } else {
@@ -361,7 +401,10 @@ async fn revocation_applies_to_every_auth_method() {
         fixture.revoke(&json!({"target": {member: target}}));
         fixture.reauthorize_streams().await;
         for (connection, token) in &clients {
-            assert!(connection.cancel_handle().is_cancelled(), "{member} {token:?}");
+            assert!(
+                connection.cancel_handle().is_cancelled(),
+                "{member} {token:?}"
+            );
             assert_unauthorized(
                 fixture.list_pods_on(connection, *token).await,
                 "access was revoked",
@@ -390,8 +433,7 @@ async fn revocation_is_401_only_if_the_plugin_can_replace_the_credential() {
             )
             .await;
         assert_eq!(response.status(), status);
-        let expected_warning =
-            r#"299 - "Gatepass: access was revoked: \"stolen\"\\u{a}; log in again: kubectl gatepass login""#;
+        let expected_warning = r#"299 - "Gatepass: access was revoked: \"stolen\"\\u{a}; log in again: kubectl gatepass login""#;
         let actual_warning = response
             .headers()
             .get("warning")
@@ -403,16 +445,19 @@ async fn revocation_is_401_only_if_the_plugin_can_replace_the_credential() {
 
 #[tokio::test]
 async fn bearer_token_is_issued_only_if_requested_and_allowed() {
-    for (mode, expected) in BEARER_MODES
-        .into_iter()
-        .zip([[false, false], [true, false], [true, true]])
+    for (mode, expected) in
+        BEARER_MODES
+            .into_iter()
+            .zip([[false, false], [true, false], [true, true]])
     {
         let fixture = fixture_with_mode(mode).await;
         for (request, is_expected) in [ExchangeRequest::new(), delegation::delegation_request()]
             .into_iter()
             .zip(expected)
         {
-            assert!(fixture.issuer.exchange(&request).await.assert_issued()["bearerToken"].is_null());
+            assert!(
+                fixture.issuer.exchange(&request).await.assert_issued()["bearerToken"].is_null()
+            );
             let credential = fixture.obtain_credential(request).await;
             assert_eq!(
                 credential.response["bearerToken"].is_string(),
@@ -432,7 +477,9 @@ async fn bearer_token_keeps_certificate_limits() {
     let fixture = fixture_with_mode("always").await;
     let (standard, delegated) = (
         fixture.obtain_credential(ExchangeRequest::new()).await,
-        fixture.obtain_credential(delegation::delegation_request()).await,
+        fixture
+            .obtain_credential(delegation::delegation_request())
+            .await,
     );
     let (standard_token, delegated_token) = (standard.bearer_token(), delegated.bearer_token());
     assert_eq!(fixture.list_pods_as_bearer(delegated_token).await.0, 200);
@@ -488,7 +535,8 @@ async fn stricter_mode_invalidates_bearer_tokens() {
 
 #[tokio::test]
 async fn removing_a_key_closes_what_it_signed() {
-    // The clients use a certificate, a gateway token and a bearer token. This gateway token has only a MAC.
+    // The clients use a certificate, a gateway token and a bearer token. This gateway token has
+    // only a MAC.
     for (files, expected) in [
         (&["marker.key"][..], [true; 3]),
         (&["ca.crt", "ca.key"], [true, false, true]),
@@ -497,7 +545,10 @@ async fn removing_a_key_closes_what_it_signed() {
         let credential = fixture.obtain_credential(ExchangeRequest::new()).await;
         let clients = [
             (credential.mtls_connection(), None),
-            (credential.mtls_connection(), Some(credential.gateway_token())),
+            (
+                credential.mtls_connection(),
+                Some(credential.gateway_token()),
+            ),
             (connection(None), Some(credential.bearer_token())),
         ];
         let mut watches = Vec::new();
@@ -515,13 +566,15 @@ async fn removing_a_key_closes_what_it_signed() {
         // A routine rotation: the new keys sign, and the old ones are still listed.
         let new_keys = TestIssuer::new();
         let dir = fixture.issuer.dir.path();
-        let new_file = |name: &str| std::fs::read_to_string(new_keys.dir.path().join(name)).unwrap();
+        let new_file =
+            |name: &str| std::fs::read_to_string(new_keys.dir.path().join(name)).unwrap();
         let old_ca = std::fs::read_to_string(dir.join("ca.crt")).unwrap();
         std::fs::write(dir.join("both.crt"), new_file("ca.crt") + &old_ca).unwrap();
         std::fs::write(dir.join("new-ca.key"), new_file("ca.key")).unwrap();
         std::fs::write(dir.join("new-marker.key"), new_file("marker.key")).unwrap();
         std::fs::set_permissions(dir.join("new-ca.key"), Permissions::from_mode(0o600)).unwrap();
-        std::fs::set_permissions(dir.join("new-marker.key"), Permissions::from_mode(0o600)).unwrap();
+        std::fs::set_permissions(dir.join("new-marker.key"), Permissions::from_mode(0o600))
+            .unwrap();
         fixture.issuer.reload(|yaml| {
             let changes = [
                 (" ca.crt", " both.crt"),
@@ -541,7 +594,10 @@ async fn removing_a_key_closes_what_it_signed() {
         fixture.issuer.reload(|yaml| yaml);
         assert_eq!(closed().await, expected, "{files:?}");
         for ((connection, token), is_closed) in clients.iter().zip(expected) {
-            assert_eq!(fixture.list_pods_on(connection, *token).await.0 == 401, is_closed);
+            assert_eq!(
+                fixture.list_pods_on(connection, *token).await.0 == 401,
+                is_closed
+            );
         }
     }
 }
@@ -561,15 +617,24 @@ async fn hmac_key_cannot_forge_a_bearer_token() {
     let parts: Vec<_> = genuine_credential.bearer_token().split('.').collect();
     let claims = BASE64URL_NOPAD.decode(parts[1].as_bytes()).unwrap();
     let mut claims: Value = serde_json::from_slice(&claims).unwrap();
-    assert_eq!(claims["credentialId"], genuine_credential.member("credentialId"));
+    assert_eq!(
+        claims["credentialId"],
+        genuine_credential.member("credentialId")
+    );
     claims["groups"] = json!(["admins"]);
     let message = format!(
         "{}.{}",
         parts[0],
-        active.cluster.encode_with_mac(MacDomain::BearerToken, &claims)
+        active
+            .cluster
+            .encode_with_mac(MacDomain::BearerToken, &claims)
     );
     let token_signed_by = async |active: &ActiveConfig| {
-        let signature = active.signer.sign_message(message.as_bytes()).await.unwrap();
+        let signature = active
+            .signer
+            .sign_message(message.as_bytes())
+            .await
+            .unwrap();
         format!("{message}.{}", BASE64URL_NOPAD.encode(&signature))
     };
     let other_config = TestIssuer::new().app.config.load_full();
@@ -584,7 +649,8 @@ async fn hmac_key_cannot_forge_a_bearer_token() {
             CredentialError::Forged,
         );
     }
-    // With the CA's signature the same message is accepted, which shows that the forgeries failed only because they lacked it.
+    // With the CA's signature the same message is accepted, which shows that the forgeries failed
+    // only because they lacked it.
     assert_eq!(
         fixture
             .list_pods_as_bearer(&token_signed_by(&active).await)
@@ -626,16 +692,23 @@ async fn access_reviews_count_as_open_requests() {
         std::future::pending::<()>().await;
     };
     let fixture = Arc::new(
-        GatewayFixture::with_api_routes(|_| Router::new().route(SELF_ACCESS_REVIEWS, post(never_responds)))
-            .await,
+        GatewayFixture::with_api_routes(|_| {
+            Router::new().route(SELF_ACCESS_REVIEWS, post(never_responds))
+        })
+        .await,
     );
     let (standard, delegated) = (
         fixture.obtain_credential(ExchangeRequest::new()).await,
-        fixture.obtain_credential(delegation::delegation_request()).await,
+        fixture
+            .obtain_credential(delegation::delegation_request())
+            .await,
     );
     let reviews = [
         (Request::post(SELF_ACCESS_REVIEWS), delegated),
-        (Request::get(PODS).header("impersonate-user", "bob"), standard),
+        (
+            Request::get(PODS).header("impersonate-user", "bob"),
+            standard,
+        ),
     ];
     let mut pending_requests = Vec::new();
     for (request, credential) in reviews {
@@ -653,7 +726,8 @@ async fn access_reviews_count_as_open_requests() {
         arrival_receiver.recv().await;
     }
     fixture.assert_metric("open_requests 2");
-    // Because both requests count as open while their reviews are pending, a revocation closes them.
+    // Because both requests count as open while their reviews are pending, a revocation closes
+    // them.
     fixture.revoke(&json!({"target": {"user": "idp:alice"}, "blockIssuance": true}));
     fixture.reauthorize_streams().await;
     for request in pending_requests {
@@ -671,7 +745,8 @@ async fn rotation_fails_no_request_and_then_ends_the_old_credentials() {
         fixture.issuer.load_keys(keys, |_| {});
         credentials.push(fixture.obtain_credential(ExchangeRequest::new()).await);
     }
-    // Each row is a replica at one step. Each column is the step of the replica that issued the credential.
+    // Each row is a replica at one step. Each column is the step of the replica that issued the
+    // credential.
     let accepted = [
         [true, true, false, false, false],
         [true; 5],
@@ -684,7 +759,10 @@ async fn rotation_fails_no_request_and_then_ends_the_old_credentials() {
         for (credential, is_accepted) in credentials.iter().zip(accepted) {
             for (connection, token) in [
                 (credential.mtls_connection(), None),
-                (credential.mtls_connection(), Some(credential.gateway_token())),
+                (
+                    credential.mtls_connection(),
+                    Some(credential.gateway_token()),
+                ),
                 (connection(None), Some(credential.bearer_token())),
             ] {
                 let (status, body) = fixture.list_pods_on(&connection, token).await;

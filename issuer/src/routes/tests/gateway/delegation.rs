@@ -12,7 +12,10 @@ pub(super) fn delegation_request() -> ExchangeRequest {
 
 pub(super) async fn with_delegation(mut fixture: GatewayFixture) -> GatewayFixture {
     let response = fixture.issuer.exchange(&delegation_request()).await;
-    fixture.gateway_token = response.assert_issued()["pass"].as_str().unwrap().to_owned();
+    fixture.gateway_token = response.assert_issued()["pass"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     fixture
 }
 
@@ -29,8 +32,10 @@ async fn delegation_requires_gateway_and_is_audited() {
 
 #[tokio::test]
 async fn delegation_allows_only_plain_reads() {
-    let fixture =
-        with_delegation(GatewayFixture::with_api_routes(|_| authorizing_api_server(|_| true)).await).await;
+    let fixture = with_delegation(
+        GatewayFixture::with_api_routes(|_| authorizing_api_server(|_| true)).await,
+    )
+    .await;
     let pods = "/api/v1/namespaces/a/pods";
     let (status, upstream_headers) = fixture.get_with_key(pods, Some(&fixture.key_id), &[]).await;
     let delegation_header = &upstream_headers["impersonate-extra-gatepass.dev%2flent"];
@@ -43,7 +48,9 @@ async fn delegation_allows_only_plain_reads() {
         (pods, &[("upgrade", "websocket")]),
         (pods, &[("impersonate-user", "bob")]),
     ] {
-        let (status, body) = fixture.get_with_key(path, Some(&fixture.key_id), headers).await;
+        let (status, body) = fixture
+            .get_with_key(path, Some(&fixture.key_id), headers)
+            .await;
         assert_eq!(status, 403, "{path} {headers:?}: {body}");
     }
 }
@@ -75,7 +82,10 @@ async fn access_reviews_reflect_delegation() {
 #[tokio::test]
 async fn delegated_certificate_omits_username() {
     let fixture = GatewayFixture::new().await;
-    for (request, has_username) in [(ExchangeRequest::new(), true), (delegation_request(), false)] {
+    for (request, has_username) in [
+        (ExchangeRequest::new(), true),
+        (delegation_request(), false),
+    ] {
         let response = fixture.issuer.exchange(&request).await;
         let certificate = response.assert_issued()["certificate"].as_str().unwrap();
         let (_, pem) = parse_x509_pem(certificate.as_bytes()).unwrap();

@@ -20,7 +20,9 @@ async fn start_api_server() -> (kube::Config, oneshot::Sender<()>) {
     let pair = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let key = pair.signing_key.serialize_der().try_into().unwrap();
     let tls = rustls::ServerConfig::builder().with_no_client_auth();
-    let mut tls = tls.with_single_cert(vec![pair.cert.der().clone()], key).unwrap();
+    let mut tls = tls
+        .with_single_cert(vec![pair.cert.der().clone()], key)
+        .unwrap();
     tls.alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -41,7 +43,10 @@ async fn start_api_server() -> (kube::Config, oneshot::Sender<()>) {
         }
     });
 
-    (anonymous_config(&url, Some(&pair.cert.pem())).unwrap(), running)
+    (
+        anonymous_config(&url, Some(&pair.cert.pem())).unwrap(),
+        running,
+    )
 }
 
 #[tokio::test]
@@ -59,7 +64,8 @@ async fn first_stream_ends_when_the_api_server_hangs() {
 
         drop(running);
         tokio::time::pause();
-        let end = tokio::time::timeout(Duration::from_secs(65), response.into_body().collect()).await;
+        let end =
+            tokio::time::timeout(Duration::from_secs(65), response.into_body().collect()).await;
         assert!(end.is_ok(), "{path} is still open");
         tokio::time::resume();
     }

@@ -1,4 +1,5 @@
-//! Session recording: which shells the gateway records or refuses, and which headers it forwards to the API server.
+//! Session recording: which shells the gateway records or refuses, and which headers it forwards to
+//! the API server.
 
 use age::secrecy::ExposeSecret as _;
 use fakes::quorum::Quorum;
@@ -9,7 +10,8 @@ use crate::recordings::keys::{Identities, hash};
 
 const EXEC: &str = "/api/v1/namespaces/shop/pods/web/exec?command=sh&stdin=1&stdout=1";
 const KUBELET_RUN: &str = "/api/v1/nodes/one/proxy/run/shop/web/app";
-/// The fake API server does not perform the upgrade. It responds with 200 and the headers that it received.
+/// The fake API server does not perform the upgrade. It responds with 200 and the headers that it
+/// received.
 const WEBSOCKET: (&str, &str) = ("upgrade", "websocket");
 const SPDY: (&str, &str) = ("upgrade", "SPDY/3.1");
 
@@ -19,7 +21,10 @@ struct Recordings(tempfile::TempDir);
 impl Recordings {
     /// Enables session recording. `changes` is merged into the recording configuration.
     fn enable(fixture: &GatewayFixture, changes: &Value) -> Self {
-        let (dir, key) = (tempfile::tempdir().unwrap(), age::x25519::Identity::generate());
+        let (dir, key) = (
+            tempfile::tempdir().unwrap(),
+            age::x25519::Identity::generate(),
+        );
         std::fs::write(dir.path().join("key"), key.to_string().expose_secret()).unwrap();
         let mut section = json!({"storage": "store", "recipients": [key.to_public().to_string()]});
         merge(&mut section, changes);
@@ -48,7 +53,8 @@ impl Recordings {
         .unwrap();
         let mut identities = Identities::default();
         identities.add_file(&self.0.path().join("key")).unwrap();
-        let mut header: Value = serde_json::from_slice(&identities.decrypt(&segment).unwrap()).unwrap();
+        let mut header: Value =
+            serde_json::from_slice(&identities.decrypt(&segment).unwrap()).unwrap();
         (segment, header["gatepass"].take())
     }
 }
@@ -76,7 +82,8 @@ impl GatewayFixture {
         let pem = quorum
             .sign(key.public_key_raw(), NOW.add_seconds(3000).to_unix())
             .pem;
-        let certificate = ClientCertificate::parse(&parse_x509_pem(pem.as_bytes()).unwrap().1.contents);
+        let certificate =
+            ClientCertificate::parse(&parse_x509_pem(pem.as_bytes()).unwrap().1.contents);
         let connection = Connection::new(certificate, None, CancelHandle::default());
         let request = Request::get(EXEC).header(upgrade.0, upgrade.1);
         self.send_on(request, connection, Body::empty())
@@ -123,12 +130,22 @@ async fn stores_user_role_and_reason_before_forwarding() {
 
 #[tokio::test]
 async fn applies_only_to_selected_shells() {
-    let (regular_fixture, (elevated_fixture, _)) = (GatewayFixture::new().await, sudo_fixture().await);
-    // SPDY shells and `nodes/proxy` commands cannot be recorded, so a 403 for them shows that recording applies.
+    let (regular_fixture, (elevated_fixture, _)) =
+        (GatewayFixture::new().await, sudo_fixture().await);
+    // SPDY shells and `nodes/proxy` commands cannot be recorded, so a 403 for them shows that
+    // recording applies.
     for (fixture, selector, expected) in [
         (&regular_fixture, json!(null), [403, 403]),
-        (&regular_fixture, json!({"namespaces": ["shop"]}), [403, 403]),
-        (&regular_fixture, json!({"namespaces": ["payments"]}), [200, 403]),
+        (
+            &regular_fixture,
+            json!({"namespaces": ["shop"]}),
+            [403, 403],
+        ),
+        (
+            &regular_fixture,
+            json!({"namespaces": ["payments"]}),
+            [200, 403],
+        ),
         (
             &regular_fixture,
             json!({"sudo": true, "breakGlass": true}),
@@ -164,7 +181,10 @@ async fn refuses_undecodable_protocols_in_both_modes() {
         for headers in [
             &[SPDY][..],
             &[SPDY, WEBSOCKET],
-            &[WEBSOCKET, ("sec-websocket-protocol", "v4.base64.channel.k8s.io")],
+            &[
+                WEBSOCKET,
+                ("sec-websocket-protocol", "v4.base64.channel.k8s.io"),
+            ],
             &[
                 WEBSOCKET,
                 ("sec-websocket-protocol", "SPDY/3.1+v4.channel.k8s.io"),
@@ -205,7 +225,11 @@ async fn strips_undecodable_handshake_options() {
         upstream_headers["sec-websocket-protocol"],
         json!(["v4.channel.k8s.io"])
     );
-    for name in ["sec-websocket-extensions", "content-length", "transfer-encoding"] {
+    for name in [
+        "sec-websocket-extensions",
+        "content-length",
+        "transfer-encoding",
+    ] {
         assert!(upstream_headers[name].is_null(), "{upstream_headers}");
     }
 }
@@ -218,7 +242,8 @@ async fn storage_failure_refuses_shells_only_in_required_mode() {
     assert_eq!(status, 503);
     insta::assert_snapshot!(
         refusal["message"].as_str().unwrap(),
-        @"Gatepass: this shell must be recorded, but the storage for recordings is unavailable or full; contact your platform team"
+        @"Gatepass: this shell must be recorded, but the storage for recordings is unavailable or \
+          full; contact your platform team"
     );
     assert_eq!(
         fixture.get(EXEC, &[SPDY]).await,
@@ -266,7 +291,9 @@ async fn forbidden_shell_stores_nothing_and_cannot_upgrade() {
     let fixture = GatewayFixture::with_api_routes(routes).await;
     let recordings = Recordings::enable(&fixture, &json!({}));
     for upgrade in [WEBSOCKET, SPDY] {
-        let (status, upstream_headers) = fixture.get(EXEC, &[upgrade, ("connection", "upgrade")]).await;
+        let (status, upstream_headers) = fixture
+            .get(EXEC, &[upgrade, ("connection", "upgrade")])
+            .await;
         assert_eq!(
             (status, &upstream_headers["impersonate-user"]),
             (403, &json!(["idp:alice"]))
@@ -282,7 +309,12 @@ async fn forbidden_shell_stores_nothing_and_cannot_upgrade() {
 #[tokio::test]
 async fn names_missing_get_permission() {
     let create_only = get(StatusCode::FORBIDDEN).post(StatusCode::BAD_REQUEST);
-    let routes = |_: &App| Router::new().route("/api/v1/namespaces/shop/pods/web/{subresource}", create_only);
+    let routes = |_: &App| {
+        Router::new().route(
+            "/api/v1/namespaces/shop/pods/web/{subresource}",
+            create_only,
+        )
+    };
     let fixture = GatewayFixture::with_api_routes(routes).await;
     let _recordings = Recordings::enable(&fixture, &json!({}));
     for subresource in ["exec", "attach"] {
@@ -308,7 +340,8 @@ async fn records_input_unless_a_terminal_echoes_it() {
         ("web/exec?stdout=1&tty=1", false),
         ("web/exec?stdout=1", true),
         ("web/exec?stdout=0&tty=1", true),
-        // For `attach`, the kubelet ignores the `tty` parameter and uses the container's own `tty` setting.
+        // For `attach`, the kubelet ignores the `tty` parameter and uses the container's own `tty`
+        // setting.
         ("web/attach?stdout=1&tty=1&container=app", true),
         ("web/attach?stdout=1&container=debugger", false),
         ("unreadable/attach?stdout=1&tty=1", true),

@@ -14,7 +14,11 @@ impl GatewayFixture {
         let forwarded_records = records.filter(|record| record["event"] == "gateway.passed");
         forwarded_records
             .map(|record| {
-                format!("{} {} {}", record["method"], record["path"], record["status"]).replace('"', "")
+                format!(
+                    "{} {} {}",
+                    record["method"], record["path"], record["status"]
+                )
+                .replace('"', "")
             })
             .collect()
     }
@@ -45,7 +49,8 @@ async fn audits_plain_reads_only_under_sudo() {
         fixture.audited_requests().await,
         ["POST /api/v1/secrets 201", "GET /api/v1/nodes 200"]
     );
-    // The latency metric counts three of the four requests. It excludes watches, which would distort it.
+    // The latency metric counts three of the four requests. It excludes watches, which would
+    // distort it.
     fixture.assert_metric("seconds_count 3");
 
     let (fixture, _) = sudo_fixture().await;
@@ -87,7 +92,10 @@ async fn reports_user_activity() {
         (&*session.user, &*session.by, &session.open[..]),
         ("idp:alice", "kubectl", &["/api/v1/nodes".into()][..])
     );
-    assert_eq!(fixture.issuer.audit_sink.records()[0]["session"], session.session);
+    assert_eq!(
+        fixture.issuer.audit_sink.records()[0]["session"],
+        session.session
+    );
     drop(watch);
     assert_eq!(fixture.gateway.activity().sessions[0].open, [""; 0]);
 

@@ -1,4 +1,5 @@
-//! `gateway.streams.requireRenewal`. Alice opens a watch with a token that expires after 600 s, and the grace period is 30 s.
+//! `gateway.streams.requireRenewal`. Alice opens a watch with a token that expires after 600 s, and
+//! the grace period is 30 s.
 
 use gatepass_api::revocation::RevocationSpec;
 use gatepass_core::policy::revocation::ValidRevocation;
@@ -29,7 +30,9 @@ impl Watch {
         let connection = connection_with_key(Some(&fixture.key_id));
         let request = Request::get("/api/v1/pods?watch=1")
             .header("authorization", format!("Bearer {}", fixture.gateway_token));
-        let response = fixture.send_on(request, connection.clone(), Body::empty()).await;
+        let response = fixture
+            .send_on(request, connection.clone(), Body::empty())
+            .await;
         assert_eq!(response.status(), 200);
         Self {
             fixture,
@@ -39,7 +42,8 @@ impl Watch {
         }
     }
 
-    /// Sets the clock to this many seconds after the watch was opened, and returns whether the watch is still open.
+    /// Sets the clock to this many seconds after the watch was opened, and returns whether the
+    /// watch is still open.
     fn is_open_at(&self, seconds: i64) -> bool {
         self.fixture
             .issuer
@@ -74,7 +78,8 @@ impl Watch {
         .await
     }
 
-    /// Asserts that the token gets this status from a client and from a peer, and does not move the deadline.
+    /// Asserts that the token gets this status from a client and from a peer, and does not move the
+    /// deadline.
     async fn assert_no_renewal(&self, token: &str, status: u16) {
         for path in PATHS {
             let (actual, body) = self.present(path, token).await;
@@ -103,7 +108,12 @@ async fn closes_unrenewed_request_and_says_why() {
     drop(watch.response);
     let record = watch.fixture.take_records().await.pop().unwrap();
     assert_eq!(record["closed"]["reason"], "not-renewed");
-    assert!(record["closed"]["message"].as_str().unwrap().contains("upgrade"));
+    assert!(
+        record["closed"]["message"]
+            .as_str()
+            .unwrap()
+            .contains("upgrade")
+    );
     let app = &watch.fixture.issuer.app;
     let metrics = app.metrics.render(&app.revocations, NOW);
     assert!(metrics.contains(r#"gatepass_gateway_closed_requests_total{reason="not-renewed"} 1"#));
@@ -142,7 +152,13 @@ async fn replayed_token_neither_extends_nor_shortens() {
         assert_eq!(watch.present(PATHS[0], token).await.0, 200);
     }
     assert!(watch.is_open_at(729));
-    assert_eq!(watch.present(PATHS[0], &watch.fixture.gateway_token).await.0, 403);
+    assert_eq!(
+        watch
+            .present(PATHS[0], &watch.fixture.gateway_token)
+            .await
+            .0,
+        403
+    );
     assert!(!watch.is_open_at(730));
 }
 
@@ -177,7 +193,9 @@ async fn forged_token_does_not_renew() {
     let token = watch.token_at(500).await;
     let (claims, _) = token.rsplit_once('.').unwrap();
     let (_, old_mac) = watch.fixture.gateway_token.rsplit_once('.').unwrap();
-    watch.assert_no_renewal(&format!("{claims}.{old_mac}"), 403).await;
+    watch
+        .assert_no_renewal(&format!("{claims}.{old_mac}"), 403)
+        .await;
 }
 
 #[tokio::test]
@@ -212,6 +230,12 @@ async fn is_off_by_default() {
     let watch = Watch::open_with(|yaml| yaml + "gateway: {}\n").await;
     let issued = watch.fixture.issuer.exchange(&watch.login).await;
     assert!(issued.assert_issued()["gateway"]["requiresRenewal"].is_null());
-    assert_eq!(watch.present(PATHS[0], &watch.fixture.gateway_token).await.0, 404);
+    assert_eq!(
+        watch
+            .present(PATHS[0], &watch.fixture.gateway_token)
+            .await
+            .0,
+        404
+    );
     assert!(watch.is_open_at(11 * 3600));
 }

@@ -1,4 +1,5 @@
-//! A TLS-terminating proxy sends the requests of several users over one HTTP/2 connection. These tests use the real listener.
+//! A TLS-terminating proxy sends the requests of several users over one HTTP/2 connection. These
+//! tests use the real listener.
 
 use std::future::{pending, poll_fn};
 
@@ -40,8 +41,13 @@ impl Proxy {
             server_identity.cert.pem(),
             server_identity.signing_key.serialize_pem(),
         );
-        let tls =
-            server::server_config(&certificate, &key, TlsVersion::V1_3, ClientAuthMode::Disabled).unwrap();
+        let tls = server::server_config(
+            &certificate,
+            &key,
+            TlsVersion::V1_3,
+            ClientAuthMode::Disabled,
+        )
+        .unwrap();
         let trusted_proxies = TrustedProxies::new(vec!["127.0.0.1/32".parse().unwrap()]);
         let config = ArcSwap::from_pointee(ListenerConfig {
             terminating: Some(TerminatingProxies::new(trusted_proxies, Arc::clone(&tls))),
@@ -57,8 +63,13 @@ impl Proxy {
             shutdown_timeout: TIMEOUT,
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let router = router(fixture.issuer.app.clone(), Some(Arc::clone(&fixture.gateway)));
+        let stream = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
+        let router = router(
+            fixture.issuer.app.clone(),
+            Some(Arc::clone(&fixture.gateway)),
+        );
         tokio::spawn(server::serve(
             listener,
             Some(config.into()),
@@ -71,18 +82,23 @@ impl Proxy {
 
         let mut tls = gatepass_http::tls::client_config(&certificate).unwrap();
         tls.alpn_protocols = vec![b"h2".to_vec()];
-        let stream = TlsConnector::from(Arc::new(tls)).connect("localhost".try_into().unwrap(), stream);
+        let stream =
+            TlsConnector::from(Arc::new(tls)).connect("localhost".try_into().unwrap(), stream);
         let mut builder = h2::client::Builder::new();
         let handshake = builder
             .initial_connection_window_size(1 << 30)
             .handshake(stream.await.unwrap());
         let (connection, driver) = handshake.await.unwrap();
         tokio::spawn(driver);
-        Self { fixture, connection }
+        Self {
+            fixture,
+            connection,
+        }
     }
 
     async fn bearer_token(&self, user: &str) -> String {
-        let mut login = ExchangeRequest::with_claims(json!({"sub": user, "preferred_username": user}));
+        let mut login =
+            ExchangeRequest::with_claims(json!({"sub": user, "preferred_username": user}));
         login.proof_claims = json!({"bearerToken": true});
         let outcome = self.fixture.issuer.exchange(&login).await;
         outcome.assert_issued()["bearerToken"]
@@ -105,7 +121,11 @@ impl Proxy {
             .send_request(request.body(()).unwrap(), true)
             .unwrap();
         let response = response.await.unwrap();
-        (response.status().as_u16(), response.into_body(), send_stream)
+        (
+            response.status().as_u16(),
+            response.into_body(),
+            send_stream,
+        )
     }
 
     /// Returns the user and the address that the API server sees, or the status of a refusal.
@@ -114,7 +134,8 @@ impl Proxy {
         if status != 200 {
             return Err(status);
         }
-        let upstream_headers: Value = serde_json::from_slice(&body.data().await.unwrap().unwrap()).unwrap();
+        let upstream_headers: Value =
+            serde_json::from_slice(&body.data().await.unwrap().unwrap()).unwrap();
         Ok(json!([
             upstream_headers["impersonate-user"][0],
             upstream_headers["x-forwarded-for"][0]
@@ -148,8 +169,12 @@ async fn each_request_has_its_own_identity() {
 #[tokio::test]
 async fn revocation_resets_only_that_users_unread_stream() {
     let mut proxy = Proxy::connect().await;
-    let (alice_token, bob_token) = (proxy.bearer_token("alice").await, proxy.bearer_token("bob").await);
-    let (_, mut unread_body, mut send_stream) = proxy.open("/endless", &alice_token, "203.0.113.1").await;
+    let (alice_token, bob_token) = (
+        proxy.bearer_token("alice").await,
+        proxy.bearer_token("bob").await,
+    );
+    let (_, mut unread_body, mut send_stream) =
+        proxy.open("/endless", &alice_token, "203.0.113.1").await;
     let (_, mut bob_body, _) = proxy.open("/endless", &bob_token, "203.0.113.2").await;
     while unread_body.flow_control().available_capacity() > 0 {
         unread_body.data().await.unwrap().unwrap();
@@ -164,7 +189,10 @@ async fn revocation_resets_only_that_users_unread_stream() {
 
     for _ in 0..100 {
         let chunk = bob_body.data().await.unwrap().unwrap();
-        bob_body.flow_control().release_capacity(chunk.len()).unwrap();
+        bob_body
+            .flow_control()
+            .release_capacity(chunk.len())
+            .unwrap();
     }
     assert!(proxy.whoami(&alice_token, "203.0.113.1").await.is_err());
     assert!(proxy.whoami(&bob_token, "203.0.113.2").await.is_ok());
@@ -177,7 +205,9 @@ async fn idle_connections_limit_reuse_but_not_requests() {
     let bob_token = proxy.bearer_token("bob").await;
     let stays_open = async |connection: &Connection, token: &str| {
         let request = Request::get("/api").header("authorization", format!("Bearer {token}"));
-        let response = proxy.fixture.send_on(request, connection.clone(), Body::empty());
+        let response = proxy
+            .fixture
+            .send_on(request, connection.clone(), Body::empty());
         assert_eq!(read_json(response.await).await.0, 200);
         connection.is_reusable()
     };
@@ -201,7 +231,10 @@ async fn logins_do_not_run_on_a_worker() {
         report.send(workers::current()).unwrap();
         NOW
     });
-    let router = router(fixture.issuer.app.clone(), Some(Arc::clone(&fixture.gateway)));
+    let router = router(
+        fixture.issuer.app.clone(),
+        Some(Arc::clone(&fixture.gateway)),
+    );
     let mut connections = tokio::task::JoinSet::new();
     Workers::start().unwrap().spawn(&mut connections, async {
         let request = Request::post(gatepass_api::path::CERTIFICATES).body(Body::empty());

@@ -13,7 +13,8 @@ pub(super) enum User {
 impl User {
     pub(super) const ALL: [Self; 3] = [Self::Ann, Self::Bob, Self::Kim];
 
-    /// The `sub` claim. Ann's is Bob's UID and his is hers, so confusing the two hits the wrong user.
+    /// The `sub` claim. Ann's is Bob's UID and his is hers, so confusing the two hits the wrong
+    /// user.
     pub(super) fn subject(self) -> &'static str {
         if self == Self::Ann { "2" } else { "1" }
     }
@@ -86,7 +87,8 @@ pub(super) enum Target {
     Certificate(Machine),
 }
 
-/// Something that happens. It has no effect if it is impossible, as a renewal is without a session. Durations are in seconds.
+/// Something that happens. It has no effect if it is impossible, as a renewal is without a session.
+/// Durations are in seconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
     LogIn(Machine, Replica),
@@ -117,12 +119,20 @@ impl fmt::Display for Event {
         match self {
             Self::LogIn(machine, replica) => write!(f, "{machine} logs in at {replica}"),
             Self::Renew(machine, replica) => {
-                write!(f, "{machine} refreshes its ID token, and renews at {replica}")
+                write!(
+                    f,
+                    "{machine} refreshes its ID token, and renews at {replica}"
+                )
             }
             Self::RenewWithOldToken(machine, replica) => {
-                write!(f, "{machine} renews at {replica} with the ID token that it has")
+                write!(
+                    f,
+                    "{machine} renews at {replica} with the ID token that it has"
+                )
             }
-            Self::OpenStream(machine, replica) => write!(f, "{machine} opens a stream at {replica}"),
+            Self::OpenStream(machine, replica) => {
+                write!(f, "{machine} opens a stream at {replica}")
+            }
             Self::OpenWatch(machine, replica) => write!(f, "{machine} opens a watch at {replica}"),
             Self::LogOut(machine, replica) => write!(f, "{machine} logs out at {replica}"),
             Self::Rename(user, name) => write!(f, "{user:?}'s account is renamed to {name}"),
@@ -130,19 +140,31 @@ impl fmt::Display for Event {
             Self::Leave(user, group) => write!(f, "{user:?} leaves the group {group}"),
             Self::Disable(user) => write!(f, "{user:?}'s account is disabled"),
             Self::Revoke(target, selection, seconds) => {
-                write!(f, "the operator revokes {target} {selection} for {seconds} s")
+                write!(
+                    f,
+                    "the operator revokes {target} {selection} for {seconds} s"
+                )
             }
             Self::Block(target, selection, seconds) => {
-                write!(f, "the operator blocks {target} {selection} for {seconds} s")
+                write!(
+                    f,
+                    "the operator blocks {target} {selection} for {seconds} s"
+                )
             }
             Self::BlockExact(target, selection, seconds) => {
-                write!(f, "{}, with --exact", Self::Block(*target, *selection, *seconds))
+                write!(
+                    f,
+                    "{}, with --exact",
+                    Self::Block(*target, *selection, *seconds)
+                )
             }
             Self::Retry => write!(
                 f,
                 "the operator runs the retry command that `revoke` last printed"
             ),
-            Self::Unrevoke(target, selection) => write!(f, "the operator unrevokes {target} {selection}"),
+            Self::Unrevoke(target, selection) => {
+                write!(f, "the operator unrevokes {target} {selection}")
+            }
             Self::Restart(replica) => write!(f, "{replica} restarts"),
             Self::CutOff(replica) => write!(f, "{replica} can no longer read revocations"),
             Self::Reconnect(replica) => write!(f, "{replica} can read revocations again"),
@@ -153,7 +175,12 @@ impl fmt::Display for Event {
 
 impl fmt::Display for Machine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}'s {}", self.0, format!("{:?}", self.1).to_lowercase())
+        write!(
+            f,
+            "{:?}'s {}",
+            self.0,
+            format!("{:?}", self.1).to_lowercase()
+        )
     }
 }
 

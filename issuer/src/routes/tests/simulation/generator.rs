@@ -1,4 +1,5 @@
-//! Generates histories. Most events concern a user, a name or a replica that an earlier one did, because faults lie where events meet.
+//! Generates histories. Most events concern a user, a name or a replica that an earlier one did,
+//! because faults lie where events meet.
 
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -14,7 +15,8 @@ pub(super) const LONG: i64 = 30 * 24 * 3600;
 const WAITS: [i64; 10] = [5, 12, 40, 70, 200, 200, 200, 400, 660, 12 * 3600];
 const GROUPS: [&str; 2] = ["dev", "oncall"];
 
-/// The events so far, and the themes that this history has. Leaving out whole themes makes long chains of the others more likely.
+/// The events so far, and the themes that this history has. Leaving out whole themes makes long
+/// chains of the others more likely.
 #[derive(Clone, Debug)]
 pub(super) struct Generator {
     themes: Themes,
@@ -49,7 +51,10 @@ impl ReferenceStateMachine for Generator {
     }
 
     fn transitions(state: &Self) -> BoxedStrategy<Event> {
-        let choices = state.choices().into_iter().filter(|(weight, _)| *weight > 0);
+        let choices = state
+            .choices()
+            .into_iter()
+            .filter(|(weight, _)| *weight > 0);
         Union::new_weighted(choices.collect()).no_shrink().boxed()
     }
 
@@ -62,8 +67,9 @@ impl ReferenceStateMachine for Generator {
 impl Generator {
     /// The possible next events, each with its weight.
     fn choices(&self) -> Vec<(u32, BoxedStrategy<Event>)> {
-        let log_in =
-            |user| (machine(user), replica()).prop_map(|(machine, replica)| Event::LogIn(machine, replica));
+        let log_in = |user| {
+            (machine(user), replica()).prop_map(|(machine, replica)| Event::LogIn(machine, replica))
+        };
         let logins = self.earlier(|event| match event {
             Event::LogIn(machine, replica) => Some((machine, replica)),
             _ => None,
@@ -89,10 +95,12 @@ impl Generator {
                 .prop_map(move |(user, group)| event(user, group))
                 .boxed()
         };
-        let rename =
-            user().prop_flat_map(|user| select(user.names()).prop_map(move |name| Event::Rename(user, name)));
-        let name =
-            user().prop_flat_map(|user| prop_oneof![3 => Just(user.names()[0]), 1 => select(user.names())]);
+        let rename = user().prop_flat_map(|user| {
+            select(user.names()).prop_map(move |name| Event::Rename(user, name))
+        });
+        let name = user().prop_flat_map(
+            |user| prop_oneof![3 => Just(user.names()[0]), 1 => select(user.names())],
+        );
         let name = name.prop_map(Target::Name).boxed();
         let blockable = prop_oneof![
             user().prop_map(Target::Subject),
@@ -103,7 +111,9 @@ impl Generator {
         let any_target = prop_oneof![
             name.clone(),
             blockable.clone(),
-            logins.clone().prop_map(|(machine, _)| Target::Session(machine)),
+            logins
+                .clone()
+                .prop_map(|(machine, _)| Target::Session(machine)),
             logins.prop_map(|(machine, _)| Target::Certificate(machine)),
         ];
         let Themes {
@@ -125,11 +135,17 @@ impl Generator {
             (1 + 4 * names, rename.boxed()),
             (3 * streams, in_group(Event::Join)),
             (2 * streams, in_group(Event::Leave)),
-            (streams * other_targets, user().prop_map(Event::Disable).boxed()),
+            (
+                streams * other_targets,
+                user().prop_map(Event::Disable).boxed(),
+            ),
             (3 * names, command(name.clone(), Event::Block)),
             (names, command(name, Event::BlockExact)),
             (other_targets, command(blockable, Event::Block)),
-            (3 * other_targets, command(any_target.boxed(), Event::Revoke)),
+            (
+                3 * other_targets,
+                command(any_target.boxed(), Event::Revoke),
+            ),
             (2 * outages * names, Just(Event::Retry).boxed()),
             (4 * restarts, at_replica(Event::Restart)),
             (4 * outages, at_replica(Event::CutOff)),
@@ -171,7 +187,10 @@ fn command(
     target: BoxedStrategy<Target>,
     event: fn(Target, Selection, i64) -> Event,
 ) -> BoxedStrategy<Event> {
-    let selection = prop_oneof![Just(Selection::Everywhere), cluster().prop_map(Selection::Only)];
+    let selection = prop_oneof![
+        Just(Selection::Everywhere),
+        cluster().prop_map(Selection::Only)
+    ];
     let arguments = (target, selection, select(&[SHORT, LONG][..]));
     arguments
         .prop_map(move |(target, selection, seconds)| event(target, selection, seconds))
@@ -179,11 +198,22 @@ fn command(
 }
 
 fn user() -> BoxedStrategy<User> {
-    select(&[User::Ann, User::Ann, User::Ann, User::Ann, User::Bob, User::Kim][..]).boxed()
+    select(
+        &[
+            User::Ann,
+            User::Ann,
+            User::Ann,
+            User::Ann,
+            User::Bob,
+            User::Kim,
+        ][..],
+    )
+    .boxed()
 }
 
 fn machine(user: BoxedStrategy<User>) -> impl Strategy<Value = Machine> {
-    (user, select(&[Device::Laptop, Device::Desktop][..])).prop_map(|(user, device)| Machine(user, device))
+    (user, select(&[Device::Laptop, Device::Desktop][..]))
+        .prop_map(|(user, device)| Machine(user, device))
 }
 
 fn cluster() -> impl Strategy<Value = Cluster> {

@@ -107,7 +107,10 @@ impl History {
             }
         }
         for (stream, open) in &mut self.streams {
-            let subject = format_args!("of {} at {}", stream.credential.session.machine, stream.replica);
+            let subject = format_args!(
+                "of {} at {}",
+                stream.credential.session.machine, stream.replica
+            );
             self.judge.check(
                 open.kind.name(),
                 subject,
@@ -153,19 +156,23 @@ impl History {
                 }
             }
             Event::Renew(machine, replica) => {
-                if let Some((claims, (session, _))) =
-                    self.new_claims(machine.0).zip(self.sessions.get_mut(&machine))
+                if let Some((claims, (session, _))) = self
+                    .new_claims(machine.0)
+                    .zip(self.sessions.get_mut(&machine))
                 {
                     session.claims = claims;
                     self.request_certificate(machine, replica).await?;
                 }
             }
-            Event::RenewWithOldToken(machine, replica) => self.request_certificate(machine, replica).await?,
+            Event::RenewWithOldToken(machine, replica) => {
+                self.request_certificate(machine, replica).await?
+            }
             Event::OpenStream(machine, replica) => {
                 self.open_stream(machine, replica, StreamKind::Log).await?
             }
             Event::OpenWatch(machine, replica) => {
-                self.open_stream(machine, replica, StreamKind::Watch).await?
+                self.open_stream(machine, replica, StreamKind::Watch)
+                    .await?
             }
             Event::LogOut(machine, replica) => self.log_out(machine, replica).await?,
             Event::Rename(user, name) => {
@@ -238,7 +245,11 @@ impl History {
     }
 
     /// Gets a certificate, and renews the machine's streams with it where that is required.
-    async fn request_certificate(&mut self, machine: Machine, replica: Replica) -> Result<(), String> {
+    async fn request_certificate(
+        &mut self,
+        machine: Machine,
+        replica: Replica,
+    ) -> Result<(), String> {
         let Some((session, key)) = self.sessions.get(&machine) else {
             return Ok(());
         };
@@ -253,7 +264,8 @@ impl History {
             expected,
             token.is_none(),
         )?;
-        self.model.request_certificate(session, replica, token.is_some());
+        self.model
+            .request_certificate(session, replica, token.is_some());
         let Some(token) = token else { return Ok(()) };
         let credential = Credential {
             id: self.credentials.len(),
@@ -358,7 +370,8 @@ impl History {
                 accounts,
             });
         }
-        self.judge.check("command", "`revoke`", expected, !has_succeeded)
+        self.judge
+            .check("command", "`revoke`", expected, !has_succeeded)
     }
 
     fn reachable(&self, clusters: &[Cluster]) -> Vec<Cluster> {
@@ -368,7 +381,11 @@ impl History {
             .collect()
     }
 
-    fn latest_credential(&self, machine: Machine, clusters: &[Cluster]) -> Option<&(Credential, Token)> {
+    fn latest_credential(
+        &self,
+        machine: Machine,
+        clusters: &[Cluster],
+    ) -> Option<&(Credential, Token)> {
         let mut credentials = self.credentials.iter();
         credentials.rfind(|(credential, _)| {
             credential.session.machine == machine && clusters.contains(&credential.cluster)
@@ -379,7 +396,10 @@ impl History {
     fn resolve(&self, target: Target, selection: Selection) -> Option<(Revoked, api::Target)> {
         Some(match target {
             Target::Name(name) => (Revoked::Name(name), api::Target::User(name.into())),
-            Target::Uid(user) => (Revoked::Uid(user.uid()), api::Target::Uid(user.uid().into())),
+            Target::Uid(user) => (
+                Revoked::Uid(user.uid()),
+                api::Target::Uid(user.uid().into()),
+            ),
             Target::Group(group) => (Revoked::Group(group), api::Target::Group(group.into())),
             Target::Subject(user) => {
                 let subject = Subject {
@@ -399,7 +419,10 @@ impl History {
             Target::Certificate(machine) => {
                 let (credential, token) = self.latest_credential(machine, &selection.clusters())?;
                 let id = token.verified.credential_id.clone();
-                (Revoked::Credential(credential.id), api::Target::CredentialId(id))
+                (
+                    Revoked::Credential(credential.id),
+                    api::Target::CredentialId(id),
+                )
             }
         })
     }

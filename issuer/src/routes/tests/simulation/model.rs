@@ -1,5 +1,6 @@
-//! Who must be refused and who must keep working, according to the manual. It uses no product code. Each rule names its section in
-//! `docs/revocation.md`, `docs/reference/revocations.md` or `docs/reference/limits.md`. Times are Unix seconds.
+//! Who must be refused and who must keep working, according to the manual. It uses no product code.
+//! Each rule names its section in `docs/revocation.md`, `docs/reference/revocations.md` or
+//! `docs/reference/limits.md`. Times are Unix seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{BitAnd, BitOr, Not};
@@ -149,17 +150,21 @@ impl Model {
     /// Whether the gateway has closed a stream. *How long access lasts*, and *Enforcement*.
     pub(super) fn closes(&self, stream: &Stream) -> Truth {
         let Stream {
-            credential, replica, ..
+            credential,
+            replica,
+            ..
         } = stream;
         let is_revoked = self.is_revoked(&credential.session, replica.0, Some(credential.id));
         let is_denied = match self.outages.get(replica) {
             // The replica last read the revocations a few seconds before the outage.
-            Some(Outage::Since(start)) => is_revoked & Maybe | self.is_past_some_time(start + 20, start + 31),
+            Some(Outage::Since(start)) => {
+                is_revoked & Maybe | self.is_past_some_time(start + 20, start + 31)
+            }
             _ if !self.is_connected(*replica) => Maybe,
             _ => is_revoked,
         };
-        let is_unrenewed =
-            Truth::from(replica.0 == Cluster::North) & self.is_past(stream.renewed_until + RENEWAL_GRACE);
+        let is_unrenewed = Truth::from(replica.0 == Cluster::North)
+            & self.is_past(stream.renewed_until + RENEWAL_GRACE);
         let has_expired = self.is_past(credential.session.login_time + MAX_SESSION_AGE);
         is_denied | is_unrenewed | has_expired | stream.has_lost_permissions.into()
     }
@@ -187,17 +192,21 @@ impl Model {
                 Revoked::Subject(user) => claims.user == user,
                 Revoked::Uid(uid) => claims.user.uid() == uid,
                 Revoked::Group(group) => claims.groups.contains(group),
-                Revoked::Session(home, id) => (revocation.cluster, session.login_time) == (home, id),
+                Revoked::Session(home, id) => {
+                    (revocation.cluster, session.login_time) == (home, id)
+                }
                 Revoked::Credential(id) => credential == Some(id),
             };
-            let covers_login = revocation.is_block || session.login_time <= revocation.created_at + 60;
+            let covers_login =
+                revocation.is_block || session.login_time <= revocation.created_at + 60;
             (revocation.accounts[claims.user as usize] | is_target.into())
                 & covers_login.into()
                 & self.is_past(revocation.created_at)
         }))
     }
 
-    /// Whether the ID token or the session is too old for a certificate, which lasts at least a minute. *Credential lifetime.*
+    /// Whether the ID token or the session is too old for a certificate, which lasts at least a
+    /// minute. *Credential lifetime.*
     fn is_too_old(&self, session: &Session) -> Truth {
         let token_end = session.claims.issued_at + MAX_TOKEN_AGE;
         let session_end = session.login_time + MAX_SESSION_AGE;
@@ -216,8 +225,9 @@ impl Model {
 
     fn revocations_in(&self, cluster: Cluster) -> impl Iterator<Item = &Revocation> {
         let revocations = self.revocations.iter();
-        revocations
-            .filter(move |revocation| revocation.cluster == cluster && self.now < revocation.expires_at)
+        revocations.filter(move |revocation| {
+            revocation.cluster == cluster && self.now < revocation.expires_at
+        })
     }
 
     fn is_cut_off(&self, replica: Replica) -> bool {
@@ -256,7 +266,8 @@ impl Model {
             let sightings = self.sightings.iter().filter(|sighting| {
                 (sighting.replica.0, sighting.claims.user) == (cluster, user)
                     && has_name(sighting.claims.name) == is_match
-                    && (!is_certain || sighting.is_remembered && self.is_connected(sighting.replica))
+                    && (!is_certain
+                        || sighting.is_remembered && self.is_connected(sighting.replica))
             });
             sightings.map(|sighting| sighting.claims.issued_at).max()
         };
@@ -273,10 +284,13 @@ impl Model {
 
     fn blocks_of(&self, cluster: Cluster, name: &'static str) -> impl Iterator<Item = &Revocation> {
         let revocations = self.revocations_in(cluster);
-        revocations.filter(move |revocation| revocation.is_block && revocation.target == Revoked::Name(name))
+        revocations.filter(move |revocation| {
+            revocation.is_block && revocation.target == Revoked::Name(name)
+        })
     }
 
-    /// The accounts that a new block finds in one cluster: those that have the name, and those of earlier blocks on it.
+    /// The accounts that a new block finds in one cluster: those that have the name, and those of
+    /// earlier blocks on it.
     fn find_accounts(&self, cluster: Cluster, name: &'static str) -> Accounts {
         User::ALL.map(|user| {
             let earlier = self.blocks_of(cluster, name);
@@ -299,7 +313,9 @@ impl Model {
         // A replica that has restarted may see outdated claims first.
         let is_blocked = has_name | Maybe;
         for block in &mut self.revocations {
-            if block.is_block && (block.cluster, block.target) == (replica.0, Revoked::Name(claims.name)) {
+            if block.is_block
+                && (block.cluster, block.target) == (replica.0, Revoked::Name(claims.name))
+            {
                 let account = &mut block.accounts[claims.user as usize];
                 *account = *account | is_blocked;
             }
@@ -309,9 +325,18 @@ impl Model {
 
 /// Events. Where the manual allows both outcomes, the model is told the real one.
 impl Model {
-    pub(super) fn request_certificate(&mut self, session: &Session, replica: Replica, is_issued: bool) {
-        let is_name_blocked = self.blocks_of(replica.0, session.claims.name).next().is_some();
-        let is_noted = is_name_blocked && self.is_connected(replica) && self.is_too_old(session) == No;
+    pub(super) fn request_certificate(
+        &mut self,
+        session: &Session,
+        replica: Replica,
+        is_issued: bool,
+    ) {
+        let is_name_blocked = self
+            .blocks_of(replica.0, session.claims.name)
+            .next()
+            .is_some();
+        let is_noted =
+            is_name_blocked && self.is_connected(replica) && self.is_too_old(session) == No;
         self.see(replica, &session.claims, is_issued || is_noted);
     }
 
@@ -332,8 +357,9 @@ impl Model {
         });
     }
 
-    /// Applies a command that has exited with 0 if `has_succeeded`. Returns whether it had to fail, and the accounts for its retry.
-    /// *What the exit code means*, and *Blocks in several clusters*.
+    /// Applies a command that has exited with 0 if `has_succeeded`. Returns whether it had to fail,
+    /// and the accounts for its retry. *What the exit code means*, and *Blocks in several
+    /// clusters*.
     pub(super) fn revoke(&mut self, command: &Command, has_succeeded: bool) -> (Truth, Accounts) {
         let mut clusters = command.clusters.clone();
         clusters.retain(|cluster| self.is_reachable(*cluster));
@@ -350,7 +376,8 @@ impl Model {
                 reported[index] = reported[index] | any(accounts.iter().map(|found| found[index]));
                 for (&cluster, found) in clusters.iter().zip(&mut accounts) {
                     let is_skipped = self.knows(cluster, user, |other| other != name);
-                    // Skipping an account fails the command, unless its other name is blocked as strictly.
+                    // Skipping an account fails the command, unless its other name is blocked as
+                    // strictly.
                     let mut other_names = user.names().iter().filter(|other| **other != name);
                     let may_be_covered =
                         other_names.any(|other| self.blocks_of(cluster, other).next().is_some());
@@ -360,7 +387,8 @@ impl Model {
                             & !found[index]
                             & if may_be_covered { Maybe } else { Yes };
                     let is_confirmed = has_succeeded && !may_be_covered && self.is_healthy(cluster);
-                    found[index] = found[index] | reported[index] & (!is_skipped | is_confirmed.into());
+                    found[index] =
+                        found[index] | reported[index] & (!is_skipped | is_confirmed.into());
                 }
             }
         }
@@ -379,7 +407,8 @@ impl Model {
 
     pub(super) fn unrevoke(&mut self, target: Revoked, cluster: Cluster) {
         for revocations in self.cached.values_mut().chain([&mut self.revocations]) {
-            revocations.retain(|revocation| (revocation.cluster, revocation.target) != (cluster, target));
+            revocations
+                .retain(|revocation| (revocation.cluster, revocation.target) != (cluster, target));
         }
     }
 
@@ -429,8 +458,8 @@ impl Stream {
         }
     }
 
-    /// The stream's replica has accepted a credential, in a request or as a renewal. *Credential lifetime*, and *Close shells when an
-    /// account is disabled*.
+    /// The stream's replica has accepted a credential, in a request or as a renewal. *Credential
+    /// lifetime*, and *Close shells when an account is disabled*.
     pub(super) fn compare_with(&mut self, other: &Credential, is_renewal: bool) {
         let old = &self.credential.session.claims;
         let new = &other.session.claims;

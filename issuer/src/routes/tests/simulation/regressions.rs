@@ -16,7 +16,11 @@ const SOUTH: Replica = Replica(South, 0);
 
 #[track_caller]
 fn replay(events: &[Event]) {
-    assert!(super::run(events, None).is_ok(), "{}", super::describe(events));
+    assert!(
+        super::run(events, None).is_ok(),
+        "{}",
+        super::describe(events)
+    );
 }
 
 #[test]

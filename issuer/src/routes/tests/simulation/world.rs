@@ -1,5 +1,5 @@
-//! Two clusters with two replicas each. The routers, the store, the gateway and the rules of `revoke` are real. The API servers, the
-//! identity providers, the network and the clock are fake.
+//! Two clusters with two replicas each. The routers, the store, the gateway and the rules of
+//! `revoke` are real. The API servers, the identity providers, the network and the clock are fake.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -39,7 +39,9 @@ use crate::kubernetes::api_server::ApiServer;
 use crate::kubernetes::store::fake::FakeApiServer;
 use crate::routes::router;
 use crate::routes::tests::gateway::csr_key_id;
-use crate::routes::tests::{CLIENT, CSR, IDP, NOW, OTHER_IDP, TestIssuer, URL, with_second_provider};
+use crate::routes::tests::{
+    CLIENT, CSR, IDP, NOW, OTHER_IDP, TestIssuer, URL, with_second_provider,
+};
 use crate::server::{CancelHandle, ClientCertificate, Connection, RemoteAddr};
 use crate::telemetry::audit::{AuditLog, Sink};
 
@@ -154,8 +156,15 @@ impl Process {
         let config = Arc::new(ArcSwap::new(Arc::clone(&CONFIGS[cluster as usize])));
         let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
         let store = Arc::new(link.store(&revocations, Arc::clone(clock)));
-        let (app, _outbox) = App::new(config, revocations, store, AUDIT_LOG.clone(), Arc::clone(clock));
-        let gateway = Gateway::with_api_server(app.clone(), ApiServer::fake(endless_response), 1000, None);
+        let (app, _outbox) = App::new(
+            config,
+            revocations,
+            store,
+            AUDIT_LOG.clone(),
+            Arc::clone(clock),
+        );
+        let gateway =
+            Gateway::with_api_server(app.clone(), ApiServer::fake(endless_response), 1000, None);
         let gateway = Arc::new(gateway);
         let mut process = Self {
             router: router(app.clone(), Some(Arc::clone(&gateway))),
@@ -207,7 +216,8 @@ impl World {
         (self.clock)().to_unix()
     }
 
-    /// Lets time pass. Most of a long wait is a jump of the clock, during which the replicas would only have confirmed their revocations.
+    /// Lets time pass. Most of a long wait is a jump of the clock, during which the replicas would
+    /// only have confirmed their revocations.
     pub(super) async fn wait(&mut self, seconds: i64) {
         let run_for = |seconds: i64| sleep(Duration::from_secs(seconds.unsigned_abs()));
         if seconds <= RESYNC_TIME {
@@ -216,7 +226,8 @@ impl World {
         for process in self.replicas.values_mut() {
             process.reauthorization_task.shutdown().await;
         }
-        self.skipped.fetch_add(seconds - RESYNC_TIME, Ordering::Relaxed);
+        self.skipped
+            .fetch_add(seconds - RESYNC_TIME, Ordering::Relaxed);
         run_for(RESYNC_TIME).await;
         self.replicas
             .values_mut()
@@ -243,7 +254,9 @@ impl World {
         replica: Replica,
     ) -> Option<Token> {
         let body = json!({"idToken": id_token(key, claims), "csr": *CSR});
-        let issued = self.post(replica, "/v1/certificates", &body, Some(key)).await?;
+        let issued = self
+            .post(replica, "/v1/certificates", &body, Some(key))
+            .await?;
         let text = issued["pass"].as_str().unwrap().to_owned();
         let verified = CONFIGS[replica.0 as usize]
             .cluster
@@ -261,9 +274,16 @@ impl World {
     }
 
     /// Returns whether the logout succeeded.
-    pub(super) async fn log_out(&self, key: &ClientSession, claims: &Claims, replica: Replica) -> bool {
+    pub(super) async fn log_out(
+        &self,
+        key: &ClientSession,
+        claims: &Claims,
+        replica: Replica,
+    ) -> bool {
         let body = json!({"token": id_token(key, claims)});
-        self.post(replica, "/v1/logout", &body, Some(key)).await.is_some()
+        self.post(replica, "/v1/logout", &body, Some(key))
+            .await
+            .is_some()
     }
 
     pub(super) async fn open_stream(
@@ -281,7 +301,9 @@ impl World {
             .header("authorization", format!("Bearer {}", token.text))
             .extension(connection.clone())
             .extension(RemoteAddr(SocketAddr::from(([203, 0, 113, 9], 1234))));
-        let response = self.send(replica, request.body(Body::empty()).unwrap()).await?;
+        let response = self
+            .send(replica, request.body(Body::empty()).unwrap())
+            .await?;
         Some(OpenStream {
             connection,
             kind,
@@ -290,7 +312,8 @@ impl World {
         })
     }
 
-    /// Whether the gateway would refuse a request. A real one would change the history, because the replica learns the user from it.
+    /// Whether the gateway would refuse a request. A real one would change the history, because the
+    /// replica learns the user from it.
     pub(super) fn would_refuse(&self, token: &Token, replica: Replica) -> bool {
         let app = &self.replicas[&replica].app;
         let cluster = &CONFIGS[replica.0 as usize].cluster;
@@ -315,10 +338,17 @@ impl World {
         let mut request = Request::post(path).header("content-type", "application/json");
         if let Some(key) = key {
             let cluster_id = &CONFIGS[replica.0 as usize].cluster.id;
-            let proof = key.proof(&format!("{URL}{path}"), cluster_id, body.as_bytes(), self.now());
+            let proof = key.proof(
+                &format!("{URL}{path}"),
+                cluster_id,
+                body.as_bytes(),
+                self.now(),
+            );
             request = request.header("dpop", proof);
         }
-        let response = self.send(replica, request.body(body.into()).unwrap()).await?;
+        let response = self
+            .send(replica, request.body(body.into()).unwrap())
+            .await?;
         let body = response.into_body().collect().await.unwrap().to_bytes();
         Some(serde_json::from_slice(&body).unwrap_or_default())
     }
@@ -326,13 +356,16 @@ impl World {
     /// Returns the response if it is a success.
     async fn send(&self, replica: Replica, request: Request<Body>) -> Option<Response<Body>> {
         let mut response = pin!(self.replicas[&replica].router.clone().oneshot(request));
-        // Keep the runtime busy. An idle one would advance the clock to the request's timeout while the audit log's thread is writing.
+        // Keep the runtime busy. An idle one would advance the clock to the request's timeout while
+        // the audit log's thread is writing.
         loop {
             if let Some(Ok(response)) = response.as_mut().now_or_never() {
                 if response.status().is_success() {
                     return Some(response);
                 }
-                self.refusals.borrow_mut().push((replica, response.status()));
+                self.refusals
+                    .borrow_mut()
+                    .push((replica, response.status()));
                 return None;
             }
             yield_now().await;
@@ -351,7 +384,8 @@ fn id_token(key: &ClientSession, claims: &Claims) -> String {
     provider.sign("ES256", &claims)
 }
 
-/// The operator's commands. These are the steps of `plugin/src/commands/fleet/revocation.rs`, with the same rules from `gatepass-api`.
+/// The operator's commands. These are the steps of `plugin/src/commands/fleet/revocation.rs`, with
+/// the same rules from `gatepass-api`.
 impl World {
     /// Returns the clusters in which the command failed, and the accounts for its retry.
     pub(super) async fn revoke(
@@ -381,19 +415,17 @@ impl World {
             reports.iter().map(|report| ("", report)),
         );
         let accounts = spread.accounts();
-        let verdicts =
-            clusters
-                .iter()
-                .zip(reports)
-                .map(async |(cluster, report)| match spread.is_needed(&report) {
-                    Ok(true) => {
-                        self.create(*cluster, &revocations, &accounts, command.is_exact)
-                            .await
-                            .verdict
-                    }
-                    Ok(false) => report.verdict,
-                    Err(verdict) => verdict,
-                });
+        let verdicts = clusters.iter().zip(reports).map(async |(cluster, report)| {
+            match spread.is_needed(&report) {
+                Ok(true) => {
+                    self.create(*cluster, &revocations, &accounts, command.is_exact)
+                        .await
+                        .verdict
+                }
+                Ok(false) => report.verdict,
+                Err(verdict) => verdict,
+            }
+        });
         let verdicts = join_all(verdicts).await;
         let failed = clusters
             .iter()
@@ -417,9 +449,12 @@ impl World {
             .insert(&new.metadata.name, to_object(new, accounts));
         let unused_cache = Arc::new(RevocationCache::new(Mode::BestEffort));
         let store = api_server.store(&unused_cache, Arc::clone(&self.clock));
-        let statuses = revocations
-            .iter()
-            .map(async |revocation| store.settled_status(&revocation.metadata.name).await.unwrap());
+        let statuses = revocations.iter().map(async |revocation| {
+            store
+                .settled_status(&revocation.metadata.name)
+                .await
+                .unwrap()
+        });
         Report::new(revocations, &join_all(statuses).await, accounts, is_exact)
     }
 

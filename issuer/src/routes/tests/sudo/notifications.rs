@@ -3,7 +3,9 @@
 use super::*;
 
 fn notifying_issuer() -> TestIssuer {
-    TestIssuer::configured(|yaml| yaml + ROLES + "notifications: {format: slack, urlFile: missing}\n")
+    TestIssuer::configured(|yaml| {
+        yaml + ROLES + "notifications: {format: slack, urlFile: missing}\n"
+    })
 }
 
 #[tokio::test]

@@ -87,11 +87,11 @@ async fn approval_is_lost_when_its_identity_provider_is_removed() {
     let approved_by = || {
         let cluster = Arc::clone(&issuer.app.config.load().cluster);
         let object = issuer.api_server.state().objects[&id].clone();
-        let request = RoleRequest::from_object(&id, &object, &cluster.id, &cluster.hmac_keys).unwrap();
-        let api_request = issuer
-            .app
-            .revocations
-            .query(NOW, |view| request.to_api(&cluster.sudo_policy(), view, NOW));
+        let request =
+            RoleRequest::from_object(&id, &object, &cluster.id, &cluster.hmac_keys).unwrap();
+        let api_request = issuer.app.revocations.query(NOW, |view| {
+            request.to_api(&cluster.sudo_policy(), view, NOW)
+        });
         api_request.unwrap().approved_by
     };
     assert_eq!(approved_by(), ["idp:bob"]);
@@ -102,11 +102,14 @@ async fn approval_is_lost_when_its_identity_provider_is_removed() {
 #[tokio::test]
 async fn removing_authn_context_invalidates_request() {
     let issuer = issuer();
-    let id = test_user(&issuer, "alice", &["dev"]).request_role("admin").await;
+    let id = test_user(&issuer, "alice", &["dev"])
+        .request_role("admin")
+        .await;
     let mut object = issuer.api_server.state().objects[&id].clone();
     let cluster = &issuer.app.config.load().cluster;
-    let is_authentic =
-        |object: &Value| RoleRequest::from_object(&id, object, &cluster.id, &cluster.hmac_keys).is_some();
+    let is_authentic = |object: &Value| {
+        RoleRequest::from_object(&id, object, &cluster.id, &cluster.hmac_keys).is_some()
+    };
     assert!(is_authentic(&object));
     // The authentication context is stored as an extra group, so this removes it.
     object["spec"]["asker"]["groups"] = json!(["dev"]);

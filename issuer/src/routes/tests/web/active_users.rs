@@ -1,4 +1,5 @@
-//! The active-users page. The fake API server lets Carol list and create revocations, and lets auditors only list them.
+//! The active-users page. The fake API server lets Carol list and create revocations, and lets
+//! auditors only list them.
 
 use axum::Json;
 use axum::routing::any;
@@ -8,7 +9,8 @@ use super::*;
 
 type CreatedSpecs = Arc<Mutex<Vec<Value>>>;
 
-/// Returns the API server's URL, and the specs of the revocations that it accepts. The issuer watches those revocations.
+/// Returns the API server's URL, and the specs of the revocations that it accepts. The issuer
+/// watches those revocations.
 async fn start_api_server(issuer: &TestIssuer) -> (String, CreatedSpecs) {
     let created_specs = CreatedSpecs::default();
     let specs = Arc::clone(&created_specs);
@@ -18,7 +20,10 @@ async fn start_api_server(issuer: &TestIssuer) -> (String, CreatedSpecs) {
         let user = headers["impersonate-user"].to_str().unwrap();
         let is_allowed = user == "idp:carol" || user.starts_with("idp:auditor") && body.is_empty();
         if !is_allowed {
-            return (StatusCode::FORBIDDEN, Json(json!({"message": "denied by RBAC"})));
+            return (
+                StatusCode::FORBIDDEN,
+                Json(json!({"message": "denied by RBAC"})),
+            );
         }
         let Ok(mut revocation) = serde_json::from_str::<Value>(&body) else {
             return (StatusCode::OK, Json(json!({})));
@@ -45,7 +50,8 @@ impl<'a> Browser<'a> {
         browser
     }
 
-    /// Submits the *Block user* form with `name`. `site` is the value of the `Sec-Fetch-Site` header.
+    /// Submits the *Block user* form with `name`. `site` is the value of the `Sec-Fetch-Site`
+    /// header.
     async fn block(&mut self, name: &str, site: &str) -> (u16, String) {
         let request = Request::post("/v1/people")
             .header("content-type", "application/x-www-form-urlencoded")
@@ -109,7 +115,8 @@ async fn escapes_names_on_the_page() {
 async fn escapes_viewer_and_suggested_names() {
     let issuer = issuer();
     let (url, _) = start_api_server(&issuer).await;
-    let login = ExchangeRequest::with_claims(json!({"sub": "pia", "preferred_username": "pia<i>a"}));
+    let login =
+        ExchangeRequest::with_claims(json!({"sub": "pia", "preferred_username": "pia<i>a"}));
     issuer.exchange(&login).await.assert_issued();
     let mut auditor = Browser::visit(&issuer, &url, "auditor<i>").await;
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
@@ -130,8 +137,12 @@ async fn page_allows_no_script() {
     let issuer = issuer();
     let (url, _) = start_api_server(&issuer).await;
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
-    let response = carol.send(Method::GET, "/v1/people?filter=a", "document").await;
-    let policy = response.headers()["content-security-policy"].to_str().unwrap();
+    let response = carol
+        .send(Method::GET, "/v1/people?filter=a", "document")
+        .await;
+    let policy = response.headers()["content-security-policy"]
+        .to_str()
+        .unwrap();
     assert!(policy.starts_with("default-src 'none';") && policy.contains("frame-ancestors 'none'"));
     assert!(
         !policy.contains("script-src") && !policy.contains("unsafe"),
@@ -143,12 +154,18 @@ async fn page_allows_no_script() {
 async fn blocks_user_who_is_not_listed() {
     let issuer = issuer();
     let (url, created_specs) = start_api_server(&issuer).await;
-    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    issuer
+        .exchange(&ExchangeRequest::new())
+        .await
+        .assert_issued();
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let (status, page) = carol.block(" idp:alice ", "same-origin").await;
     assert_eq!(status, 200);
     assert!(page.contains("unrevoke --user idp:alice") && !page.contains("notice warning"));
-    assert!(page.contains("Also blocked under any other name: UID "), "{page}");
+    assert!(
+        page.contains("Also blocked under any other name: UID "),
+        "{page}"
+    );
     let spec = created_specs.lock().unwrap().remove(0);
     assert_eq!(
         (&spec["target"], &spec["blockIssuance"]),
@@ -160,7 +177,10 @@ async fn blocks_user_who_is_not_listed() {
 async fn warns_about_mistyped_name() {
     let issuer = issuer();
     let (url, _) = start_api_server(&issuer).await;
-    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    issuer
+        .exchange(&ExchangeRequest::new())
+        .await
+        .assert_issued();
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let (_, page) = carol.block("idp:alcie", "same-origin").await;
     assert!(
@@ -173,7 +193,10 @@ async fn warns_about_mistyped_name() {
 async fn other_spelling_is_not_reported_as_success() {
     let issuer = issuer();
     let (url, _) = start_api_server(&issuer).await;
-    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    issuer
+        .exchange(&ExchangeRequest::new())
+        .await
+        .assert_issued();
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let (_, page) = carol.block("alice", "same-origin").await;
     assert!(
@@ -188,7 +211,13 @@ async fn refuses_names_that_must_not_be_blocked() {
     let (url, created_specs) = start_api_server(&issuer).await;
     let mut carol = Browser::visit(&issuer, &url, "carol").await;
     let too_long = "a".repeat(1025);
-    for name in [" ", "system:admin", "break-glass:bob", "idp:carol", &too_long] {
+    for name in [
+        " ",
+        "system:admin",
+        "break-glass:bob",
+        "idp:carol",
+        &too_long,
+    ] {
         assert_eq!(carol.block(name, "same-origin").await.0, 400, "{name}");
     }
     assert!(created_specs.lock().unwrap().is_empty());
@@ -210,13 +239,19 @@ async fn blocking_requires_same_origin_form() {
 async fn page_requires_rbac_permission() {
     let issuer = issuer();
     let (url, created_specs) = start_api_server(&issuer).await;
-    issuer.exchange(&ExchangeRequest::new()).await.assert_issued();
+    issuer
+        .exchange(&ExchangeRequest::new())
+        .await
+        .assert_issued();
     Browser::visit(&issuer, &url, "carol").await;
     let mut paul = Browser::visit(&issuer, &url, "paul").await;
     assert!(!paul.open("/v1/people?filter=car").await.contains("carol"));
     let (status, page) = paul.block("alice", "same-origin").await;
     assert!(status == 403 && !page.contains("idp:alice"), "{page}");
-    assert_eq!(Browser::new(&issuer).block("alice", "same-origin").await.0, 401);
+    assert_eq!(
+        Browser::new(&issuer).block("alice", "same-origin").await.0,
+        401
+    );
     assert!(created_specs.lock().unwrap().is_empty());
 }
 
@@ -225,9 +260,15 @@ async fn denied_revocation_is_not_reported_as_success() {
     let issuer = issuer();
     let (url, _) = start_api_server(&issuer).await;
     let mut auditor = Browser::visit(&issuer, &url, "auditor").await;
-    assert_eq!(listed_users(&auditor.open("/v1/people").await), ["idp:auditor"]);
+    assert_eq!(
+        listed_users(&auditor.open("/v1/people").await),
+        ["idp:auditor"]
+    );
     let (status, page) = auditor.block("idp:alice", "same-origin").await;
-    assert!(status == 403 && page.contains("Access was not revoked"), "{page}");
+    assert!(
+        status == 403 && page.contains("Access was not revoked"),
+        "{page}"
+    );
 }
 
 #[tokio::test]

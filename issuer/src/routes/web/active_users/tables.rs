@@ -4,8 +4,9 @@ use gatepass_api::page::text;
 use gatepass_api::people::{ActiveSession, Refused};
 use gatepass_break_glass::certificate::USER_PREFIX;
 
-/// Renders all sessions of each user who has a session that matches `filter`. The user's other sessions are shown too, because the *Revoke*
-/// button revokes all of them. `sessions` must be sorted by user.
+/// Renders all sessions of each user who has a session that matches `filter`. The user's other
+/// sessions are shown too, because the *Revoke* button revokes all of them. `sessions` must be
+/// sorted by user.
 pub(super) fn sessions(sessions: &[ActiveSession], viewer: &str, filter: &str) -> String {
     let is_match = |session: &ActiveSession| {
         let addresses = session.from.iter();
@@ -38,7 +39,12 @@ pub(super) fn refusals(refusals: &[Refused], filter: &str) -> String {
         format!(r#"<tr><th scope="row">{user}</th><td>{time}</td><td>{address}</td><td>{reason}</td></tr>"#)
     });
     let columns = ["User", "Time", "Address", "Reason"];
-    table("Recently denied", &columns, &rows.collect::<String>(), filter)
+    table(
+        "Recently denied",
+        &columns,
+        &rows.collect::<String>(),
+        filter,
+    )
 }
 
 /// Formats a timestamp as HTML, without the seconds.
@@ -55,7 +61,8 @@ fn matches_filter<'a>(filter: &str, fields: impl IntoIterator<Item = &'a String>
         .any(|field| field.to_lowercase().contains(&filter))
 }
 
-/// Renders a table. On a narrow screen the table scrolls, so its container must accept keyboard focus.
+/// Renders a table. On a narrow screen the table scrolls, so its container must accept keyboard
+/// focus.
 fn table(label: &str, columns: &[&str], rows: &str, filter: &str) -> String {
     match (rows, filter) {
         ("", "") => "<p>None.</p>".into(),
@@ -67,7 +74,8 @@ fn table(label: &str, columns: &[&str], rows: &str, filter: &str) -> String {
     }
 }
 
-/// Renders one row for each of a user's sessions. The cells with the username and the buttons span all of these rows.
+/// Renders one row for each of a user's sessions. The cells with the username and the buttons span
+/// all of these rows.
 fn user_rows(sessions: &[ActiveSession], viewer: &str) -> String {
     let (first, count) = (&sessions[0], sessions.len());
     let other_rows = sessions[1..]
@@ -83,7 +91,8 @@ fn user_rows(sessions: &[ActiveSession], viewer: &str) -> String {
 }
 
 fn session_cells(session: &ActiveSession) -> String {
-    let open_requests = Some(session.open_in_words()).filter(|open_requests| !open_requests.is_empty());
+    let open_requests =
+        Some(session.open_in_words()).filter(|open_requests| !open_requests.is_empty());
     let cells = [
         text(&session.by),
         text(&session.from.join(", ")),
@@ -99,7 +108,8 @@ fn actions(sessions: &[ActiveSession], viewer: &str) -> String {
     if user == viewer {
         return r#"<span class="soft">You</span>"#.into();
     }
-    // Revoking a break-glass user by name would have no effect, so show the command that revokes each certificate instead.
+    // Revoking a break-glass user by name would have no effect, so show the command that revokes
+    // each certificate instead.
     if user.starts_with(USER_PREFIX) {
         let command = |session: &ActiveSession| {
             let id = text(&session.session);
@@ -132,7 +142,10 @@ mod tests {
                 open: vec!["/api/v1/namespaces/shop/pods/<i>/exec".into()],
             };
             let html = sessions(&[session], "carol", "");
-            assert!(html.contains("&lt;i&gt;") && !html.contains("<i>"), "{html}");
+            assert!(
+                html.contains("&lt;i&gt;") && !html.contains("<i>"),
+                "{html}"
+            );
         }
     }
 }

@@ -42,7 +42,8 @@ fn record_with_id<'a>(id: &'a str, audit_context: &'a AuditContext) -> Record<'a
 }
 
 async fn write_record(log: &AuditLog, id: &str) -> Result<Audited, Unavailable> {
-    log.record(&record_with_id(id, &AuditContext::default())).await
+    log.record(&record_with_id(id, &AuditContext::default()))
+        .await
 }
 
 #[tokio::test]
@@ -51,7 +52,10 @@ async fn receipt_implies_stored_record() {
     let (log, _writer) = AuditLog::start(sink.clone()).unwrap();
     write_record(&log, "one").await.unwrap();
     let written = sink.written.lock().unwrap();
-    assert!(written.ends_with(b"\n") && String::from_utf8_lossy(&written).contains(r#""requestId":"one""#));
+    assert!(
+        written.ends_with(b"\n")
+            && String::from_utf8_lossy(&written).contains(r#""requestId":"one""#)
+    );
 }
 
 #[tokio::test]
@@ -94,7 +98,10 @@ async fn rejects_immediately_when_queue_is_full() {
     let (log, _writer) = AuditLog::start(StuckSink).unwrap();
     // The sink may already hold one batch.
     for _ in 0..QUEUE_CAPACITY + MAX_BATCH_SIZE {
-        assert!(!matches!(write_record(&log, "").now_or_never(), Some(Ok(_))));
+        assert!(!matches!(
+            write_record(&log, "").now_or_never(),
+            Some(Ok(_))
+        ));
     }
     let result = write_record(&log, "one more").now_or_never();
     assert_eq!(result.unwrap().unwrap_err(), Unavailable);
@@ -132,13 +139,19 @@ async fn appends_to_file_until_log_is_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
     std::fs::write(&path, "before\n").unwrap();
-    let file = std::fs::OpenOptions::new().append(true).open(&path).unwrap();
+    let file = std::fs::OpenOptions::new()
+        .append(true)
+        .open(&path)
+        .unwrap();
     let (log, writer) = AuditLog::start(file).unwrap();
     write_record(&log, "one").await.unwrap();
     drop(log);
     writer.join().unwrap();
     let text = std::fs::read_to_string(&path).unwrap();
-    assert!(text.starts_with("before\n{") && text.ends_with("}\n"), "{text}");
+    assert!(
+        text.starts_with("before\n{") && text.ends_with("}\n"),
+        "{text}"
+    );
 }
 
 #[tokio::test]

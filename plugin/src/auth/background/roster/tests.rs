@@ -3,11 +3,10 @@ use std::fs;
 use serde_json::json;
 
 use super::*;
-use crate::{
-    auth::{background::state, streams::Failure},
-    error::Error,
-    tests::fake_home::{FakeHome, UNREACHABLE_URL},
-};
+use crate::auth::background::state;
+use crate::auth::streams::Failure;
+use crate::error::Error;
+use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
 
 const ENTRY: Entry<'_> = Entry::Credential {
     issuer: UNREACHABLE_URL,
@@ -173,7 +172,9 @@ fn state_shows_failure_only_if_no_process_works() {
 #[test]
 fn state_shows_process_of_9b9d6cfb() {
     let home = home();
-    let lock = roster(&home).locks().try_acquire(&ENTRY, LockKind::Background);
+    let lock = roster(&home)
+        .locks()
+        .try_acquire(&ENTRY, LockKind::Background);
     let dir = home.store.metadata_dir();
     let records = json!({ENTRY.key(&dir): {"pid": 7, "openRequests": 2}});
     fs::write(dir.join("renewals.json"), records.to_string()).unwrap();

@@ -1,18 +1,24 @@
 //! Launches a browser for the login page.
 
-use std::{io, path::Path, time::Duration};
+use std::io;
+use std::path::Path;
+use std::time::Duration;
 
 use url::Url;
 
 use crate::os::platform::launch_browser;
 
-/// A browser that has not failed within this time is assumed to have opened the page. The `open` crate waits equally long for the
-/// desktop's launchers.
+/// A browser that has not failed within this time is assumed to have opened the page. The `open`
+/// crate waits equally long for the desktop's launchers.
 const LAUNCH_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Opens an https URL with the configured program. If none is configured, tries the commands in `BROWSER`, then the default browser. The
-/// URL is never passed through a shell.
-pub(super) fn open(configured: Option<&[String]>, browser_env: Option<&str>, url: &Url) -> io::Result<()> {
+/// Opens an https URL with the configured program. If none is configured, tries the commands in
+/// `BROWSER`, then the default browser. The URL is never passed through a shell.
+pub(super) fn open(
+    configured: Option<&[String]>,
+    browser_env: Option<&str>,
+    url: &Url,
+) -> io::Result<()> {
     if url.scheme() != "https" {
         return Err(io::Error::new(
             io::ErrorKind::InvalidInput,
@@ -20,8 +26,12 @@ pub(super) fn open(configured: Option<&[String]>, browser_env: Option<&str>, url
         ));
     }
     match configured {
-        Some([program, arguments @ ..]) => launch_browser(program, arguments, url.as_str(), LAUNCH_TIMEOUT),
-        _ if browser_env.is_some_and(|commands| try_commands(commands, url.as_str(), LAUNCH_TIMEOUT)) => {
+        Some([program, arguments @ ..]) => {
+            launch_browser(program, arguments, url.as_str(), LAUNCH_TIMEOUT)
+        }
+        _ if browser_env
+            .is_some_and(|commands| try_commands(commands, url.as_str(), LAUNCH_TIMEOUT)) =>
+        {
             Ok(())
         }
         _ => open::that_detached(url.as_str()),
@@ -31,13 +41,16 @@ pub(super) fn open(configured: Option<&[String]>, browser_env: Option<&str>, url
 /// Tries the commands in `BROWSER` until one works.
 fn try_commands(commands: &str, url: &str, timeout: Duration) -> bool {
     let try_command = |command| match split_command(command, url).as_slice() {
-        [program, arguments @ .., last] => launch_browser(program, arguments, last, timeout).is_ok(),
+        [program, arguments @ .., last] => {
+            launch_browser(program, arguments, last, timeout).is_ok()
+        }
         _ => false,
     };
     commands.split(':').any(try_command)
 }
 
-/// Splits a command from `BROWSER` as xdg-open and Python do: the URL replaces `%s`, or is appended.
+/// Splits a command from `BROWSER` as xdg-open and Python do: the URL replaces `%s`, or is
+/// appended.
 fn split_command(command: &str, url: &str) -> Vec<String> {
     let mut words: Vec<_> = match Path::new(command).is_file() {
         // Do not split the path of an existing file, because it may contain spaces.
@@ -61,7 +74,11 @@ mod tests {
     #[test]
     fn opens_only_https_urls() {
         let command = ["/nonexistent".to_owned()];
-        for url in ["http://idp.example/", "file:///etc/passwd", "javascript:alert(1)"] {
+        for url in [
+            "http://idp.example/",
+            "file:///etc/passwd",
+            "javascript:alert(1)",
+        ] {
             let error = open(Some(&command), None, &Url::parse(url).unwrap()).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::InvalidInput, "{url}");
         }
@@ -70,15 +87,24 @@ mod tests {
     #[cfg(unix)]
     #[test]
     fn uses_first_working_browser_command() {
-        use std::{fs, os::unix::fs::symlink};
+        use std::fs;
+        use std::os::unix::fs::symlink;
 
         let dir = tempfile::tempdir().unwrap();
-        let [with_space, without_space] = ["my browser", "browser"].map(|name| dir.path().join(name));
+        let [with_space, without_space] =
+            ["my browser", "browser"].map(|name| dir.path().join(name));
         for link in [&with_space, &without_space] {
-            symlink(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fake/browser"), link).unwrap();
+            symlink(
+                concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fake/browser"),
+                link,
+            )
+            .unwrap();
         }
         let (with_space, without_space) = (with_space.display(), without_space.display());
-        let (url, args_file) = ("https://idp.example/?a=%73&b=$(id)", dir.path().join("opened"));
+        let (url, args_file) = (
+            "https://idp.example/?a=%73&b=$(id)",
+            dir.path().join("opened"),
+        );
         for (browser_env, expected) in [
             (with_space.to_string(), url.to_owned()),
             (
@@ -89,7 +115,10 @@ mod tests {
                 format!("{without_space} '--app=%s' -x"),
                 format!("--app={url} -x"),
             ),
-            (format!("/nonexistent %s::false:{without_space}"), url.to_owned()),
+            (
+                format!("/nonexistent %s::false:{without_space}"),
+                url.to_owned(),
+            ),
         ] {
             assert!(
                 try_commands(&browser_env, url, Duration::from_secs(60)),
@@ -102,6 +131,10 @@ mod tests {
             );
             fs::remove_file(&args_file).unwrap();
         }
-        assert!(!try_commands("/nonexistent:false", url, Duration::from_secs(60)));
+        assert!(!try_commands(
+            "/nonexistent:false",
+            url,
+            Duration::from_secs(60)
+        ));
     }
 }

@@ -1,43 +1,36 @@
 //! The loopback listener for a browser login (RFC 8252 section 7.3).
 //!
-//! It accepts one request: a `GET` on the callback path, with the literal loopback address and port as `Host` and with this
-//! login's `state`. Any other request gets an empty 404 and has no effect, so stray or malicious requests cannot abort a login.
+//! It accepts one request: a `GET` on the callback path, with the literal loopback address and port
+//! as `Host` and with this login's `state`. Any other request gets an empty 404 and has no effect,
+//! so stray or malicious requests cannot abort a login.
 
-use std::{
-    collections::VecDeque,
-    convert::Infallible,
-    io,
-    net::{Ipv4Addr, SocketAddr},
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::BASE64;
 use gatepass_api::page::{STYLE, policy};
 use http_body_util::Full;
-use hyper::{
-    Method, Request, Response, StatusCode,
-    body::{Bytes, Incoming},
-    header,
-    server::conn::http1,
-    service::service_fn,
-};
+use hyper::body::{Bytes, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::{
-    net::{TcpListener, TcpStream},
-    sync::oneshot,
-    task::{AbortHandle, JoinSet},
-};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::oneshot;
+use tokio::task::{AbortHandle, JoinSet};
 use url::Url;
 
 use crate::clients::oidc::Redirect;
 
 const PATH: &str = "/callback";
-/// Maximum concurrent connections. At the limit the oldest is closed, so that idle connections cannot lock out the browser.
+/// Maximum concurrent connections. At the limit the oldest is closed, so that idle connections
+/// cannot lock out the browser.
 const MAX_CONNECTIONS: usize = 32;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REQUEST_BYTES: usize = 32 * 1024;
@@ -73,7 +66,10 @@ impl Loopback {
     }
 
     /// Waits for the redirect that carries `state`. The caller must apply a timeout.
-    pub(super) async fn wait_for_redirect(self, state: &str) -> io::Result<(Redirect, PendingResponse)> {
+    pub(super) async fn wait_for_redirect(
+        self,
+        state: &str,
+    ) -> io::Result<(Redirect, PendingResponse)> {
         let (sender, mut callback) = oneshot::channel();
         let expected = Arc::new(ExpectedRequest {
             state: state.to_owned(),
@@ -84,7 +80,8 @@ impl Loopback {
         let mut connections = JoinSet::new();
         loop {
             let accepted = tokio::select! {
-                // Check for the redirect first, so that a new connection cannot evict the connection that delivered it.
+                // Check for the redirect first, so that a new connection cannot evict the
+                // connection that delivered it.
                 biased;
                 received = &mut callback => {
                     let (redirect, page_sender) = received.map_err(io::Error::other)?;
@@ -114,7 +111,8 @@ impl Loopback {
     }
 }
 
-/// Builds the redirect URI. It uses the literal IP address, because `localhost` may resolve to another address (RFC 8252 section 8.3).
+/// Builds the redirect URI. It uses the literal IP address, because `localhost` may resolve to
+/// another address (RFC 8252 section 8.3).
 pub(super) fn redirect_uri(port: u16) -> Url {
     Url::parse(&format!("http://127.0.0.1:{port}{PATH}")).expect("the loopback URL is valid")
 }
@@ -123,8 +121,9 @@ impl PendingResponse {
     /// Responds with an HTML page and waits briefly for the browser to receive it.
     pub(super) async fn respond(mut self, page: String) {
         if self.page_sender.send(page).is_ok() {
-            let delivery =
-                async { while let Some(Ok(false) | Err(_)) = self.connections.join_next().await {} };
+            let delivery = async {
+                while let Some(Ok(false) | Err(_)) = self.connections.join_next().await {}
+            };
             let _ = tokio::time::timeout(RESPONSE_TIMEOUT, delivery).await;
         }
     }
@@ -136,7 +135,8 @@ type ReceivedRedirect = (Redirect, oneshot::Sender<String>);
 struct ExpectedRequest {
     state: String,
     host: String,
-    /// Passes the redirect to the login. The first matching request takes the sender, so later requests get a 404.
+    /// Passes the redirect to the login. The first matching request takes the sender, so later
+    /// requests get a 404.
     redirect_sender: Mutex<Option<oneshot::Sender<ReceivedRedirect>>>,
 }
 
@@ -172,7 +172,8 @@ impl ExpectedRequest {
         is_callback.then(|| Redirect::parse(request.uri().query()?, &self.state))?
     }
 
-    /// Passes the first redirect to the login and waits for the result page. Returns `None` for any other request.
+    /// Passes the first redirect to the login and waits for the result page. Returns `None` for any
+    /// other request.
     async fn wait_for_page(&self, redirect: Option<Redirect>) -> Option<String> {
         let redirect = redirect?;
         let redirect_sender = self.redirect_sender.lock().ok()?.take()?;
@@ -193,7 +194,10 @@ fn html_response(page: String) -> Response<Full<Bytes>> {
     Response::builder()
         .header(header::CONTENT_TYPE, "text/html; charset=utf-8")
         .header(header::CACHE_CONTROL, "no-store")
-        .header(header::CONTENT_SECURITY_POLICY, policy(&style_hash, "'none'"))
+        .header(
+            header::CONTENT_SECURITY_POLICY,
+            policy(&style_hash, "'none'"),
+        )
         .header(header::REFERRER_POLICY, "no-referrer")
         .header(header::X_CONTENT_TYPE_OPTIONS, "nosniff")
         .body(Full::from(page))

@@ -24,7 +24,8 @@ pub(super) fn not_logged_in(reason: &str) -> String {
     )
 }
 
-/// Builds the HTML document; `icon` is SVG. Callers must escape `body` and include nothing from the browser's request.
+/// Builds the HTML document; `icon` is SVG. Callers must escape `body` and include nothing from the
+/// browser's request.
 fn html(icon: &str, title: &str, body: &str) -> String {
     let body = format!(
         "<h1><svg viewBox=\"0 0 24 24\" aria-hidden=\"true\">{icon}</svg>{title}</h1>{body}\
@@ -44,6 +45,10 @@ mod tests {
     #[test]
     fn escapes_untrusted_names() {
         let html = logged_in("<script>alert(1)</script>\u{202e}", "a\"b", "https://i");
-        assert!(!html.contains("<script>") && html.contains("&lt;script&gt;") && !html.contains('\u{202e}'));
+        assert!(
+            !html.contains("<script>")
+                && html.contains("&lt;script&gt;")
+                && !html.contains('\u{202e}')
+        );
     }
 }

@@ -5,9 +5,11 @@ use url::Url;
 
 use crate::clients::oidc::Redirect;
 
-/// Finds the redirect for the login with this `redirect_uri` and `state` in the pasted text. The error is a message for the user.
+/// Finds the redirect for the login with this `redirect_uri` and `state` in the pasted text. The
+/// error is a message for the user.
 pub(super) fn parse(text: &str, redirect_uri: &Url, state: &str) -> Result<Redirect, String> {
-    // Chat programs may percent-encode the whole URL, so try the decoded text too. Try it first if `%25` shows a doubly encoded escape.
+    // Chat programs may percent-encode the whole URL, so try the decoded text too. Try it first if
+    // `%25` shows a doubly encoded escape.
     let decoded = percent_decode_str(text).decode_utf8_lossy();
     let mut candidates = [text, &*decoded];
     if text.contains("%25") {
@@ -22,13 +24,16 @@ pub(super) fn parse(text: &str, redirect_uri: &Url, state: &str) -> Result<Redir
             "this is not the redirect URL of this login, which begins with {redirect_uri}?"
         ));
     }
-    let mut redirects = queries.iter().filter_map(|query| Redirect::parse(query, state));
+    let mut redirects = queries
+        .iter()
+        .filter_map(|query| Redirect::parse(query, state));
     redirects
         .next()
         .ok_or_else(|| "this URL belongs to another login or is incomplete".into())
 }
 
-/// Extracts the query string of the URL in `text`. Host and port are ignored, because `state` identifies the login.
+/// Extracts the query string of the URL in `text`. Host and port are ignored, because `state`
+/// identifies the login.
 fn extract_query(text: &str, redirect_uri: &Url) -> Option<String> {
     let (_, rest) = text.split_once(redirect_uri.path())?;
     let rest = rest.strip_prefix('/').unwrap_or(rest).strip_prefix('?')?;
@@ -61,10 +66,15 @@ mod tests {
 
     use super::*;
 
-    const VALID_URL: &str = "http://127.0.0.1:8000/callback?code=c-1%2F2&state=s&iss=https%3A%2F%2Fidp";
+    const VALID_URL: &str =
+        "http://127.0.0.1:8000/callback?code=c-1%2F2&state=s&iss=https%3A%2F%2Fidp";
 
     fn parse_pasted(text: &str) -> Result<Redirect, String> {
-        parse(text, &Url::parse("http://127.0.0.1:8000/callback").unwrap(), "s")
+        parse(
+            text,
+            &Url::parse("http://127.0.0.1:8000/callback").unwrap(),
+            "s",
+        )
     }
 
     #[test]
@@ -82,7 +92,9 @@ mod tests {
             format!("{VALID_URL}\ntouch stolen\nexit"),
             format!("{VALID_URL}\n\nexit"),
             VALID_URL.replace("c-1", "c-\r\n  1"),
-            VALID_URL.replace("&state", "\n&state").replace("%3A", "%3\nA"),
+            VALID_URL
+                .replace("&state", "\n&state")
+                .replace("%3A", "%3\nA"),
             VALID_URL.replace("127.0.0.1", "localhost"),
             VALID_URL.replace("http://", ""),
             VALID_URL.replace("callback", "callback/"),
@@ -92,7 +104,8 @@ mod tests {
             escaped.to_string(),
             format!("https://links.example.com/?url={escaped}&data=05%7C02"),
         ] {
-            let redirect = parse_pasted(&text).unwrap_or_else(|problem| panic!("{text}: {problem}"));
+            let redirect =
+                parse_pasted(&text).unwrap_or_else(|problem| panic!("{text}: {problem}"));
             assert_eq!(redirect.outcome.as_deref(), Ok("c-1/2"), "{text}");
             assert_eq!(redirect.iss.as_deref(), Some("https://idp"), "{text}");
         }
@@ -102,9 +115,13 @@ mod tests {
     fn rejects_incomplete_or_foreign_url() {
         for (text, expected) in [
             (String::new(), "begins with http://127.0.0.1:8000/callback?"),
-            (VALID_URL.replace("callback", "callback2"), "not the redirect URL"),
             (
-                "https://idp/auth?redirect_uri=http%3A%2F%2F127.0.0.1%3A8000%2Fcallback&state=s".into(),
+                VALID_URL.replace("callback", "callback2"),
+                "not the redirect URL",
+            ),
+            (
+                "https://idp/auth?redirect_uri=http%3A%2F%2F127.0.0.1%3A8000%2Fcallback&state=s"
+                    .into(),
                 "not the redirect URL",
             ),
             (

@@ -2,18 +2,12 @@ use gatepass_api::Flow;
 use time::format_description::well_known::Rfc3339;
 
 use super::*;
-use crate::{
-    config::{
-        settings::TokenSource,
-        trusted_issuers::tests::{idp, info, url},
-    },
-    os::clock::{Clock as _, SystemClock},
-    session::test_session,
-    tests::{
-        fake_home::{FakeHome, UNREACHABLE_URL},
-        fake_issuer::{FakeServer, OWN_URL, fake_server},
-    },
-};
+use crate::config::settings::TokenSource;
+use crate::config::trusted_issuers::tests::{idp, info, url};
+use crate::os::clock::{Clock as _, SystemClock};
+use crate::session::test_session;
+use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
+use crate::tests::fake_issuer::{FakeServer, OWN_URL, fake_server};
 
 /// An issuer that describes its cluster once.
 fn fake_issuer(mut response: ClusterInfo) -> FakeServer {
@@ -59,7 +53,9 @@ fn shows_private_provider_ca() {
     show_pins(&home.context(), "new issuer", &trusted);
     let output = home.ui.output();
     assert!(
-        output.contains(&format!("identity provider  {UNREACHABLE_URL} (a private CA)")),
+        output.contains(&format!(
+            "identity provider  {UNREACHABLE_URL} (a private CA)"
+        )),
         "{output}"
     );
 }
@@ -78,7 +74,10 @@ fn rejects_provider_with_unknown_flow() {
 async fn does_not_trust_issuer_from_environment() {
     let home = FakeHome::new(UNREACHABLE_URL, true);
     let result = trust_for_login(&home.context(), &LoginArgs::default()).await;
-    assert!(matches!(result, Err(Error::Trust(TrustError::NotTrusted(_)))));
+    assert!(matches!(
+        result,
+        Err(Error::Trust(TrustError::NotTrusted(_)))
+    ));
 }
 
 #[tokio::test]
@@ -92,7 +91,8 @@ async fn stale_login_does_not_revert_new_pins() {
     assert_eq!(home.context().trusted_issuers().all().unwrap(), [new_pins]);
 }
 
-/// An issuer that restarts during an outage of the provider does not know that the provider supports `groups`.
+/// An issuer that restarts during an outage of the provider does not know that the provider
+/// supports `groups`.
 #[tokio::test]
 async fn keeps_scopes_while_issuer_cannot_reach_provider() {
     let mut discovery = Discovery::new(info(), None);

@@ -1,21 +1,19 @@
-use std::{fs, sync::Arc};
+use std::fs;
+use std::sync::Arc;
 
 use gatepass_break_glass::kit::Hash;
 use time::{Duration, OffsetDateTime};
 
 use super::*;
-use crate::{
-    break_glass::{
-        session::{
-            State,
-            tests::{NOW, certificate_and_key, open_session, paths_and_stores, session_for, test_kit_hash},
-        },
-        terminal::CeremonyTerminal,
-    },
-    config::settings::{ConfigFile, Settings},
-    os::{clock::FixedClock, paths::Paths},
-    store::{Store, StoreKind},
+use crate::break_glass::session::State;
+use crate::break_glass::session::tests::{
+    NOW, certificate_and_key, open_session, paths_and_stores, session_for, test_kit_hash,
 };
+use crate::break_glass::terminal::CeremonyTerminal;
+use crate::config::settings::{ConfigFile, Settings};
+use crate::os::clock::FixedClock;
+use crate::os::paths::Paths;
+use crate::store::{Store, StoreKind};
 
 struct Machine {
     _dir: tempfile::TempDir,
@@ -94,7 +92,11 @@ fn continues_after_key_deletion_fails() {
     let first = machine.open(test_kit_hash('a'));
     // Replace the key file with a directory, so that deleting it fails.
     let secrets = fs::read_dir(machine.paths.state_dir().join("secrets")).unwrap();
-    let [key_file] = &secrets.flatten().map(|file| file.path()).collect::<Vec<_>>()[..] else {
+    let [key_file] = &secrets
+        .flatten()
+        .map(|file| file.path())
+        .collect::<Vec<_>>()[..]
+    else {
         panic!("expected exactly one key file");
     };
     fs::remove_file(key_file).unwrap();

@@ -2,10 +2,9 @@ use gatepass_api::Token;
 use time::OffsetDateTime;
 
 use super::*;
-use crate::{
-    auth::renewal::tests::revoked_response, commands::get_credential::recovery::tests::Client,
-    os::clock::SystemClock,
-};
+use crate::auth::renewal::tests::revoked_response;
+use crate::commands::get_credential::recovery::tests::Client;
+use crate::os::clock::SystemClock;
 
 async fn list(client: &Client, emergency_credential: Option<ExecCredential>) -> Outcome {
     let server = Server {
@@ -64,7 +63,8 @@ async fn does_not_renew_after_403() {
 #[tokio::test]
 async fn does_not_replace_rejected_emergency_credential() {
     let client = Client::new(&[401, 200]);
-    let emergency = ExecCredential::bearer(&Token::new("emergency".into()), OffsetDateTime::UNIX_EPOCH);
+    let emergency =
+        ExecCredential::bearer(&Token::new("emergency".into()), OffsetDateTime::UNIX_EPOCH);
     assert_eq!(list(&client, Some(emergency)).await, Outcome::Failed);
     assert_eq!(client.requests(), [1, 0]);
 }

@@ -1,38 +1,32 @@
-//! Blocks the accounts that any selected cluster has seen with a username in the other clusters too.
+//! Blocks the accounts that any selected cluster has seen with a username in the other clusters
+//! too.
 //!
 //! A compromised cluster could report the operator's own account to lock them out. That account is
 //! skipped, and the command fails.
 
 use std::collections::BTreeMap;
 
-use gatepass_api::{
-    Marker,
-    revocation::{
-        Revocation, Target,
-        spread::{ReportedAccount, Spread, companion},
-        verdict::{CONFIRMATION_TIMEOUT, Report},
-    },
-};
+use gatepass_api::Marker;
+use gatepass_api::revocation::spread::{ReportedAccount, Spread, companion};
+use gatepass_api::revocation::verdict::{CONFIRMATION_TIMEOUT, Report};
+use gatepass_api::revocation::{Revocation, Target};
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{AffectedRevocations, confirm, create, reply};
-use crate::{
-    cli::{RevokeArgs, SelectionArgs},
-    commands::fleet::{
-        Fleet,
-        api::{Api, ApiError},
-        receipt::{Outcome, Reply, Row},
-    },
-    config::trusted_issuers::TrustedIssuersFile,
-    error::Error,
-    text::escape::Escaped,
-};
+use crate::cli::{RevokeArgs, SelectionArgs};
+use crate::commands::fleet::Fleet;
+use crate::commands::fleet::api::{Api, ApiError};
+use crate::commands::fleet::receipt::{Outcome, Reply, Row};
+use crate::config::trusted_issuers::TrustedIssuersFile;
+use crate::error::Error;
+use crate::text::escape::Escaped;
 
-const OWN_ACCOUNT_WARNING: &str = "a reported account has your own UID or subject ID, so it was not blocked. Unless you once had \
-                                   this name, the cluster that reported it may be compromised";
+const OWN_ACCOUNT_WARNING: &str = "a reported account has your own UID or subject ID, so it was \
+    not blocked. Unless you once had this name, the cluster that reported it may be compromised";
 
-/// Updates the rows of the clusters that lacked an account. Returns the accounts that a retry must carry.
+/// Updates the rows of the clusters that lacked an account. Returns the accounts that a retry must
+/// carry.
 pub(super) fn spread(
     command: &RevokeArgs,
     block: &Revocation,
@@ -133,7 +127,8 @@ async fn block_accounts(
     if reply.outcome == Outcome::Revoked {
         reply.outcome = Outcome::ProbablyMissed;
         reply.message = Some(
-            "a reported account is your own, so it is not blocked here. Blocking it would lock you out"
+            "a reported account is your own, so it is not blocked here. Blocking it would lock you \
+             out"
                 .into(),
         );
     }
@@ -148,7 +143,8 @@ async fn block_accounts(
 async fn own_ids(api: &Api) -> Result<Vec<String>, ApiError> {
     let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
     let path = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
-    let review: Value = serde_json::from_slice(&api.send(Method::POST, path, Some(&review)).await?)?;
+    let review: Value =
+        serde_json::from_slice(&api.send(Method::POST, path, Some(&review)).await?)?;
     let user = &review["status"]["userInfo"];
     // The session marker is a group in direct mode, and an extra attribute behind the gateway.
     let lists = [&user["groups"], &user["extra"]["gatepass.dev/session"]];
@@ -167,7 +163,9 @@ mod tests {
     #[tokio::test]
     async fn skips_the_operators_own_account() {
         let id = "a".repeat(26);
-        let marker = [format!("gatepass:session:{id}-{id}:1790000000:1790000600:{id}")];
+        let marker = [format!(
+            "gatepass:session:{id}-{id}:1790000000:1790000600:{id}"
+        )];
         let accounts = [format!("{id},p,x"), "x,p,7".into(), "leaver,p,8".into()];
         let accounts: [ReportedAccount; 3] = accounts.map(|text| text.parse().unwrap());
         let spec = json!({"target": {"user": "alice"}, "blockIssuance": true});
@@ -181,7 +179,10 @@ mod tests {
             let reply = block_accounts(&api, &block, &accounts, None, false)
                 .await
                 .unwrap();
-            assert_eq!(reply.details.unwrap().accounts_warning, Some(OWN_ACCOUNT_WARNING));
+            assert_eq!(
+                reply.details.unwrap().accounts_warning,
+                Some(OWN_ACCOUNT_WARNING)
+            );
             fake.next();
             let created: Value = serde_json::from_slice(&fake.next().body).unwrap();
             assert_eq!(
@@ -195,7 +196,10 @@ mod tests {
     async fn own_uid_fails_only_at_the_own_provider() {
         let spec = json!({"target": {"user": "alice"}, "blockIssuance": true});
         let conditions = json!([{"type": "Accepted", "reason": "Checked"}]);
-        let stored = (200, json!({"spec": spec, "status": {"conditions": conditions}}));
+        let stored = (
+            200,
+            json!({"spec": spec, "status": {"conditions": conditions}}),
+        );
         let block = Revocation::new("r".into(), serde_json::from_value(spec).unwrap());
         let accounts = ["x,p,7".parse().unwrap()];
 

@@ -1,16 +1,16 @@
 //! The counterpart of [`own_session`] for a cluster that is called without kubectl.
 
-use crate::commands::{
-    fleet::api::{Api, ApiError, revocations_path},
-    revocation::own_session,
-};
+use crate::commands::fleet::api::{Api, ApiError, revocations_path};
+use crate::commands::revocation::own_session;
 
 /// Awaits `create`. Returns `false` if the cluster refused the credential even before that.
 pub(super) async fn create(
     api: &Api,
     create: impl Future<Output = Result<(), ApiError>>,
 ) -> Result<bool, ApiError> {
-    let list = api.get::<serde_json::Value>(&revocations_path("?limit=1")).await;
+    let list = api
+        .get::<serde_json::Value>(&revocations_path("?limit=1"))
+        .await;
     let had_access = list.is_ok();
 
     match create.await {

@@ -3,23 +3,24 @@
 use std::time::Duration;
 
 use reqwest::StatusCode;
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
-use crate::{
-    auth::context::AuthContext,
-    break_glass::probe::Endpoint,
-    clients::{
-        exec_credential::{ExecCredential, ExecInfo},
-        kubeconfig::server_url,
-    },
-    http::{self, Trust},
-};
+use crate::auth::context::AuthContext;
+use crate::break_glass::probe::Endpoint;
+use crate::clients::exec_credential::{ExecCredential, ExecInfo};
+use crate::clients::kubeconfig::server_url;
+use crate::http::{self, Trust};
 
 /// kubectl waits for the probe, which is usually needless.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whether the server responds to a request for `/api` with a 401. A failure is no rejection.
-pub(super) async fn is_rejected(ctx: &AuthContext<'_>, info: &ExecInfo, credential: &ExecCredential) -> bool {
+pub(super) async fn is_rejected(
+    ctx: &AuthContext<'_>,
+    info: &ExecInfo,
+    credential: &ExecCredential,
+) -> bool {
     let request = async {
         // Trust no more than kubectl does. Where it needs a proxy's CA, the kubeconfig has it.
         if let Some(server) = kubectl_server(info) {
@@ -31,7 +32,10 @@ pub(super) async fn is_rejected(ctx: &AuthContext<'_>, info: &ExecInfo, credenti
     };
 
     let status = timeout(TIMEOUT, request).await.ok().flatten();
-    tracing::debug!(?status, "checked whether the cluster rejects the credential");
+    tracing::debug!(
+        ?status,
+        "checked whether the cluster rejects the credential"
+    );
     status == Some(StatusCode::UNAUTHORIZED)
 }
 

@@ -2,23 +2,21 @@ use data_encoding::BASE64;
 use gatepass_api::CertificateResponse;
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::{Value, json};
-use time::{Duration, format_description::well_known::Rfc3339};
+use time::Duration;
+use time::format_description::well_known::Rfc3339;
 
 use super::*;
-use crate::{
-    auth::{
-        certificate::credential_id,
-        credential::tests::{issuer_response, test_credential},
-        renewal::tests::revoked_response,
-    },
-    config::{settings::Environment, trusted_issuers::tests::info},
-    keys::CredentialKey,
-    os::clock::{Clock as _, FixedClock, SystemClock},
-    session::{Commitment, Session, test_id_token, test_session},
-    tests::{
-        fake_home::{FakeHome, UNREACHABLE_URL},
-        fake_issuer::{FakeServer, NO_RESPONSE, OWN_URL, fake_server, problem, time_out_requests},
-    },
+use crate::auth::certificate::credential_id;
+use crate::auth::credential::tests::{issuer_response, test_credential};
+use crate::auth::renewal::tests::revoked_response;
+use crate::config::settings::Environment;
+use crate::config::trusted_issuers::tests::info;
+use crate::keys::CredentialKey;
+use crate::os::clock::{Clock as _, FixedClock, SystemClock};
+use crate::session::{Commitment, Session, test_id_token, test_session};
+use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
+use crate::tests::fake_issuer::{
+    FakeServer, NO_RESPONSE, OWN_URL, fake_server, problem, time_out_requests,
 };
 
 type Response = (u16, Value);
@@ -104,7 +102,11 @@ impl Client {
     }
 
     fn renew(&self, rejected: &ExecCredential) -> Option<String> {
-        let renewed = block_on(renew_rejected(&self.invocation(), &self.home.context(), rejected));
+        let renewed = block_on(renew_rejected(
+            &self.invocation(),
+            &self.home.context(),
+            rejected,
+        ));
         renewed.unwrap().unwrap()?.token
     }
 
@@ -227,7 +229,8 @@ fn other_clients_do_not_probe() {
 #[test]
 fn remembers_deliveries_to_concurrent_commands() {
     let home = FakeHome::new(UNREACHABLE_URL, true);
-    let deliver = || ["a", "b", "c", "d", "e", "f", "g", "h"].map(|name| is_repeated(&home.context(), name));
+    let deliver =
+        || ["a", "b", "c", "d", "e", "f", "g", "h"].map(|name| is_repeated(&home.context(), name));
     assert_eq!(deliver(), [false; 8]);
     assert_eq!(deliver(), [true; 8]);
 }
@@ -300,7 +303,16 @@ fn never_signs_with_hardware_key() {
         .save_session(&session, "session");
 
     client.assert_not_renewed("kubectl gatepass login");
-    assert!(client.home.context().pinned().unwrap().pins.logins.is_empty());
+    assert!(
+        client
+            .home
+            .context()
+            .pinned()
+            .unwrap()
+            .pins
+            .logins
+            .is_empty()
+    );
 }
 
 /// A locked keyring can keep the session and the credential after a logout.
@@ -331,7 +343,13 @@ fn does_not_replace_credential_of_job_or_ssh_client() {
         ctx.save_credential(&cached);
 
         for _ in 0..2 {
-            replace_if_rejected(&client.invocation(), &ctx, Some("kubectl".into()), cached.clone()).unwrap();
+            replace_if_rejected(
+                &client.invocation(),
+                &ctx,
+                Some("kubectl".into()),
+                cached.clone(),
+            )
+            .unwrap();
         }
         assert_eq!(client.renew(&rejected), None);
         assert_eq!(client.requests(), [0, 0]);
@@ -341,7 +359,10 @@ fn does_not_replace_credential_of_job_or_ssh_client() {
 #[test]
 fn deletes_revoked_credential_without_starting_login() {
     let client = Client::with_issuer(&[401], |_, _| vec![revoked_response(Some(-60))]);
-    assert!(matches!(client.call_twice(), Err(Error::LoginRequired { .. })));
+    assert!(matches!(
+        client.call_twice(),
+        Err(Error::LoginRequired { .. })
+    ));
 
     let ctx = client.home.context().pinned().unwrap();
     assert!(ctx.credential().is_none() && ctx.session().unwrap().is_some());

@@ -1,9 +1,7 @@
 use super::*;
-use crate::{
-    auth::renewal::tests::RevokedClient,
-    os::clock::{Clock as _, SystemClock},
-    tests::fake_home::{FakeHome, UNREACHABLE_URL, due_credential, fresh_credential},
-};
+use crate::auth::renewal::tests::RevokedClient;
+use crate::os::clock::{Clock as _, SystemClock};
+use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL, due_credential, fresh_credential};
 
 const FAILURE: Error = Error::LoginTimeout(1);
 
@@ -97,7 +95,9 @@ async fn shares_result_of_concurrent_renewal() {
     let home = FakeHome::new(UNREACHABLE_URL, false);
     let ctx = home.trusted(|_| {});
     let obtain_during_renewal = async |finish_renewal: &dyn Fn()| {
-        let issue_lock = ctx.locks().try_acquire(&ctx.credential_entry(), LockKind::Issue);
+        let issue_lock = ctx
+            .locks()
+            .try_acquire(&ctx.credential_entry(), LockKind::Issue);
         let concurrent_renewal = async {
             finish_renewal();
             drop(issue_lock);

@@ -1,28 +1,23 @@
 //! Reads and validates a fleet file.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    fmt, io,
-    path::{self, Path},
-};
+use std::collections::{BTreeMap, HashMap};
+use std::path::{self, Path};
+use std::{fmt, io};
 
 use gatepass_api::fleet::{check_label_key, check_label_value, check_name};
 use gatepass_text::Reader;
-use serde::{
-    Deserialize, Deserializer,
-    de::{self, SeqAccess, Visitor},
-};
+use serde::de::{self, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use serde_saphyr::Spanned;
 use url::Url;
 
 use super::error::FleetError;
-use crate::{
-    cli::parse_ca_hash,
-    config::settings::{IssuerUrl, Settings},
-    http::{self, HttpError, Trust},
-    keys::sha256_hex,
-    text::{document, selector::Labels},
-};
+use crate::cli::parse_ca_hash;
+use crate::config::settings::{IssuerUrl, Settings};
+use crate::http::{self, HttpError, Trust};
+use crate::keys::sha256_hex;
+use crate::text::document;
+use crate::text::selector::Labels;
 
 const MAX_CLUSTERS: usize = 5000;
 const MAX_LABELS: usize = 32;
@@ -40,14 +35,17 @@ pub(super) struct Entry {
     pub(super) labels: Labels,
 }
 
-/// The location of a fleet file. A fleet is identified by this location rather than by the file's content, which an attacker may control.
+/// The location of a fleet file. A fleet is identified by this location rather than by the file's
+/// content, which an attacker may control.
 pub(super) enum Source {
     Url {
         url: Url,
-        /// The URL with its query replaced by a hash. This form is printed and stored, because a query may contain a signature or a token.
+        /// The URL with its query replaced by a hash. This form is printed and stored, because a
+        /// query may contain a signature or a token.
         redacted: String,
     },
-    /// An absolute path. Symbolic links are not resolved, so that the fleet keeps its identity if an update changes a link's target.
+    /// An absolute path. Symbolic links are not resolved, so that the fleet keeps its identity if
+    /// an update changes a link's target.
     Path(String),
 }
 
@@ -60,12 +58,17 @@ impl Source {
         }
         match Url::parse(text) {
             Ok(mut url)
-                if url.scheme() == "https" && url.username().is_empty() && url.password().is_none() =>
+                if url.scheme() == "https"
+                    && url.username().is_empty()
+                    && url.password().is_none() =>
             {
                 url.set_fragment(None);
                 let mut redacted = url.clone();
                 let hash = url.query().map(|query| sha256_hex(query.as_bytes()));
-                redacted.set_query(hash.map(|hash| format!("redacted-{}", &hash[..16])).as_deref());
+                redacted.set_query(
+                    hash.map(|hash| format!("redacted-{}", &hash[..16]))
+                        .as_deref(),
+                );
                 let redacted = redacted.into();
                 Ok(Self::Url { url, redacted })
             }
@@ -81,8 +84,8 @@ impl Source {
         }
     }
 
-    /// Whether `other` is the same location as this source. A URL's query is ignored, because the query of a signed URL differs on every
-    /// run.
+    /// Whether `other` is the same location as this source. A URL's query is ignored, because the
+    /// query of a signed URL differs on every run.
     pub(super) fn has_same_location(&self, other: &str) -> bool {
         match self {
             Self::Url { url, .. } => url.as_str().split('?').next() == other.split('?').next(),
@@ -142,7 +145,8 @@ async fn download(url: &Url, trust: Trust<'_>) -> Result<Vec<u8>, String> {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Document {
-    /// `None` if the key is missing or null. [`parse`] rejects that, so that a truncated file does not look like an empty fleet.
+    /// `None` if the key is missing or null. [`parse`] rejects that, so that a truncated file does
+    /// not look like an empty fleet.
     clusters: Option<RawEntries>,
 }
 
@@ -186,25 +190,34 @@ impl<'de> Visitor<'de> for RawEntries {
 
 /// Parses YAML or JSON. An error names the line.
 fn parse(text: &str) -> Result<Vec<Entry>, String> {
-    // Remove `.value` from the key path in the error message, because it is a field of `Spanned` and does not appear in the file.
-    let document = document::from_yaml(text).map_err(|problem| problem.replacen(".value: ", ": ", 1))?;
+    // Remove `.value` from the key path in the error message, because it is a field of `Spanned`
+    // and does not appear in the file.
+    let document =
+        document::from_yaml(text).map_err(|problem| problem.replacen(".value: ", ": ", 1))?;
     let Some(Document {
         clusters: Some(RawEntries(raw)),
     }) = document
     else {
         return Err("it has no list of clusters; for an empty fleet, write `clusters: []`".into());
     };
-    let entries: Vec<_> = raw.iter().map(RawEntry::validate).collect::<Result<_, _>>()?;
+    let entries: Vec<_> = raw
+        .iter()
+        .map(RawEntry::validate)
+        .collect::<Result<_, _>>()?;
     let mut first_lines = HashMap::new();
     for (raw, entry) in raw.iter().zip(&entries) {
-        // Compare names case-insensitively, because names that differ only in case are easy to confuse.
+        // Compare names case-insensitively, because names that differ only in case are easy to
+        // confuse.
         let unique_fields = [
             ("name", &raw.name, entry.name.to_ascii_lowercase()),
             ("url", &raw.url, entry.url.to_string()),
         ];
         for (key, field, value) in unique_fields {
             if let Some(first_line) = first_lines.insert((key, value), field.referenced.line()) {
-                let problem = format!("the {key} {:?} is already used on line {first_line}", field.value);
+                let problem = format!(
+                    "the {key} {:?} is already used on line {first_line}",
+                    field.value
+                );
                 return Err(error_at_line(field, problem));
             }
         }
@@ -218,7 +231,8 @@ impl RawEntry {
         check_name(&name.value)
             .map_err(|error| error_at_line(name, format!("the name {:?} {error}", name.value)))?;
         let ca_hash = self.ca_hash.as_ref().map(|hash| {
-            parse_ca_hash(&hash.value).map_err(|error| error_at_line(hash, format!("caHash {error}")))
+            parse_ca_hash(&hash.value)
+                .map_err(|error| error_at_line(hash, format!("caHash {error}")))
         });
         let mut labels = Labels::new();
         for (key, value) in self.labels.iter().flatten() {

@@ -1,17 +1,19 @@
 //! The pins that the user last accepted for each cluster of a fleet.
 //!
-//! Records are never deleted. Otherwise, an attacker who controls the fleet file could remove a cluster, wait until it is pruned, and then
-//! add it again with another issuer. The cluster would be reported as new instead of changed.
+//! Records are never deleted. Otherwise, an attacker who controls the fleet file could remove a
+//! cluster, wait until it is pruned, and then add it again with another issuer. The cluster would
+//! be reported as new instead of changed.
 
-use std::{collections::BTreeMap, io};
+use std::collections::BTreeMap;
+use std::io;
 
 use serde::{Deserialize, Serialize};
 
-use super::{file::Source, pins::Pins};
-use crate::{
-    config::trusted_issuers::TrustError,
-    os::{paths::Paths, state_file::StateFile},
-};
+use super::file::Source;
+use super::pins::Pins;
+use crate::config::trusted_issuers::TrustError;
+use crate::os::paths::Paths;
+use crate::os::state_file::StateFile;
 
 /// Records by source, and then by cluster name.
 type Fleets = BTreeMap<String, BTreeMap<String, Record>>;
@@ -21,8 +23,9 @@ type Fleets = BTreeMap<String, BTreeMap<String, Record>>;
 struct Record {
     #[serde(flatten)]
     pins: Pins,
-    /// Whether the user accepted the pins for exactly the source under which they are stored. Plugins before 057d895e stored the records of
-    /// all URLs that differ only in the query under the first of those URLs.
+    /// Whether the user accepted the pins for exactly the source under which they are stored.
+    /// Plugins before 057d895e stored the records of all URLs that differ only in the query under
+    /// the first of those URLs.
     #[serde(default)]
     exact_source: bool,
 }
@@ -40,27 +43,38 @@ impl<'a> History<'a> {
         let file = StateFile::<Fleets>::new(paths.state_dir().join("fleets.json"));
         let mut fleets = file.read().map_err(|error| file_error(&file, error))?;
         fleets.retain(|other, _| source.has_same_location(other));
-        Ok(Self { file, source, fleets })
+        Ok(Self {
+            file,
+            source,
+            fleets,
+        })
     }
 
-    /// Whether the user has ever confirmed a run for this location, even one without clusters. The query is ignored, or each run with a
-    /// newly signed URL would be a first run.
+    /// Whether the user has ever confirmed a run for this location, even one without clusters. The
+    /// query is ignored, or each run with a newly signed URL would be a first run.
     pub(super) fn has_confirmed_run(&self) -> bool {
         !self.fleets.is_empty()
     }
 
-    /// The pins that the user accepted for a cluster. `context_issuer` is the issuer of the context that this fleet has for the cluster.
+    /// The pins that the user accepted for a cluster. `context_issuer` is the issuer of the context
+    /// that this fleet has for the cluster.
     pub(super) fn pins(&self, name: &str, context_issuer: Option<&str>) -> Option<&Pins> {
         let own = self
             .fleets
             .get(self.source.as_str())
             .and_then(|clusters| clusters.get(name));
-        let own = own.filter(|record| record.exact_source || matches!(self.source, Source::Path(_)));
-        // A record without `exact_source` may be another fleet's, so it must not justify moving this fleet's context. Without a context,
-        // the cluster needs consent in any case, and the record can only turn an `add` into a `change`.
-        let mut records = self.fleets.values().filter_map(|clusters| clusters.get(name));
+        let own =
+            own.filter(|record| record.exact_source || matches!(self.source, Source::Path(_)));
+        // A record without `exact_source` may be another fleet's, so it must not justify moving
+        // this fleet's context. Without a context, the cluster needs consent in any case, and the
+        // record can only turn an `add` into a `change`.
+        let mut records = self
+            .fleets
+            .values()
+            .filter_map(|clusters| clusters.get(name));
         let is_plausible = |record: &&Record| {
-            !record.exact_source && context_issuer.is_none_or(|url| record.pins.url.as_deref() == Some(url))
+            !record.exact_source
+                && context_issuer.is_none_or(|url| record.pins.url.as_deref() == Some(url))
         };
         Some(&own.or_else(|| records.find(is_plausible))?.pins)
     }
@@ -96,7 +110,8 @@ mod tests {
     use super::*;
     use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
 
-    /// Written by release 7dd4154d after it set up `?ref=staging` and then `?ref=prod`. The staging fleet's key holds the pins of prod.
+    /// Written by release 7dd4154d after it set up `?ref=staging` and then `?ref=prod`. The staging
+    /// fleet's key holds the pins of prod.
     const SHARED_HISTORY: &str = include_str!("history/shared.json");
 
     #[test]
@@ -107,12 +122,16 @@ mod tests {
         file.update(|_| ()).unwrap();
         std::fs::write(&file.path, SHARED_HISTORY).unwrap();
         let accepted_url = |query: &str, context_issuer| {
-            let source = Source::parse(&format!("https://localhost:59377/fleet.yaml?{query}")).unwrap();
+            let source =
+                Source::parse(&format!("https://localhost:59377/fleet.yaml?{query}")).unwrap();
             let history = History::read(&home.paths, &source).unwrap();
             assert!(history.has_confirmed_run());
             history.pins("main", context_issuer)?.url.clone()
         };
-        assert_eq!(accepted_url("ref=prod", Some(prod_issuer)).unwrap(), prod_issuer);
+        assert_eq!(
+            accepted_url("ref=prod", Some(prod_issuer)).unwrap(),
+            prod_issuer
+        );
         assert_eq!(accepted_url("ref=prod", None).unwrap(), prod_issuer);
         assert_eq!(accepted_url("ref=staging", Some(staging_issuer)), None);
     }

@@ -1,7 +1,8 @@
 //! Identifies the kubeconfig entries that belong to a fleet.
 //!
-//! Each context, cluster and user that `setup --fleet` creates has a kubeconfig extension with the fleet's source and the cluster's name.
-//! kubectl preserves extensions when it rewrites the file. The context's extension also has the cluster's labels.
+//! Each context, cluster and user that `setup --fleet` creates has a kubeconfig extension with the
+//! fleet's source and the cluster's name. kubectl preserves extensions when it rewrites the file.
+//! The context's extension also has the cluster's labels.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -10,14 +11,12 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::file::{Entry, Source};
-use crate::{
-    clients::kubeconfig::extension,
-    commands::setup::{
-        entries::Names,
-        kubeconfig::{Kubeconfig, List, is_legacy_user, is_user_entry_for_issuer},
-    },
-    text::selector::Labels,
+use crate::clients::kubeconfig::extension;
+use crate::commands::setup::entries::Names;
+use crate::commands::setup::kubeconfig::{
+    Kubeconfig, List, is_legacy_user, is_user_entry_for_issuer,
 };
+use crate::text::selector::Labels;
 
 const EXTENSION: &str = "gatepass.dev/fleet";
 
@@ -33,9 +32,11 @@ pub fn is_from_fleet(entry: &Value) -> bool {
 /// An index of the kubeconfig's entries, which records the entries that one fleet owns.
 pub(super) struct Ownership<'a> {
     source: &'a str,
-    /// The settings of each entry. If several entries have the same name, only the first is included.
+    /// The settings of each entry. If several entries have the same name, only the first is
+    /// included.
     settings: HashMap<(List, &'a str), &'a Value>,
-    /// The number of contexts that refer to each cluster and user name, including names that have no entry.
+    /// The number of contexts that refer to each cluster and user name, including names that have
+    /// no entry.
     references: HashMap<(List, &'a str), usize>,
     /// The fleet's entries, by the cluster's name in the fleet file.
     pub(super) owned: BTreeMap<&'a str, Names>,
@@ -62,7 +63,8 @@ impl<'a> Ownership<'a> {
                 .extend(entries.map(|(name, settings)| ((list, name), settings)));
         }
         for (name, context) in kubeconfig.entries(List::Contexts) {
-            let [cluster, user] = ["cluster", "user"].map(|key| context[key].as_str().unwrap_or_default());
+            let [cluster, user] =
+                ["cluster", "user"].map(|key| context[key].as_str().unwrap_or_default());
             let referenced_entries = [(List::Clusters, cluster), (List::Users, user)];
             for key in referenced_entries {
                 *ownership.references.entry(key).or_default() += 1;
@@ -82,15 +84,16 @@ impl<'a> Ownership<'a> {
                     .or_default()
                     .push(names.clone());
             }
-            // If the user has changed a context to use another cluster or user entry, the fleet no longer owns that context.
+            // If the user has changed a context to use another cluster or user entry, the fleet no
+            // longer owns that context.
             let is_intact = |cluster_name: &&str| {
                 let is_usable = |&(list, name): &(List, &str)| {
                     !name.is_empty() && ownership.may_write(list, name, cluster_name)
                 };
                 referenced_entries.iter().all(is_usable)
             };
-            // The fleet still owns a context that the user renamed. If the user copied a context, prefer the original, which has the same
-            // name as its cluster entry.
+            // The fleet still owns a context that the user renamed. If the user copied a context,
+            // prefer the original, which has the same name as its cluster entry.
             if let Some(cluster_name) = ownership.fleet_cluster_name(context).filter(is_intact)
                 && (name == cluster || !ownership.owned.contains_key(cluster_name))
             {
@@ -100,10 +103,12 @@ impl<'a> Ownership<'a> {
         ownership
     }
 
-    /// Whether any kubeconfig entry was written for this source. This detects an earlier run even if the state directory was lost.
+    /// Whether any kubeconfig entry was written for this source. This detects an earlier run even
+    /// if the state directory was lost.
     pub(super) fn has_entries_from(&self, source: &Source) -> bool {
         let sources = self.settings.values();
-        let mut sources = sources.filter_map(|settings| extension(settings, EXTENSION)["source"].as_str());
+        let mut sources =
+            sources.filter_map(|settings| extension(settings, EXTENSION)["source"].as_str());
         sources.any(|other| source.has_same_location(other))
     }
 
@@ -117,7 +122,8 @@ impl<'a> Ownership<'a> {
         self.references.get(&(list, name)).copied().unwrap_or(0)
     }
 
-    /// The contexts that `setup URL` wrote for this cluster's issuer, starting with those that are named after their cluster entry.
+    /// The contexts that `setup URL` wrote for this cluster's issuer, starting with those that are
+    /// named after their cluster entry.
     pub(super) fn adoptable(&self, entry: &Entry) -> impl Iterator<Item = Names> {
         let contexts = self
             .standalone
@@ -126,11 +132,14 @@ impl<'a> Ownership<'a> {
         let mut candidates: Vec<_> = contexts.iter().collect();
         candidates.sort_by_key(|names| names.context != names.cluster);
         candidates.into_iter().filter_map(move |names| {
-            // The fleet may move the cluster entry later. A context with another user would then send its credentials to the new server.
-            let has_other_user = |other: &Names| other.cluster == names.cluster && other.user != names.user;
+            // The fleet may move the cluster entry later. A context with another user would then
+            // send its credentials to the new server.
+            let has_other_user =
+                |other: &Names| other.cluster == names.cluster && other.user != names.user;
             let user = self.settings(List::Users, &names.user);
             let context = self.settings(List::Contexts, &names.context);
-            if contexts.iter().any(has_other_user) || is_from_fleet(user) || is_from_fleet(context) {
+            if contexts.iter().any(has_other_user) || is_from_fleet(user) || is_from_fleet(context)
+            {
                 return None;
             }
             if is_user_entry_for_issuer(user, entry.url.as_str()) {
@@ -147,14 +156,16 @@ impl<'a> Ownership<'a> {
         })
     }
 
-    /// Picks unused names for a new cluster. Also avoids a name that has no entry but that an existing context refers to, because that
-    /// context would then send its own credentials to the fleet's server.
+    /// Picks unused names for a new cluster. Also avoids a name that has no entry but that an
+    /// existing context refers to, because that context would then send its own credentials to the
+    /// fleet's server.
     pub(super) fn reserve(&mut self, cluster_name: &str) -> Names {
         let mut name = cluster_name.to_owned();
         loop {
             let user = user_name(&name);
-            let is_free =
-                |list, name| self.references(list, name) == 0 && self.may_write(list, name, cluster_name);
+            let is_free = |list, name| {
+                self.references(list, name) == 0 && self.may_write(list, name, cluster_name)
+            };
             if !self.settings.contains_key(&(List::Contexts, name.as_str()))
                 && is_free(List::Clusters, &name)
                 && is_free(List::Users, &user)
@@ -176,7 +187,8 @@ impl<'a> Ownership<'a> {
             let mut fleet_extension = json!({"source": self.source, "name": entry.name});
             if list == List::Contexts {
                 fleet_extension["labels"] = json!(entry.labels);
-                // Remove the labels that the fleet file no longer has. A null value removes the key when the entries are merged.
+                // Remove the labels that the fleet file no longer has. A null value removes the key
+                // when the entries are merged.
                 for key in labels(self.settings(list, &names.context)).into_keys() {
                     if !entry.labels.contains_key(&key) {
                         fleet_extension["labels"][key] = Value::Null;

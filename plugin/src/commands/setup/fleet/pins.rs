@@ -1,17 +1,19 @@
-//! A cluster's pins: the settings that determine where the user's tokens and requests are sent. A pin changes only with the user's consent.
+//! A cluster's pins: the settings that determine where the user's tokens and requests are sent. A
+//! pin changes only with the user's consent.
 
 use data_encoding::{BASE64, HEXLOWER};
-use gatepass_api::{ApiServer, kubeconfig::EXTENSION};
+use gatepass_api::ApiServer;
+use gatepass_api::kubeconfig::EXTENSION;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{
-    clients::kubeconfig::extension, commands::setup::ca, config::trusted_issuers::TrustedIssuer,
-    keys::sha256_hex,
-};
+use crate::clients::kubeconfig::extension;
+use crate::commands::setup::ca;
+use crate::config::trusted_issuers::TrustedIssuer;
+use crate::keys::sha256_hex;
 
-/// A field is `None` if it is unknown: the trusted issuers file and the kubeconfig each hold only some pins. CAs are stored as
-/// fingerprints.
+/// A field is `None` if it is unknown: the trusted issuers file and the kubeconfig each hold only
+/// some pins. CAs are stored as fingerprints.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Pins {
@@ -94,7 +96,11 @@ impl Pins {
                 to: new_value.clone(),
             })
         };
-        self.fields().into_iter().enumerate().filter_map(change).collect()
+        self.fields()
+            .into_iter()
+            .enumerate()
+            .filter_map(change)
+            .collect()
     }
 
     fn fields(&self) -> [Field<'_>; 8] {
@@ -102,7 +108,11 @@ impl Pins {
             ("url", "issuer URL", &self.url),
             ("ca", "issuer's CA", &self.ca),
             ("clusterId", "cluster ID", &self.cluster_id),
-            ("identityProvider", "identity provider", &self.identity_provider),
+            (
+                "identityProvider",
+                "identity provider",
+                &self.identity_provider,
+            ),
             ("clientId", "client ID", &self.client_id),
             (
                 "identityProviderCa",
@@ -122,16 +132,19 @@ type Field<'a> = (&'static str, &'static str, Option<&'a String>);
 fn api_server_pin(server: &str, issuer: &str) -> String {
     match server {
         _ if server == issuer => GATEWAY.into(),
-        // A server address of literally `gateway` is a host name to kubectl. Add the scheme, so that its pin differs from the gateway's.
+        // A server address of literally `gateway` is a host name to kubectl. Add the scheme, so
+        // that its pin differs from the gateway's.
         GATEWAY => format!("https://{server}"),
         _ => server.into(),
     }
 }
 
-/// Returns the fingerprint of a CA bundle. It consists of the first certificate's public key hash, which users can compare with `caHash`,
-/// and a hash of the whole bundle.
+/// Returns the fingerprint of a CA bundle. It consists of the first certificate's public key hash,
+/// which users can compare with `caHash`, and a hash of the whole bundle.
 fn fingerprint(ca: Option<&str>) -> String {
-    let Some(ca) = ca else { return SYSTEM_CAS.into() };
+    let Some(ca) = ca else {
+        return SYSTEM_CAS.into();
+    };
     let key = pem::parse(ca).ok().and_then(|block| ca::key_hash(&[block]));
     let key = key.map_or("invalid".into(), |hash| {
         format!("sha256:{}", HEXLOWER.encode(hash.as_ref()))

@@ -5,24 +5,18 @@ use std::collections::{HashMap, HashSet};
 use gatepass_api::gateway::Discovery;
 use serde_json::{Value, json};
 
-use super::{
-    error::ClusterError,
-    file::Entry,
-    history::History,
-    ownership::{Ownership, labels},
-    pins::Pins,
-    report::{Action, Row},
-};
-use crate::{
-    cli::FleetArgs,
-    commands::setup::{
-        entries::{Names, entries},
-        kubeconfig::{Kubeconfig, List, is_user_entry_for_issuer, merge},
-        profile,
-    },
-    config::trusted_issuers::{NewIssuer, TrustError, TrustedIssuer},
-    error::Error,
-};
+use super::error::ClusterError;
+use super::file::Entry;
+use super::history::History;
+use super::ownership::{Ownership, labels};
+use super::pins::Pins;
+use super::report::{Action, Row};
+use crate::cli::FleetArgs;
+use crate::commands::setup::entries::{Names, entries};
+use crate::commands::setup::kubeconfig::{Kubeconfig, List, is_user_entry_for_issuer, merge};
+use crate::commands::setup::profile;
+use crate::config::trusted_issuers::{NewIssuer, TrustError, TrustedIssuer};
+use crate::error::Error;
 
 /// An issuer's discovery response, and the settings derived from it.
 pub(super) struct ContactedIssuer {
@@ -44,8 +38,9 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Applies the plan to the kubeconfig in memory. Only the fleet's first run sets a missing current context. If later runs did,
-    /// kubectl would silently switch to another cluster after the current context was pruned.
+    /// Applies the plan to the kubeconfig in memory. Only the fleet's first run sets a missing
+    /// current context. If later runs did, kubectl would silently switch to another cluster after
+    /// the current context was pruned.
     pub(super) fn apply_to(&self, kubeconfig: &mut Kubeconfig, is_first_run: bool) {
         for update in &self.updates {
             kubeconfig.merge(update);
@@ -79,7 +74,8 @@ pub(super) struct Planner<'a> {
     ownership: Ownership<'a>,
     history: &'a History<'a>,
     trusted: HashMap<&'a str, &'a TrustedIssuer>,
-    /// The issuer URL for each cluster ID, covering the trusted issuers and the issuers planned so far.
+    /// The issuer URL for each cluster ID, covering the trusted issuers and the issuers planned so
+    /// far.
     cluster_ids: HashMap<String, String>,
     program: &'a str,
     plan: Plan,
@@ -110,13 +106,15 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Plans the changes for one cluster, given its issuer's response. If the cluster fails, its existing entries and pins stay unchanged.
+    /// Plans the changes for one cluster, given its issuer's response. If the cluster fails, its
+    /// existing entries and pins stay unchanged.
     pub(super) fn add(&mut self, entry: &Entry, response: Result<ContactedIssuer, Error>) {
         let owned_names = self.ownership.owned.get(entry.name.as_str()).cloned();
         let mut row = Row::new(&entry.name, Action::Fail, entry.labels.clone());
         row.url = Some(entry.url.to_string());
         row.context = owned_names.as_ref().map(|names| names.context.clone());
-        if let Err(error) = response.and_then(|response| self.try_add(entry, owned_names, response, &mut row))
+        if let Err(error) =
+            response.and_then(|response| self.try_add(entry, owned_names, response, &mut row))
         {
             (row.error, row.next) = (Some(error.to_string()), error.hint());
         }
@@ -144,7 +142,8 @@ impl<'a> Planner<'a> {
             Pins::from_kubeconfig(self.ownership.settings(List::Clusters, &names.cluster))
         });
         let recorded_pins = self.history.pins(&entry.name, context_pins.url.as_deref());
-        // Use the kubeconfig's pins only if the history has none, because the user may have edited the kubeconfig.
+        // Use the kubeconfig's pins only if the history has none, because the user may have edited
+        // the kubeconfig.
         let accepted_pins = recorded_pins.cloned().unwrap_or(context_pins);
         let replaced_url = self.claim_cluster_id(entry, &issuer, accepted_pins.url.as_deref())?;
         let trusted = self.trusted.get(entry.url.as_str()).copied();
@@ -163,7 +162,8 @@ impl<'a> Planner<'a> {
             && owned_names
                 .as_ref()
                 .is_some_and(|names| recorded_pins.is_some() || has_current_cluster(names));
-        // Adopt a context only if that does not change its server or CAs, because those may be the user's own choice.
+        // Adopt a context only if that does not change its server or CAs, because those may be the
+        // user's own choice.
         let existing_names = owned_names.or_else(|| {
             let adopted = self.ownership.adoptable(entry).find(has_current_cluster);
             row.adopted = adopted.is_some();
@@ -173,7 +173,8 @@ impl<'a> Planner<'a> {
         let user = self.ownership.settings(List::Users, &names.user);
         let mut update = entries_for(&names, profile::argument(user));
         self.ownership.add_extension(&mut update, entry, &names);
-        // Keep the user entry if the user has customized its command, for example with `--credential`.
+        // Keep the user entry if the user has customized its command, for example with
+        // `--credential`.
         if is_known
             && row.changes.is_empty()
             && !user.is_null()
@@ -205,8 +206,9 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// Records that the cluster ID belongs to this issuer. Fails if another issuer already has the ID, unless the cluster has moved: the
-    /// other issuer is at `previous_url`, and the fleet file no longer lists it. After a move, returns the old URL.
+    /// Records that the cluster ID belongs to this issuer. Fails if another issuer already has the
+    /// ID, unless the cluster has moved: the other issuer is at `previous_url`, and the fleet file
+    /// no longer lists it. After a move, returns the old URL.
     fn claim_cluster_id(
         &mut self,
         entry: &Entry,
@@ -214,7 +216,9 @@ impl<'a> Planner<'a> {
         previous_url: Option<&str>,
     ) -> Result<Option<String>, TrustError> {
         let other_url = self.cluster_ids.get(&issuer.cluster_id);
-        let other_url = other_url.filter(|other_url| **other_url != issuer.url).cloned();
+        let other_url = other_url
+            .filter(|other_url| **other_url != issuer.url)
+            .cloned();
         if let Some(other_url) = &other_url
             && (previous_url != Some(other_url)
                 || self
@@ -245,8 +249,8 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Plans the removal of the fleet's contexts that match the selector and are no longer in the fleet file. A cluster or user entry is
-    /// kept if another context uses it.
+    /// Plans the removal of the fleet's contexts that match the selector and are no longer in the
+    /// fleet file. A cluster or user entry is kept if another context uses it.
     pub(super) fn prune(&mut self, args: &FleetArgs) {
         let listed_names: HashSet<_> = self
             .fleet_entries
@@ -258,14 +262,17 @@ impl<'a> Planner<'a> {
             if listed_names.contains(name) || !args.selects(&labels) {
                 continue;
             }
-            self.plan.removals.push((List::Contexts, names.context.clone()));
+            self.plan
+                .removals
+                .push((List::Contexts, names.context.clone()));
             for (list, name) in [(List::Clusters, &names.cluster), (List::Users, &names.user)] {
                 if self.ownership.references(list, name) == 1 {
                     self.plan.removals.push((list, name.clone()));
                 }
             }
             let mut row = Row::new(name, Action::Remove, labels);
-            row.url = Pins::from_kubeconfig(self.ownership.settings(List::Clusters, &names.cluster)).url;
+            row.url =
+                Pins::from_kubeconfig(self.ownership.settings(List::Clusters, &names.cluster)).url;
             row.context = Some(names.context.clone());
             self.plan.rows.push(row);
         }

@@ -1,21 +1,17 @@
 //! The report that `setup --fleet` shows before its confirmation prompt, and prints with `-o json`.
 
-use std::{borrow::Cow, collections::BTreeSet, path::Path};
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::path::Path;
 
 use serde::Serialize;
 
-use super::{
-    error::FleetError,
-    pins::{Change, Pins, SYSTEM_CAS},
-};
-use crate::{
-    error::with_hint,
-    output::table,
-    text::{
-        escape::{self, Escaped},
-        selector::Labels,
-    },
-};
+use super::error::FleetError;
+use super::pins::{Change, Pins, SYSTEM_CAS};
+use crate::error::with_hint;
+use crate::output::table;
+use crate::text::escape::{self, Escaped};
+use crate::text::selector::Labels;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -33,7 +29,8 @@ pub(super) struct Report<'a> {
 #[derive(Default, Serialize)]
 pub(super) struct Row {
     pub(super) name: String,
-    /// The context's name. It differs from `name` if that name was already in use, or if the user renamed the context.
+    /// The context's name. It differs from `name` if that name was already in use, or if the user
+    /// renamed the context.
     pub(super) context: Option<String>,
     pub(super) url: Option<String>,
     labels: Labels,
@@ -155,8 +152,8 @@ impl Report<'_> {
         }
     }
 
-    /// Formats the report as text. Changed pins and the totals come last, so that they stay visible next to the prompt even for a large
-    /// fleet.
+    /// Formats the report as text. Changed pins and the totals come last, so that they stay visible
+    /// next to the prompt even for a large fleet.
     pub(super) fn summary(&self) -> String {
         let mut lines = vec![format!("Fleet {}", Escaped(self.source))];
         // A dry run includes unchanged clusters, because it is also the way to list a fleet.
@@ -179,7 +176,9 @@ impl Report<'_> {
             table(head, table_rows.into_iter(), &mut text).expect("writing to memory cannot fail");
             lines.push(String::from_utf8_lossy(&text).into());
         }
-        let rows_to_trust = self.rows_with(Action::Add).chain(self.rows_with(Action::Change));
+        let rows_to_trust = self
+            .rows_with(Action::Add)
+            .chain(self.rows_with(Action::Change));
         lines.extend(
             rows_to_trust
                 .filter_map(Row::describe_login)
@@ -210,10 +209,14 @@ impl Report<'_> {
         }
         for row in self.rows_with(Action::Change) {
             lines.push(format!(
-                "WARNING: {} has changed since you trusted it; continue only if your platform team announced this change",
+                "WARNING: {} has changed since you trusted it; continue only if your platform team \
+                 announced this change",
                 Escaped(row.display_name())
             ));
-            for Change { title, from, to, .. } in &row.changes {
+            for Change {
+                title, from, to, ..
+            } in &row.changes
+            {
                 lines.push(format!(
                     "  {title}\n    was {}\n    now {}",
                     Escaped(from),

@@ -1,4 +1,5 @@
-use std::{fs, path::PathBuf};
+use std::fs;
+use std::path::PathBuf;
 
 use clap::Parser as _;
 use data_encoding::HEXLOWER;
@@ -6,15 +7,11 @@ use serde_json::{Value, json};
 use time::format_description::well_known::Rfc3339;
 
 use super::*;
-use crate::{
-    cli::{Cli, Command},
-    config::trusted_issuers::tests::info,
-    os::clock::SystemClock,
-    tests::{
-        fake_home::{FakeHome, UNREACHABLE_URL},
-        fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server},
-    },
-};
+use crate::cli::{Cli, Command};
+use crate::config::trusted_issuers::tests::info;
+use crate::os::clock::SystemClock;
+use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
+use crate::tests::fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server};
 
 /// How many `setup` runs a fake issuer serves after the first. No test needs more.
 const LATER_RUNS: usize = 12;
@@ -72,7 +69,11 @@ impl Machine {
         let mut out = Vec::new();
         let result = match self.fleet_url {
             Some(url) => {
-                let entries = Source::parse(source).unwrap().read(setup.settings).await.unwrap();
+                let entries = Source::parse(source)
+                    .unwrap()
+                    .read(setup.settings)
+                    .await
+                    .unwrap();
                 setup
                     .set_up(&Source::parse(url).unwrap(), &entries, &mut out)
                     .await
@@ -96,12 +97,17 @@ impl Machine {
 
     fn file_contents(&self) -> [Option<String>; 3] {
         let state = |file| self.home.paths.state_dir().join(file);
-        [self.path("config"), state("accepted.json"), state("fleets.json")]
-            .map(|path| fs::read_to_string(path).ok())
+        [
+            self.path("config"),
+            state("accepted.json"),
+            state("fleets.json"),
+        ]
+        .map(|path| fs::read_to_string(path).ok())
     }
 
     fn kubeconfig(&self) -> Value {
-        serde_saphyr::from_str(&fs::read_to_string(self.path("config")).unwrap_or("{}".into())).unwrap()
+        serde_saphyr::from_str(&fs::read_to_string(self.path("config")).unwrap_or("{}".into()))
+            .unwrap()
     }
 
     fn edit_kubeconfig(&self, edit: impl FnOnce(&mut Value)) {
@@ -136,7 +142,9 @@ impl Run {
 
 fn field_values(list: &Value, key: &str) -> Vec<String> {
     let items = list.as_array().into_iter().flatten();
-    items.map(|item| item[key].as_str().unwrap().into()).collect()
+    items
+        .map(|item| item[key].as_str().unwrap().into())
+        .collect()
 }
 
 fn parse_args(flags: &[&str]) -> Option<SetupArgs> {
@@ -194,7 +202,13 @@ async fn prompts_once_and_skips_failed_clusters() {
     assert_eq!((run.exit_code, machine.prompt_count()), (1, 1));
     let output = machine.home.ui.output();
     let (before_prompt, _) = output.split_once("the kubeconfig?").unwrap();
-    for expected in [&a.url, &b.url, "https://idp", "openid groups", UNREACHABLE_URL] {
+    for expected in [
+        &a.url,
+        &b.url,
+        "https://idp",
+        "openid groups",
+        UNREACHABLE_URL,
+    ] {
         assert!(before_prompt.contains(expected), "{output}");
     }
     assert_eq!(machine.entry_names("contexts"), ["a", "b"]);
@@ -216,16 +230,23 @@ async fn writes_nothing_without_consent() {
     assert_eq!((run.exit_code, &run.report["applied"]), (0, &json!(false)));
     assert_eq!(machine.file_contents(), [None, None, None]);
     machine.home.ui.confirms = false;
-    assert_eq!(machine.setup_fails(&fleet, &[]).await.report["applied"], false);
+    assert_eq!(
+        machine.setup_fails(&fleet, &[]).await.report["applied"],
+        false
+    );
     machine.home.ui.non_interactive = true;
     assert_eq!(machine.setup_fails(&fleet, &[]).await.exit_code, 2);
-    assert_eq!(machine.setup(&fleet, &["--yes"]).await.report["applied"], true);
+    assert_eq!(
+        machine.setup(&fleet, &["--yes"]).await.report["applied"],
+        true
+    );
 }
 
 #[tokio::test]
 async fn new_cluster_needs_allow_new() {
     let (machine, a, b) = (Machine::new(), issuer("a"), issuer("b"));
-    // Only the first run accepts new clusters with `--yes` alone, even if that run added no clusters.
+    // Only the first run accepts new clusters with `--yes` alone, even if that run added no
+    // clusters.
     assert_eq!(machine.setup(&[], &["--yes"]).await.exit_code, 0);
     machine.setup_fails(&[entry("a", &a)], &["--yes"]).await;
     machine
@@ -239,7 +260,8 @@ async fn new_cluster_needs_allow_new() {
         0
     );
 
-    // Without the state directory, the kubeconfig still shows that there was an earlier run, and which issuer was accepted.
+    // Without the state directory, the kubeconfig still shows that there was an earlier run, and
+    // which issuer was accepted.
     fs::remove_dir_all(machine.home.paths.state_dir()).unwrap();
     machine.setup_fails(&[entry("b", &b)], &["--yes"]).await;
     let swapped = machine
@@ -309,11 +331,16 @@ async fn first_run_does_not_replace_trusted_pins() {
 #[tokio::test]
 async fn pruned_cluster_keeps_its_pins() {
     let (machine, a, b) = (Machine::new(), issuer("a"), issuer("b"));
-    machine.setup(&[entry("a", &a), entry("b", &b)], &["--yes"]).await;
+    machine
+        .setup(&[entry("a", &a), entry("b", &b)], &["--yes"])
+        .await;
     let run = machine.setup(&[], &["--yes", "--prune"]).await;
     assert_eq!(run.actions(), ["remove", "remove"]);
     assert_eq!(
-        machine.setup_fails(&[entry("a", &a)], &["--yes"]).await.actions(),
+        machine
+            .setup_fails(&[entry("a", &a)], &["--yes"])
+            .await
+            .actions(),
         ["add"]
     );
     // Issuer `b` is still trusted, but the history associates the name `a` with a different issuer.
@@ -339,7 +366,9 @@ async fn machine_with_two_fleets(staging: &FakeServer, prod: &FakeServer) -> Mac
     );
     machine.fleet_url = Some(PROD_URL);
     // A new query does not start a first run, because it may only be a new signature.
-    machine.setup_fails(&[entry("main", prod)], &["--yes"]).await;
+    machine
+        .setup_fails(&[entry("main", prod)], &["--yes"])
+        .await;
     let run = machine
         .setup(&[entry("main", prod)], &["--yes", "--allow-new"])
         .await;
@@ -356,7 +385,10 @@ async fn assert_separate_consent(machine: &mut Machine, staging: &FakeServer, pr
             .await;
         assert_eq!(run.actions(), ["change"]);
         assert_eq!(
-            machine.setup(&[entry("main", own)], &["--yes"]).await.actions(),
+            machine
+                .setup(&[entry("main", own)], &["--yes"])
+                .await
+                .actions(),
             ["keep"]
         );
     }
@@ -384,8 +416,16 @@ async fn shared_history_of_earlier_version_covers_no_other_fleet() {
     let mut history: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
     let key = |url| Source::parse(url).unwrap().as_str().to_owned();
     let mut record = history[key(PROD_URL)]["main"].take();
-    record.as_object_mut().unwrap().remove("exactSource").unwrap();
-    fs::write(path, json!({key(STAGING_URL): {"main": record}}).to_string()).unwrap();
+    record
+        .as_object_mut()
+        .unwrap()
+        .remove("exactSource")
+        .unwrap();
+    fs::write(
+        path,
+        json!({key(STAGING_URL): {"main": record}}).to_string(),
+    )
+    .unwrap();
     assert_separate_consent(&mut machine, &staging, &prod).await;
 }
 
@@ -472,8 +512,17 @@ async fn profile_is_copied_and_survives_move() {
     for (profile, issuer) in [(json!("reader"), &old), (Value::Null, &new)] {
         set_profile(profile);
         machine.setup(&[entry("a", issuer)], &[]).await;
-        let args = json!(["get-credential", "--issuer", issuer.url, "--profile", "reader"]);
-        assert_eq!(machine.kubeconfig()["users"][0]["user"]["exec"]["args"], args);
+        let args = json!([
+            "get-credential",
+            "--issuer",
+            issuer.url,
+            "--profile",
+            "reader"
+        ]);
+        assert_eq!(
+            machine.kubeconfig()["users"][0]["user"]["exec"]["args"],
+            args
+        );
     }
 }
 
@@ -497,8 +546,12 @@ async fn moved_cluster_replaces_old_issuer_after_prompt() {
 #[tokio::test]
 async fn never_overwrites_or_prunes_other_entries() {
     let mut machine = Machine::new();
-    let issuers = ["context", "cluster", "user", "dangling", "other"].map(|name| (name, issuer(name)));
-    let fleet: Vec<_> = issuers.iter().map(|(name, issuer)| entry(name, issuer)).collect();
+    let issuers =
+        ["context", "cluster", "user", "dangling", "other"].map(|name| (name, issuer(name)));
+    let fleet: Vec<_> = issuers
+        .iter()
+        .map(|(name, issuer)| entry(name, issuer))
+        .collect();
     machine.edit_kubeconfig(|config| {
         *config = json!({
             "current-context": "context",
@@ -518,7 +571,10 @@ async fn never_overwrites_or_prunes_other_entries() {
         .map(|(name, _)| format!("{name}-gatepass"))
         .collect();
     assert_eq!(field_values(&run.report["clusters"], "context"), suffixed);
-    assert_eq!(machine.setup(&fleet, &["--yes"]).await.actions(), ["keep"; 5]);
+    assert_eq!(
+        machine.setup(&fleet, &["--yes"]).await.actions(),
+        ["keep"; 5]
+    );
     machine.setup(&[], &["--yes", "--prune"]).await;
     assert_eq!(machine.kubeconfig(), before);
 }
@@ -527,10 +583,14 @@ async fn never_overwrites_or_prunes_other_entries() {
 async fn prunes_only_selected_unlisted_contexts() {
     let machine = Machine::new();
     let issuers = ["a", "b", "c", "d"].map(|name| (name, issuer(name)));
-    let fleet: Vec<_> = issuers.iter().map(|(name, issuer)| entry(name, issuer)).collect();
+    let fleet: Vec<_> = issuers
+        .iter()
+        .map(|(name, issuer)| entry(name, issuer))
+        .collect();
     machine.setup(&fleet, &["--yes"]).await;
     machine.edit_kubeconfig(|config| {
-        // The user changes context `c` to use another user entry, and adds a second context for cluster `d`.
+        // The user changes context `c` to use another user entry, and adds a second context for
+        // cluster `d`.
         config["contexts"][2]["context"]["user"] = "admin".into();
         config["users"]
             .as_array_mut()
@@ -543,7 +603,9 @@ async fn prunes_only_selected_unlisted_contexts() {
     unreachable["url"] = UNREACHABLE_URL.into();
     let fleet = [unreachable];
     assert_eq!(machine.setup(&fleet, &["--yes"]).await.actions(), ["fail"]);
-    machine.setup(&fleet, &["--yes", "--prune", "-lenv!=a"]).await;
+    machine
+        .setup(&fleet, &["--yes", "--prune", "-lenv!=a"])
+        .await;
     assert_eq!(machine.entry_names("contexts"), ["a", "b", "c", "web"]);
     machine.setup(&fleet, &["--yes", "--prune"]).await;
     assert_eq!(machine.entry_names("contexts"), ["b", "c", "web"]);
@@ -563,13 +625,19 @@ async fn updates_labels_and_keeps_user_edits() {
     machine.edit_kubeconfig(|config| {
         config["contexts"][0]["name"] = "renamed".into();
         config["contexts"][0]["context"]["namespace"] = "web".into();
-        let args = config["users"][0]["user"]["exec"]["args"].as_array_mut().unwrap();
+        let args = config["users"][0]["user"]["exec"]["args"]
+            .as_array_mut()
+            .unwrap();
         args.push("--profile=work".into());
     });
     let mut expected = machine.kubeconfig();
     fleet[0]["labels"] = json!({"tier": "1.30"});
-    assert_eq!(machine.setup(&fleet[..1], &["--yes"]).await.actions(), ["update"]);
-    expected["contexts"][0]["context"]["extensions"][0]["extension"]["labels"] = json!({"tier": "1.30"});
+    assert_eq!(
+        machine.setup(&fleet[..1], &["--yes"]).await.actions(),
+        ["update"]
+    );
+    expected["contexts"][0]["context"]["extensions"][0]["extension"]["labels"] =
+        json!({"tier": "1.30"});
     assert_eq!(machine.kubeconfig(), expected);
 }
 
@@ -599,7 +667,8 @@ async fn reads_stored_fleet_state() {
     let (machine, a) = (Machine::new(), issuer("a"));
     machine.setup(&[entry("a", &a)], &["--yes"]).await;
     let source =
-        machine.kubeconfig()["contexts"][0]["context"]["extensions"][0]["extension"]["source"].to_string();
+        machine.kubeconfig()["contexts"][0]["context"]["extensions"][0]["extension"]["source"]
+            .to_string();
     let history = machine.home.paths.state_dir().join("fleets.json");
     fs::write(history, STORED_HISTORY.replace("SOURCE", &source)).unwrap();
     fs::write(

@@ -1,31 +1,32 @@
-//! Reads lines of any length. The terminal's own line editing holds 4,096 bytes on Linux. On macOS it holds 1,024, which is less than a
-//! redirect URL from Entra ID, and then ignores even Enter.
+//! Reads lines of any length. The terminal's own line editing holds 4,096 bytes on Linux. On macOS
+//! it holds 1,024, which is less than a redirect URL from Entra ID, and then ignores even Enter.
 
-use std::{
-    io::{BufRead as _, IsTerminal as _, stdin},
-    thread,
-    time::Duration,
-};
+use std::io::{BufRead as _, IsTerminal as _, stdin};
+use std::thread;
+use std::time::Duration;
 
-use rustix::{
-    io::{ioctl_fionread, read},
-    process::{Signal, kill_process_group},
-    termios::{LocalModes, OptionalActions, SpecialCodeIndex, SpecialCodes, tcgetattr, tcgetpgrp, tcsetattr},
+use rustix::io::{ioctl_fionread, read};
+use rustix::process::{Signal, kill_process_group};
+use rustix::termios::{
+    LocalModes, OptionalActions, SpecialCodeIndex, SpecialCodes, tcgetattr, tcgetpgrp, tcsetattr,
 };
 
 use super::can_read_stdin;
 
-/// Stands in for the terminal's line editing until [`Self::stop`]. It handles Ctrl-C too, so that the terminal is restored first.
+/// Stands in for the terminal's line editing until [`Self::stop`]. It handles Ctrl-C too, so that
+/// the terminal is restored first.
 #[derive(Clone, Default)]
 pub struct LineEditor {
-    /// The terminal's control keys. `None` if the input was left as it is: a pipe, another job's terminal, or an editor's, without echo.
+    /// The terminal's control keys. `None` if the input was left as it is: a pipe, another job's
+    /// terminal, or an editor's, without echo.
     keys: Option<SpecialCodes>,
 }
 
 impl LineEditor {
     pub fn start() -> Self {
         let modes = tcgetattr(stdin()).ok();
-        let modes = modes.filter(|modes| modes.local_modes.contains(LocalModes::ECHO) && can_read_stdin());
+        let modes =
+            modes.filter(|modes| modes.local_modes.contains(LocalModes::ECHO) && can_read_stdin());
         let editor = Self {
             keys: modes.map(|modes| modes.special_codes),
         };
@@ -54,7 +55,8 @@ impl LineEditor {
     pub fn read_line(&self, is_cancelled: impl Fn() -> bool) -> Option<Vec<u8>> {
         let mut line = Vec::new();
         while !is_cancelled() {
-            // A read cannot be cancelled and would steal input from the terminal's next reader, so start one only if there is input.
+            // A read cannot be cancelled and would steal input from the terminal's next reader, so
+            // start one only if there is input.
             if stdin().is_terminal() && ioctl_fionread(stdin()) == Ok(0) {
                 #[expect(clippy::disallowed_methods, reason = "macOS cannot poll a terminal")]
                 thread::sleep(Duration::from_millis(20));

@@ -1,4 +1,5 @@
-//! Case-insensitive patterns. Go ignores the case of all letters, but `regex-lite` does so only for ASCII letters.
+//! Case-insensitive patterns. Go ignores the case of all letters, but `regex-lite` does so only for
+//! ASCII letters.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
@@ -12,12 +13,16 @@ const FOLDS_TO_ASCII: [char; 2] = ['\u{212a}', '\u{17f}'];
 static IGNORE_CASE_FLAG: LazyLock<Regex> = LazyLock::new(|| regex(r"\(\?[a-zA-Z]*i[a-zA-Z-]*[:)]"));
 /// An escape that can stand for a non-ASCII character.
 static CODE_POINT_ESCAPE: LazyLock<Regex> = LazyLock::new(|| regex(r"\\[xuU]"));
-/// Constructs that make it unsafe to fold the pattern's own letters: a flag that is turned off, or a range with a non-ASCII end.
+/// Constructs that make it unsafe to fold the pattern's own letters: a flag that is turned off, or
+/// a range with a non-ASCII end.
 static UNFOLDABLE: LazyLock<Regex> = LazyLock::new(|| regex(r"\(\?[a-zA-Z]*-|\[.*-[^\x00-\x7f]"));
 
-/// Case-folds `pattern` and `text` so that `regex-lite` gives the same result as Go gives for the originals. Returns `None` if the same
-/// result cannot be guaranteed.
-pub(super) fn fold_like_go<'a>(pattern: &'a str, text: &'a str) -> Option<(Cow<'a, str>, Cow<'a, str>)> {
+/// Case-folds `pattern` and `text` so that `regex-lite` gives the same result as Go gives for the
+/// originals. Returns `None` if the same result cannot be guaranteed.
+pub(super) fn fold_like_go<'a>(
+    pattern: &'a str,
+    text: &'a str,
+) -> Option<(Cow<'a, str>, Cow<'a, str>)> {
     let unchanged = Some((pattern.into(), text.into()));
     if !IGNORE_CASE_FLAG.is_match(pattern) || pattern.is_ascii() && text.is_ascii() {
         return unchanged;
@@ -31,7 +36,8 @@ pub(super) fn fold_like_go<'a>(pattern: &'a str, text: &'a str) -> Option<(Cow<'
     if pattern.is_ascii() {
         return unchanged;
     }
-    let is_foldable = pattern.trim_start_matches('^').starts_with("(?i)") && !UNFOLDABLE.is_match(pattern);
+    let is_foldable =
+        pattern.trim_start_matches('^').starts_with("(?i)") && !UNFOLDABLE.is_match(pattern);
     is_foldable.then(|| {
         (
             pattern.chars().map(fold_char).collect(),
@@ -44,7 +50,9 @@ pub(super) fn fold_like_go<'a>(pattern: &'a str, text: &'a str) -> Option<(Cow<'
 fn fold_char(letter: char) -> char {
     fn single_non_ascii(mut chars: impl ExactSizeIterator<Item = char>) -> Option<char> {
         let is_single = chars.len() == 1;
-        chars.next().filter(|letter| is_single && !letter.is_ascii())
+        chars
+            .next()
+            .filter(|letter| is_single && !letter.is_ascii())
     }
     let upper = single_non_ascii(letter.to_uppercase()).unwrap_or(letter);
     single_non_ascii(upper.to_lowercase()).unwrap_or(upper)

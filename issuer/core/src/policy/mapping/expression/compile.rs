@@ -1,5 +1,6 @@
-//! Parses an expression once, and rewrites its tree to call the functions of [`super::functions`]. The API server's implementation is in
-//! k8s.io/apiserver, `pkg/authentication/cel` and `pkg/cel/environment`.
+//! Parses an expression once, and rewrites its tree to call the functions of [`super::functions`].
+//! The API server's implementation is in k8s.io/apiserver, `pkg/authentication/cel` and
+//! `pkg/cel/environment`.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use super::{ENV, MAX_SOURCE_LEN, field_name, lists};
 /// The maximum nesting depth. Each level uses stack during evaluation.
 const MAX_DEPTH: usize = 64;
 
-/// The functions that behave as they do in the API server, grouped by number of arguments. A method's receiver is its first argument.
+/// The functions that behave as they do in the API server, grouped by number of arguments. A
+/// method's receiver is its first argument.
 const FUNCTIONS: [&[&str]; 4] = [
     &[
         op::LOGICAL_NOT,
@@ -74,10 +76,24 @@ const FUNCTIONS: [&[&str]; 4] = [
     &["replace"],
 ];
 /// The names that the result of `type` can be compared with.
-const TYPES: [&str; 7] = ["bool", "double", "int", "list", "map", "null_type", "string"];
+const TYPES: [&str; 7] = [
+    "bool",
+    "double",
+    "int",
+    "list",
+    "map",
+    "null_type",
+    "string",
+];
 const MEMBER_OPERATORS: [&str; 3] = [op::INDEX, op::OPT_INDEX, op::OPT_SELECT];
-/// These operators only test booleans or pass a value through, so their arguments are not charged to the evaluation's cost budget.
-const LOGIC_OPERATORS: [&str; 4] = [op::CONDITIONAL, op::LOGICAL_AND, op::LOGICAL_OR, op::LOGICAL_NOT];
+/// These operators only test booleans or pass a value through, so their arguments are not charged
+/// to the evaluation's cost budget.
+const LOGIC_OPERATORS: [&str; 4] = [
+    op::CONDITIONAL,
+    op::LOGICAL_AND,
+    op::LOGICAL_OR,
+    op::LOGICAL_NOT,
+];
 
 /// Why an expression is rejected when the configuration loads.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -95,13 +111,22 @@ pub enum CompileError {
     #[error("it contains an unsupported literal; use a string, number, boolean, list or map")]
     UnsupportedLiteral,
     #[error("unknown variable `{name}`; use `{variable}.NAME`, where NAME is a field")]
-    UnknownVariable { name: String, variable: &'static str },
+    UnknownVariable {
+        name: String,
+        variable: &'static str,
+    },
     #[error("`{0}` contains an escape sequence that is not supported here; use the form `['a.b']`")]
     EscapedName(String),
-    #[error("the function `{name}` with {count} arguments (including a method's receiver) is not supported")]
+    #[error(
+        "the function `{name}` with {count} arguments (including a method's receiver) is not \
+         supported"
+    )]
     UnsupportedFunction { name: String, count: usize },
     #[error("`{name}` requires an optional value, such as `{variable}.?name`")]
-    NotOptional { name: String, variable: &'static str },
+    NotOptional {
+        name: String,
+        variable: &'static str,
+    },
     #[error("the pattern of `matches` or `find` must be a string literal")]
     DynamicPattern,
     #[error("`format` must be called on a string literal whose only placeholder is `%s`")]
@@ -170,14 +195,18 @@ impl Rewriter {
             | Expr::Unspecified => {
                 return Err(CompileError::UnsupportedLiteral);
             }
-            Expr::Ident(name) if !self.locals.contains(&name) && !TYPES.contains(&name.as_str()) => {
+            Expr::Ident(name)
+                if !self.locals.contains(&name) && !TYPES.contains(&name.as_str()) =>
+            {
                 let variable = self.variable;
                 return Err(CompileError::UnknownVariable { name, variable });
             }
             literal @ (Expr::Literal(_) | Expr::Ident(_)) => literal,
-            Expr::Select(select) if select.test => {
-                self.rewrite_member(functions::HAS, *select.operand, string_literal(select.field))?
-            }
+            Expr::Select(select) if select.test => self.rewrite_member(
+                functions::HAS,
+                *select.operand,
+                string_literal(select.field),
+            )?,
             Expr::Select(select) => {
                 self.rewrite_member(op::INDEX, *select.operand, string_literal(select.field))?
             }
@@ -196,10 +225,13 @@ impl Rewriter {
             }
             Expr::Call(call) => self.rewrite_call(call)?,
             Expr::Comprehension(mut comprehension) => {
-                comprehension.iter_range = charge_to_budget(self.rewrite(comprehension.iter_range)?);
+                comprehension.iter_range =
+                    charge_to_budget(self.rewrite(comprehension.iter_range)?);
                 let outer_locals_len = self.locals.len();
-                self.locals
-                    .extend([comprehension.accu_var.clone(), comprehension.iter_var.clone()]);
+                self.locals.extend([
+                    comprehension.accu_var.clone(),
+                    comprehension.iter_var.clone(),
+                ]);
                 comprehension.loop_cond = self.rewrite(comprehension.loop_cond)?;
                 comprehension.loop_step = self.rewrite(comprehension.loop_step)?;
                 comprehension.result = self.rewrite(comprehension.result)?;
@@ -215,7 +247,8 @@ impl Rewriter {
         nodes.into_iter().map(|node| self.rewrite(node)).collect()
     }
 
-    /// Rewrites `operand.key`, `operand[key]`, `operand.?key` or `has(operand.key)`, depending on `function`.
+    /// Rewrites `operand.key`, `operand[key]`, `operand.?key` or `has(operand.key)`, depending on
+    /// `function`.
     fn rewrite_member(
         &mut self,
         function: &str,
@@ -248,7 +281,9 @@ impl Rewriter {
     /// not in a map literal or in the element that a macro binds.
     fn field_name(&self, operand: &IdedExpr, name: &str) -> Result<String, CompileError> {
         match field_name::unescape(name) {
-            Some(unescaped) if unescaped == name || self.is_variable(path_root(operand)) => Ok(unescaped),
+            Some(unescaped) if unescaped == name || self.is_variable(path_root(operand)) => {
+                Ok(unescaped)
+            }
             _ => Err(CompileError::EscapedName(name.to_owned())),
         }
     }
@@ -287,10 +322,18 @@ impl Rewriter {
             return self.rewrite_member(name, call.args.remove(0), key);
         }
 
-        // A call on an `@` variable was generated by a macro such as `map`. Its values were already charged to the cost budget.
-        let is_generated = |arg: &IdedExpr| matches!(&arg.expr, Expr::Ident(name) if name.starts_with('@'));
+        // A call on an `@` variable was generated by a macro such as `map`. Its values were already
+        // charged to the cost budget.
+        let is_generated =
+            |arg: &IdedExpr| matches!(&arg.expr, Expr::Ident(name) if name.starts_with('@'));
         let is_free = LOGIC_OPERATORS.contains(&name) || call.args.iter().any(is_generated);
-        let charge_unless_free = |node| if is_free { node } else { charge_to_budget(node) };
+        let charge_unless_free = |node| {
+            if is_free {
+                node
+            } else {
+                charge_to_budget(node)
+            }
+        };
         call.args = self
             .rewrite_all(call.args)?
             .into_iter()
@@ -337,7 +380,9 @@ fn adapt_call(mut call: CallExpr) -> Result<Expr, CompileError> {
             return Ok(call_expr(functions::FINITE, vec![result]));
         }
         "distinct" => {
-            call.target = call.target.map(|list| wrap(lists::SPEND_ON_PAIRS, *list).into());
+            call.target = call
+                .target
+                .map(|list| wrap(lists::SPEND_ON_PAIRS, *list).into());
             return Ok(Expr::Call(call));
         }
         // The crate formats values other than strings differently.
@@ -372,7 +417,9 @@ fn path_root(mut node: &IdedExpr) -> &IdedExpr {
     loop {
         node = match &node.expr {
             Expr::Select(select) => &select.operand,
-            Expr::Call(call) if MEMBER_OPERATORS.contains(&call.func_name.as_str()) => &call.args[0],
+            Expr::Call(call) if MEMBER_OPERATORS.contains(&call.func_name.as_str()) => {
+                &call.args[0]
+            }
             _ => return node,
         };
     }
@@ -420,12 +467,15 @@ fn charge_to_budget(node: IdedExpr) -> IdedExpr {
 fn is_optional(node: &IdedExpr) -> bool {
     match &node.expr {
         Expr::Call(call) if call.func_name == functions::SPEND => is_optional(&call.args[0]),
-        Expr::Call(call) => [functions::OPTIONAL, op::OPT_INDEX, "or"].contains(&call.func_name.as_str()),
+        Expr::Call(call) => {
+            [functions::OPTIONAL, op::OPT_INDEX, "or"].contains(&call.func_name.as_str())
+        }
         _ => false,
     }
 }
 
-/// The constant prefix that all of a subexpression's results share; `None` if it never returns a string.
+/// The constant prefix that all of a subexpression's results share; `None` if it never returns a
+/// string.
 fn static_prefix(node: &IdedExpr) -> Option<String> {
     match &node.expr {
         Expr::Literal(LiteralValue::String(text)) => Some(text.inner().to_owned()),
@@ -452,7 +502,9 @@ fn static_prefix(node: &IdedExpr) -> Option<String> {
 
 /// The element that `map` or `filter` appends in each step.
 fn appended_element(step: &IdedExpr) -> Option<&IdedExpr> {
-    let Expr::Call(call) = &step.expr else { return None };
+    let Expr::Call(call) = &step.expr else {
+        return None;
+    };
     match (call.func_name.as_str(), call.args.as_slice()) {
         (op::CONDITIONAL, [_, step, _]) => appended_element(step),
         (
@@ -487,7 +539,10 @@ fn common_prefix(nodes: &[IdedExpr]) -> Option<String> {
         .iter()
         .filter_map(static_prefix)
         .reduce(|mut prefix, other| {
-            let matching_chars = prefix.chars().zip(other.chars()).take_while(|(a, b)| a == b);
+            let matching_chars = prefix
+                .chars()
+                .zip(other.chars())
+                .take_while(|(a, b)| a == b);
             prefix.truncate(matching_chars.map(|(c, _)| c.len_utf8()).sum());
             prefix
         })

@@ -4,7 +4,8 @@ use std::sync::LazyLock;
 
 use regex_lite::Regex;
 
-static ESCAPE: LazyLock<Regex> = LazyLock::new(|| Regex::new("__[^_]+__").expect("the pattern is valid"));
+static ESCAPE: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new("__[^_]+__").expect("the pattern is valid"));
 
 /// Returns `None` if the name contains an unknown escape sequence.
 pub(super) fn unescape(name: &str) -> Option<String> {

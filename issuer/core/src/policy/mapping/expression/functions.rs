@@ -1,4 +1,5 @@
-//! Replacements for the `cel` crate's functions that differ from the API server's, and the cost budget of an evaluation.
+//! Replacements for the `cel` crate's functions that differ from the API server's, and the cost
+//! budget of an evaluation.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -37,7 +38,8 @@ pub(super) const STRING: &str = "@string";
 
 pub(super) type Result<T> = std::result::Result<T, ExecutionError>;
 
-/// Registers the replacement functions. Their names start with `@`, so an expression cannot call them directly.
+/// Registers the replacement functions. Their names start with `@`, so an expression cannot call
+/// them directly.
 pub(super) fn register(env: &mut Env) -> std::result::Result<(), DeclarationError> {
     env.add_overload(SPEND, SPEND, vec![DYN_TYPE], spend)?;
     env.add_overload(STRING, STRING, vec![DYN_TYPE], string)?;
@@ -67,7 +69,8 @@ thread_local! {
     static REMAINING: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Runs an evaluation. Returns `None` if it exhausted the budget, even if the expression suppressed that error.
+/// Runs an evaluation. Returns `None` if it exhausted the budget, even if the expression suppressed
+/// that error.
 pub(super) fn within_budget<T>(evaluate: impl FnOnce() -> T) -> Option<T> {
     REMAINING.set(BUDGET);
     let value = evaluate();
@@ -128,7 +131,8 @@ fn finite<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
     Ok(args.remove(0))
 }
 
-/// Looks up a member of a value. A lookup on a list is an error; on any other type, an unknown member is absent.
+/// Looks up a member of a value. A lookup on a list is an error; on any other type, an unknown
+/// member is absent.
 fn member<'v>(parent: &(dyn Val + 'v), name: &CelString<'v>) -> Result<Option<Box<dyn Val + 'v>>> {
     match parent.as_builtin() {
         BuiltinRef::Map(map) => match map.inner().get(&CelMapKey::String(name.clone())) {
@@ -136,7 +140,9 @@ fn member<'v>(parent: &(dyn Val + 'v), name: &CelString<'v>) -> Result<Option<Bo
             None => Ok(None),
         },
         BuiltinRef::List(_) => Err(error("a list has no named fields")),
-        BuiltinRef::Optional(optional) => optional.option().map_or(Ok(None), |inner| member(inner, name)),
+        BuiltinRef::Optional(optional) => optional
+            .option()
+            .map_or(Ok(None), |inner| member(inner, name)),
         _ => Ok(None),
     }
 }
@@ -150,7 +156,9 @@ fn member_from_args<'a, 'b, 'v>(args: &'a [CowVal<'b, 'v>]) -> Result<Option<Box
 
 /// `has(x.name)`.
 fn has<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
-    Ok(CowVal::owned(CelBool::from(member_from_args(&args)?.is_some())))
+    Ok(CowVal::owned(CelBool::from(
+        member_from_args(&args)?.is_some(),
+    )))
 }
 
 /// `x.?name`, and `x.name` where `x` is optional.
@@ -164,16 +172,21 @@ fn optional<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
 /// `x + y`. The crate's version would also append a map's keys to a list.
 fn sum<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
     let (left, right) = (args[0].as_ref(), args[1].as_ref());
-    let adder = left.as_adder().filter(|_| left.get_type() == right.get_type());
-    let adder = adder.ok_or_else(|| error("only two strings, two lists or two numbers can be added"))?;
+    let adder = left
+        .as_adder()
+        .filter(|_| left.get_type() == right.get_type());
+    let adder =
+        adder.ok_or_else(|| error("only two strings, two lists or two numbers can be added"))?;
     Ok(CowVal::Owned(adder.add(right)?.into_owned()))
 }
 
 /// `x in y`. The crate's version fails if `y` is a map and `x` cannot be a key.
 fn is_in<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
     let (element, container) = (args[0].as_ref(), args[1].as_ref());
-    let can_be_key =
-        !matches!(element.as_builtin(), BuiltinRef::List(_) | BuiltinRef::Map(_)) && !is_null(element);
+    let can_be_key = !matches!(
+        element.as_builtin(),
+        BuiltinRef::List(_) | BuiltinRef::Map(_)
+    ) && !is_null(element);
     if matches!(container.as_builtin(), BuiltinRef::Map(_)) && !can_be_key {
         return Ok(CowVal::owned(CelBool::from(false)));
     }
@@ -184,7 +197,9 @@ fn is_in<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
 }
 
 fn is_null(value: &dyn Val) -> bool {
-    value.downcast_ref::<cel::common::types::CelNull>().is_some()
+    value
+        .downcast_ref::<cel::common::types::CelNull>()
+        .is_some()
 }
 
 /// `string(x)`, with floating-point numbers formatted as in Go.
@@ -219,13 +234,18 @@ pub(super) fn compile_pattern(text: &str) -> std::result::Result<Regex, String> 
 }
 
 pub(super) fn string_arg<'a>(arg: &'a CowVal<'_, '_>) -> &'a str {
-    arg.downcast_ref::<CelString>().map_or("", |text| text.inner())
+    arg.downcast_ref::<CelString>()
+        .map_or("", |text| text.inner())
 }
 
 /// `x.replace(from, to)`, with an optional count, which is unlimited if it is negative. The cost is
 /// charged first, because the result could be gigabytes long.
 fn replace<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
-    let (input, from, to) = (string_arg(&args[0]), string_arg(&args[1]), string_arg(&args[2]));
+    let (input, from, to) = (
+        string_arg(&args[0]),
+        string_arg(&args[1]),
+        string_arg(&args[2]),
+    );
     charge(input.len().saturating_mul(to.len()))?;
 
     let count = args.get(3).and_then(|count| count.downcast_ref::<CelInt>());
@@ -255,7 +275,8 @@ fn matches<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
 fn prepare_search<'a>(text: &'a str, pattern: &'a str) -> Result<(Regex, Cow<'a, str>)> {
     charge(text.len().saturating_mul(MATCH_COST_PER_BYTE))?;
 
-    let (pattern, text) = case::fold_like_go(pattern, text).ok_or_else(|| error(CANNOT_IGNORE_CASE))?;
+    let (pattern, text) =
+        case::fold_like_go(pattern, text).ok_or_else(|| error(CANNOT_IGNORE_CASE))?;
     let regex = compile_pattern(&pattern).map_err(|problem| error(&problem))?;
     Ok((regex, text))
 }

@@ -15,11 +15,26 @@ pub(super) const SPEND_ON_PAIRS: &str = "@spend_on_pairs";
 
 pub(super) fn register(env: &mut Env) -> std::result::Result<(), DeclarationError> {
     env.add_overload(CONTAINS, CONTAINS, vec![LIST_TYPE, LIST_TYPE], contains)?;
-    env.add_overload(EQUIVALENT, EQUIVALENT, vec![LIST_TYPE, LIST_TYPE], equivalent)?;
-    env.add_overload(INTERSECTS, INTERSECTS, vec![LIST_TYPE, LIST_TYPE], intersects)?;
+    env.add_overload(
+        EQUIVALENT,
+        EQUIVALENT,
+        vec![LIST_TYPE, LIST_TYPE],
+        equivalent,
+    )?;
+    env.add_overload(
+        INTERSECTS,
+        INTERSECTS,
+        vec![LIST_TYPE, LIST_TYPE],
+        intersects,
+    )?;
     env.add_overload(JOIN, JOIN, vec![LIST_TYPE, STRING_TYPE], join)?;
     env.add_overload(ONLY_STRINGS, ONLY_STRINGS, vec![LIST_TYPE], only_strings)?;
-    env.add_overload(SPEND_ON_PAIRS, SPEND_ON_PAIRS, vec![LIST_TYPE], spend_on_pairs)
+    env.add_overload(
+        SPEND_ON_PAIRS,
+        SPEND_ON_PAIRS,
+        vec![LIST_TYPE],
+        spend_on_pairs,
+    )
 }
 
 fn elements<'a, 'v>(list: &'a CowVal<'_, 'v>) -> Result<&'a [Box<dyn Val + 'v>]> {
@@ -30,12 +45,14 @@ fn elements<'a, 'v>(list: &'a CowVal<'_, 'v>) -> Result<&'a [Box<dyn Val + 'v>]>
 }
 
 fn strings<'a>(list: &'a CowVal<'_, '_>) -> Result<Vec<&'a str>> {
-    let strings = elements(list)?.iter().map(|element| match element.as_builtin() {
-        BuiltinRef::String(text) => Ok(text.inner()),
-        _ => Err(error(
-            "the list must contain only strings; convert other values with `string`",
-        )),
-    });
+    let strings = elements(list)?
+        .iter()
+        .map(|element| match element.as_builtin() {
+            BuiltinRef::String(text) => Ok(text.inner()),
+            _ => Err(error(
+                "the list must contain only strings; convert other values with `string`",
+            )),
+        });
     strings.collect()
 }
 
@@ -44,9 +61,11 @@ fn count_members<'v>(list: &CowVal<'_, 'v>, candidates: &CowVal<'_, 'v>) -> Resu
     let (members, candidates) = (elements(list)?, elements(candidates)?);
     charge_comparisons(list.as_ref(), candidates.len())?;
 
-    let found = candidates
-        .iter()
-        .filter(|candidate| members.iter().any(|member| candidate.equals(member.as_ref())));
+    let found = candidates.iter().filter(|candidate| {
+        members
+            .iter()
+            .any(|member| candidate.equals(member.as_ref()))
+    });
     Ok(found.count())
 }
 
@@ -55,7 +74,9 @@ fn contains_all<'v>(list: &CowVal<'_, 'v>, candidates: &CowVal<'_, 'v>) -> Resul
 }
 
 fn contains<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
-    Ok(CowVal::owned(CelBool::from(contains_all(&args[0], &args[1])?)))
+    Ok(CowVal::owned(CelBool::from(contains_all(
+        &args[0], &args[1],
+    )?)))
 }
 
 fn equivalent<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {

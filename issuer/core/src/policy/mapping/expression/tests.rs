@@ -49,8 +49,14 @@ fn evaluates_expressions_like_apiserver() {
         ),
         ("claims.email.split('@')[0]", text("alice")),
         ("claims.email.split('@')[2]", None),
-        ("claims.roles.split(',').map(r, r.trim())", list(&["dev", "ops"])),
-        ("claims.realm_access.roles.map(r, 'kc:' + r)", list(&["kc:dev"])),
+        (
+            "claims.roles.split(',').map(r, r.trim())",
+            list(&["dev", "ops"]),
+        ),
+        (
+            "claims.realm_access.roles.map(r, 'kc:' + r)",
+            list(&["kc:dev"]),
+        ),
         ("claims.?realm_access.roles.orValue([])", list(&["dev"])),
         // Looking up a member is an error on a list, but not on any other type.
         ("claims.?groups.roles.orValue([])", None),
@@ -81,16 +87,25 @@ fn evaluates_expressions_like_apiserver() {
             "type(claims.sub) == string && type(claims.groups) == list",
             boolean(true),
         ),
-        ("claims.a__dot__io.b__dash__c + claims.tenant__c", text("done")),
+        (
+            "claims.a__dot__io.b__dash__c + claims.tenant__c",
+            text("done"),
+        ),
         ("claims.?sub.value()", text("alice")),
         ("sets.contains(claims.groups, ['a'])", boolean(true)),
         ("sets.contains(claims.groups, ['a', 'c'])", boolean(false)),
-        ("sets.equivalent(claims.groups, ['b', 'a', 'a'])", boolean(true)),
+        (
+            "sets.equivalent(claims.groups, ['b', 'a', 'a'])",
+            boolean(true),
+        ),
         ("sets.equivalent(claims.groups, ['a'])", boolean(false)),
         ("sets.intersects(claims.mixed, [7])", boolean(true)),
         ("sets.intersects(claims.groups, ['c'])", boolean(false)),
         ("sets.intersects(claims.sub, ['alice'])", None),
-        ("claims.groups.join('-') + claims.groups.join()", text("a-bab")),
+        (
+            "claims.groups.join('-') + claims.groups.join()",
+            text("a-bab"),
+        ),
         ("claims.mixed.join('-')", None),
         (
             "[['c', 'a'], ['a', 'b']].flatten().distinct().sort().slice(1, 3)",
@@ -208,7 +223,10 @@ fn rejects_incompatible_expressions() {
                 count: 0,
             },
         ),
-        ("claims.sub.startswith('a')", unsupported_function("startswith")),
+        (
+            "claims.sub.startswith('a')",
+            unsupported_function("startswith"),
+        ),
         (
             "claims.sub.orValue('x')",
             E::NotOptional {
@@ -231,8 +249,14 @@ fn rejects_incompatible_expressions() {
         }
     ));
     assert!(matches!(compile_error(""), E::Syntax { .. }));
-    for text in ["claims.sub.matches('[')", "claims.sub.matches('(a{99}){99}{99}')"] {
-        assert!(matches!(compile_error(text), E::InvalidPattern(_)), "{text}");
+    for text in [
+        "claims.sub.matches('[')",
+        "claims.sub.matches('(a{99}){99}{99}')",
+    ] {
+        assert!(
+            matches!(compile_error(text), E::InvalidPattern(_)),
+            "{text}"
+        );
     }
 }
 
@@ -268,12 +292,13 @@ fn stops_expensive_expressions() {
     assert_eq!(evaluate(small_nested_loop, &claims), Ok(Value::Bool(true)));
 }
 
-/// `map` and `filter` must not use Gatepass's implementation of `+`. It would copy the whole list for each element, and the cost budget
-/// does not account for that.
+/// `map` and `filter` must not use Gatepass's implementation of `+`. It would copy the whole list
+/// for each element, and the cost budget does not account for that.
 #[test]
 fn list_macros_append_in_place() {
-    let uses_copying_add =
-        |text| format!("{:?}", compile::compile(text, "claims").unwrap().tree).contains(functions::ADD);
+    let uses_copying_add = |text| {
+        format!("{:?}", compile::compile(text, "claims").unwrap().tree).contains(functions::ADD)
+    };
     assert!(uses_copying_add("claims.groups + ['a']"));
     assert!(!uses_copying_add("claims.groups.map(g, g).filter(g, true)"));
 }
@@ -292,7 +317,10 @@ fn deep_expressions_do_not_overflow_stack() {
         (vec!["claims.sub == 'a'"; 150].join(" || "), true),
         (vec!["claims.sub"; 63].join(" + "), true),
         (vec!["claims.sub"; 64].join(" + "), false),
-        (format!("{}claims.sub{}", "(".repeat(40), ")".repeat(40)), true),
+        (
+            format!("{}claims.sub{}", "(".repeat(40), ")".repeat(40)),
+            true,
+        ),
     ] {
         assert_eq!(
             value_of(&text, &claims()).is_some(),
@@ -319,7 +347,10 @@ fn derives_static_prefix_and_claim_names() {
         ("['idp:all'] + claims.groups", Some("")),
         ("(claims.a ? ['idp:all'] : []) + claims.groups", Some("")),
         ("claims.hd == 'x' ? ['idp:all'] : []", Some("idp:all")),
-        ("['idp:a', 'idp:b'].filter(g, g in claims.groups)", Some("idp:")),
+        (
+            "['idp:a', 'idp:b'].filter(g, g in claims.groups)",
+            Some("idp:"),
+        ),
         ("claims.groups.filter(g, g.startsWith('idp:'))", Some("")),
         ("claims.?groups.orValue(['idp:'])", Some("")),
         ("'idp:' + claims.a + claims.b", Some("idp:")),
@@ -337,7 +368,10 @@ fn derives_static_prefix_and_claim_names() {
         "claims",
     );
     assert_eq!(
-        expression.expect("an expression").claims().collect::<Vec<_>>(),
+        expression
+            .expect("an expression")
+            .claims()
+            .collect::<Vec<_>>(),
         ["a", "b c", "d", "e"]
     );
 }

@@ -34,7 +34,11 @@ fn matches_keys_to_algorithms_by_type() {
         let algorithm = Algorithm::from_name(alg).unwrap();
         assert_eq!(count_candidates(&keys, algorithm, Some(kid)), 1, "{alg}");
         assert_eq!(count_candidates(&keys, algorithm, None), 1, "{alg}");
-        assert_eq!(count_candidates(&keys, algorithm, Some("other")), 0, "{alg}");
+        assert_eq!(
+            count_candidates(&keys, algorithm, Some("other")),
+            0,
+            "{alg}"
+        );
     }
     assert_eq!(count_candidates(&keys, Algorithm::Es256, Some("p384")), 0);
     assert_eq!(count_candidates(&keys, Algorithm::Rs256, Some("p256")), 0);
@@ -42,7 +46,11 @@ fn matches_keys_to_algorithms_by_type() {
 
 #[test]
 fn key_alg_restricts_algorithm() {
-    let keys = key_set(&[with_member(SigningKey::rsa().public_jwk(), "alg", json!("PS256"))]);
+    let keys = key_set(&[with_member(
+        SigningKey::rsa().public_jwk(),
+        "alg",
+        json!("PS256"),
+    )]);
     assert_eq!(count_candidates(&keys, Algorithm::Ps256, None), 1);
     assert_eq!(count_candidates(&keys, Algorithm::Rs256, None), 0);
     assert_eq!(keys.len(), 1);
@@ -50,7 +58,13 @@ fn key_alg_restricts_algorithm() {
 
 #[test]
 fn tries_limited_number_of_keys_without_kid() {
-    let key = |kid: usize| with_member(SigningKey::p256().public_jwk(), "kid", json!(kid.to_string()));
+    let key = |kid: usize| {
+        with_member(
+            SigningKey::p256().public_jwk(),
+            "kid",
+            json!(kid.to_string()),
+        )
+    };
     let keys = key_set(&[key(1), key(2), SigningKey::p384().public_jwk()]);
     assert_eq!(count_candidates(&keys, Algorithm::Es256, None), 2);
     assert_eq!(count_candidates(&keys, Algorithm::Es256, Some("1")), 1);
@@ -69,7 +83,10 @@ fn key_without_kid_does_not_match_token_kid() {
 
 #[test]
 fn skips_unusable_keys() {
-    let (p256, rsa) = (SigningKey::p256().public_jwk(), SigningKey::rsa().public_jwk());
+    let (p256, rsa) = (
+        SigningKey::p256().public_jwk(),
+        SigningKey::rsa().public_jwk(),
+    );
     let short_modulus = b64(&unb64(rsa["n"].as_str().unwrap())[..255]);
     for unusable in [
         with_member(rsa.clone(), "use", json!("enc")),
@@ -97,7 +114,10 @@ fn skips_unusable_keys() {
         json!("key"),
         json!(null),
     ] {
-        let keys = key_set(&[unusable.clone(), with_member(p256.clone(), "kid", json!("good"))]);
+        let keys = key_set(&[
+            unusable.clone(),
+            with_member(p256.clone(), "kid", json!("good")),
+        ]);
         assert_eq!(keys.len(), 1, "{unusable}");
         assert_eq!(count_candidates(&keys, Algorithm::Es256, Some("good")), 1);
     }
@@ -107,7 +127,10 @@ fn skips_unusable_keys() {
 fn ignores_leading_zeros_in_modulus() {
     let rsa = SigningKey::rsa().public_jwk();
     let padded = [vec![0], unb64(rsa["n"].as_str().unwrap())].concat();
-    assert_eq!(key_set(&[with_member(rsa, "n", json!(b64(padded)))]).len(), 6);
+    assert_eq!(
+        key_set(&[with_member(rsa, "n", json!(b64(padded)))]).len(),
+        6
+    );
 }
 
 #[test]
@@ -117,18 +140,29 @@ fn rejects_malformed_key_set() {
         KeySetError::Json(strict_json::Error::NotAnObject)
     );
     assert_eq!(KeySet::parse(b"{}").unwrap_err(), KeySetError::NoKeys);
-    assert_eq!(KeySet::parse(br#"{"keys":{}}"#).unwrap_err(), KeySetError::NoKeys);
+    assert_eq!(
+        KeySet::parse(br#"{"keys":{}}"#).unwrap_err(),
+        KeySetError::NoKeys
+    );
     assert!(KeySet::parse(br#"{"keys":[]}"#).unwrap().is_empty());
 }
 
-static VALID_KEY_SET: LazyLock<Vec<u8>> = LazyLock::new(|| Idp::new("i").jwks().to_string().into_bytes());
+static VALID_KEY_SET: LazyLock<Vec<u8>> =
+    LazyLock::new(|| Idp::new("i").jwks().to_string().into_bytes());
 
-/// Checks that the bytes are parsed or rejected without a panic, and that no key accepts a forged signature.
+/// Checks that the bytes are parsed or rejected without a panic, and that no key accepts a forged
+/// signature.
 fn fuzz_key_set(bytes: &[u8]) {
-    let Ok(keys) = KeySet::parse(bytes) else { return };
+    let Ok(keys) = KeySet::parse(bytes) else {
+        return;
+    };
     for name in ["RS256", "ES256", "ES384", "ES512", "EdDSA"] {
         let candidates = keys.candidates(Algorithm::from_name(name).unwrap(), None);
-        assert!(!candidates.iter().any(|key| key.verifies(b"message", &[1; 64])));
+        assert!(
+            !candidates
+                .iter()
+                .any(|key| key.verifies(b"message", &[1; 64]))
+        );
     }
 }
 
@@ -154,7 +188,9 @@ proptest! {
 #[test]
 fn skips_2047_bit_modulus() {
     let key_set_for = |first_byte| {
-        key_set(&[json!({"kty": "RSA", "e": "AQAB", "n": b64([&[first_byte][..], &[255; 255]].concat())})])
+        key_set(&[
+            json!({"kty": "RSA", "e": "AQAB", "n": b64([&[first_byte][..], &[255; 255]].concat())}),
+        ])
     };
     assert_eq!(
         [127, 128].map(|first_byte| key_set_for(first_byte).is_empty()),

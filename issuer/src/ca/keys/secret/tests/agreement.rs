@@ -13,11 +13,12 @@ impl Cluster {
     }
 
     fn after(&self, trigger: &'static str, act: impl Fn(&mut FakeState) + Send + Sync + 'static) {
-        self.0.state().after_request = Some(Arc::new(move |state: &mut FakeState, request: &str| {
-            if request == trigger {
-                act(state);
-            }
-        }));
+        self.0.state().after_request =
+            Some(Arc::new(move |state: &mut FakeState, request: &str| {
+                if request == trigger {
+                    act(state);
+                }
+            }));
     }
 
     /// Lets other clients store `entries` in these Secrets, right after the next such request.

@@ -3,8 +3,8 @@
 use super::*;
 
 const POD_CA: &str = "podCertificates: {certificate: DIR/services.crt, key: DIR/services.key}\n";
-const WEBHOOKS: &str = "webhooks: {address: '127.0.0.1:0', clients: {ca: DIR/webhook-ca.crt, names: [a]}, \
-                        tls: {certificate: DIR/webhooks.crt, key: DIR/webhooks.key}}\n";
+const WEBHOOKS: &str = "webhooks: {address: '127.0.0.1:0', clients: {ca: DIR/webhook-ca.crt, \
+    names: [a]}, tls: {certificate: DIR/webhooks.crt, key: DIR/webhooks.key}}\n";
 
 impl Entries {
     fn with_pair(&self, name: &str, key: KeyPair, created_at: Timestamp) -> Self {
@@ -55,7 +55,11 @@ async fn restores_whatever_would_prevent_a_start() {
             "serving-ca.crt",
             &(keys.text("serving-ca.crt") + &keys.text(CA_CERTIFICATE)[..100]),
         ),
-        keys.with_pair("services", KeyPair::from_pem(&keys.text(CA_KEY)).unwrap(), NOW),
+        keys.with_pair(
+            "services",
+            KeyPair::from_pem(&keys.text(CA_KEY)).unwrap(),
+            NOW,
+        ),
         keys.with("webhook-ca.crt", &keys.text(CA_CERTIFICATE)),
         keys.with("webhooks.key", &keys.text(CA_KEY)),
         binary,
@@ -138,7 +142,10 @@ async fn unusable_version_never_becomes_the_last_good_set() {
     let (cluster, _, keys) = Cluster::running().await;
     let damaged = keys.with(CA_KEY, "no key");
     cluster.store(&damaged);
-    cluster.replica_with(&format!("{CONFIG}{POD_CA}")).sync().await;
+    cluster
+        .replica_with(&format!("{CONFIG}{POD_CA}"))
+        .sync()
+        .await;
     assert!(cluster.stored() == damaged && cluster.last_good() == keys);
 }
 
@@ -154,7 +161,10 @@ async fn unreachable_signer_needs_only_its_certificate() {
     let (cluster, replica, keys) = Cluster::running().await;
     replica.configure(&CONFIG.replace("{file: {key: DIR/ca.key", "{agent: {socket: missing"));
     let switched = keys.with_ca(&new_keys()).without(&[CA_KEY]);
-    for version in [switched.clone(), switched.with(CA_CERTIFICATE, "no certificate")] {
+    for version in [
+        switched.clone(),
+        switched.with(CA_CERTIFICATE, "no certificate"),
+    ] {
         cluster.store(&version);
         assert!(replica.sync_after_grace().await == switched);
     }
@@ -167,8 +177,8 @@ async fn new_replica_adds_a_missing_ca() {
     assert!(starting.sync().await == keys);
 
     let new = keys.with_pair("services", p256(), NOW);
-    let files =
-        ["services.crt", "services.key"].map(|name| (starting.directory.path().join(name), new.text(name)));
+    let files = ["services.crt", "services.key"]
+        .map(|name| (starting.directory.path().join(name), new.text(name)));
     starting.secret.append_to_files(&files).await.unwrap();
     assert!(starting.local() == new && running.sync().await == new);
 }

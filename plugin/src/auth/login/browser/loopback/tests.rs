@@ -1,7 +1,5 @@
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    task::JoinHandle,
-};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::task::JoinHandle;
 
 use super::*;
 
@@ -26,8 +24,10 @@ impl RunningListener {
         let mut stream = TcpStream::connect(self.address).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut response = String::new();
-        // Rejected requests get an immediate response; only the matching request waits for its page.
-        let read = tokio::time::timeout(Duration::from_secs(5), stream.read_to_string(&mut response));
+        // Rejected requests get an immediate response; only the matching request waits for its
+        // page.
+        let read =
+            tokio::time::timeout(Duration::from_secs(5), stream.read_to_string(&mut response));
         let _may_be_reset = read
             .await
             .expect("the request was mistaken for the login callback");
@@ -128,7 +128,10 @@ async fn responds_404_to_unexpected_requests() {
     let response = login
         .send_raw(&format!("GET {valid_target} HTTP/1.0\r\n\r\n"))
         .await;
-    assert!(response.contains(" 404 Not Found\r\n"), "no host: {response}");
+    assert!(
+        response.contains(" 404 Not Found\r\n"),
+        "no host: {response}"
+    );
     let huge = "x".repeat(100_000);
     login
         .send_raw(&format!(
@@ -144,12 +147,16 @@ async fn responds_404_to_unexpected_requests() {
 #[tokio::test]
 async fn ignores_second_code() {
     let RunningListener { address, task } = RunningListener::start().await;
-    let request =
-        |code| format!("GET /callback?code={code}&state=right-state HTTP/1.1\r\nHost: {address}\r\n\r\n");
+    let request = |code| {
+        format!("GET /callback?code={code}&state=right-state HTTP/1.1\r\nHost: {address}\r\n\r\n")
+    };
     // Connect first, because the listener closes after the first redirect.
     let mut second_connection = TcpStream::connect(address).await.unwrap();
     let mut browser = TcpStream::connect(address).await.unwrap();
-    browser.write_all(request("first").as_bytes()).await.unwrap();
+    browser
+        .write_all(request("first").as_bytes())
+        .await
+        .unwrap();
     let (redirect, _pending) = task.await.unwrap().unwrap();
     assert_eq!(redirect.outcome.as_deref(), Ok("first"));
     second_connection
@@ -157,9 +164,13 @@ async fn ignores_second_code() {
         .await
         .unwrap();
     let mut response = String::new();
-    second_connection.read_to_string(&mut response).await.unwrap();
+    second_connection
+        .read_to_string(&mut response)
+        .await
+        .unwrap();
     assert!(response.starts_with("HTTP/1.1 404"), "{response}");
-    // Retry, because a child process that another test is spawning can briefly hold a copy of the listening socket.
+    // Retry, because a child process that another test is spawning can briefly hold a copy of the
+    // listening socket.
     let listener_closed = async { while TcpStream::connect(address).await.is_ok() {} };
     let listener_closed = tokio::time::timeout(Duration::from_secs(60), listener_closed).await;
     listener_closed.expect("the listener must close after the first redirect");

@@ -92,7 +92,11 @@ fn errors_name_the_line() {
             "{replacement:?}: {error}"
         );
     }
-    let latin1 = [VALID_FILE.as_bytes(), b"- name: z\xfcrich\n  url: https://z\n"].concat();
+    let latin1 = [
+        VALID_FILE.as_bytes(),
+        b"- name: z\xfcrich\n  url: https://z\n",
+    ]
+    .concat();
     assert!(parse(latin1).unwrap_err().starts_with("line 10:"));
 }
 
@@ -108,9 +112,13 @@ fn truncated_file_is_not_an_empty_fleet() {
 fn limits_clusters_and_labels() {
     let entry = |n| format!("- {{name: c{n}, url: 'https://c{n}', labels: *common}}\n");
     let entries: String = (1..MAX_CLUSTERS).map(entry).collect();
-    let largest_file =
-        format!("clusters:\n- {{name: c, url: 'https://c', labels: &common {{env: prod}}}}\n{entries}");
-    assert_eq!(parse(largest_file.clone().into()).unwrap().len(), MAX_CLUSTERS);
+    let largest_file = format!(
+        "clusters:\n- {{name: c, url: 'https://c', labels: &common {{env: prod}}}}\n{entries}"
+    );
+    assert_eq!(
+        parse(largest_file.clone().into()).unwrap().len(),
+        MAX_CLUSTERS
+    );
     let error_for_one_more = parse_error(&(largest_file + &entry(0)));
     assert!(
         error_for_one_more.contains("5000 clusters"),
@@ -168,7 +176,11 @@ async fn query_is_sent_but_redacted_in_output() {
     };
     download(url, Trust::only(Some(&server.ca))).await.unwrap();
     assert_eq!(server.next().path, "/f?signature=secret");
-    let error = signed.read(&Settings::default()).await.unwrap_err().to_string();
+    let error = signed
+        .read(&Settings::default())
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(
         error.contains("/f?redacted-") && !error.contains("secret"),
         "{error}"
@@ -187,7 +199,10 @@ fn source_is_https_url_or_path() {
         assert!(Source::parse(text).is_err(), "{text}");
     }
     let source = |text| Source::parse(text).unwrap();
-    assert_eq!(source("./fleet.yaml").as_str(), source("fleet.yaml").as_str());
+    assert_eq!(
+        source("./fleet.yaml").as_str(),
+        source("fleet.yaml").as_str()
+    );
     assert_eq!(source("HTTPS://A:443/f#x").as_str(), "https://a/f");
     assert!(source("https://a/f?signature=1").has_same_location("https://a/f?signature=2"));
     assert!(!source("https://a/f").has_same_location("https://a/g"));
