@@ -94,6 +94,10 @@ async fn contact_issuer(
     ctx: &AuthContext<'_>,
     old_pins: Option<&TrustedIssuer>,
 ) -> Result<(TrustedIssuer, Discovery), Error> {
+    if command.system_ca && ctx.settings.issuer_ca.is_some() {
+        return Err(SetupError::PrivateCaConfigured(ctx.issuer.clone()).into());
+    }
+
     let pinned_ca = old_pins.and_then(|pins| pins.certificate_authority.clone());
     let ca = match &command.ca_hash {
         Some(hash) => {

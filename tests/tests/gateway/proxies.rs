@@ -359,14 +359,17 @@ fn plugin_commands_work_behind_terminating_proxy() {
                 .env("SSL_CERT_FILE", &system_cas),
         )
     };
-    run(&[
+    let setup = [
         "gatepass",
         "setup",
         &world.issuer.url,
         "--system-ca",
         "--yes",
-    ])
-    .expect_ok();
+    ];
+    run(&setup).expect_refused(&["conflicts with the CA in your settings"]);
+
+    operator.configure(|config| config["issuers"] = json!([]));
+    run(&setup).expect_ok();
     operator.forget_credential();
     run(&["get", "pods"]).expect_ok();
     let cluster = run(&["config", "view", "--output=jsonpath={.clusters}"])
