@@ -54,6 +54,7 @@ pub fn run_isolated(dir: &Path) -> bool {
             "--nocapture",
             "--test-threads=1",
         ])
+        .envs(std::env::vars_os())
         .env(ISOLATED_DIR_VAR, dir);
     let log = dir.join("isolated.log");
     let mut child =

@@ -63,6 +63,14 @@ impl ManagedProcess {
             .args(["-c", SUPERVISOR_SCRIPT, signal])
             .arg(program.get_program())
             .args(program.get_args());
+
+        // `Command` does not reveal a call to `env_clear`, so the program inherits our environment.
+        // The plugin rejects unknown variables with its prefix, such as the tests' own settings.
+        for (name, _) in std::env::vars_os() {
+            if name.as_encoded_bytes().starts_with(b"GATEPASS_") {
+                command.env_remove(name);
+            }
+        }
         for (key, value) in program.get_envs() {
             match value {
                 Some(value) => command.env(key, value),
