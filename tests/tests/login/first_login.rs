@@ -105,10 +105,15 @@ fn cached_credential_needs_no_network() {
 fn stored_session_renews_until_logout() {
     let world = World::new(&DIRS, "stored");
     let alice = world.machine("alice");
-    let first = alice.whoami();
+    let certificate = || {
+        assert_eq!(alice.whoami()["username"], "alice");
+        let credential = alice.get_credential(&world.issuer).expect_ok().json();
+        credential["status"]["clientCertificateData"].clone()
+    };
+    let first = certificate();
 
     alice.forget_credential();
-    assert_ne!(alice.whoami()["extra"], first["extra"]);
+    assert_ne!(certificate(), first);
     assert_eq!(
         (alice.opened_urls().len(), world.issuer.issued_count()),
         (1, 2)
