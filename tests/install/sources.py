@@ -84,7 +84,7 @@ def from_archive(component: str) -> Iterator[Path]:
 
 def download_and_unpack(url: str, checksum: str, directory: Path) -> bool:
     name = url.rpartition("/")[2]
-    if mirror := os.environ.get("GATEPASS_MIRROR"):
+    if mirror := os.environ.get("DOWNLOAD_MIRROR"):
         url = f"{mirror.rstrip('/')}/{name}"
 
     remove(directory)
@@ -96,7 +96,7 @@ def download_and_unpack(url: str, checksum: str, directory: Path) -> bool:
     limits = ["--connect-timeout", "15", "--speed-time", "30", "--retry", "2"]
     try:
         if subprocess.call([*curl, *limits, "--url", url]) != 0:
-            say(f"the download failed. Check the network, or set GATEPASS_MIRROR to a URL that has {name}")
+            say(f"the download failed. Check the network, or set DOWNLOAD_MIRROR to a URL that has {name}")
             return False
 
         verify(archive, url, checksum)
@@ -110,5 +110,5 @@ def verify(archive: Path, url: str, checksum: str) -> None:
     if hashlib.new(algorithm, archive.read_bytes()).hexdigest() != expected:
         raise SetupError(
             f"{url} does not match its checksum in tests/install/archives.txt, and was discarded. "
-            "Try again, or set GATEPASS_MIRROR to another source"
+            "Try again, or set DOWNLOAD_MIRROR to another source"
         )

@@ -34,7 +34,7 @@ class Checkout(unittest.TestCase):
 
         self.bin, self.mirror = self.root / "bin", self.root / "mirror"
         self.bin.mkdir()
-        self.environment = {"PATH": str(self.bin), "GATEPASS_MIRROR": self.mirror.as_uri()}
+        self.environment = {"PATH": str(self.bin), "DOWNLOAD_MIRROR": self.mirror.as_uri()}
         for name in ("cat", "curl", "dirname", "gzip", "id", "sed", "tar"):
             (self.bin / name).symlink_to(str(shutil.which(name)))
 
