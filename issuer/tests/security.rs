@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 /// The directories that paths in the document can be relative to.
-const BASE_DIRS: [&str; 5] = ["", "issuer", "tests/tests", "issuer/src", "plugin"];
+const BASE_DIRS: [&str; 5] = ["", "issuer", "tests/e2e", "issuer/src", "plugin"];
 
 /// Appends the contents of a file, or of all files in a directory.
 fn append_contents(path: &Path, text: &mut String) {

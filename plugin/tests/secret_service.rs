@@ -1,5 +1,5 @@
 //! Tests of the store with a real Secret Service and without one. The user-facing messages for
-//! other keyring states are tested in `tests/tests/sessions/keyring.rs`.
+//! other keyring states are tested in `tests/e2e/sessions/keyring.rs`.
 //!
 //! Each ignored test needs the keyring state that it is named after. `tests/run` or a test below
 //! sets up that state and runs it.

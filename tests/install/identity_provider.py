@@ -13,7 +13,7 @@ NODEJS = TARGET / "nodejs"
 
 
 def install(level: str) -> None:
-    # The harness searches in the same order: see src/system/paths.rs.
+    # The harness searches in the same order: see tests/harness/system/paths.rs.
     os.environ["PATH"] = f"{NODEJS / 'bin'}{os.pathsep}{os.environ['PATH']}"
     if not has_suitable_nodejs():
         install_nodejs()
@@ -43,7 +43,7 @@ def install_nodejs() -> None:
 
 def install_packages(only_provider: bool) -> None:
     """The other packages are a browser driver and client libraries, which are much larger."""
-    source, directory = ROOT / "tests/idp", TARGET / "idp"
+    source, directory = ROOT / "tests/components/idp", TARGET / "idp"
     stamp = directory / "installed-from.json"
     everything = (source / "package-lock.json").read_bytes()
     wanted = b"only the provider of " + everything if only_provider else everything

@@ -27,7 +27,7 @@ class Checkout(unittest.TestCase):
     def setUp(self) -> None:
         self.root = Path(tempfile.mkdtemp(prefix="a checkout "))
         self.addCleanup(shutil.rmtree, self.root)
-        for name in ("tests/install", "tests/idp"):
+        for name in ("tests/install", "tests/components/idp"):
             shutil.copytree(ROOT / name, self.root / name)
         for name in ("tests/setup", "tests/run", "Cargo.toml"):
             shutil.copy(ROOT / name, self.root / name)

@@ -1,4 +1,4 @@
-//! Issuing gateway tokens for browser logins. `tests/tests/web.rs` tests the pages in a real
+//! Issuing gateway tokens for browser logins. `tests/e2e/web.rs` tests the pages in a real
 //! browser.
 
 use gatepass_api::revocation::Target;

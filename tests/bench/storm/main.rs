@@ -1,0 +1,165 @@
+//! `make storm`: a chaos test. Users and attackers send requests while the components around the
+//! gateway fail in turn. Requires root.
+//!
+//! It fails if a stolen token works without its key or long after its revocation, if a user is
+//! locked out for more than a minute, or if the issuer's memory grows by more than 10% in the
+//! second half of an hour or more.
+
+mod attackers;
+mod faults;
+mod users;
+
+use std::error::Error;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use harness::client::machine::{Machine, kubeconfig};
+use harness::demo::{print_line, run};
+use harness::idp::Idp;
+use harness::issuer::{Issuer, IssuerSetup};
+use harness::kubernetes::node::Node;
+use harness::system::clock::Clock;
+use harness::system::test_dirs::TestDirs;
+use serde_json::json;
+
+static DIRS: TestDirs = TestDirs::new("storm");
+/// The longest time that a user may be without access. It equals the lifetime of a gateway token in
+/// this test.
+const MAX_LOCKOUT: Duration = Duration::from_secs(60);
+/// The shortest run whose memory is checked. The first half is the baseline, and must outlast the
+/// growth after startup.
+const MIN_MEMORY_RUN: Duration = Duration::from_hours(1);
+
+/// The environment that users and attackers share.
+struct Scenario {
+    /// This replica is never killed, so its memory use reflects the whole run.
+    issuer: Issuer,
+    idp: Idp,
+    node: Node,
+    dir: PathBuf,
+    started_at: Instant,
+    duration: Duration,
+}
+
+fn main() -> ExitCode {
+    run(storm)
+}
+
+fn storm() -> Result<(), Box<dyn Error>> {
+    let minutes = std::env::args()
+        .nth(1)
+        .ok_or("usage: storm MINUTES")?
+        .parse()?;
+    let dir = DIRS.dir("world");
+    let (node, idp) = (Node::start(&DIRS.dir("node")), Idp::start(&dir.join("idp")));
+    for command in [
+        "create clusterrolebinding dev --clusterrole=cluster-admin --group=dev",
+        "run shell --image=busybox:1",
+        "wait --for=condition=Ready pod/shell --timeout=60s",
+    ] {
+        node.admin_ok(&command.split(' ').collect::<Vec<_>>());
+    }
+    let disk = node.mount_small_disk();
+    let setup = IssuerSetup::init(&dir.join("issuer"), "storm", &idp);
+    setup.enable_gateway();
+    setup.edit(|config| {
+        config["certificate"]["ttl"] = "1m".into();
+        config["audit"]["file"] = json!(disk.join("audit.jsonl"));
+    });
+    idp.set(&json!({"ttl": {"IdToken": 120}}));
+    let issuer = setup.for_cluster(&node).serve();
+    let [server_clock, client_clock] =
+        ["servers", "clients"].map(|name| Clock::new(&DIRS.dir(name), 0));
+    let replicas = ["second", "third"].map(|name| issuer.replica_with_clock(name, &server_clock));
+    let mut replica_urls = vec![issuer.direct_url()];
+    replica_urls.extend(replicas.iter().map(|replica| replica.direct_url.clone()));
+    let scenario = Scenario {
+        issuer,
+        idp,
+        node,
+        dir,
+        started_at: Instant::now(),
+        duration: Duration::from_mins(minutes),
+    };
+    let mut injector = faults::FaultInjector {
+        scenario: &scenario,
+        replicas,
+        disk,
+        server_clock,
+        client_clock: &client_clock,
+    };
+    let (memory_samples, user_stats, attack_stats) = std::thread::scope(|scope| {
+        let user_thread = scope.spawn(|| users::simulate(&scenario, &client_clock));
+        let attacker_thread = scope.spawn(|| attackers::attack(&scenario, &replica_urls));
+        (injector.run(), user_thread.join(), attacker_thread.join())
+    });
+    let (user_stats, attack_stats) = (
+        user_stats.expect("the thread does not panic"),
+        attack_stats.expect("the thread does not panic"),
+    );
+
+    print_line(
+        "\nuser                       successes  failures  longest time between two successes",
+    )?;
+    user_stats.iter().try_for_each(print_line)?;
+    print_line(&attack_stats)?;
+    let memory_samples = memory_samples?;
+    let peak = |samples: &[u32]| samples.iter().copied().max().unwrap_or_default();
+    let (first_half, second_half) = memory_samples.split_at(memory_samples.len() / 2);
+    let (first_peak, second_peak) = (peak(first_half), peak(second_half));
+    print_line(format!(
+        "Peak issuer memory: {first_peak} KB in the first half, {second_peak} KB in the second"
+    ))?;
+    if !attack_stats.all_blocked() {
+        return Err(
+            "an attacker gained access, or the test is inconclusive because the attackers \
+                    obtained no credential"
+                .into(),
+        );
+    }
+    if user_stats.iter().any(|user| user.longest_gap > MAX_LOCKOUT) {
+        return Err("a user was locked out for more than a minute".into());
+    }
+    if scenario.duration < MIN_MEMORY_RUN {
+        print_line("Memory growth was not checked: that needs a run of at least an hour")?;
+    } else if second_peak > first_peak + first_peak / 10 {
+        return Err("the issuer's memory has grown by more than 10%".into());
+    }
+    Ok(())
+}
+
+impl Scenario {
+    fn is_running(&self) -> bool {
+        self.started_at.elapsed() < self.duration
+    }
+
+    /// Prints a line with the elapsed time.
+    fn log(&self, message: &str) {
+        let seconds = self.started_at.elapsed().as_secs();
+        print_line(format!(
+            "{:>3}:{:02}  {message}",
+            seconds / 60,
+            seconds % 60
+        ))
+        .expect("stdout is writable");
+    }
+
+    /// Creates a user in the group `dev`.
+    fn new_user(&self, name: &str, clock: Option<&Clock>) -> Machine {
+        self.idp.set_user(name, &json!({"groups": ["dev"]}));
+        let machine = Machine::without_desktop(&self.dir.join(name), name, &self.idp, clock);
+        machine.configure(|config| config["log"] = "warn".into());
+        machine.trust_issuer(&self.issuer);
+        machine.write_kubeconfig(&kubeconfig(vec![self.issuer.gateway_entry("here")]));
+        machine
+    }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "faults and pauses last a fixed time, so there is no condition to poll"
+)]
+fn pause(seconds: f64) {
+    std::thread::sleep(Duration::from_secs_f64(seconds));
+}

@@ -1,0 +1,451 @@
+//! Break-glass through the gateway, in front of an API server that does not trust the kit.
+
+mod commands;
+
+use std::fs::{self, File};
+use std::process::Command;
+
+use fakes::quorum::Quorum;
+use gatepass_break_glass::log::Event;
+use harness::idp::Idp;
+use harness::issuer::findings::findings_for;
+use harness::issuer::{Issuer, IssuerSetup};
+use harness::kubernetes::cluster::Cluster;
+use harness::net::http::{Http, HttpResponse, wait_until_closed};
+use harness::system::paths::{node_program, root, unix_time};
+use harness::system::process::until;
+use harness::system::test_dirs::TestDirs;
+use harness::world::World;
+use rcgen::KeyPair;
+use reqwest::Response;
+use serde_json::{Value, json};
+
+static DIRS: TestDirs = TestDirs::new("break_glass_gateway");
+const SECRETS_PATH: &str = "/api/v1/namespaces/default/secrets";
+
+/// Creates a kit and configures the gateway to trust only that kit.
+fn trust_new_kit(issuer: &Issuer) -> Quorum {
+    let quorum = Quorum::new(&issuer.url, None);
+    let file_name = format!("{}.kit", quorum.kit.ca_id());
+    fs::write(issuer.dir().join(&file_name), quorum.kit.file_contents())
+        .expect("the directory is writable");
+    issuer.trust_kits(&json!([{"kit": file_name}]));
+    quorum
+}
+
+/// A client with a break-glass certificate.
+struct Client {
+    http: Http,
+    url: String,
+    credential_id: String,
+    /// The ceremony's `granted` event.
+    evidence: String,
+}
+
+impl Client {
+    fn new(quorum: &Quorum, issuer: &Issuer) -> Self {
+        Self::expiring_at(unix_time() + 3000, quorum, issuer)
+    }
+
+    /// Creates a client whose certificate is valid for the hour before `not_after`.
+    fn expiring_at(not_after: i64, quorum: &Quorum, issuer: &Issuer) -> Self {
+        let key = KeyPair::generate().expect("a key");
+        let grant = quorum.grant(key.public_key_raw(), not_after, &[]);
+        let evidence = json!(Event::from(&grant)).to_string();
+        let certificate = grant.certificate.expect("a certificate");
+        Self {
+            http: Http::with_client_cert(
+                &issuer.serving_ca,
+                &certificate.pem,
+                &key.serialize_pem(),
+            ),
+            url: issuer.url.clone(),
+            credential_id: certificate.credential_id,
+            evidence,
+        }
+    }
+
+    fn send_evidence(&self, evidence: &str) -> u16 {
+        post_evidence(&self.http, &self.url, evidence)
+    }
+
+    fn get(&self, path: &str, headers: &[(&str, &str)]) -> HttpResponse {
+        let response = self
+            .http
+            .send("GET", &format!("{}{path}", self.url), headers, Vec::new());
+        response.expect("the gateway responds")
+    }
+
+    #[track_caller]
+    fn assert_refused(&self, status: u16, reason: &str) {
+        let response = self.get(SECRETS_PATH, &[]);
+        let body = response.json().to_string();
+        assert!(response.status == status && body.contains(reason), "{body}");
+    }
+
+    fn watch(&self) -> Response {
+        self.http.open(
+            &format!("{}{SECRETS_PATH}?watch=true&resourceVersion=0", self.url),
+            &[],
+        )
+    }
+}
+
+fn post_evidence(http: &Http, url: &str, evidence: &str) -> u16 {
+    let url = format!("{url}/v1/break-glass/evidence");
+    let response = http.send(
+        "POST",
+        &url,
+        &[("content-type", "application/json")],
+        evidence.into(),
+    );
+    response.expect("the gateway responds").status
+}
+
+#[test]
+fn audits_every_request_as_the_certificate_user() {
+    let World {
+        issuer, idp: _idp, ..
+    } = World::behind_gateway(&DIRS, "identity");
+    let client = Client::new(&trust_new_kit(&issuer), &issuer);
+    let path = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
+    let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
+    let (url, headers) = (
+        format!("{}{path}", issuer.url),
+        [("content-type", "application/json")],
+    );
+    let response = client
+        .http
+        .send("POST", &url, &headers, review.to_string().into_bytes());
+    let user = response.expect("the gateway responds").json()["status"]["userInfo"].take();
+    let expected = json!({
+        "username": "break-glass:alice", "groups": ["gatepass:break-glass", "system:authenticated"],
+        "extra": {"authentication.kubernetes.io/credential-id": [client.credential_id]},
+    });
+    assert_eq!(user, expected);
+    assert_eq!(client.get(SECRETS_PATH, &[]).status, 200);
+    assert_eq!(
+        client
+            .get("/api", &[("impersonate-user", "system:admin")])
+            .status,
+        403
+    );
+
+    let records = until("all requests are recorded", || {
+        Some(issuer.audit()).filter(|records| records.len() == 3)
+    });
+    for (path, status) in [
+        (path, json!(201)),
+        (SECRETS_PATH, json!(200)),
+        // The gateway refused this request itself, and its record has no status.
+        ("/api", Value::Null),
+    ] {
+        let record = records
+            .iter()
+            .find(|record| record["path"] == path)
+            .expect("a record");
+        assert_eq!(record["status"], status);
+        assert_eq!(record["username"], "break-glass:alice");
+        assert_eq!(record["authMethod"], "breakGlass");
+        assert_eq!(record["credentialId"], client.credential_id);
+    }
+    assert_eq!(
+        findings_for(&issuer, &client.credential_id),
+        ["break-glass-used"]
+    );
+    let active_session = client.get("/v1/people", &[]).json()["sessions"][0].take();
+    assert_eq!(
+        (&active_session["by"], &active_session["session"]),
+        (&json!("break-glass"), &json!(client.credential_id))
+    );
+}
+
+#[test]
+fn records_only_genuine_evidence_and_only_once() {
+    let world = World::behind_gateway(&DIRS, "evidence");
+    let issuer = &world.issuer;
+    let quorum = trust_new_kit(issuer);
+    let [client, other] = [(); 2].map(|()| Client::new(&quorum, issuer));
+    let expired = Client::expiring_at(unix_time(), &quorum, issuer);
+    let (user, _) = world
+        .machine_via_gateway("alice")
+        .credential_at_gateway(issuer);
+    assert_eq!(
+        client.send_evidence(&client.evidence.replace("a test", "routine")),
+        400
+    );
+    assert_eq!(client.send_evidence(&other.evidence), 400);
+    assert_eq!(expired.send_evidence(&expired.evidence), 403);
+    for http in [user, Http::trusting(&issuer.serving_ca)] {
+        assert_eq!(post_evidence(&http, &issuer.url, &client.evidence), 403);
+    }
+    assert_eq!(
+        client.get(SECRETS_PATH, &[]).status,
+        200,
+        "rejected evidence does not block access"
+    );
+    for _ in 0..2 {
+        assert_eq!(client.send_evidence(&client.evidence), 204);
+    }
+    let records = issuer.audit();
+    let grants: Vec<_> = records
+        .iter()
+        .filter_map(|record| record.get("grant"))
+        .collect();
+    let [grant] = grants[..] else {
+        panic!("{grants:?}")
+    };
+    assert_eq!(grant["credentialId"], client.credential_id);
+    assert_eq!(grant["reason"], "a test");
+    assert_eq!(grant["holders"], json!(["alice", "bob"]));
+}
+
+#[test]
+fn rejects_unknown_kit_or_invalid_validity_period() {
+    let World {
+        issuer, idp: _idp, ..
+    } = World::behind_gateway(&DIRS, "refusals");
+    let quorum = trust_new_kit(&issuer);
+    Client::new(&Quorum::new(&issuer.url, None), &issuer).assert_refused(401, "is not listed");
+    Client::expiring_at(unix_time(), &quorum, &issuer).assert_refused(401, "has expired");
+    Client::expiring_at(unix_time() + 7200, &quorum, &issuer).assert_refused(401, "not valid yet");
+}
+
+#[test]
+fn rejects_impersonation_of_break_glass_identities() {
+    let World {
+        issuer, idp: _idp, ..
+    } = World::behind_gateway(&DIRS, "as");
+    // RBAC lets this client impersonate any user, so only the gateway can reject the request.
+    let client = Client::new(&trust_new_kit(&issuer), &issuer);
+    let bob = ("impersonate-user", "bob");
+    assert_eq!(client.get("/api", &[bob]).status, 200);
+    for headers in [
+        &[("impersonate-user", "break-glass:bob")][..],
+        &[("impersonate-user", "break-glass:alice")],
+        &[bob, ("impersonate-group", "gatepass:break-glass")],
+    ] {
+        assert_eq!(client.get("/api", headers).status, 403, "{headers:?}");
+    }
+}
+
+#[test]
+fn a_watch_ends_with_its_certificate() {
+    let World {
+        issuer, idp: _idp, ..
+    } = World::behind_gateway(&DIRS, "expiry");
+    let quorum = trust_new_kit(&issuer);
+    // On a slow machine, a certificate can expire before its watch has started, so retry with
+    // longer lifetimes.
+    let started_watch = [3, 10, 60].into_iter().find_map(|seconds| {
+        let not_after = unix_time() + seconds;
+        let watch = Client::expiring_at(not_after, &quorum, &issuer).watch();
+        (watch.status() == 200).then_some((watch, not_after))
+    });
+    let (watch, not_after) = started_watch.expect("a watch starts");
+    wait_until_closed(watch);
+    assert!(unix_time() >= not_after, "the watch ended early");
+}
+
+#[test]
+fn removing_a_kit_ends_its_sessions() {
+    let World {
+        issuer, idp: _idp, ..
+    } = World::behind_gateway(&DIRS, "rotation");
+    let old_client = Client::new(&trust_new_kit(&issuer), &issuer);
+    let watch = old_client.watch();
+    assert_eq!(watch.status(), 200);
+    let new_client = Client::new(&trust_new_kit(&issuer), &issuer);
+    wait_until_closed(watch);
+    old_client.assert_refused(401, "is not listed");
+    assert_eq!(new_client.get(SECRETS_PATH, &[]).status, 200);
+}
+
+#[test]
+fn only_its_credential_id_revokes_a_certificate() {
+    let World {
+        issuer,
+        cluster,
+        idp: _idp,
+        ..
+    } = World::behind_gateway(&DIRS, "revocation");
+    let quorum = trust_new_kit(&issuer);
+    let [stolen_client, other_client] = [(); 2].map(|()| Client::new(&quorum, &issuer));
+    let watch = stolen_client.watch();
+    assert_eq!(watch.status(), 200);
+    let user_revocation = json!({"target": {"user": "break-glass:alice"}, "blockIssuance": true});
+    cluster.revoke("break-glass-user", &user_revocation);
+    let credential_revocation =
+        json!({"target": {"credentialId": stolen_client.credential_id}, "reason": "key copied"});
+    cluster.revoke("break-glass-credential", &credential_revocation);
+    // The issuer receives revocations in order, so both are in effect once the second one closes
+    // the watch.
+    wait_until_closed(watch);
+    stolen_client.assert_refused(403, "access was revoked: key copied");
+    assert_eq!(
+        findings_for(&issuer, &stolen_client.credential_id),
+        ["break-glass-used", "known-bad-credential"]
+    );
+    assert_eq!(other_client.get(SECRETS_PATH, &[]).status, 200);
+}
+
+#[test]
+fn audit_sink_failure_does_not_block_requests() {
+    let dir = DIRS.dir("full-disk");
+    let idp = Idp::start(&dir.join("idp"));
+    let setup = IssuerSetup::init(&dir.join("issuer"), "full-disk", &idp)
+        .for_cluster(DIRS.shared_cluster());
+    setup.enable_gateway();
+    let dev_full = File::options()
+        .write(true)
+        .open("/dev/full")
+        .expect("this path exists on Linux");
+    let issuer = setup.serve_into(dev_full.into(), None);
+    let client = Client::new(&trust_new_kit(&issuer), &issuer);
+    for lost_count in 1..=2 {
+        assert_eq!(client.get(SECRETS_PATH, &[]).status, 200);
+        let line = format!("gatepass_audit_records_lost_total {lost_count}\n");
+        until("the lost record is counted", || {
+            issuer.metrics().contains(&line).then_some(())
+        });
+    }
+    for _ in 0..2 {
+        assert_eq!(
+            client.send_evidence(&client.evidence),
+            503,
+            "a lost record is never confirmed"
+        );
+    }
+    assert_eq!(client.get(SECRETS_PATH, &[]).status, 200);
+}
+
+#[test]
+fn init_does_not_widen_an_existing_binding() {
+    let cluster = Cluster::start(&DIRS.dir("narrow-binding"));
+    cluster.admin_ok(&[
+        "create",
+        "clusterrolebinding",
+        "narrow",
+        "--clusterrole=view",
+        "--group=gatepass:break-glass",
+    ]);
+    // This runs `gatepass-issuer init`.
+    cluster.issuer_kubeconfig();
+    let bindings = cluster.admin_ok(&["get", "clusterrolebindings", "-o", "name"]);
+    assert!(
+        bindings.contains("gatepass-issuer") && !bindings.contains("break-glass"),
+        "{bindings}"
+    );
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn chart_configures_kit_with_its_binding() {
+    let dir = DIRS.dir("chart");
+    let kit = Quorum::new("https://gatepass.example.com", None)
+        .kit
+        .file_contents();
+    fs::write(dir.join("prod.kit"), &kit).expect("the directory is writable");
+    fs::write(
+        dir.join("alice.share"),
+        format!("{kit}-----BEGIN AGE ENCRYPTED FILE-----\n"),
+    )
+    .expect("the directory is writable");
+    let render = |values: &[&str]| {
+        let mut helm = Command::new(node_program("helm"));
+        helm.current_dir(&dir)
+            .args(["template", "gatepass"])
+            .arg(root().join("deploy/chart"));
+        helm.arg(
+            "--set=url=https://gatepass.example.com,idp.issuer=https://idp.example.com,idp.clientId=gatepass",
+        );
+        let output = helm.args(values).output().expect("Helm runs");
+        let [stdout, stderr] =
+            [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("UTF-8"));
+        if output.status.success() {
+            Ok(stdout)
+        } else {
+            Err(stderr)
+        }
+    };
+    assert!(!render(&[]).expect("valid values").contains("break-glass"));
+
+    let kit_flag = "--set-file=breakGlass[0].kit=prod.kit";
+    let objects: Vec<Value> =
+        serde_saphyr::from_multiple(&render(&[kit_flag]).expect("valid values")).expect("YAML");
+    let binding = objects
+        .iter()
+        .find(|object| object["subjects"][0]["name"] == "gatepass:break-glass");
+    assert_eq!(
+        binding.expect("a binding")["roleRef"]["name"],
+        "cluster-admin"
+    );
+    let config_map = objects
+        .iter()
+        .find(|object| object["kind"] == "ConfigMap")
+        .expect("a ConfigMap");
+    let config = config_map["data"]["issuer.yaml"]
+        .as_str()
+        .expect("a string");
+    let config: Value = serde_saphyr::from_str(config).expect("YAML");
+    assert_eq!(
+        config_map["data"][config["breakGlass"][0]["kit"]
+            .as_str()
+            .expect("a file name")],
+        kit
+    );
+
+    // An operator may copy a kit from its BEGIN line, without the sentence that says what it is
+    // for.
+    for (name, text) in [
+        ("fleet.kit", Quorum::for_fleet().kit.file_contents()),
+        ("prod.kit", kit),
+    ] {
+        let copied = &text[text.find("-----BEGIN").expect("a kit")..];
+        fs::write(dir.join(name), copied.replace('\n', "\r\n")).expect("the directory is writable");
+    }
+    let [fleet_kit_flag, opt_in] = [
+        "--set-file=breakGlass[0].kit=fleet.kit",
+        "--set=breakGlass[0].fleet=true",
+    ];
+    let objects = render(&[fleet_kit_flag, opt_in]).expect("valid values");
+    assert!(objects.contains("- fleet: true\n"), "{objects}");
+
+    // The manual's values for joining a fleet keep the cluster's own kit.
+    let page = fs::read_to_string(root().join("docs/break-glass.md")).expect("the page exists");
+    let mut blocks = page
+        .split("```")
+        .filter_map(|block| block.strip_prefix("yaml\n"));
+    let mut values = blocks
+        .find(|block| block.contains("fleet: true"))
+        .expect("values")
+        .to_owned();
+    for (placeholder, file) in [
+        ("FLEET-KIT-FILE-CONTENTS", "fleet.kit"),
+        ("KIT-FILE-CONTENTS", "prod.kit"),
+    ] {
+        let kit = fs::read_to_string(dir.join(file)).expect("the file exists");
+        values = values.replace(placeholder, &kit.trim().replace('\n', "\n    "));
+    }
+    fs::write(dir.join("values.yaml"), values).expect("the directory is writable");
+    let objects = render(&["--values=values.yaml"]).expect("valid values");
+    assert_eq!(
+        objects.matches("BEGIN GATEPASS KIT").count(),
+        2,
+        "{objects}"
+    );
+
+    for (values, expected) in [
+        (&[fleet_kit_flag][..], "is for a fleet"),
+        (&[kit_flag, opt_in], "is for a single cluster"),
+        (&["--set=breakGlass[0].kit=prod.kit"], "paste them"),
+        (&["--set-file=breakGlass[0].kit=alice.share"], "share file"),
+        (
+            &[kit_flag, "--set=apiServer=https://api.example.com"],
+            "needs the gateway",
+        ),
+    ] {
+        let error = render(values).expect_err("invalid values");
+        assert!(error.contains(expected), "{error}");
+    }
+}

@@ -1,0 +1,381 @@
+//! The `break-glass` commands, run by a user whose only kubeconfig context points to the gateway.
+
+use harness::break_glass::participant::{KeyKind, Participant};
+use harness::break_glass::piped_process::PipedProcess;
+use harness::break_glass::quorum::{OPEN_ARGS, Quorum, emergency_sessions, path_arg};
+use harness::net::http::free_port;
+use harness::world::World;
+use serde_json::{Value, json};
+
+use super::DIRS;
+use crate::break_glass::fleet::assert_row;
+
+/// Alice logs in and creates a kit with these arguments. She and Bob hold its shares.
+fn make_kit(world: &World, args: &[&str]) -> Quorum {
+    let alice =
+        Participant::on_machine(world.machine_via_gateway("alice"), "alice", KeyKind::X25519);
+    alice.machine.whoami();
+    Quorum::create_by_holder(
+        alice,
+        vec![Participant::new(&world.dir, "bob", KeyKind::X25519)],
+        args,
+    )
+}
+
+/// Creates a kit whose server URL is the API server instead of the gateway, like the kits of
+/// earlier releases.
+fn make_api_server_kit(world: &World, extra_args: &[&str]) -> Quorum {
+    let ca = path_arg(&world.cluster.ca_file());
+    let args = [
+        "--cluster",
+        "here",
+        "--server",
+        &world.cluster.url,
+        "--server-ca",
+        &ca,
+    ];
+    make_kit(world, &[&args, extra_args].concat())
+}
+
+fn doctor_check(participant: &Participant, check_name: &str) -> Value {
+    let results = participant
+        .machine
+        .gatepass(&["doctor", "-o", "json"])
+        .json();
+    let mut results = results.as_array().expect("a list").iter();
+    results
+        .rfind(|result| result["check"] == check_name)
+        .expect("`doctor` reports the check")
+        .clone()
+}
+
+#[test]
+fn new_kit_works_once_gateway_lists_it() {
+    let mut world = World::behind_gateway(&DIRS, "new-kit");
+    let quorum = make_kit(&world, &[]);
+    let alice = quorum.participant("alice");
+    let refusal = format!(
+        "the gateway {} does not accept the kit's certificates",
+        world.issuer.url
+    );
+    quorum
+        .run_ceremony(&["drill"])
+        .expect_refused(&[&refusal, "to `breakGlass`"]);
+    assert_eq!(doctor_check(alice, "break-glass")["state"], "failed");
+
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    let stderr = quorum.run_ceremony(&["drill"]).expect_ok().stderr;
+    assert!(!stderr.contains("WARNING"), "{stderr}");
+    assert_eq!(doctor_check(alice, "break-glass")["state"], "ok");
+    let report = alice.machine.gatepass(&["doctor"]).stdout;
+    assert!(report.contains("authenticates you as alice"), "{report}");
+
+    alice
+        .run(&["drill", "--all-contexts"])
+        .expect_refused(&["only for the cluster"]);
+    quorum.run_ceremony(&OPEN_ARGS).expect_ok();
+    let records = world.issuer.audit();
+    let grant = records
+        .iter()
+        .find_map(|record| record.get("grant"))
+        .expect("a record");
+    assert_eq!(grant["reason"], OPEN_ARGS[2]);
+    assert_eq!(grant["holders"], json!(["alice", "bob"]));
+    alice.kubectl_in_emergency_session(&["get", "secrets"]);
+    alice
+        .machine
+        .gatepass(&["who", "--all-contexts"])
+        .expect_ok();
+    let kubeconfig = alice.file("break-glass.kubeconfig");
+    std::fs::write(
+        &kubeconfig,
+        alice.run(&["verify", "--kubeconfig"]).expect_ok().stdout,
+    )
+    .expect("the home directory is writable");
+    alice.kubectl_in_emergency_session(&["--kubeconfig", &path_arg(&kubeconfig), "get", "secrets"]);
+    alice.run(&["close"]).expect_ok();
+    assert_eq!(alice.machine.whoami()["username"], "alice");
+
+    world.issuer.shut_down();
+    quorum
+        .run_ceremony(&["drill"])
+        .expect_refused(&["would not grant access: the gateway "]);
+}
+
+#[test]
+fn session_can_revoke_its_own_certificate() {
+    let world = World::behind_gateway(&DIRS, "self-revocation");
+    let quorum = make_kit(&world, &[]);
+    let alice = quorum.participant("alice");
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    for selection in ["--context=here", "--contexts=here"] {
+        quorum.run_ceremony(&OPEN_ARGS).expect_ok();
+        let sessions = emergency_sessions(alice);
+        let id = sessions[0]["credentialId"].as_str().expect("a string");
+        alice
+            .machine
+            .gatepass(&["revoke", "--credential-id", id, selection])
+            .expect_ok();
+        alice
+            .machine
+            .kubectl(&["get", "--raw=/api/v1/secrets"])
+            .expect_refused(&["access was revoked"]);
+        alice.run(&["close"]).expect_ok();
+    }
+}
+
+#[test]
+fn api_server_kit_works_at_gateway_once_listed() {
+    let world = World::behind_gateway(&DIRS, "existing-kit");
+    let quorum = make_api_server_kit(&world, &["--issuer", &world.issuer.url]);
+    let alice = quorum.participant("alice");
+    let drill = quorum
+        .run_ceremony(&["drill"])
+        .expect_refused(&["the API server does not accept"]);
+    assert_row(
+        &drill,
+        "here",
+        &format!(
+            "NOTE: the gateway {} does not accept the kit's",
+            world.issuer.url
+        ),
+    );
+    quorum.grant_access_to(&world.cluster);
+    alice.run_suggested_command(&quorum.run_ceremony(&OPEN_ARGS).expect_ok().stderr);
+    // Only the API server trusts the kit so far, so kubectl uses Alice's normal login at the
+    // gateway.
+    let whoami = alice
+        .machine
+        .kubectl(&["auth", "whoami", "-o", "json"])
+        .expect_ok();
+    assert_eq!(whoami.json()["status"]["userInfo"]["username"], "alice");
+    assert!(
+        whoami.stderr.contains("is open but is not being used"),
+        "{}",
+        whoami.stderr
+    );
+
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    alice.kubectl_in_emergency_session(&["get", "secrets"]);
+    alice.configure_cluster(&world.cluster, &world.issuer.url);
+    alice.kubectl_in_emergency_session(&["get", "secrets"]);
+}
+
+#[test]
+fn api_server_kit_is_ready_only_if_that_server_accepts_it() {
+    let mut world = World::behind_gateway(&DIRS, "issuer-outage");
+    let alice =
+        Participant::on_machine(world.machine_via_gateway("alice"), "alice", KeyKind::X25519);
+    alice.machine.whoami();
+    let kubectl_config = |args: &[&str]| {
+        alice
+            .machine
+            .kubectl(&[&["config"], args].concat())
+            .expect_ok()
+    };
+    let ca = path_arg(&world.cluster.ca_file());
+    kubectl_config(&[
+        "set-cluster",
+        "kubernetes",
+        "--server",
+        &world.cluster.url,
+        "--certificate-authority",
+        &ca,
+    ]);
+    kubectl_config(&["set-context", "admin", "--cluster=kubernetes"]);
+
+    let bob = Participant::new(&world.dir, "bob", KeyKind::X25519);
+    let quorum = Quorum::create_by_holder(
+        alice,
+        vec![bob],
+        &["--context=admin", "--issuer", &world.issuer.url],
+    );
+    let alice = quorum.participant("alice");
+    assert_eq!(quorum.kit().payload().cluster, "issuer-outage");
+    for step in ["#trust-a-ca", "to `breakGlass`", ".kit --kubeconfig"] {
+        assert!(quorum.output.contains(step), "{step}: {}", quorum.output);
+    }
+
+    // The gateway alone gives access, but does not cover an outage of the issuer.
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    quorum.run_ceremony(&["drill"]).expect_refused(&[
+        "the API server does not accept",
+        "create a kit for it alone",
+    ]);
+    assert_eq!(doctor_check(alice, "break-glass")["state"], "failed");
+    alice.run_suggested_command(&quorum.run_ceremony(&OPEN_ARGS).expect_ok().stderr);
+    alice.run(&["close"]).expect_ok();
+
+    quorum.grant_access_to(&world.cluster);
+    world.issuer.shut_down();
+    quorum.run_ceremony(&["drill"]).expect_ok();
+    quorum
+        .run_ceremony(&["drill", "--context=here"])
+        .expect_refused(&["would not grant access: the gateway "]);
+    alice.run_suggested_command(&quorum.run_ceremony(&OPEN_ARGS).expect_ok().stderr);
+}
+
+#[test]
+fn open_avoids_contexts_that_cannot_use_the_session() {
+    let world = World::behind_gateway(&DIRS, "unusable-contexts");
+    let ca = path_arg(&world.cluster.ca_file());
+    let quorum = make_kit(
+        &world,
+        &[
+            "--cluster=api",
+            "--server",
+            &world.cluster.url,
+            "--server-ca",
+            &ca,
+        ],
+    );
+    quorum.grant_access_to(&world.cluster);
+
+    // `plain` tells the plugin nothing about its cluster, and `broken` has lost its CA file.
+    let alice = quorum.participant("alice");
+    let kubectl_config = |args: &[&str]| {
+        alice
+            .machine
+            .kubectl(&[&["config"], args].concat())
+            .expect_ok()
+    };
+    kubectl_config(&["delete-context", "here"]);
+    kubectl_config(&[
+        "set-credentials",
+        "plain",
+        "--exec-command=kubectl-gatepass",
+        "--exec-arg=get-credential",
+        "--exec-api-version=client.authentication.k8s.io/v1beta1",
+    ]);
+    for (name, ca) in [("plain", ca.as_str()), ("broken", "/missing/ca.crt")] {
+        kubectl_config(&[
+            "set-cluster",
+            name,
+            "--server",
+            &world.cluster.url,
+            "--certificate-authority",
+            ca,
+        ]);
+        kubectl_config(&["set-context", name, "--cluster", name, "--user=plain"]);
+    }
+    kubectl_config(&["use-context", "plain"]);
+
+    for flags in [&[][..], &["--context=broken"]] {
+        let opened = quorum
+            .run_ceremony(&[&OPEN_ARGS[..], flags].concat())
+            .expect_ok();
+        alice.run_suggested_command(&opened.stderr);
+        alice.run(&["close"]).expect_ok();
+    }
+}
+
+#[test]
+fn kit_is_probed_by_the_route_of_its_context() {
+    let world = World::behind_gateway(&DIRS, "context-route");
+    // As during a replacement of the serving CA, only the context has the CA that is in use.
+    let other_ca = path_arg(&world.cluster.ca_file());
+    let quorum = make_kit(
+        &world,
+        &[
+            "--cluster=here",
+            "--server",
+            &world.issuer.url,
+            "--server-ca",
+            &other_ca,
+        ],
+    );
+    let alice = quorum.participant("alice");
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    assert!(!quorum.output.contains("#trust-a-ca"), "{}", quorum.output);
+
+    alice
+        .machine
+        .kubectl(&["config", "rename-context", "here", "my prod"])
+        .expect_ok();
+    alice
+        .run(&["drill", "--context=here"])
+        .expect_refused(&["no usable context here"]);
+    quorum
+        .run_ceremony(&["drill", "--context=my prod"])
+        .expect_ok();
+    alice.run_suggested_command(&quorum.run_ceremony(&OPEN_ARGS).expect_ok().stderr);
+}
+
+#[test]
+fn open_falls_back_to_the_kits_server() {
+    let world = World::behind_gateway(&DIRS, "fallback");
+    let quorum = make_kit(&world, &[]);
+    let alice = quorum.participant("alice");
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    let open_and_use = || {
+        alice.run_suggested_command(&quorum.run_ceremony(&OPEN_ARGS).expect_ok().stderr);
+        alice.run(&["close"]).expect_ok();
+    };
+
+    let retired_proxy = format!("--proxy-url=http://127.0.0.1:{}", free_port());
+    alice
+        .machine
+        .kubectl(&["config", "set-cluster", "here", &retired_proxy])
+        .expect_ok();
+    quorum
+        .run_ceremony(&["drill"])
+        .expect_refused(&["the context's proxy-url"]);
+    alice
+        .run(&["status"])
+        .expect_refused(&["1 of the checks failed"]);
+    open_and_use();
+
+    let kubeconfig = alice.machine.dir.join("kubeconfig");
+    std::fs::write(&kubeconfig, "{").expect("the file is writable");
+    open_and_use();
+    std::fs::remove_file(&kubeconfig).expect("the file exists");
+    open_and_use();
+}
+
+#[test]
+fn kit_without_issuer_url_works_at_gateway_once_listed() {
+    let world = World::behind_gateway(&DIRS, "no-issuer");
+    let quorum = make_api_server_kit(&world, &[]);
+    let alice = quorum.participant("alice");
+    world
+        .issuer
+        .trust_kits(&json!([{"kit": quorum.file, "issuer": world.issuer.url}]));
+    let stderr = quorum.run_ceremony(&OPEN_ARGS).expect_ok().stderr;
+    assert!(!stderr.contains("WARNING"), "{stderr}");
+    alice.kubectl_in_emergency_session(&["get", "secrets"]);
+    world.issuer.trust_kits(&json!([]));
+    assert_eq!(alice.machine.whoami()["username"], "alice");
+}
+
+#[test]
+fn kit_for_public_gateway_uses_system_cas() {
+    let world = World::behind_gateway(&DIRS, "public-ca");
+    let alice = Participant::new(&world.dir, "alice", KeyKind::X25519);
+    let mut entry = world.issuer.gateway_entry("here");
+    entry["cluster"]["certificate-authority-data"] = Value::Null;
+    alice
+        .machine
+        .write_kubeconfig(&harness::client::machine::kubeconfig(vec![entry]));
+    let quorum = Quorum::create_by_holder(
+        alice,
+        vec![Participant::new(&world.dir, "bob", KeyKind::X25519)],
+        &[],
+    );
+    world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
+    let run_drill = |system_cas| {
+        let mut command = quorum.participant("alice").command(&["drill"]);
+        command
+            .args(quorum.share_args(&["alice", "bob"]))
+            .env("SSL_CERT_FILE", system_cas);
+        let mut process = PipedProcess::start("alice", command);
+        process.wait_for("[yes/no]");
+        process.send("yes");
+        process.finish()
+    };
+    let stderr = run_drill(world.issuer.serving_ca_file()).expect_ok().stderr;
+    assert!(
+        stderr.contains("accepts the kit's certificates"),
+        "{stderr}"
+    );
+    run_drill(world.cluster.ca_file()).expect_refused(&["was not issued by the"]);
+}

@@ -1,0 +1,226 @@
+//! First-time setup with `setup`, and how `doctor` diagnoses kubectl's access problems.
+
+use std::fs;
+use std::process::Command;
+
+use harness::client::machine::{CommandOutput, Context, Machine};
+use harness::kubernetes::cluster::Cluster;
+use harness::system::netns::require_namespaces;
+use harness::system::paths::binary;
+use harness::system::process::until;
+use harness::system::terminal::{Input, Terminal};
+use harness::system::test_dirs::TestDirs;
+use harness::world::World;
+use serde_json::{Value, json};
+
+static DIRS: TestDirs = TestDirs::new("setup");
+
+#[test]
+fn one_setup_command_makes_kubectl_work() {
+    let world = World::with_setup(&DIRS, "one-command", |issuer| {
+        issuer.advertise_cluster(DIRS.shared_cluster())
+    });
+    let alice = Machine::new(&world.dir.join("alice"), "alice", &world.idp);
+    // The identity provider has a private CA, which the issuer advertises.
+    alice.configure(|config| config["identityProviders"] = json!([]));
+    // Compute the CA hash with the command from kubeadm's documentation.
+    let script = "openssl x509 -pubkey -noout -in \"$0\" | openssl pkey -pubin -outform der | \
+        sha256sum | cut -d' ' -f1";
+    let mut shell = alice.command("sh");
+    shell
+        .args(["-c", script])
+        .arg(world.issuer.serving_ca_file());
+    let hash = alice.run(&mut shell).expect_ok().stdout;
+    let hash_flag = format!("--ca-hash=sha256:{}", hash.trim());
+
+    let setup_args = ["gatepass", "setup", &world.issuer.url, "--yes"];
+    alice.kubectl(&setup_args).expect_refused(&["--ca-hash"]);
+    // Simulate a container image without public CAs.
+    let mut without_cas = alice.command("kubectl");
+    without_cas
+        .args(setup_args)
+        .env("SSL_CERT_FILE", "/dev/null");
+    alice
+        .run(&mut without_cas)
+        .expect_refused(&["install the package ca-certificates"]);
+    // Simulate a container with a bind-mounted kubeconfig, which cannot be replaced by renaming
+    // another file.
+    require_namespaces();
+    let mut container = alice.command("unshare");
+    container.args(["--user", "--map-root-user", "--mount", "sh", "-euc"]);
+    let mount_script = "echo 'current-context: \"\"' >outside; touch \"$KUBECONFIG\"; mount --bind \
+        outside \"$KUBECONFIG\"; exec kubectl \"$@\"";
+    alice
+        .run(
+            container
+                .args([mount_script, "sh"])
+                .args(setup_args)
+                .arg(&hash_flag),
+        )
+        .expect_ok();
+    fs::rename(alice.dir.join("home/outside"), alice.dir.join("kubeconfig"))
+        .expect("the test owns the files");
+    assert_eq!(alice.whoami()["username"], "alice");
+    assert_eq!(alice.opened_urls().len(), 1, "exactly one login");
+}
+
+#[test]
+fn shared_kubeconfig_works_after_one_prompt() {
+    let world = World::with_setup(&DIRS, "shared-kubeconfig", |issuer| {
+        issuer.advertise_cluster(DIRS.shared_cluster());
+        issuer.edit(|config| {
+            config["cluster"]["download"] = "https://wiki.example.com/gatepass".into()
+        });
+    });
+    let mut print_kubeconfig = Command::new(binary("gatepass-issuer"));
+    print_kubeconfig
+        .args(["kubeconfig", "--config"])
+        .arg(world.issuer.dir().join("issuer.yaml"));
+    let alice = Machine::new(&world.dir.join("alice"), "alice", &world.idp);
+    let kubeconfig = alice.run(&mut print_kubeconfig).expect_ok().stdout;
+    assert!(!kubeconfig.contains("null"), "{kubeconfig}");
+    fs::write(alice.dir.join("kubeconfig"), kubeconfig).expect("the test directory is writable");
+
+    let mut kubectl = alice.command("kubectl");
+    kubectl.args(["auth", "whoami"]);
+    let result =
+        Terminal::start(&kubectl).answer_prompts(&[("Trust this issuer?", Input::Line("yes"))]);
+    assert!(result.expect_ok().output.contains("alice"));
+    assert_eq!(alice.opened_urls().len(), 1);
+
+    alice
+        .run(kubectl.env("PATH", "/usr/bin:/bin"))
+        .expect_refused(&[
+            "kubectl-gatepass not found",
+            "https://wiki.example.com/gatepass",
+        ]);
+}
+
+#[test]
+fn migration_from_kubelogin_keeps_old_context() {
+    let world = World::new(&DIRS, "migration");
+    let alice = Machine::new(&world.dir.join("alice"), "alice", &world.idp);
+    fs::write(alice.dir.join("api.crt"), &world.cluster.ca)
+        .expect("the test directory is writable");
+    let original = json!({
+        "apiVersion": "v1", "kind": "Config", "current-context": "old",
+        "clusters": [{"name": "old", "cluster": {"server": world.cluster.url, "certificate-authority": "api.crt"}}],
+        "contexts": [{"name": "old", "context": {"cluster": "old", "user": "oidc"}}],
+        "users": [{"name": "oidc", "user": {"token": "kept"}}],
+    });
+    alice.write_kubeconfig(&original);
+    let run_setup = || -> CommandOutput {
+        let mut command = alice.command("kubectl");
+        command
+            .args([
+                "gatepass",
+                "setup",
+                &world.issuer.url,
+                "--from-kubelogin",
+                "old",
+                "--yes",
+            ])
+            .env("GATEPASS_ISSUER_CA", world.issuer.serving_ca_file());
+        alice.run(&mut command).expect_ok()
+    };
+    run_setup();
+
+    let kubectl_config = |args: &[&str]| {
+        alice
+            .kubectl(&[&["config"], args].concat())
+            .expect_ok()
+            .stdout
+    };
+    assert_eq!(kubectl_config(&["current-context"]).trim(), "old");
+    let names = kubectl_config(&["get-contexts", "-o", "name"]);
+    let new_context = names
+        .lines()
+        .find(|name| *name != "old")
+        .expect("a second context");
+    let user = alice.kubectl(&["--context", new_context, "auth", "whoami", "-o", "json"]);
+    assert_eq!(
+        user.expect_ok().json()["status"]["userInfo"]["username"],
+        "alice"
+    );
+    let migrated: Value =
+        serde_json::from_str(&kubectl_config(&["view", "--raw", "-o", "json"])).expect("JSON");
+    for section in ["clusters", "contexts", "users"] {
+        let mut entries = migrated[section].as_array().expect("a list").iter();
+        let entry = entries.find(|entry| entry["name"] == original[section][0]["name"]);
+        let entry = entry.expect("the old entry is preserved");
+        if section != "clusters" {
+            assert_eq!(*entry, original[section][0]);
+        }
+    }
+
+    // Let kubectl rewrite the file in its own format before `setup` runs again.
+    kubectl_config(&["use-context", new_context]);
+    let read_kubeconfig =
+        || fs::read_to_string(alice.dir.join("kubeconfig")).expect("the path exists");
+    let previous_contents = read_kubeconfig();
+    run_setup();
+    assert_eq!(
+        read_kubeconfig(),
+        previous_contents,
+        "a repeated `setup` must not change the kubeconfig"
+    );
+}
+
+#[test]
+fn doctor_diagnoses_kubectl_failures() {
+    let world = World::new(&DIRS, "doctor");
+    // Other tests grant permissions to the usual users and groups in the shared cluster.
+    world
+        .idp
+        .set_user("diagnosed-user", &json!({"groups": ["diagnosed"]}));
+    let user = world.machine("diagnosed-user");
+    let kubeconfig_check = || {
+        let checks = user.gatepass(&["doctor", "-o", "json"]).json();
+        let checks = checks.as_array().expect("a list").clone();
+        let mut kubeconfig_checks = checks
+            .into_iter()
+            .filter(|check| check["check"] == "kubeconfig");
+        let check = kubeconfig_checks.next().expect("a check for the context");
+        assert_eq!(kubeconfig_checks.next(), None);
+        check
+    };
+    let assert_check = |check: &Value, state: &str, expected: &str| {
+        let has_text = check["says"]
+            .as_str()
+            .is_some_and(|text| text.contains(expected));
+        assert!(check["state"] == state && has_text, "{check}");
+    };
+    assert_check(&kubeconfig_check(), "warning", "you are not logged in");
+    assert_eq!(user.opened_urls(), [] as [&str; 0]);
+    user.whoami();
+    assert_check(
+        &kubeconfig_check(),
+        "warning",
+        "RBAC grants you no permissions",
+    );
+    world.cluster.allow_list_pods("diagnosed");
+    until("the binding is in effect", || {
+        user.kubectl(&["get", "pods"]).ok.then_some(())
+    });
+    assert_check(
+        &kubeconfig_check(),
+        "ok",
+        "authenticates you as diagnosed-user",
+    );
+
+    let mut kubeconfig = user.read_kubeconfig();
+    kubeconfig["clusters"][0]["cluster"]["server"] = "https://localhost:1".into();
+    user.write_kubeconfig(&kubeconfig);
+    assert_check(&kubeconfig_check(), "failed", "refused");
+
+    let other_cluster = Cluster::start(&world.dir.join("other-cluster"));
+    user.write_contexts(&[Context {
+        name: "there",
+        cluster: &other_cluster,
+        issuer: &world.issuer,
+    }]);
+    let check = kubeconfig_check();
+    assert_check(&check, "failed", "Unauthorized");
+    let next_step = check["next"].as_str().expect("a next step");
+    assert!(next_step.contains("trusts the issuer's CA"), "{next_step}");
+}

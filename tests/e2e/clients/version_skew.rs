@@ -1,0 +1,114 @@
+//! Plugins and issuer replicas of earlier releases interoperate with the current release.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+
+use harness::client::library::Library::{Node, Python};
+use harness::client::machine::Machine;
+use harness::issuer::Replica;
+use harness::system::paths::{binary, released};
+use harness::system::test_dirs::TestDirs;
+use harness::world::World;
+use serde_json::json;
+
+use crate::clients::libraries::{admin_machine, install_issuer_kubeconfig, set_up};
+
+static DIRS: TestDirs = TestDirs::new("version_skew");
+
+const PLUGIN: &str = "kubectl-gatepass";
+const FIRST_RELEASE: &str = "2d50dcc";
+const PREVIOUS_RELEASE: &str = "850432c";
+
+fn install_plugin(user: &Machine, program: &Path) {
+    let link = user.dir.join("bin").join(PLUGIN);
+    fs::remove_file(&link).expect("the harness installed the plugin");
+    symlink(program, link).expect("the test directory is writable");
+}
+
+fn start_old_replica(world: &World, release: &str) -> Replica {
+    let program = released(release, "gatepass-issuer");
+    world
+        .issuer
+        .replica_from_binary(program, "old", |config| config["gateway"] = json!({}))
+}
+
+#[test]
+#[ignore = "extended: needs git history and client libraries"]
+fn old_plugin_works_with_new_issuer() {
+    let world = World::with_setup(&DIRS, "old-plugin", |issuer| {
+        issuer.edit(|config| config["gateway"] = json!({"bearerTokens": "always"}));
+    });
+    let user = admin_machine(&world, "skew-old-plugin");
+    install_plugin(&user, &released(PREVIOUS_RELEASE, PLUGIN));
+    set_up(&user, &world.issuer.url);
+
+    install_plugin(&user, &binary(PLUGIN));
+    user.whoami();
+    let setup_hint = format!("kubectl gatepass setup {}", world.issuer.url);
+    assert!(user.gatepass(&["doctor"]).stdout.contains(&setup_hint));
+    user.gatepass(&["setup", &world.issuer.url, "--yes"])
+        .expect_ok();
+    // The Python client works with the credential that the old plugin cached.
+    Python.start(&user).expect_list();
+    assert!(!user.gatepass(&["doctor"]).stdout.contains(&setup_hint));
+
+    install_plugin(&user, &released(PREVIOUS_RELEASE, PLUGIN));
+    install_issuer_kubeconfig(&world, &user);
+    user.whoami();
+    assert_eq!(user.opened_urls().len(), 1);
+}
+
+#[test]
+#[ignore = "extended: needs git history and client libraries"]
+fn old_kubeconfig_survives_rolling_upgrade() {
+    for (release, name) in [
+        (FIRST_RELEASE, "skew-first"),
+        (PREVIOUS_RELEASE, "skew-previous"),
+    ] {
+        let mut world = World::behind_gateway(&DIRS, name);
+        let user = admin_machine(&world, name);
+        let assert_clients_work = || {
+            user.whoami();
+            Node.start(&user).expect_list();
+        };
+        let old_replica = start_old_replica(&world, release);
+        world.issuer.shut_down();
+        set_up(&user, &world.issuer.url);
+        assert_clients_work();
+
+        // The new replica accepts the credential that the old replica issued, and then issues a new
+        // credential.
+        drop(old_replica);
+        world.issuer.start_again();
+        assert_clients_work();
+        user.gatepass(&["login"]).expect_ok();
+        assert_eq!(world.issuer.issued_count(), 1);
+
+        let _old_replica = start_old_replica(&world, release);
+        world.issuer.shut_down();
+        assert_clients_work();
+    }
+}
+
+#[test]
+#[ignore = "extended: needs git history and client libraries"]
+fn new_kubeconfig_works_with_old_replicas() {
+    for (release, name) in [
+        (FIRST_RELEASE, "rollback-first"),
+        (PREVIOUS_RELEASE, "rollback-previous"),
+    ] {
+        let mut world = World::behind_gateway(&DIRS, name);
+        let user = admin_machine(&world, name);
+        set_up(&user, &world.issuer.url);
+
+        let old_replica = start_old_replica(&world, release);
+        world.issuer.shut_down();
+        user.whoami();
+        assert_eq!(old_replica.issued_count(), 0);
+        // An old replica does not advertise `certificateAlone`, so the library gets both the
+        // certificate and the gateway token.
+        user.gatepass(&["login"]).expect_ok();
+        Node.start(&user).expect_list();
+    }
+}

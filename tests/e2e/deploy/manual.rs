@@ -1,0 +1,154 @@
+//! The manual's Helm commands, with Helm 3 and Helm 4, against an API server and a registry.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use harness::kubernetes::cluster::Cluster;
+use harness::net::http::free_port;
+use harness::system::paths::{code_blocks, control_plane, helm_versions, registry, root};
+use harness::system::process::combined_output;
+use harness::system::test_dirs::TestDirs;
+
+use super::release::start_registry;
+
+static DIRS: TestDirs = TestDirs::new("manual");
+
+/// Adapts the commands to a registry without TLS, and to a cluster in which no pod becomes ready.
+const PRELUDE: &str = r#"
+  helm() {
+    local argument arguments=()
+    for argument; do
+      case $argument in --wait | --atomic) ;; oci://*) arguments+=("$argument" --plain-http) ;; *) arguments+=("$argument") ;; esac
+    done
+    "$HELM" "${arguments[@]}"
+  }
+  kubectl() { [[ $* == *" exec "* ]] || "$KUBECTL" "$@"; }
+"#;
+
+const CRDS: &str = "crd revocations.gatepass.dev sudorequests.gatepass.dev";
+
+pub(crate) const VALUES_FILE: &str = "gatepass-values.yaml";
+
+pub(super) fn write_quick_start_values(dir: &Path) -> PathBuf {
+    let file = dir.join(VALUES_FILE);
+    let values = format!("{}\n", code_blocks("docs/quick-start.md", "yaml")[0]);
+    fs::write(&file, values).expect("the test directory is writable");
+    file
+}
+
+/// The first shell block of a page that contains `text`.
+pub(crate) fn block_with(page: &str, text: &str) -> String {
+    let mut blocks = code_blocks(page, "sh").into_iter();
+    blocks.find(|block| block.contains(text)).expect(text)
+}
+
+/// Runs commands as the cluster's administrator, and returns their standard output.
+pub(super) fn shell(cluster: &Cluster, helm: &Path, dir: &Path, commands: &str) -> String {
+    let mut bash = Command::new("bash");
+    bash.args(["-euo", "pipefail", "-c", &format!("{PRELUDE}{commands}")]);
+    bash.current_dir(dir).env("HOME", dir).env("TMPDIR", dir);
+    bash.env("HELM", helm)
+        .env("KUBECTL", control_plane("kubectl"));
+    bash.env("KUBECONFIG", cluster.admin_kubeconfig())
+        .env("ROOT", root());
+    let output = bash.output().expect("bash runs");
+    assert!(
+        output.status.success(),
+        "{}: {commands}: {}",
+        helm.display(),
+        combined_output(&output)
+    );
+    String::from_utf8(output.stdout).expect("text")
+}
+
+#[test]
+#[ignore = "extended: needs Helm, Buildah and a registry"]
+fn published_chart_installs_and_upgrades() {
+    let dir = DIRS.dir("published");
+    let cluster = Cluster::start(&dir.join("cluster"));
+    let port = free_port();
+    let _registry = start_registry(Command::new(registry()), &dir, port);
+    for (owner, helm) in ["helm3", "helm4"].into_iter().zip(helm_versions()) {
+        let run = |commands: &str| {
+            let commands = commands.replace("ghcr.io/OWNER", &format!("127.0.0.1:{port}/{owner}"));
+            shell(
+                &cluster,
+                &helm,
+                &dir,
+                &commands.replace("VERSION", env!("CARGO_PKG_VERSION")),
+            )
+        };
+        let outputs = run(
+            r#"mkdir -p built/linux-amd64 && echo placeholder | tee built/linux-amd64/{gatepass-issuer,THIRD-PARTY-NOTICES.txt}
+            REPOSITORY=https://example.com/gatepass "$ROOT/tests/scripts/unprivileged" deploy/release/publish built ghcr.io/OWNER"#,
+        );
+        let digest = outputs
+            .lines()
+            .find_map(|line| line.strip_prefix("image-digest="));
+
+        write_quick_start_values(&dir);
+        run(&format!("sed -i /^image:/d {VALUES_FILE}"));
+        run(&block_with("docs/helm-chart.md", "helm install"));
+        run(&format!("kubectl delete {CRDS}"));
+        run(&block_with("docs/upgrades.md", "oci://"));
+        run(&format!("kubectl get {CRDS}"));
+        let deployment = run("kubectl --namespace gatepass get deployment gatepass -o yaml");
+        assert!(
+            deployment.contains(digest.expect("a digest")),
+            "{deployment}"
+        );
+
+        // Helm 3 prints the files without a separator.
+        let crds = run(
+            r#"helm show crds "$ROOT/deploy/chart" | kubectl create --dry-run=client -o name -f -"#,
+        );
+        assert_eq!(crds.lines().count(), 2, "{crds}");
+        run("helm uninstall gatepass --namespace gatepass");
+    }
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn source_chart_installs_upgrades_and_rolls_back() {
+    let dir = DIRS.dir("source");
+    let cluster = Cluster::start(&dir.join("cluster"));
+    symlink(root().join("deploy"), dir.join("deploy")).expect("the test directory is new");
+    let [save_values, upgrade, roll_back] = ["helm get values", "deploy/chart", "helm rollback"]
+        .map(|text| block_with("docs/upgrades.md", text));
+
+    for helm in helm_versions() {
+        let run = |commands: &str| shell(&cluster, &helm, &dir, commands);
+        let installed =
+            || run("kubectl --namespace gatepass get deployment,configmap gatepass -o yaml");
+        write_quick_start_values(&dir);
+        let install = block_with("docs/quick-start.md", "helm install");
+        run(&format!(
+            "{install} --set 'breakGlass[0].kit=BEGIN GATEPASS KIT'"
+        ));
+
+        // A value that was set with a flag survives, and one that is removed from the file does
+        // not.
+        run(&save_values);
+        for signer in [
+            "vault: {url: 'https://vault', key: k, version: 1, role: r}",
+            "aws: {key: arn}",
+        ] {
+            run(&format!(
+                r#"sed -i /^signer:/d {VALUES_FILE}; echo "signer: {{{signer}}}" >>{VALUES_FILE}"#
+            ));
+            run(&upgrade);
+        }
+        let objects = installed();
+        for expected in ["BEGIN GATEPASS KIT", "aws:"] {
+            assert!(objects.contains(expected), "{expected}: {objects}");
+        }
+        assert!(!objects.contains("vault:"), "{objects}");
+
+        run(&roll_back.replace("REVISION", "1"));
+        assert!(!installed().contains("aws:"));
+        run(&block_with("docs/uninstalling.md", "helm uninstall"));
+        run("kubectl --namespace gatepass delete secret gatepass-keys");
+    }
+}

@@ -1,0 +1,97 @@
+//! Runs the jq queries in `docs/monitoring.md` on a real API server's audit log.
+
+use std::fs;
+use std::process::Command;
+
+use harness::issuer::IssuerSetup;
+use harness::system::paths::code_blocks;
+use harness::system::process::until;
+use harness::system::test_dirs::TestDirs;
+use harness::world::World;
+use serde_json::{Value, json};
+
+static DIRS: TestDirs = TestDirs::new("gateway_audit");
+
+#[test]
+#[ignore = "extended: needs jq"]
+fn documented_queries_find_requests_and_revokers() {
+    let world = World::with_webhooks(&DIRS, "queries", IssuerSetup::enable_gateway);
+    let binding = "create clusterrolebinding alice --clusterrole=cluster-admin --user=alice";
+    world
+        .cluster
+        .admin_ok(&binding.split(' ').collect::<Vec<_>>());
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+    alice
+        .gatepass(&["revoke", "--user", "mallory", "--reason", "a test"])
+        .expect_ok();
+    alice
+        .gatepass(&["unrevoke", "--user", "mallory"])
+        .expect_ok();
+    // Also send an upgrade request (`exec`), because the gateway sets its audit ID. The API server
+    // sets the ID of all other requests.
+    for command in ["create serviceaccount default", "run web --image=busybox:1"] {
+        world
+            .cluster
+            .admin_ok(&command.split(' ').collect::<Vec<_>>());
+    }
+    alice
+        .kubectl(&["exec", "web", "--", "true"])
+        .expect_refused(&["host assigned"]);
+
+    let run_query = |keyword: &str, id: &str| -> Vec<Value> {
+        let events = world.cluster.audit_events();
+        let lines: String = events.iter().map(|event| format!("{event}\n")).collect();
+        fs::write(world.issuer.dir().join("kube-audit.jsonl"), lines)
+            .expect("the directory is writable");
+        let script = code_blocks("docs/monitoring.md", "sh")
+            .into_iter()
+            .find(|block| block.contains(keyword));
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-euc", &script.expect(keyword)])
+            .env("REQUEST_ID", id);
+        let out = shell
+            .current_dir(world.issuer.dir())
+            .output()
+            .expect("sh runs");
+        assert!(
+            out.status.success(),
+            "{}",
+            String::from_utf8_lossy(&out.stderr)
+        );
+        let values = serde_json::Deserializer::from_slice(&out.stdout).into_iter();
+        values.collect::<Result<_, _>>().expect("jq prints JSON")
+    };
+    // Look up two requests by audit ID: the failed `exec`, and the creation of the revocation.
+    // Neither has the status 200.
+    for suffix in ["/exec", "/revocations"] {
+        let record = until("the gateway has audited the request", || {
+            let mut records = world.issuer.audit().into_iter();
+            records.find(|record| {
+                record["path"]
+                    .as_str()
+                    .is_some_and(|audited_path| audited_path.ends_with(suffix))
+                    && record["status"] != 200
+            })
+        });
+        let id = record["requestId"].as_str().expect("a string");
+        let event = until("the API server has audited the request", || {
+            run_query("auditID", id).pop()
+        });
+        assert_eq!(event["impersonatedUser"]["username"], "alice");
+        assert_eq!(event["responseStatus"]["code"], record["status"]);
+    }
+    let changes = run_query("revocations", "");
+    let changes: Vec<_> = changes
+        .iter()
+        .map(|change| json!([change["verb"], change["user"], change["name"].is_string()]))
+        .collect();
+    assert_eq!(
+        changes,
+        [
+            json!(["create", "alice", true]),
+            json!(["delete", "alice", true])
+        ]
+    );
+}

@@ -1,0 +1,154 @@
+//! The output of `gatepass-issuer check --online` before the first login.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use harness::issuer::{IssuerSetup, client_config};
+use harness::system::paths::binary;
+use harness::system::test_dirs::TestDirs;
+use harness::world::World;
+use serde_json::{Value, json};
+
+static DIRS: TestDirs = TestDirs::new("check");
+
+/// Runs `check --online` on a changed copy of the configuration in `dir`. Returns whether it
+/// passed, and its output.
+fn check(dir: &Path, change: impl FnOnce(&mut Value)) -> (bool, String) {
+    let text = fs::read_to_string(dir.join("issuer.yaml")).expect("the file was written");
+    let mut config = serde_saphyr::from_str(&text).expect("the configuration is YAML");
+    change(&mut config);
+    let file = dir.join("checked.yaml");
+    fs::write(&file, config.to_string()).expect("the test directory is writable");
+    let mut command = Command::new(binary("gatepass-issuer"));
+    let output = command
+        .args(["check", "--online", "--config"])
+        .arg(file)
+        .output();
+    let output = output.expect("gatepass-issuer runs");
+    (
+        output.status.success(),
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+    )
+}
+
+/// Checks the configuration as a gateway that uses this kubeconfig, and returns the output.
+fn check_as_gateway(dir: &Path, kubeconfig: &Path) -> String {
+    let copy = dir.join("account.kubeconfig");
+    fs::copy(kubeconfig, &copy).expect("the test directory is writable");
+    fs::set_permissions(&copy, fs::Permissions::from_mode(0o600)).expect("the test owns the file");
+    let (ok, output) = check(dir, |config| {
+        config["gateway"] = json!({});
+        config["revocation"]["kubeconfig"] = json!(copy);
+    });
+    assert!(ok, "{output}");
+    output
+}
+
+/// Asserts that one line of `output` starts with `prefix` and contains all `phrases`.
+#[track_caller]
+fn assert_line(output: &str, prefix: &str, phrases: &[&str]) {
+    let is_match =
+        |line: &str| line.starts_with(prefix) && phrases.iter().all(|phrase| line.contains(phrase));
+    assert!(
+        output.lines().any(is_match),
+        "no {prefix:?} with {phrases:?} in:\n{output}"
+    );
+}
+
+#[test]
+fn online_check_reports_failures_with_fixes() {
+    let world = World::with_webhooks(&DIRS, "online", |_| {});
+    let api_server =
+        json!({"url": world.cluster.url, "certificateAuthority": world.cluster.ca_file()});
+    world
+        .issuer
+        .edit(|config| config["cluster"]["apiServer"] = api_server);
+    let dir = world.issuer.dir();
+    let (ok, output) = check(dir, |_| {});
+    assert!(ok && output.matches("WARNING").count() == 1, "{output}");
+    assert_line(&output, "WARNING  break-glass", &["no kit"]);
+    assert_eq!(output.matches("\nok ").count(), 6, "{output}");
+
+    let (ok, output) = check(dir, |config| {
+        config["authentication"]["jwt"][0]["claimValidationRules"] = json!([{"claim": "sub"}]);
+        client_config(config)["flows"] = json!(["workload"]);
+    });
+    assert!(
+        ok && !output.contains("login with"),
+        "workload clients have no login page to check: {output}"
+    );
+
+    let output = check_as_gateway(dir, world.cluster.issuer_kubeconfig());
+    assert_line(&output, "ok       gateway", &[]);
+
+    world.idp.set(&json!({"scopes": "openid profile"}));
+    let (ok, output) = check(dir, |config| {
+        config["listen"]["tls"]["authority"] = "webhook-ca.crt".into()
+    });
+    assert!(!ok);
+    assert_line(
+        &output,
+        "FAILED   issuer",
+        &["invalid peer certificate", "listen.tls.authority"],
+    );
+    assert_line(
+        &output,
+        "FAILED   login",
+        &["invalid_scope", "authentication.jwt[0].clients[0].scopes"],
+    );
+
+    world
+        .idp
+        .set(&json!({"scopes": null, "redirectPort": 8000}));
+    let (ok, output) = check(dir, |_| {});
+    assert!(!ok);
+    assert_line(
+        &output,
+        "FAILED   login",
+        &["authentication.jwt[0].clients[0]", "redirectPort"],
+    );
+    let (ok, output) = check(dir, |config| {
+        config["authentication"]["jwt"][0]["clients"][0]["redirectPort"] = 8000.into();
+    });
+    assert!(ok, "{output}");
+
+    // This issuer is not running, and the API server does not trust its CA.
+    let untrusted = IssuerSetup::init(&world.dir.join("untrusted"), "untrusted", &world.idp);
+    untrusted.advertise_cluster(&world.cluster);
+    let untrusted = untrusted.for_cluster(&world.cluster);
+    let (ok, output) = check(&untrusted.dir, |config| {
+        let provider = &mut config["authentication"]["jwt"][0];
+        provider["issuer"]["audiences"] = json!(["nobody"]);
+        provider["clients"][0]["clientId"] = "nobody".into();
+        provider["claimMappings"]["groups"]["claim"] = "group".into();
+    });
+    assert!(!ok);
+    let unknown_client_advice = ["nobody", "clientId"];
+    assert_line(&output, "FAILED   login", &unknown_client_advice);
+    assert_line(&output, "WARNING  claim group", &["`groups`"]);
+    assert_line(&output, "WARNING  issuer", &["not running yet"]);
+    assert_line(
+        &output,
+        "FAILED   API server",
+        &["--client-ca-file", "#trust-a-ca"],
+    );
+}
+
+#[test]
+#[ignore = "extended: needs Kubernetes 1.36"]
+fn warns_of_unconstrained_impersonation() {
+    let world = World::with_setup(&DIRS, "unconstrained", |issuer| {
+        issuer.advertise_cluster(DIRS.shared_cluster())
+    });
+    let dir = world.issuer.dir();
+    let output = check_as_gateway(dir, world.cluster.issuer_kubeconfig());
+    assert_line(&output, "ok       gateway", &[]);
+    let output = check_as_gateway(dir, &world.cluster.admin_kubeconfig());
+    assert_line(
+        &output,
+        "WARNING  gateway",
+        &["system:masters", "helm rollback"],
+    );
+}

@@ -1,0 +1,342 @@
+//! One installation's life, with the manual's own commands, from the quick start to a restore.
+//!
+//! Each step is repeated, and must then succeed or refuse harmlessly. The test deletes the CRDs, so
+//! it starts its own node, and cannot run beside tests that use the shared one.
+
+mod installation;
+
+use std::fs;
+
+use data_encoding::BASE64;
+use harness::client::machine::Machine;
+use harness::issuer::setup_command;
+use harness::net::addresses::node_address;
+use harness::system::paths::{code_blocks, root};
+use harness::system::process::until;
+use harness::system::test_dirs::TestDirs;
+use installation::{Installation, in_terminal, upgrade_commands};
+use serde_json::{Value, json};
+
+use crate::deploy::manual::{VALUES_FILE, block_with};
+
+static DIRS: TestDirs = TestDirs::new("life_cycle");
+
+#[test]
+#[ignore = "extended: needs a node, Helm and jq"]
+fn documented_procedures_keep_access_intact() {
+    let mut installation = Installation::prepare(&DIRS.dir("gateway"));
+    install(&installation);
+    set_up_break_glass(&mut installation);
+    block_a_user(&installation);
+
+    upgrade_with_an_invalid_expression(&installation);
+    upgrade_with_a_wrong_provider(&installation);
+
+    rotate_keys(&installation);
+    replace_client_ca(&installation);
+    replace_marker_key(&installation);
+    replace_serving_ca(&mut installation);
+
+    reinstall(&installation);
+    back_up_uninstall_and_restore(&installation);
+}
+
+/// The shell blocks from a heading to the next one of the same level.
+fn steps<const N: usize>(page: &str, heading: &str) -> [String; N] {
+    let text = fs::read_to_string(root().join(page)).expect("the page exists");
+    let (level, _) = heading.split_once(' ').expect("a heading");
+    let (_, rest) = text.split_once(&format!("\n{heading}\n")).expect(heading);
+    let section = rest
+        .split(&format!("\n{level} "))
+        .next()
+        .expect("a section");
+
+    let blocks = section
+        .split("```")
+        .filter_map(|block| block.strip_prefix("sh\n"));
+    let blocks: Vec<_> = blocks.map(str::to_owned).collect();
+    blocks.try_into().expect(heading)
+}
+
+fn decode(base64: &Value) -> String {
+    let bytes = BASE64.decode(base64.as_str().expect("a string").as_bytes());
+    String::from_utf8(bytes.expect("base64")).expect("text")
+}
+
+fn install(installation: &Installation) {
+    let [install, bind, _] = steps("docs/quick-start.md", "## Install with Helm");
+    installation.run_only_once(&install, "still in use");
+    installation.run_only_once(&bind, "already exists");
+    assert!(installation.check().contains("the gateway has no kit"));
+    installation.set_up_users();
+}
+
+fn set_up_break_glass(installation: &mut Installation) {
+    installation
+        .run("for name in alice bob carol; do ssh-keygen -q -t ed25519 -N '' -f $name; done");
+    let blocks = code_blocks("docs/break-glass.md", "console").join("\n");
+    let init = blocks
+        .lines()
+        .find(|line| line.contains("break-glass init --threshold"));
+    let init = init
+        .expect("the page creates a kit")
+        .replace("$ ", "")
+        .replace("age1…", "alice.pub")
+        .replace("age1yubikey1…", "carol.pub");
+
+    installation.add_kit(&init);
+    let refusal = in_terminal(&installation.operator, &format!("! {init}"));
+    assert!(refusal.contains("--rotate"), "{refusal}");
+}
+
+fn block_a_user(installation: &Installation) {
+    installation
+        .blocked_user
+        .kubectl(&["get", "pods"])
+        .expect_ok();
+    installation.run_twice(&block_with("docs/revocation.md", "--block"));
+
+    // From here on, only the account in the revocation's status keeps this user out.
+    installation
+        .idp
+        .set_user("alice", &json!({"username": "renamed"}));
+    installation.assert_guarantees("a block");
+}
+
+fn upgrade_with_an_invalid_expression(installation: &Installation) {
+    installation
+        .edit_values(|values| values["idp"]["groupsExpression"] = "claims.groups.map(".into());
+    let upgrade = upgrade_commands().replace("helm upgrade", "helm upgrade --timeout 5s");
+    for _ in 0..2 {
+        installation
+            .try_run(&upgrade)
+            .expect_refused(&["UPGRADE FAILED"]);
+    }
+
+    // As after a reboot, every pod starts from what the cluster has stored.
+    installation.run("kubectl --namespace gatepass delete pods --all");
+    installation.assert_guarantees("an invalid upgrade and a restart");
+    installation.run_twice(&block_with("docs/upgrades.md", "helm get values"));
+}
+
+fn upgrade_with_a_wrong_provider(installation: &Installation) {
+    let release = installation.try_run("helm status gatepass --namespace gatepass -o json");
+    let good_revision = release.json()["version"].to_string();
+    let provider = &installation.idp.issuer;
+
+    installation.edit_values(|values| values["idp"]["issuer"] = format!("{provider}/typo").into());
+    for _ in 0..2 {
+        installation
+            .try_run(&upgrade_commands())
+            .expect_refused(&["checks failed"]);
+    }
+
+    installation.run_twice(
+        &block_with("docs/upgrades.md", "helm rollback").replace("REVISION", &good_revision),
+    );
+    installation.edit_values(|values| values["idp"]["issuer"] = json!(provider));
+    installation.assert_guarantees("a rollback");
+}
+
+fn rotate_keys(installation: &Installation) {
+    let rotate = block_with("docs/keys.md", "gatepass-issuer rotate");
+    installation.run_only_once(&rotate, "`overlap`");
+    installation.assert_guarantees("a rotation");
+
+    installation.run_twice(&format!("{rotate} --emergency"));
+    installation.assert_guarantees("an emergency rotation");
+}
+
+fn replace_client_ca(installation: &Installation) {
+    for step in steps::<3>("docs/keys.md", "### Client CA") {
+        replace_keys_without_outage(installation, &step);
+    }
+    assert_only_new_key_remains(installation, "ca.crt");
+}
+
+fn replace_marker_key(installation: &Installation) {
+    let [trust, sign, remove] = steps("docs/keys.md", "### Marker key");
+    let both_keys: Value =
+        serde_saphyr::from_str(&code_blocks("docs/keys.md", "yaml")[0]).expect("YAML");
+
+    // No replica reloads yet, because the configuration does not name the new entry.
+    installation.run_twice(&format!(
+        "{}\n{trust}",
+        block_with("docs/keys.md", "install_keys()")
+    ));
+    installation.edit_values(|values| values["config"] = both_keys["config"].clone());
+    installation.run_twice(&upgrade_commands());
+    installation.assert_guarantees("a valid upgrade");
+
+    replace_keys_without_outage(installation, &sign);
+    replace_keys_without_outage(installation, &remove);
+    assert_only_new_key_remains(installation, "marker.key");
+
+    // The next upgrade applies this.
+    installation.edit_values(|values| values["config"] = json!({}));
+}
+
+fn replace_serving_ca(installation: &mut Installation) {
+    let [publish, new_kit, switch, remove] = steps("docs/keys.md", "### Serving certificate");
+    replace_keys_without_outage(installation, &publish);
+    installation.set_up_users();
+    installation.assert_guarantees("trusting both serving CAs");
+
+    let old_kit = installation.run("ls $XDG_CONFIG_HOME/gatepass/break-glass/*.kit");
+    let new_kit = new_kit
+        .replace("https://gatepass.example.com", &installation.url)
+        .replace("gatepass.example.com", &node_address());
+    installation.add_kit(&new_kit);
+    installation.edit_values(|values| values["breakGlass"] = json!([values["breakGlass"][1]]));
+    installation.upgrade();
+    installation.run(&format!("rm {old_kit}"));
+    installation.assert_guarantees("replacing the kit");
+
+    let output = replace_keys_without_outage(installation, &switch);
+    let new_hash = output.lines().last().expect("the step prints a hash");
+    let job = Machine::without_desktop(&DIRS.dir("job"), "erin", &installation.idp, None);
+    job.gatepass(&["setup", &installation.url, "--ca-hash", new_hash, "--yes"])
+        .expect_ok();
+
+    replace_keys_without_outage(installation, &remove);
+    installation.set_up_users();
+    installation.assert_guarantees("trusting only the new serving CA");
+    assert_only_new_key_remains(installation, "serving-ca.crt");
+    assert_clients_trust_only(installation, &installation.read("new/serving-ca.crt"));
+}
+
+/// The credential from before the step must still work after it.
+fn replace_keys_without_outage(installation: &Installation, step: &str) -> String {
+    let output = installation.install_keys(step);
+    installation
+        .entitled_user
+        .kubectl(&["get", "--raw=/api"])
+        .expect_ok();
+    installation.assert_guarantees(step);
+    output
+}
+
+fn assert_only_new_key_remains(installation: &Installation, name: &str) {
+    let keys = installation.keys();
+    assert_eq!(
+        decode(&keys[name]),
+        installation.read(&format!("new/{name}"))
+    );
+
+    let old_key = installation.read(&format!("old/{name}"));
+    for (entry, value) in keys.as_object().expect("a map") {
+        // Only direct mode uses this copy of the client CA.
+        assert!(
+            entry == "gatepass-ca.crt" || !decode(value).contains(old_key.trim()),
+            "{entry}"
+        );
+    }
+}
+
+fn assert_clients_trust_only(installation: &Installation, ca: &str) {
+    let user = &installation.entitled_user;
+    let pins =
+        fs::read_to_string(user.dir.join("state/gatepass/accepted.json")).expect("the pins exist");
+    let pins: Value = serde_json::from_str(&pins).expect("JSON");
+    assert_eq!(pins["issuers"][0]["certificateAuthority"], ca);
+
+    for output in [
+        user.kubectl_without_terminal(&["config", "view", "--raw"]),
+        installation
+            .operator
+            .gatepass(&["break-glass", "verify", "--kubeconfig"]),
+    ] {
+        let kubeconfig: Value = serde_saphyr::from_str(&output.expect_ok().stdout).expect("YAML");
+        assert_eq!(
+            decode(&kubeconfig["clusters"][0]["cluster"]["certificate-authority-data"]),
+            ca
+        );
+    }
+}
+
+fn reinstall(installation: &Installation) {
+    let keys = installation.keys();
+    installation
+        .run(r#"kubectl --namespace gatepass patch secret gatepass-keys --patch '{"data": null}'"#);
+    until("a replica restores the keys", || {
+        (installation.keys()["ca.key"] == keys["ca.key"]).then_some(())
+    });
+
+    let keys = installation.keys();
+    installation.run_twice(&block_with("docs/uninstalling.md", "helm uninstall"));
+    installation.run(&block_with("docs/quick-start.md", "helm install"));
+    assert_eq!(installation.keys(), keys);
+    installation.assert_guarantees("a reinstallation");
+}
+
+/// What a restore must bring back, with each revocation's effective time.
+fn stored_state(installation: &Installation) -> Value {
+    let mut revocations = installation.get("revocations")["items"].take();
+    for revocation in revocations.as_array_mut().expect("a list") {
+        let (mut spec, metadata) = (revocation["spec"].clone(), &revocation["metadata"]);
+        if spec["loggedInBefore"].is_null() {
+            spec["loggedInBefore"] = metadata["creationTimestamp"].clone();
+        }
+        *revocation = json!([
+            spec,
+            metadata["annotations"],
+            revocation["status"]["accounts"]
+        ]);
+    }
+
+    let dropped_keys = installation.get("configmap gatepass-keys-dropped")["data"].take();
+    json!([installation.keys(), dropped_keys, revocations])
+}
+
+fn back_up_uninstall_and_restore(installation: &Installation) {
+    let [back_up] = steps("docs/backup.md", "## Back up");
+    let output = installation.run_twice(&back_up);
+    let (_, backup) = output
+        .trim()
+        .split_once(": ")
+        .expect("the backup's directory");
+    let state = stored_state(installation);
+
+    uninstall(installation);
+    installation.run(&format!("rm {VALUES_FILE}"));
+    // A backup that fails must not damage the previous one.
+    installation.try_run(&back_up).expect_refused(&[]);
+
+    let [stop, keys, revocations, start] =
+        steps("docs/backup.md", "## Restore").map(|step| format!("backup='{backup}'\n{step}"));
+    for target in ["an empty cluster", "a running installation"] {
+        for step in [&stop, &keys, &revocations] {
+            installation
+                .try_run(&step.replace(backup, "mistyped"))
+                .expect_refused(&["mistyped"]);
+            installation.run(step);
+        }
+        assert_eq!(installation.get("pods")["items"], json!([]));
+        assert_eq!(stored_state(installation), state);
+
+        installation.run(&start);
+        installation.assert_guarantees(&format!("a restore into {target}"));
+    }
+    installation.hold_ceremony("drill");
+}
+
+fn uninstall(installation: &Installation) {
+    let [clean_up_laptop, cluster_steps @ ..] =
+        steps::<4>("docs/uninstalling.md", "## Remove Gatepass");
+    let laptop = Machine::without_desktop(&DIRS.dir("laptop"), "erin", &installation.idp, None);
+    in_terminal(&laptop, setup_command(&installation.check()));
+    in_terminal(&laptop, &clean_up_laptop.replace("prod", &node_address()));
+
+    // The steps must also clean up after this mistake, which makes Helm forget the release.
+    installation.run("kubectl delete namespace gatepass");
+    for step in cluster_steps {
+        installation.run_twice(&step);
+    }
+
+    let kinds = "$(kubectl api-resources --namespaced=false --verbs=delete -o name | paste -sd,)";
+    let objects = installation.run(&format!(
+        "kubectl get {kinds} -o name | grep -v ^apiservice"
+    ));
+    assert!(!objects.contains("gatepass"), "{objects}");
+    laptop.gatepass(&["doctor"]).expect_ok();
+}

@@ -1,0 +1,72 @@
+//! Selecting a cluster with `--context`.
+
+use harness::client::machine::kubeconfig;
+use harness::system::test_dirs::TestDirs;
+use harness::world::World;
+use serde_json::json;
+
+static DIRS: TestDirs = TestDirs::new("contexts");
+
+#[test]
+fn context_selects_issuer_and_profile() {
+    let world = World::behind_gateway(&DIRS, "selection");
+    let alice = world.machine_without_desktop("alice");
+    let mut entries = ["here", "work", "proxied"].map(|name| world.issuer.gateway_entry(name));
+    entries[1]["cluster"]["extensions"][0]["extension"]["profile"] = "work".into();
+    entries[2]["cluster"]["proxy-url"] = "http://127.0.0.1:1".into();
+    alice.write_kubeconfig(&kubeconfig(entries.into()));
+    let status = |context| {
+        alice
+            .gatepass(&["status", "--context", context])
+            .expect_ok()
+            .stdout
+    };
+
+    alice.gatepass(&["login", "--context=work"]).expect_ok();
+    assert!(status("work").contains("(profile work) as alice for another 11 hours"));
+    assert!(status("here").starts_with("Not logged in") && !status("here").contains("work"));
+
+    alice
+        .gatepass(&["login", "--context=proxied"])
+        .expect_refused(&["cannot be reached"]);
+    alice.gatepass(&["login", "--context=here"]).expect_ok();
+    alice
+        .gatepass(&["logout", "--context=wrok"])
+        .expect_refused(&["no context wrok"]);
+    alice.gatepass(&["logout", "--context=work"]).expect_ok();
+    assert!(status("work").starts_with("Not logged in") && status("here").starts_with("Logged in"));
+
+    alice
+        .gatepass(&["who"])
+        .expect_refused(&["permission to list revocations"]);
+}
+
+#[test]
+fn context_cannot_make_issuer_trusted() {
+    let world = World::new(&DIRS, "untrusted");
+    let alice = world.machine_without_desktop("alice");
+    alice.configure(|config| config["issuers"] = json!([]));
+
+    let mut login = alice.command("kubectl-gatepass");
+    login
+        .args(["login", "--context=here"])
+        .env("GATEPASS_ISSUER_CA", world.issuer.serving_ca_file());
+    alice.run(&mut login).expect_refused(&["not trusted"]);
+    assert!(alice.opened_urls().is_empty());
+}
+
+#[test]
+fn who_in_direct_mode_names_the_cause() {
+    let world = World::new(&DIRS, "who");
+    let alice = world.machine_without_desktop("alice");
+    let as_administrator = format!(
+        "--kubeconfig={}",
+        world.cluster.admin_kubeconfig().display()
+    );
+
+    for flag in ["--context=here", &as_administrator] {
+        alice
+            .kubectl(&["gatepass", "who", flag])
+            .expect_refused(&["needs the Gatepass gateway"]);
+    }
+}

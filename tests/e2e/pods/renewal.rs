@@ -1,0 +1,171 @@
+//! `gateway.streams.requireRenewal` with real shells and two replicas. The users share one test,
+//! because it waits for five renewals.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::time::Duration;
+
+use harness::client::library::Library;
+use harness::client::machine::Machine;
+use harness::idp::Idp;
+use harness::issuer::IssuerSetup;
+use harness::kubernetes::node::Node;
+use harness::net::http::{Http, free_port};
+use harness::system::paths::{released, unix_time};
+use harness::system::process::within;
+use harness::system::terminal::Terminal;
+use harness::system::test_dirs::TestDirs;
+use serde_json::json;
+
+use crate::clients::libraries::set_up;
+use crate::gateway::renewal::{
+    WATCH, allow_watches, background_process, close_reason, is_running, kill_background_processes,
+    require_renewal,
+};
+
+static DIRS: TestDirs = TestDirs::new("pod_renewal");
+
+fn assert_responds(shell: &mut Terminal) {
+    shell.type_line("echo $((6 * 7))-ok");
+    shell.wait_for("42-ok");
+}
+
+fn open_shell(user: &Machine) -> Terminal {
+    let mut shell = Terminal::start(
+        user.command("kubectl")
+            .args(["exec", "-it", "renewal", "--", "sh"]),
+    );
+    shell.wait_for("# ");
+    assert_responds(&mut shell);
+    shell
+}
+
+#[test]
+#[ignore = "extended: needs a node, git history and client libraries"]
+fn streams_last_while_their_session_renews() {
+    let dir = DIRS.dir("streams");
+    let node = Node::shared();
+    let script = "touch /tmp/index.html; httpd -f -p 8080 -h /tmp";
+    node.admin_ok(&[
+        "run",
+        "renewal",
+        "--image=busybox:1",
+        "--",
+        "sh",
+        "-c",
+        script,
+    ]);
+    node.admin_ok(&[
+        "wait",
+        "--for=condition=Ready",
+        "pod/renewal",
+        "--timeout=300s",
+    ]);
+    let idp = Idp::start(&dir.join("idp"));
+    let setup = IssuerSetup::init(&dir.join("issuer"), "renewal", &idp);
+    require_renewal(&setup);
+    let issuer = setup.for_cluster(node).serve();
+    let first_replica = format!("127.0.0.1:{}", issuer.direct_port());
+    let mut other = issuer.replica_with("other", |config| {
+        config["listen"]["replicas"] = json!([first_replica])
+    });
+    issuer.forward_only_to(issuer.direct_port());
+    let machine = |name: &str| {
+        idp.set_user(name, &json!({"groups": ["dev", "ops"]}));
+        allow_watches(node, name);
+        let user = Machine::without_desktop(&dir.join(name), name, &idp, None);
+        user.trust_issuer(&issuer);
+        user
+    };
+    let with_shell = |user: Machine| {
+        set_up(&user, &issuer.url);
+        let shell = open_shell(&user);
+        (user, shell)
+    };
+
+    let (entitled, mut shell) = with_shell(machine("entitled"));
+    let port = free_port();
+    let mut forward = Terminal::start(entitled.command("kubectl").args([
+        "port-forward",
+        "renewal",
+        &format!("{port}:8080"),
+    ]));
+    forward.wait_for("Forwarding from");
+    let mut watch = Terminal::start(entitled.command("kubectl").args(WATCH));
+    let mut lent_watch = Terminal::start(
+        entitled
+            .command("kubectl")
+            .args(["gatepass", "lend", "--read", "--", "kubectl"])
+            .args(WATCH),
+    );
+    let mut python = Library::Python.start(&entitled);
+    python.watch();
+    let mut assert_streams_work = |name: &str| {
+        node.admin_ok(&["create", "configmap", name]);
+        watch.wait_for(name);
+        lent_watch.wait_for(name);
+        python.expect_event(name);
+        assert_responds(&mut shell);
+        assert!(Http::plain().responds_ok(&format!("http://127.0.0.1:{port}/")));
+    };
+    assert_streams_work("before-renewals");
+    let (_disabled, mut disabled_shell) = with_shell(machine("disabled"));
+    let (_demoted, mut demoted_shell) = with_shell(machine("demoted"));
+    let (killer, mut killer_shell) = with_shell(machine("killer"));
+    let (leaver, mut leaver_shell) = with_shell(machine("leaver"));
+    let outdated = machine("outdated");
+    let plugin = outdated.dir.join("bin/kubectl-gatepass");
+    fs::remove_file(&plugin).expect("the harness installed the plugin");
+    symlink(released("7dd4154d", "kubectl-gatepass"), plugin)
+        .expect("the test directory is writable");
+    let (outdated, mut outdated_shell) = with_shell(outdated);
+
+    // The streams stay with the first replica, and all renewals reach the other.
+    issuer.forward_only_to(other.port);
+    idp.revoke("disabled");
+    idp.set_user("demoted", &json!({"groups": ["dev"]}));
+    kill_background_processes(&killer);
+    let since = unix_time();
+    assert_eq!(
+        close_reason(&issuer, "demoted", since),
+        "permissions-changed"
+    );
+    demoted_shell.wait_for("Gatepass closed this shell: your groups or username have changed");
+    for (name, shell) in [
+        ("disabled", &mut disabled_shell),
+        ("killer", &mut killer_shell),
+        ("outdated", &mut outdated_shell),
+    ] {
+        assert_eq!(close_reason(&issuer, name, since), "not-renewed");
+        shell.wait_for("Gatepass closed this shell: your session was not renewed in time");
+    }
+    assert_eq!(outdated.whoami()["username"], "outdated");
+
+    other.restart();
+    let leaver_process = background_process(&leaver);
+    assert_responds(&mut leaver_shell);
+    leaver_shell.type_line("exit");
+    leaver_shell.finish();
+    within(
+        Duration::from_secs(120),
+        "the process exits within two lifetimes",
+        || (!is_running(leaver_process)).then_some(()),
+    );
+
+    within(
+        Duration::from_secs(400),
+        "the entitled user has renewed five times at the other replica",
+        || {
+            let records = fs::read_to_string(issuer.dir().join("other.jsonl"))
+                .expect("the replica has an audit log");
+            let is_renewal = |line: &&str| {
+                line.contains(r#""username":"entitled""#)
+                    && line.contains("notAfter")
+                    && !line.contains("lentTo")
+            };
+            (records.lines().filter(is_renewal).count() >= 5).then_some(())
+        },
+    );
+    assert_streams_work("after-renewals");
+    assert_eq!(entitled.opened_urls().len(), 1);
+}

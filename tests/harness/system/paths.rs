@@ -1,0 +1,272 @@
+//! Locates the tests' dependencies. If one is missing, the test fails and says how to install it.
+//!
+//! This module also reads environment variables, the real clock, and code blocks in the
+//! documentation.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
+
+use crate::system::optional::{require_linux, skip};
+
+/// The repository's root.
+pub fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .parent()
+        .expect("tests/ is in the repository")
+}
+
+/// A file under `tests/components`.
+pub fn asset(path: &str) -> PathBuf {
+    root().join("tests/components").join(path)
+}
+
+/// Reads one variable of the environment that the tests were started with.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "environment variables configure the harness"
+)]
+pub fn env_var(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
+/// The current time in Unix seconds.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the only place where the harness reads the clock"
+)]
+pub fn unix_time() -> i64 {
+    let since_epoch = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    since_epoch
+        .expect("the clock is past 1970")
+        .as_secs()
+        .try_into()
+        .expect("the time fits in an i64")
+}
+
+/// The path of a control plane binary. `KUBEBUILDER_ASSETS` takes precedence over the binaries that
+/// `tests/setup` installs.
+pub fn control_plane(program: &str) -> PathBuf {
+    match env_var("KUBEBUILDER_ASSETS") {
+        Some(dir) => require_installed(PathBuf::from(dir).join(program)),
+        None => require_installed(root().join("target/kubernetes/default").join(program)),
+    }
+}
+
+/// The path of a node binary, or of a client that is installed with the node, such as Helm.
+pub fn node_program(program: &str) -> PathBuf {
+    extended_dependency("kubernetes/1.36").join(program)
+}
+
+/// The programs of Helm 3 and Helm 4.
+pub fn helm_versions() -> [PathBuf; 2] {
+    [extended_dependency("helm3/bin/helm"), node_program("helm")]
+}
+
+pub fn kubeadm() -> PathBuf {
+    extended_dependency("kubeadm/bin/kubeadm")
+}
+
+/// One of age's programs.
+pub fn age(program: &str) -> PathBuf {
+    extended_dependency("age").join(program)
+}
+
+/// A container registry.
+pub fn registry() -> PathBuf {
+    extended_dependency("registry/usr/bin/docker-registry")
+}
+
+/// The directory with the CRDs of Gateway API and Traefik.
+pub fn crds() -> PathBuf {
+    extended_dependency("crds")
+}
+
+/// A Gatepass binary as released at `commit`.
+pub fn released(commit: &str, program: &str) -> PathBuf {
+    extended_dependency(&format!("releases/{commit}/{program}"))
+}
+
+/// The root directory of a Linux system.
+pub fn userland(name: &str) -> PathBuf {
+    extended_dependency(&format!("userlands/{name}"))
+}
+
+/// The output of `deploy/release/pack`: the directory in `GATEPASS_RELEASE` if set, otherwise the
+/// one that `make static-packages` builds.
+pub fn release_packages() -> PathBuf {
+    let dir = env_var("GATEPASS_RELEASE").unwrap_or_else(|| "target/static/release".into());
+    let dir = root().join(dir);
+    assert!(
+        dir.exists(),
+        "{} is missing: run make static-packages",
+        dir.display()
+    );
+    dir
+}
+
+/// Headlamp's frontend: the directory in `HEADLAMP` if set, otherwise the one that
+/// `tests/components/headlamp` builds.
+pub fn headlamp() -> PathBuf {
+    env_var("HEADLAMP").map_or_else(|| extended_dependency("headlamp/dist"), PathBuf::from)
+}
+
+/// Keycloak's launcher script.
+pub fn keycloak() -> PathBuf {
+    extended_dependency("keycloak/bin/kc.sh")
+}
+
+pub fn k9s() -> PathBuf {
+    extended_dependency("k9s/k9s")
+}
+
+/// krew, kubectl's package manager.
+pub fn krew() -> PathBuf {
+    extended_dependency("k9s/krew")
+}
+
+/// The directory whose `node_modules` holds the identity provider's packages.
+pub fn node_modules() -> PathBuf {
+    require_installed(root().join("target/idp"))
+}
+
+/// The Python interpreter that has nanoidp (the second identity provider) and the Kubernetes client
+/// installed.
+pub fn nanoidp_python() -> PathBuf {
+    extended_dependency("nanoidp/bin/python3")
+}
+
+/// The `PATH` that the tests were started with, after any Node.js that `tests/setup` downloaded.
+pub fn search_path() -> OsString {
+    let mut path = root().join("target/nodejs/bin").into_os_string();
+    path.push(":");
+    path.push(env_var("PATH").unwrap_or_default());
+    path
+}
+
+/// An optional program on the [`search_path`]. Without it, the test is skipped.
+pub fn program(name: &str) -> PathBuf {
+    find_program(name).unwrap_or_else(|| skip(name))
+}
+
+pub fn nodejs() -> PathBuf {
+    find_program("node").expect("Node.js is missing: run tests/setup demo")
+}
+
+fn find_program(name: &str) -> Option<PathBuf> {
+    std::env::split_paths(&search_path())
+        .map(|dir| dir.join(name))
+        .find(|path| path.is_file())
+}
+
+/// The Python interpreter itself. A version manager's shim is slower, and needs the user's `HOME`.
+pub fn python() -> &'static Path {
+    static PYTHON: LazyLock<PathBuf> = LazyLock::new(|| {
+        let output = Command::new("python3")
+            .args(["-c", "import sys; print(sys.executable)"])
+            .output()
+            .expect("python3 runs");
+        String::from_utf8_lossy(&output.stdout).trim_end().into()
+    });
+    &PYTHON
+}
+
+/// A shared library, where Debian, Fedora or Arch installs it. Without it, the test is skipped.
+pub fn library(name: &str) -> PathBuf {
+    require_linux();
+
+    let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+    [&multiarch, "/usr/lib64", "/usr/lib", "/usr/local/lib"]
+        .into_iter()
+        .map(|dir| Path::new(dir).join(name))
+        .find(|path| path.is_file())
+        .unwrap_or_else(|| skip(name))
+}
+
+pub fn faketime() -> PathBuf {
+    library("faketime/libfaketimeMT.so.1")
+}
+
+/// A program for the external signer tests: `bao` (OpenBao), or the `python3` that has moto (an AWS
+/// emulator) installed.
+pub fn signer_program(program: &str) -> PathBuf {
+    extended_dependency(&format!("signers/bin/{program}"))
+}
+
+/// A program for the session recording tests: `weed` (SeaweedFS) or `asciinema`.
+pub fn recording_program(program: &str) -> PathBuf {
+    extended_dependency(&format!("seaweedfs/bin/{program}"))
+}
+
+pub fn nginx() -> PathBuf {
+    extended_dependency("nginx/usr/sbin/nginx")
+}
+
+pub fn traefik() -> PathBuf {
+    extended_dependency("traefik/bin/traefik")
+}
+
+pub fn haproxy() -> PathBuf {
+    require_installed("/usr/sbin/haproxy".into())
+}
+
+/// Returns a document's fenced code blocks in the given language.
+pub fn code_blocks(document: &str, language: &str) -> Vec<String> {
+    let text = std::fs::read_to_string(root().join(document)).expect("the path exists");
+    let opening_fence = format!("```{language}\n");
+    text.split(&opening_fence)
+        .skip(1)
+        .map(|block| {
+            block
+                .split("\n```")
+                .next()
+                .expect("the code block is closed")
+                .to_owned()
+        })
+        .collect()
+}
+
+/// Returns a path under `target/` that only `make test-extended` installs. In the standard tier,
+/// this panics even if the path exists, so that an author who forgets to mark a test as extended
+/// sees it fail locally.
+fn extended_dependency(path: &str) -> PathBuf {
+    assert!(
+        env_var("GATEPASS_TIER").is_none_or(|tier| tier != "standard"),
+        "the standard tier does not install target/{path}: mark this test #[ignore = \"extended: \
+         needs …\"]"
+    );
+    require_installed(root().join("target").join(path))
+}
+
+fn require_installed(path: PathBuf) -> PathBuf {
+    assert!(
+        path.exists(),
+        "{} is missing: run tests/setup",
+        path.display()
+    );
+    path
+}
+
+/// A Gatepass binary: from `GATEPASS_BIN` if set, otherwise from the running test's build
+/// directory. `make bench` and `make storm` set the variable to use the release binaries.
+pub fn binary(name: &str) -> PathBuf {
+    let dir = match env_var("GATEPASS_BIN") {
+        Some(dir) => std::path::absolute(dir).expect("a path"),
+        None => {
+            let executable = std::env::current_exe().expect("a running program has a path");
+            let dir = executable
+                .ancestors()
+                .skip(1)
+                .find(|dir| !dir.ends_with("deps"));
+            dir.expect("the binary has a parent directory").to_owned()
+        }
+    };
+    let path = dir.join(name);
+    assert!(
+        path.is_file(),
+        "{} is missing: build it first, for example with `make e2e`",
+        path.display()
+    );
+    path
+}
