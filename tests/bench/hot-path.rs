@@ -1,100 +1,266 @@
-//! Part of `make bench`: compares `/bin/true` with the hot path, `get-credential` with a credential
-//! cached in the kernel keyring.
+//! Part of `make bench`: times a cached credential and a renewal, beside int128/kubelogin at the
+//! same identity provider. `PLUGINS=program:program` adds other builds of the plugin.
 //!
-//! The processes are started alternately, so machine noise affects both equally. Only the ratio is
-//! meaningful.
+//! The processes are started alternately, so machine noise affects all of them equally. Only the
+//! ratios are meaningful.
 
-use std::error::Error;
-use std::io::{self, Write as _};
+use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
-use harness::client::machine::Machine;
-use harness::demo::run;
-use harness::idp::Idp;
-use harness::issuer::IssuerSetup;
+use harness::client::machine::{Machine, Store};
+use harness::demo::{print_line, run};
+use harness::idp::{CLIENT_ID, Idp, SCOPES};
+use harness::issuer::{Issuer, IssuerSetup};
+use harness::net::http::free_port;
+use harness::rounds::{alternate, quartiles};
+use harness::system::paths::{binary, kubelogin, programs_from_env};
 use harness::system::test_dirs::TestDirs;
+use serde_json::json;
 
 static DIRS: TestDirs = TestDirs::new("hot-path");
-const ROUNDS: usize = 400;
+const CACHED_TABLE_DURATION: Duration = Duration::from_secs(15);
+const RENEWAL_TABLE_DURATION: Duration = Duration::from_secs(30);
+/// The name of the row that is compared with all others.
+const GATEPASS: &str = "Gatepass";
+
+struct Servers {
+    idp: Idp,
+    issuer: Issuer,
+}
+
+/// A row of a table: a program on a machine of its own.
+struct Subject {
+    name: String,
+    program: Program,
+    machine: Machine,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Program {
+    /// `true`, for the cost of starting any process.
+    True,
+    /// `kubectl-gatepass version`, for the cost of starting the plugin.
+    Version,
+    Gatepass,
+    /// The redirect URI is part of kubelogin's cache key, so its port must not change.
+    Kubelogin {
+        storage: &'static str,
+        port: u16,
+    },
+}
 
 fn main() -> ExitCode {
-    run(measure)
+    run(|| {
+        let idp = Idp::start(&DIRS.dir("idp"));
+        let issuer = IssuerSetup::init(&DIRS.dir("issuer"), "bench", &idp)
+            .for_cluster(DIRS.shared_cluster())
+            .serve();
+        let servers = Servers { idp, issuer };
+
+        print_line(format!("Gatepass's session store: {:?}", Store::best()))?;
+        cached_credential(&servers)?;
+        renewal(&servers)?;
+        Ok(())
+    })
 }
 
-fn measure() -> Result<(), Box<dyn Error>> {
-    let dir = DIRS.dir("world");
-    let idp = Idp::start(&dir.join("idp"));
-    let issuer = IssuerSetup::init(&dir.join("issuer"), "bench", &idp)
-        .for_cluster(DIRS.shared_cluster())
-        .serve();
-    let alice = Machine::new(&dir.join("alice"), "alice", &idp);
-    alice.configure(|config| config["log"] = "warn".into());
-    alice.trust_issuer(&issuer);
-    if !alice.get_credential(&issuer).ok {
-        return Err("the login failed".into());
-    }
-    let connections_before = (idp.stats().connections(), issuer.connections());
-    let mut variants = [
-        (
-            "/bin/true",
-            alice.command("true"),
-            Vec::with_capacity(ROUNDS),
-        ),
-        (
+fn cached_credential(servers: &Servers) -> io::Result<()> {
+    let dir = DIRS.dir("cached");
+    let mut subjects = vec![
+        Subject::new("true", Program::True, &dir.join("true"), servers),
+        Subject::new(
             "kubectl-gatepass version",
-            alice.command("kubectl-gatepass"),
-            Vec::with_capacity(ROUNDS),
-        ),
-        (
-            "get-credential",
-            alice.get_credential_command(&issuer),
-            Vec::with_capacity(ROUNDS),
+            Program::Version,
+            &dir.join("version"),
+            servers,
         ),
     ];
-    variants[1].1.arg("version");
-    for _ in 0..ROUNDS {
-        for (_, command, times) in &mut variants {
-            times.push(time_command(command)?);
-        }
-    }
-    if (idp.stats().connections(), issuer.connections()) != connections_before {
-        return Err(
-            "get-credential used the network, so the measurement is not of a cached credential"
-                .into(),
-        );
-    }
-    let mut out = io::stdout();
-    writeln!(
-        out,
-        "{:<28}{:>10}{:>10}{:>10}{:>14}",
-        "process run time, ms", "p10", "median", "p90", "x /bin/true"
-    )?;
-    let mut baseline = None;
-    for (name, _, times) in &mut variants {
-        times.sort_unstable();
-        let percentile = |percent: usize| times[times.len() * percent / 100].as_secs_f64() * 1e3;
-        let baseline = *baseline.get_or_insert(percentile(50));
-        writeln!(
-            out,
-            "{name:<28}{:>10.2}{:>10.2}{:>10.2}{:>14.2}",
-            percentile(10),
-            percentile(50),
-            percentile(90),
-            percentile(50) / baseline
-        )?;
-    }
-    Ok(())
+    subjects.extend(logged_in_plugins(&dir, servers)?);
+
+    let connections = || {
+        (
+            servers.idp.stats().connections(),
+            servers.issuer.connections(),
+        )
+    };
+    let before = connections();
+    let rounds = alternate(CACHED_TABLE_DURATION, &subjects, |subject| {
+        milliseconds(subject.command(servers))
+    });
+    assert_eq!(
+        connections(),
+        before,
+        "a cached credential needs no network"
+    );
+
+    print_table("Cached credential", &subjects, &rounds)
 }
 
-fn time_command(command: &mut Command) -> io::Result<Duration> {
-    command.stdout(Stdio::null()).stderr(Stdio::null());
-    let start = Instant::now();
-    let status = command.status()?;
-    let elapsed = start.elapsed();
-    if status.success() {
-        Ok(elapsed)
-    } else {
-        Err(io::Error::other(format!("{command:?} failed")))
+fn renewal(servers: &Servers) -> io::Result<()> {
+    // The plugin refreshes an ID token after half of its lifetime, and a fake clock has no effect
+    // on a static binary. So each new token is already 20 seconds old, and has 12 left. The issuer
+    // accepts a login's token that is backdated by up to 30 seconds.
+    servers
+        .idp
+        .set(&json!({"iatLag": 20, "ttl": {"IdToken": 12}}));
+
+    let subjects = logged_in_plugins(&DIRS.dir("renewal"), servers)?;
+    let rounds = alternate(RENEWAL_TABLE_DURATION, &subjects, |subject| {
+        subject.time_renewal(servers)
+    });
+
+    print_table("Renewal", &subjects, &rounds)
+}
+
+/// The first and last subjects run twice in a row when the order reverses. kubelogin gets that
+/// advantage, so that the builds of Gatepass are comparable.
+fn logged_in_plugins(dir: &Path, servers: &Servers) -> io::Result<Vec<Subject>> {
+    let kubelogin_with = |storage| {
+        let name = format!("kubelogin, {storage}");
+        let port = free_port();
+        let program = Program::Kubelogin { storage, port };
+        Subject::new(&name, program, &dir.join(storage), servers).install("kubelogin", &kubelogin())
+    };
+
+    let mut builds = vec![(GATEPASS.to_owned(), binary("kubectl-gatepass"))];
+    builds.extend(programs_from_env("PLUGINS").map(|path| (path.display().to_string(), path)));
+
+    let mut subjects = vec![kubelogin_with("disk")?];
+    for (number, (name, path)) in builds.iter().enumerate() {
+        let dir = dir.join(format!("gatepass-{number}"));
+        let subject = Subject::new(name, Program::Gatepass, &dir, servers);
+        subjects.push(subject.install("kubectl-gatepass", path)?);
     }
+    if Store::best() == Store::SecretService {
+        subjects.push(kubelogin_with("keyring")?);
+    }
+
+    for subject in &subjects {
+        let login = subject.machine.run(&mut subject.command(servers));
+        assert_eq!(login.expect_ok().json()["kind"], "ExecCredential");
+    }
+    Ok(subjects)
+}
+
+impl Subject {
+    fn new(name: &str, program: Program, dir: &Path, servers: &Servers) -> Self {
+        let machine = Machine::new(dir, "alice", &servers.idp);
+        machine.configure(|config| config["log"] = "warn".into());
+        machine.trust_issuer(&servers.issuer);
+
+        Self {
+            name: name.to_owned(),
+            program,
+            machine,
+        }
+    }
+
+    /// Puts `executable` on the machine's `PATH` as `name`.
+    fn install(self, name: &str, executable: &Path) -> io::Result<Self> {
+        let link = self.machine.dir.join("bin").join(name);
+        let _may_be_missing = fs::remove_file(&link);
+        std::os::unix::fs::symlink(executable.canonicalize()?, link)?;
+        Ok(self)
+    }
+
+    fn command(&self, servers: &Servers) -> Command {
+        match self.program {
+            Program::True => self.machine.command("true"),
+            Program::Version => {
+                let mut command = self.machine.command("kubectl-gatepass");
+                command.arg("version");
+                command
+            }
+            Program::Gatepass => self
+                .machine
+                .get_credential_command_from_client_go(&servers.issuer),
+            Program::Kubelogin { storage, port } => self.get_token(&servers.idp, storage, port),
+        }
+    }
+
+    fn get_token(&self, idp: &Idp, storage: &str, port: u16) -> Command {
+        let extra_scopes = SCOPES.into_iter().filter(|scope| *scope != "openid");
+
+        let mut command = self.machine.command("kubelogin");
+        command
+            .arg("get-token")
+            .args(["--oidc-issuer-url", &idp.issuer])
+            .args(["--oidc-client-id", CLIENT_ID])
+            .args(extra_scopes.flat_map(|scope| ["--oidc-extra-scope", scope]))
+            // Without this, the provider ignores `offline_access` and returns no refresh token.
+            .args(["--oidc-auth-request-extra-params", "prompt=consent"])
+            .arg("--oidc-redirect-url")
+            .arg(format!("http://127.0.0.1:{port}/callback"))
+            .arg(format!("--listen-address=127.0.0.1:{port}"))
+            .arg("--certificate-authority")
+            .arg(&idp.ca_file)
+            .args(["--browser-command", "browser"])
+            .args(["--token-cache-storage", storage]);
+        command
+    }
+
+    fn time_renewal(&self, servers: &Servers) -> f64 {
+        let is_gatepass = self.program == Program::Gatepass;
+        let mut command = self.command(servers);
+        if is_gatepass {
+            self.machine.forget_credential();
+        } else {
+            command.arg("--force-refresh");
+        }
+
+        let counts = || {
+            let stats = servers.idp.stats();
+            (
+                stats.logins(),
+                stats.refreshes(),
+                servers.issuer.issued_count(),
+            )
+        };
+        let (logins, refreshes, certificates) = counts();
+        let elapsed = milliseconds(command);
+
+        let expected = (
+            logins,
+            refreshes + 1,
+            certificates + usize::from(is_gatepass),
+        );
+        assert_eq!(
+            counts(),
+            expected,
+            "logins, refreshes and certificates after a renewal by {}",
+            self.name
+        );
+        elapsed
+    }
+}
+
+fn milliseconds(mut command: Command) -> f64 {
+    command.stdout(Stdio::null());
+
+    let start = Instant::now();
+    let status = command.status().expect("the program starts");
+    let elapsed = start.elapsed();
+
+    assert!(status.success(), "{command:?} failed");
+    elapsed.as_secs_f64() * 1e3
+}
+
+fn print_table(title: &str, subjects: &[Subject], rounds: &[Vec<f64>]) -> io::Result<()> {
+    let gatepass = subjects.iter().position(|subject| subject.name == GATEPASS);
+    let gatepass = gatepass.expect("every table includes Gatepass");
+    let cell = |[low, median, high]: [f64; 3]| format!("{median:.2} ({low:.2}–{high:.2})");
+
+    print_line(format!(
+        "\n{title}, {} rounds: median (quartiles)",
+        rounds.len()
+    ))?;
+    print_line(format!("{:>24}{:>24}", "ms", "Gatepass / this row"))?;
+    for (index, Subject { name, .. }) in subjects.iter().enumerate() {
+        let time = cell(quartiles(rounds, |round| round[index]));
+        let ratio = cell(quartiles(rounds, |round| round[gatepass] / round[index]));
+        print_line(format!("{time:>24}{ratio:>24}  {name}"))?;
+    }
+    Ok(())
 }

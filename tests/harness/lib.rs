@@ -18,6 +18,7 @@
 //! - [`world`]: an identity provider, an issuer and an API server, configured to work together
 //! - [`operator`]: a cluster operator who runs `kubectl gatepass`
 //! - [`demo`]: code shared by `make demo`, `make drill`, `make playground` and `make cluster`
+//! - [`rounds`]: alternating measurements and their quartiles, for `make bench`
 //!
 //! Child processes never outlive the test process ([`system::process::ManagedProcess`]). Tests poll
 //! for a condition instead of sleeping ([`system::process::until`]). If a component is not
@@ -38,6 +39,7 @@ pub mod kubernetes;
 pub mod net;
 pub mod operator;
 pub mod recordings;
+pub mod rounds;
 pub mod signers;
 pub mod system;
 pub mod world;

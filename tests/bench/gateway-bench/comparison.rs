@@ -7,11 +7,12 @@ use std::io;
 use std::time::Duration;
 
 use harness::demo::print_line;
+use harness::rounds::{alternate, quartiles};
+use harness::system::paths::programs_from_env;
 use harness::world::World;
 
 use crate::endpoint::{Endpoint, Protocol};
-use crate::rounds::{alternate, quartiles};
-use crate::{programs_from_env, proxies};
+use crate::proxies;
 
 /// How long each row is measured.
 const ROW_DURATION: Duration = Duration::from_secs(40);

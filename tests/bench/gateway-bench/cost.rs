@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use harness::demo::print_line;
 use harness::issuer::Replica;
+use harness::rounds::{alternate, quartiles};
 use harness::world::World;
 
 use crate::endpoint::{Endpoint, Protocol};
-use crate::rounds::{alternate, quartiles};
 use crate::{elapsed_seconds, proxies, start_replicas};
 
 /// How long each table is measured.

@@ -6,18 +6,16 @@ mod cost;
 mod endpoint;
 mod neighbors;
 mod proxies;
-mod rounds;
 mod scaling;
 
 use std::io;
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
 use harness::demo::run;
 use harness::issuer::Replica;
 use harness::net::http::runtime;
-use harness::system::paths::env_var;
+use harness::system::paths::programs_from_env;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -79,12 +77,6 @@ fn start_replicas(world: &World) -> Vec<(String, Replica)> {
         replicas.push((name, replica));
     }
     replicas
-}
-
-/// Returns the programs in a colon-separated environment variable.
-fn programs_from_env(variable: &str) -> impl Iterator<Item = PathBuf> {
-    let programs = env_var(variable).map(|list| std::env::split_paths(&list).collect::<Vec<_>>());
-    programs.into_iter().flatten()
 }
 
 fn elapsed_seconds<T>(work: impl FnOnce() -> T) -> f64 {

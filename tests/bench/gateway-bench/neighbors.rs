@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use harness::demo::print_line;
 use harness::issuer::exchange::ManualLogin;
+use harness::rounds::{alternate, quartiles};
 use harness::world::World;
 
 use crate::endpoint::Endpoint;
 use crate::endpoint::Protocol::Http2;
-use crate::rounds::{alternate, quartiles};
 use crate::start_replicas;
 
 const TABLE_DURATION: Duration = Duration::from_secs(45);

@@ -387,6 +387,17 @@ impl Machine {
         command
     }
 
+    /// Like `get_credential_command`, in the exact encoding by which the plugin recognizes
+    /// client-go. The plugin then also records the call, to detect a rejected credential.
+    pub fn get_credential_command_from_client_go(&self, issuer: &Issuer) -> Command {
+        let mut command = self.get_credential_command(issuer);
+        let info: Value = serde_json::from_str(exec_info(&command)).expect("JSON");
+        let members = ["kind", "apiVersion", "metadata", "spec"]
+            .map(|name| format!("\"{name}\":{}", info[name]));
+        command.env(EXEC_INFO, format!("{{{}}}\n", members.join(",")));
+        command
+    }
+
     /// Runs a command and records its output in the transcript.
     pub fn run(&self, command: &mut Command) -> CommandOutput {
         let output = command_output(command);

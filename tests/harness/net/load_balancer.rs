@@ -75,6 +75,10 @@ impl LoadBalancer {
                     let Some(mut server) = server else {
                         return;
                     };
+
+                    // Nagle's algorithm could add 40 ms to a request that a benchmark times.
+                    let _ = client.set_nodelay(true);
+                    let _ = server.set_nodelay(true);
                     let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
                 });
             }

@@ -31,6 +31,12 @@ pub fn env_var(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
+/// Returns the programs in a colon-separated environment variable.
+pub fn programs_from_env(variable: &str) -> impl Iterator<Item = PathBuf> {
+    let programs = env_var(variable).map(|list| std::env::split_paths(&list).collect::<Vec<_>>());
+    programs.into_iter().flatten()
+}
+
 /// The current time in Unix seconds.
 #[expect(
     clippy::disallowed_methods,
@@ -205,6 +211,16 @@ pub fn nginx() -> PathBuf {
 
 pub fn traefik() -> PathBuf {
     extended_dependency("traefik/bin/traefik")
+}
+
+/// int128/kubelogin, which only the benchmarks need.
+pub fn kubelogin() -> PathBuf {
+    let path = root().join("target/tools/bin/kubelogin");
+    assert!(
+        path.exists(),
+        "kubelogin is missing: run tests/install/tool kubelogin"
+    );
+    path
 }
 
 pub fn haproxy() -> PathBuf {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 /// Measures all subjects repeatedly for at least `duration`. Returns the rounds, each with one
 /// result per subject.
-pub(crate) fn alternate<S, T>(
+pub fn alternate<S, T>(
     duration: Duration,
     subjects: &[S],
     measure: impl Fn(&S) -> T,
@@ -22,7 +22,7 @@ pub(crate) fn alternate<S, T>(
 }
 
 /// Returns the lower quartile, the median and the upper quartile of `value` over all rounds.
-pub(crate) fn quartiles<T>(rounds: &[Vec<T>], value: impl Fn(&[T]) -> f64) -> [f64; 3] {
+pub fn quartiles<T>(rounds: &[Vec<T>], value: impl Fn(&[T]) -> f64) -> [f64; 3] {
     let mut values: Vec<_> = rounds.iter().map(|round| value(round)).collect();
     values.sort_by(f64::total_cmp);
     [1, 2, 3].map(|quarters| values[values.len() * quarters / 4])
