@@ -1,11 +1,9 @@
-//! Time and durations. Only this module reads the clock.
-//! Everything else is given a [`Clock`], or `now`.
+//! Only this module reads the clock. Everything else is given a [`Clock`], or `now`.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use gatepass_core::timestamp::Timestamp;
-use jiff::{SignedDuration, Span, SpanRelativeTo};
 
 /// Returns the current time.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
@@ -21,10 +19,4 @@ pub fn now() -> Timestamp {
         + SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default()
-}
-
-/// Parses a duration such as `90s` or `1d12h`. A day is 24 hours.
-pub(crate) fn parse_duration(text: &str) -> Option<SignedDuration> {
-    let span: Span = text.parse().ok()?;
-    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
 }

@@ -16,7 +16,7 @@
 //! | [`policy`] | claim mapping, revocation, scopes, sudo rules and detection |
 //! | [`token`] | verification of ID tokens, proofs of possession, CSRs and the certificate group that identifies a session |
 //! | [`encoding`] | strict JSON, request bodies and escaping |
-//! | [`timestamp`] | the type of all instants |
+//! | [`timestamp`] | the type of all instants, and the parser for durations |
 //!
 //! To add a check, put it in the module that reads the value, add a variant to that module's
 //! `Error`, and map the variant to an error code in [`refusal`]. Test it through the real router,

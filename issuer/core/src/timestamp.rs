@@ -1,8 +1,9 @@
-//! The issuer's one type for wall-clock time.
+//! The issuer's one type for wall-clock time, and its parser for durations.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
+use jiff::{SignedDuration, Span, SpanRelativeTo};
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -71,6 +72,12 @@ impl Sub<Duration> for Timestamp {
     fn sub(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub_unsigned(duration.as_secs()))
     }
+}
+
+/// Parses a duration such as `90s` or `1d12h`. A day is 24 hours.
+pub fn parse_duration(text: &str) -> Option<SignedDuration> {
+    let span: Span = text.parse().ok()?;
+    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
 }
 
 #[cfg(test)]

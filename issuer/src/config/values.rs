@@ -10,6 +10,7 @@ use std::{fmt, fs};
 use gatepass_api::{LOGIN_PARAMETERS, is_login_parameter};
 use gatepass_core::encoding::escape::is_control;
 use gatepass_core::policy::mapping::{Expression, reserved_prefix};
+use gatepass_core::timestamp::parse_duration;
 use gatepass_text::Reader;
 use jiff::SignedDuration;
 use serde::de::{DeserializeOwned, Error, Unexpected, Visitor};
@@ -19,7 +20,6 @@ use url::Url;
 use zeroize::Zeroizing;
 
 use crate::ca::pki;
-use crate::clock::parse_duration;
 
 /// The maximum number of bytes of an invalid value that an error message quotes.
 const MAX_QUOTED_LEN: usize = 120;

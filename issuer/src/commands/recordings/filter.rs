@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use gatepass_core::timestamp::Timestamp;
+use gatepass_core::timestamp::{Timestamp, parse_duration};
 
 use super::RecordingsError;
 use crate::cli::recordings::Filter;
-use crate::clock::parse_duration;
 use crate::recordings::cast::Metadata;
 
 const DAY: Duration = Duration::from_hours(24);
