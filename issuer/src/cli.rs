@@ -1,12 +1,11 @@
 //! The command-line interface. This module contains only the clap types.
 
-pub mod recordings;
-
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 use gatepass_api::fleet::{check_label_key, check_label_value};
+use gatepass_recordings::RecordingsCommand;
 use url::Url;
 
 /// Issues short-lived Kubernetes credentials to users who log in with an OpenID Connect identity
@@ -111,7 +110,7 @@ pub enum Command {
     /// These commands need read access to the directory or bucket with the recordings and an
     /// auditor's private key, but no configuration and no access to the cluster.
     #[command(subcommand)]
-    Recordings(Box<recordings::RecordingsCommand>),
+    Recordings(Box<RecordingsCommand>),
 }
 
 /// The `--config` option, which several commands share.

@@ -7,13 +7,12 @@
 //! - `rotate` starts a key rotation, and waits for the replicas.
 //! - `whois` previews the mapped username and groups.
 //! - `fleet_entry` prints the cluster's entry for a fleet file.
-//! - `recordings` lists, replays and exports recorded sessions.
+//! - [`gatepass_recordings`] lists, replays and exports recorded sessions.
 
 pub mod check;
 mod fleet_entry;
 pub mod init;
 mod missing_cas;
-mod recordings;
 mod rotate;
 mod serve;
 pub(crate) mod whois;
@@ -25,8 +24,8 @@ use aws_lc_rs::rand::SystemRandom;
 use check::CheckResult;
 use fleet_entry::FleetEntryError;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_recordings::{Console, RecordingsError};
 use init::InitError;
-use recordings::{Console, RecordingsError};
 use tokio::runtime::Runtime;
 use tracing_subscriber::Layer as _;
 use tracing_subscriber::filter::{LevelFilter, Targets};
@@ -186,7 +185,11 @@ pub fn run(
                 err: &mut io::stderr(),
                 is_terminal: io::stdout().is_terminal(),
             };
-            Ok(new_runtime()?.block_on(recordings::run(*command, &mut console, clock()))?)
+            Ok(new_runtime()?.block_on(gatepass_recordings::run(
+                *command,
+                &mut console,
+                clock(),
+            ))?)
         }
         Command::Serve {
             from,
@@ -238,6 +241,7 @@ fn log_to_stderr(level: tracing::Level) {
     let filter = Targets::new()
         .with_default(tracing::Level::WARN)
         .with_target("gatepass_issuer", level)
+        .with_target("gatepass_recordings", level)
         // The issuer already logs the errors that kube_client returns, so they would otherwise
         // appear twice.
         .with_target("kube_client", LevelFilter::OFF);

@@ -15,7 +15,6 @@
 //! | [`notifications`] | messages to a webhook about role requests and break-glass use |
 //! | [`key_rotation`] | rotates the keys in the chart's Secret |
 //! | [`config`] | `issuer.yaml`, the objects built from it, and reloading |
-//! | `recordings` | the format, encryption and storage of session recordings |
 //! | [`ca`] | signers, key generation and pod certificates |
 //! | [`kubernetes`], [`oidc`] | clients for the API server and for identity providers |
 //! | [`server`] | listeners, TLS, connection limits and graceful shutdown |
@@ -35,7 +34,6 @@ pub mod key_rotation;
 pub mod kubernetes;
 pub mod notifications;
 pub mod oidc;
-mod recordings;
 pub mod routes;
 pub mod server;
 mod sync;

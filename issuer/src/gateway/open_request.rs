@@ -13,12 +13,12 @@ use gatepass_core::flows::credential::Origin;
 use gatepass_core::policy::request_info::RequestInfo;
 use gatepass_core::shell::exit::ExitStatusReader;
 use gatepass_core::shell::target::Target;
+use gatepass_recordings::storage::RecordingId;
 
 use super::Gateway;
 use super::headers::AUDIT_ID;
 use super::registry::Registration;
 use crate::app::App;
-use crate::recordings::storage::RecordingId;
 use crate::server::RemoteAddr;
 use crate::telemetry::audit::{
     AuthMethod, Closed, Event, GatewayDetails, GatewayRequest, PodAccess, Record,

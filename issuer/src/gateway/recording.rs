@@ -28,6 +28,8 @@ use axum::response::Response;
 pub(crate) use budget::Budget;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::shell::target::{Shell, Target};
+use gatepass_recordings::cast::{Header, Metadata, Sudo};
+use gatepass_recordings::storage::RecordingId;
 pub(super) use handshake::is_decodable;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -40,8 +42,6 @@ use super::registry::Registration;
 use super::rejection::Rejection;
 use super::{Gateway, shell_closer, stream_response, with_review_timeout};
 use crate::config::sections::recording::{Recording, RecordingMode};
-use crate::recordings::cast::{Header, Metadata, Sudo};
-use crate::recordings::storage::RecordingId;
 use crate::server::Connection;
 
 /// The sender of a request that the gateway is about to forward.

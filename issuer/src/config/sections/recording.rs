@@ -4,11 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
+use gatepass_recordings::keys::Recipient;
+use gatepass_recordings::storage::Storage;
 use serde::Deserialize;
 
 use crate::config::{InvalidSetting, at_key};
-use crate::recordings::keys::Recipient;
-use crate::recordings::storage::Storage;
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

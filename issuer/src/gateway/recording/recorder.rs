@@ -15,6 +15,9 @@ use axum::http::StatusCode;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::shell::exit::ExitStatus;
 use gatepass_core::shell::frames::{Channel, Decoder};
+use gatepass_recordings::cast::{Header, write_line};
+use gatepass_recordings::keys::{encrypt, hash};
+use gatepass_recordings::storage::{RecordingId, StorageError};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -24,9 +27,6 @@ use super::transcript::Transcript;
 use crate::config::sections::recording::{Recording, RecordingMode};
 use crate::gateway::registry::Registration;
 use crate::gateway::rejection::Rejection;
-use crate::recordings::cast::{Header, write_line};
-use crate::recordings::keys::{encrypt, hash};
-use crate::recordings::storage::{RecordingId, StorageError};
 
 /// The size at which a segment is full.
 pub(super) const SEGMENT_LEN: usize = 512 << 10;

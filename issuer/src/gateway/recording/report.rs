@@ -3,6 +3,7 @@
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::shell::frames;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_recordings::storage::RecordingId;
 
 use super::Caller;
 use super::budget::Limit;
@@ -10,7 +11,6 @@ use crate::app::App;
 use crate::gateway::open_request::{MAX_PATH_LEN, audit, new_audit_id};
 use crate::gateway::rejection::Rejection;
 use crate::https::root_cause;
-use crate::recordings::storage::RecordingId;
 use crate::telemetry::audit::{Event, GatewayDetails, RecordingFailure, RecordingSegment};
 
 /// Why a shell cannot be recorded. Users see these messages.

@@ -5,9 +5,8 @@ use std::mem::take;
 use std::time::Duration;
 
 use gatepass_core::shell::frames::Channel;
+use gatepass_recordings::cast::{End, Event, GAP_PREFIX, Kind, StdStream, write_data, write_line};
 use serde::Deserialize;
-
-use crate::recordings::cast::{End, Event, GAP_PREFIX, Kind, StdStream, write_data, write_line};
 
 /// The maximum length of an incomplete resize message that is buffered, in bytes.
 const MAX_RESIZE_LEN: usize = 256;
@@ -155,11 +154,11 @@ fn incomplete_len(bytes: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use gatepass_recordings::cast::{Content, decode};
     use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::recordings::cast::{Content, decode};
 
     /// Records `bytes` in pieces of the given sizes, and returns the events before the end.
     fn record_in_pieces(channel: Channel, mut bytes: &[u8], sizes: &[usize]) -> Vec<Content> {

@@ -9,6 +9,7 @@ use axum::http::header::{ETAG, IF_NONE_MATCH};
 use axum::http::{Response, StatusCode};
 use futures_util::future::BoxFuture;
 use gatepass_core::shell::frames::Channel;
+use gatepass_recordings::storage::Storage;
 use object_store::ClientOptions;
 use object_store::aws::AmazonS3Builder;
 use object_store::client::{
@@ -19,7 +20,6 @@ use tokio::time::sleep;
 
 use super::{Fixture, HOUR};
 use crate::config::sections::recording::RecordingMode;
-use crate::recordings::storage::Storage;
 
 /// Replaces the S3 client's transport, so that no socket is opened and the clock can stay paused.
 #[derive(Clone, Debug, Default)]

@@ -3,10 +3,10 @@
 
 use age::secrecy::ExposeSecret as _;
 use fakes::quorum::Quorum;
+use gatepass_recordings::keys::{Identities, hash};
 
 use super::*;
 use crate::config::sections::recording::RecordingSection;
-use crate::recordings::keys::{Identities, hash};
 
 const EXEC: &str = "/api/v1/namespaces/shop/pods/web/exec?command=sh&stdin=1&stdout=1";
 const KUBELET_RUN: &str = "/api/v1/nodes/one/proxy/run/shop/web/app";

@@ -1,17 +1,29 @@
 use std::path::Path;
 
 use age::secrecy::ExposeSecret as _;
-use clap::Parser as _;
+use clap::{Parser, Subcommand};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::cli::{Cli, Command};
-use crate::recordings::cast::write_data;
-use crate::recordings::keys::{Recipient, encrypt, hash};
+use crate::cast::write_data;
+use crate::keys::{Recipient, encrypt, hash};
 
 /// 2025-03-18T12:00:00Z, a Tuesday.
 const NOON: Timestamp = Timestamp::from_unix(1_742_299_200);
 const DAY: i64 = 86_400;
+
+/// The part of the issuer's command line that leads to [`RecordingsCommand`].
+#[derive(Debug, Parser)]
+struct Cli {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    #[command(subcommand)]
+    Recordings(Box<RecordingsCommand>),
+}
 
 /// Runs `recordings` with `--storage DIR/store --identity DIR/key`, where DIR is `dir`. Returns the
 /// result, standard output and standard error.
@@ -24,9 +36,7 @@ async fn run_recordings(
     let words = line
         .split(' ')
         .map(|word| word.replace("DIR", dir.to_str().unwrap()));
-    let Command::Recordings(command) = Cli::try_parse_from(words).unwrap().command else {
-        panic!()
-    };
+    let Command::Recordings(command) = Cli::try_parse_from(words).unwrap().command;
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let mut console = Console {
         out: &mut out,
@@ -233,9 +243,7 @@ async fn hostile_recording_sends_no_escape_sequence() {
 #[tokio::test]
 async fn refuses_raw_bytes_on_a_terminal() {
     let line = "gatepass-issuer recordings export -o raw-output --storage store -i key";
-    let Command::Recordings(command) = Cli::parse_from(line.split(' ')).command else {
-        panic!()
-    };
+    let Command::Recordings(command) = Cli::parse_from(line.split(' ')).command;
     let mut console = Console {
         out: &mut io::sink(),
         err: &mut io::sink(),
@@ -523,7 +531,7 @@ async fn raw_output_leaves_out_standard_error() {
 /// Never regenerate it: auditors keep recordings for years, so that version must stay readable.
 #[tokio::test]
 async fn reads_stored_sample() {
-    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/commands/recordings/tests/sample");
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/player/tests/sample");
     insta::assert_snapshot!(stdout_of(&sample, "list").await, @r#"
     ID                               DURATION  USER  POD               RESULT  ROLE   REASON  COMMAND
     2026-12-28T082931Z-f8cd9df056cd  2s        rosa  default/recorded  exit 7  debug  INC-42  sh -c "printf '\\342\\202'; sleep 0.2; printf '\\254\\n'; echo resize now\nuntil…
@@ -555,8 +563,7 @@ async fn reads_stored_sample() {
 /// regenerate it.
 #[tokio::test]
 async fn reads_stored_sample_with_binary_data() {
-    let sample =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("src/commands/recordings/tests/sample-binary");
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/player/tests/sample-binary");
     for (arguments, file) in [
         ("list -o json", "list.json"),
         ("export -o asciicast --audit-log DIR/audit", "export.cast"),

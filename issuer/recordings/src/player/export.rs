@@ -6,8 +6,8 @@ use super::playback::Details;
 use super::summary::{details, end_label};
 use super::terminal::json;
 use super::text::TextLines;
-use crate::cli::recordings::ExportFormat;
-use crate::recordings::cast::{Content, Entry, Event, Header, Kind, StdStream};
+use crate::cast::{Content, Entry, Event, Header, Kind, StdStream};
+use crate::cli::ExportFormat;
 
 pub(super) struct Exporter<'a> {
     format: ExportFormat,

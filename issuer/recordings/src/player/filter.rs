@@ -5,8 +5,8 @@ use std::time::Duration;
 use gatepass_core::timestamp::{Timestamp, parse_duration};
 
 use super::RecordingsError;
-use crate::cli::recordings::Filter;
-use crate::recordings::cast::Metadata;
+use crate::cast::Metadata;
+use crate::cli::Filter;
 
 const DAY: Duration = Duration::from_hours(24);
 /// The longest time that a shell can stay open, which is the largest allowed value of

@@ -5,14 +5,14 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use gatepass_core::encoding::escape::sanitize;
+use gatepass_escape::sanitize;
 use serde_json::Value;
 
 use super::RecordingsError;
-use crate::cli::recordings::Source;
-use crate::recordings::cast::{Entry, Header, decode};
-use crate::recordings::keys::{Identities, hash};
-use crate::recordings::storage::{Location, RecordingId, Storage, StorageError};
+use crate::cast::{Entry, Header, decode};
+use crate::cli::Source;
+use crate::keys::{Identities, hash};
+use crate::storage::{Location, RecordingId, Storage, StorageError};
 
 /// The reason why a segment is unusable. Each message completes a sentence that begins with the
 /// segment's name.

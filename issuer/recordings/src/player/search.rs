@@ -10,8 +10,8 @@ use super::RecordingsError;
 use super::archive::{Archive, Damage, missing_between};
 use super::filter::Conditions;
 use super::summary::Summary;
-use crate::recordings::cast::{Content, Entry};
-use crate::recordings::storage::{RecordingId, Segments};
+use crate::cast::{Content, Entry};
+use crate::storage::{RecordingId, Segments};
 
 /// How many recordings a search reads at once.
 const CONCURRENCY: usize = 64;

@@ -11,14 +11,14 @@ use gatepass_text::Reader;
 
 /// A public key that recordings are encrypted to.
 #[derive(Debug)]
-pub(crate) enum Recipient {
+pub enum Recipient {
     Age(x25519::Recipient),
     Ssh(ssh::Recipient),
 }
 
 impl Recipient {
     /// Parses entries with one key on each line, such as pasted `.pub` files.
-    pub(crate) fn parse_all(entries: &[String]) -> Option<Vec<Self>> {
+    pub fn parse_all(entries: &[String]) -> Option<Vec<Self>> {
         let mut recipients = Vec::new();
         for entry in entries {
             let text = Reader::SMALL.decode(entry.as_bytes()).ok()?;
@@ -50,7 +50,7 @@ impl Recipient {
 
 /// Encrypts a segment so that each of the recipients can decrypt it. The result reuses the memory
 /// of `buffer`.
-pub(crate) fn encrypt(
+pub fn encrypt(
     recipients: &[Recipient],
     plaintext: &[u8],
     mut buffer: Vec<u8>,
@@ -70,18 +70,18 @@ pub(crate) fn encrypt(
 }
 
 /// The hash of an encrypted segment, as in the audit log and as `sha256sum` prints it.
-pub(crate) fn hash(ciphertext: &[u8]) -> String {
+pub fn hash(ciphertext: &[u8]) -> String {
     HEXLOWER.encode(digest(&SHA256, ciphertext).as_ref())
 }
 
 /// An auditor's private keys.
 #[derive(Default)]
-pub(crate) struct Identities(Vec<Box<dyn age::Identity>>);
+pub struct Identities(Vec<Box<dyn age::Identity>>);
 
 impl Identities {
     /// Adds the keys from an age identity file or an SSH private key file. Errors never include the
     /// file's contents.
-    pub(crate) fn add_file(&mut self, path: &Path) -> io::Result<()> {
+    pub fn add_file(&mut self, path: &Path) -> io::Result<()> {
         let contents = Reader::SMALL.lossy().read(path)?;
         if let Ok(key @ ssh::Identity::Unencrypted(_)) =
             ssh::Identity::from_buffer(contents.as_bytes(), None)
@@ -101,7 +101,7 @@ impl Identities {
         Ok(())
     }
 
-    pub(crate) fn decrypt(&self, ciphertext: &[u8]) -> Result<Vec<u8>, DecryptError> {
+    pub fn decrypt(&self, ciphertext: &[u8]) -> Result<Vec<u8>, DecryptError> {
         let mut reader =
             Decryptor::new_buffered(ciphertext)?.decrypt(self.0.iter().map(Box::as_ref))?;
         let mut plaintext = Vec::new();

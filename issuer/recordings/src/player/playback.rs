@@ -11,8 +11,8 @@ use super::archive::{
     Archive, Damage, Hashes, file_error, missing_between, out_of_order, read_audited_hashes,
 };
 use super::terminal::escape;
-use crate::recordings::cast::{Content, Entry, GAP_PREFIX, Header, Metadata};
-use crate::recordings::storage::RecordingId;
+use crate::cast::{Content, Entry, GAP_PREFIX, Header, Metadata};
+use crate::storage::RecordingId;
 
 const NO_END: &str =
     "the recording has no end: the session is still open, or its last segments were lost";

@@ -6,24 +6,24 @@ use gatepass_core::timestamp::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// The start of the marker at the beginning of a gap. The reason follows it.
-pub(crate) const GAP_PREFIX: &str = "gap: ";
+pub const GAP_PREFIX: &str = "gap: ";
 
 /// The first line of a recording.
 #[derive(Debug, Deserialize, Serialize)]
-pub(crate) struct Header<M = Metadata> {
+pub struct Header<M = Metadata> {
     pub(crate) version: u8,
     pub(crate) width: u16,
     pub(crate) height: u16,
     /// The start of the session.
-    pub(crate) timestamp: Timestamp,
+    pub timestamp: Timestamp,
     #[serde(rename = "gatepass")]
-    pub(crate) metadata: M,
+    pub metadata: M,
 }
 
 impl<M> Header<M> {
     /// Uses a default size of 80x24. The terminal's actual size follows in a [`Kind::Resize`]
     /// event.
-    pub(crate) fn new(timestamp: Timestamp, metadata: M) -> Self {
+    pub fn new(timestamp: Timestamp, metadata: M) -> Self {
         Self {
             version: 2,
             width: 80,
@@ -37,51 +37,51 @@ impl<M> Header<M> {
 /// Identifies the user and the shell. Members have the same names as in the audit log.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct Metadata {
-    pub(crate) id: String,
-    pub(crate) cluster: String,
-    pub(crate) request_id: String,
-    pub(crate) remote: String,
-    pub(crate) username: String,
+pub struct Metadata {
+    pub id: String,
+    pub cluster: String,
+    pub request_id: String,
+    pub remote: String,
+    pub username: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) acting_as: Option<String>,
+    pub acting_as: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) sudo: Option<Sudo>,
-    pub(crate) break_glass: bool,
-    pub(crate) session: String,
-    pub(crate) credential_id: String,
-    pub(crate) namespace: String,
-    pub(crate) pod: String,
+    pub sudo: Option<Sudo>,
+    pub break_glass: bool,
+    pub session: String,
+    pub credential_id: String,
+    pub namespace: String,
+    pub pod: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) container: Option<String>,
+    pub container: Option<String>,
     /// `None` for `attach`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) command: Option<Vec<String>>,
+    pub command: Option<Vec<String>>,
     /// Whether the process has a terminal.
-    pub(crate) tty: bool,
-    pub(crate) input_recorded: bool,
+    pub tty: bool,
+    pub input_recorded: bool,
     /// Whether [`Kind::Stderr`] precedes all data from standard error. Recordings from before
     /// 87ec89ba lack that event.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) stderr_marked: bool,
+    pub stderr_marked: bool,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct Sudo {
-    pub(crate) role: String,
-    pub(crate) reason: String,
-    pub(crate) request: String,
-    pub(crate) approved_by: Vec<String>,
+pub struct Sudo {
+    pub role: String,
+    pub reason: String,
+    pub request: String,
+    pub approved_by: Vec<String>,
 }
 
 /// A line after the header: the seconds since the start of the session, the event type, and the
 /// data.
 #[derive(Debug, PartialEq, Deserialize, Serialize)]
-pub(crate) struct Event(pub(crate) f64, pub(crate) Kind, pub(crate) String);
+pub struct Event(pub f64, pub Kind, pub String);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// Standard output or standard error.
     #[serde(rename = "o")]
     Output,
@@ -113,18 +113,18 @@ pub(crate) enum Kind {
 /// How a session ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct End {
+pub struct End {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) exit_code: Option<i32>,
+    pub exit_code: Option<i32>,
     /// Why the gateway closed the session, or why the session did not start.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) error: Option<String>,
+    pub error: Option<String>,
     /// The total number of bytes in the recording's gaps.
-    pub(crate) unrecorded_bytes: u64,
+    pub unrecorded_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StdStream {
+pub enum StdStream {
     Stdin,
     Stdout,
     Stderr,
@@ -141,10 +141,10 @@ impl StdStream {
 
 /// An [`Event`], combined with the [`Kind::Stderr`] and [`Kind::Bytes`] events that describe it.
 #[derive(Debug)]
-pub(crate) struct Entry(pub(crate) f64, pub(crate) Content);
+pub struct Entry(pub f64, pub Content);
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Content {
+pub enum Content {
     Data(StdStream, Vec<u8>),
     Resize(String),
     Marker(String),
@@ -164,7 +164,7 @@ impl Entry {
 
 /// Parses a segment that follows the header. Returns `None` if it is empty or any part of it is
 /// invalid.
-pub(crate) fn decode(lines: &[u8]) -> Option<Vec<Entry>> {
+pub fn decode(lines: &[u8]) -> Option<Vec<Entry>> {
     let mut entries = Vec::new();
     let mut events = serde_json::Deserializer::from_slice(lines).into_iter::<Event>();
     while let Some(event) = events.next() {
@@ -197,7 +197,7 @@ pub(crate) fn decode(lines: &[u8]) -> Option<Vec<Entry>> {
 }
 
 /// Appends the events for a piece of a stream's data.
-pub(crate) fn write_data(lines: &mut Vec<u8>, time: f64, stream: StdStream, bytes: &[u8]) {
+pub fn write_data(lines: &mut Vec<u8>, time: f64, stream: StdStream, bytes: &[u8]) {
     if stream == StdStream::Stderr {
         write_line(lines, &(time, Kind::Stderr, ""));
     }
@@ -227,7 +227,7 @@ fn is_smaller_in_base64(bytes: &[u8]) -> bool {
 }
 
 /// Appends a header or an event as one line.
-pub(crate) fn write_line(lines: &mut Vec<u8>, value: &impl Serialize) {
+pub fn write_line(lines: &mut Vec<u8>, value: &impl Serialize) {
     serde_json::to_writer(&mut *lines, value).expect("headers and events are valid JSON");
     lines.push(b'\n');
 }

@@ -2,16 +2,15 @@
 
 use std::fmt::Write as _;
 
-use gatepass_core::encoding::escape::sanitize;
-use gatepass_escape::argument;
+use gatepass_escape::{argument, sanitize};
 use jiff::SignedDuration;
 use serde::Serialize;
 
 use super::archive::out_of_order;
 use super::playback::Details;
 use super::terminal::escape;
-use crate::recordings::cast::{Content, End, Entry, Header, Metadata};
-use crate::recordings::storage::RecordingId;
+use crate::cast::{Content, End, Entry, Header, Metadata};
+use crate::storage::RecordingId;
 
 /// The maximum length of a cell in the table, in bytes.
 const MAX_CELL_LEN: usize = 80;

@@ -27,16 +27,16 @@ use std::time::Duration;
 use archive::Archive;
 use export::{Exporter, raw_stream};
 use filter::Conditions;
-use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::timestamp::Timestamp;
+use gatepass_escape::sanitize;
 use playback::Playback;
 use search::{CHECKED_SEGMENTS, Search};
 use terminal::{RESET, Sanitizer};
 use text::TextLines;
 
-use crate::cli::recordings::{ExportFormat, ListFormat, OneSession, RecordingsCommand};
-use crate::recordings::cast::{Content, Entry, StdStream};
-use crate::recordings::storage::{RecordingId, StorageError};
+use crate::cast::{Content, Entry, StdStream};
+use crate::cli::{ExportFormat, ListFormat, OneSession, RecordingsCommand};
+use crate::storage::{RecordingId, StorageError};
 
 /// The longest pause in a replay.
 const MAX_PAUSE: Duration = Duration::from_secs(2);
@@ -79,13 +79,13 @@ pub enum RecordingsError {
 }
 
 /// The program's output streams.
-pub(super) struct Console<'a> {
-    pub(super) out: &'a mut dyn Write,
-    pub(super) err: &'a mut dyn Write,
-    pub(super) is_terminal: bool,
+pub struct Console<'a> {
+    pub out: &'a mut dyn Write,
+    pub err: &'a mut dyn Write,
+    pub is_terminal: bool,
 }
 
-pub(super) async fn run(
+pub async fn run(
     command: RecordingsCommand,
     console: &mut Console<'_>,
     now: Timestamp,

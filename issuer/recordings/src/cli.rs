@@ -6,7 +6,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use gatepass_api::parse_namespace;
 use gatepass_escape::check_typed_name;
 
-use crate::recordings::storage::{Location, RecordingId};
+use crate::storage::{Location, RecordingId};
 
 #[derive(Debug, Subcommand)]
 pub enum RecordingsCommand {
@@ -64,11 +64,11 @@ pub struct Source {
     /// The directory or bucket, as in the issuer's `recording.storage`. Credentials for a bucket
     /// come from the cloud provider's standard environment variables.
     #[arg(long, value_name = "LOCATION")]
-    pub storage: Location,
+    pub(crate) storage: Location,
     /// File with an age or SSH private key whose public key is listed in the issuer's
     /// `recording.recipients`. Can be repeated.
     #[arg(short, long, value_name = "FILE", required = true)]
-    pub identity: Vec<PathBuf>,
+    pub(crate) identity: Vec<PathBuf>,
 }
 
 /// Filters for sessions. A session must match all of them.
@@ -77,20 +77,20 @@ pub struct Filter {
     /// Select the sessions of this user, including those in which another user impersonated them
     /// with `kubectl --as`.
     #[arg(long, value_name = "NAME", value_parser = parse_user)]
-    pub user: Option<String>,
+    pub(crate) user: Option<String>,
     /// Select the sessions in this namespace.
     #[arg(short, long, value_name = "NAME", value_parser = parse_namespace)]
-    pub namespace: Option<String>,
+    pub(crate) namespace: Option<String>,
     /// Select the sessions in this pod, as NAME or NAMESPACE/NAME. A final `*` matches any suffix.
     #[arg(long, value_name = "NAME", value_parser = parse_pod)]
-    pub pod: Option<String>,
+    pub(crate) pod: Option<String>,
     /// Select the sessions that were open at or after this time: a date in UTC, an RFC 3339 time,
     /// or a duration such as 12h or 7d, which counts back from now.
     #[arg(long, value_name = "TIME")]
-    pub since: Option<String>,
+    pub(crate) since: Option<String>,
     /// Select the sessions that began at or before this time. A date includes that whole day.
     #[arg(long, value_name = "TIME")]
-    pub until: Option<String>,
+    pub(crate) until: Option<String>,
 }
 
 fn parse_user(name: &str) -> Result<String, String> {
@@ -121,16 +121,16 @@ fn parse_pod(pattern: &str) -> Result<String, String> {
 pub struct OneSession {
     /// The ID of the recording. Without it, the filters must select exactly one.
     #[arg(conflicts_with = "Filter")]
-    pub id: Option<RecordingId>,
+    pub(crate) id: Option<RecordingId>,
     #[command(flatten)]
-    pub source: Source,
+    pub(crate) source: Source,
     #[command(flatten)]
-    pub filter: Filter,
+    pub(crate) filter: Filter,
     /// File with the issuer's audit log. Each segment of the recording is verified against its hash
     /// in this log. Without this option, anyone with write access to the storage can forge a
     /// recording undetected.
     #[arg(long, value_name = "FILE")]
-    pub audit_log: Option<PathBuf>,
+    pub(crate) audit_log: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -59,14 +59,14 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    pub(crate) fn is_forbidden(&self) -> bool {
+    pub fn is_forbidden(&self) -> bool {
         matches!(
             self,
             Self::Store(object_store::Error::PermissionDenied { .. })
         )
     }
 
-    pub(crate) fn already_exists(&self) -> bool {
+    pub fn already_exists(&self) -> bool {
         matches!(self, Self::Store(object_store::Error::AlreadyExists { .. }))
     }
 }
@@ -129,14 +129,14 @@ impl FromStr for Location {
 pub struct RecordingId(String);
 
 impl RecordingId {
-    pub(crate) fn new(now: Timestamp) -> Self {
+    pub fn new(now: Timestamp) -> Self {
         let mut random = [0; 6];
         aws_lc_rs::rand::fill(&mut random).expect("the system provides random numbers");
         let time = now.to_rfc3339().replace(':', "");
         Self(format!("{time}-{}", HEXLOWER.encode(&random)))
     }
 
-    pub(crate) fn as_str(&self) -> &str {
+    pub fn as_str(&self) -> &str {
         &self.0
     }
 
@@ -190,14 +190,14 @@ impl fmt::Display for RecordingId {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Segments {
-    pub(crate) numbers: BTreeSet<u32>,
+pub struct Segments {
+    pub numbers: BTreeSet<u32>,
     /// When the newest segment was stored.
     pub(crate) modified: Timestamp,
 }
 
 #[derive(Clone)]
-pub(crate) struct Storage {
+pub struct Storage {
     store: Arc<dyn ObjectStore>,
     /// Limits the concurrent writes to a directory.
     write_permits: Option<Arc<Semaphore>>,
@@ -214,7 +214,7 @@ impl fmt::Debug for Storage {
 }
 
 impl Storage {
-    pub(crate) fn new(store: Arc<dyn ObjectStore>) -> Self {
+    pub fn new(store: Arc<dyn ObjectStore>) -> Self {
         Self {
             store,
             write_permits: None,
@@ -231,7 +231,7 @@ impl Storage {
 
     /// Opens the storage without sending a request, so that the issuer can start during a storage
     /// outage. A relative directory is resolved against `base`.
-    pub(crate) fn open(location: &Location, base: &Path) -> Result<Self, StorageError> {
+    pub fn open(location: &Location, base: &Path) -> Result<Self, StorageError> {
         Ok(match location {
             Location::Directory(path) => {
                 let path = base.join(path);
@@ -250,7 +250,7 @@ impl Storage {
         })
     }
 
-    pub(crate) async fn write(
+    pub async fn write(
         &self,
         id: &RecordingId,
         number: u32,
@@ -261,7 +261,7 @@ impl Storage {
 
     /// Checks that the storage accepts writes. Each call leaves a small object behind, because the
     /// issuer should not have permission to overwrite or delete objects.
-    pub(crate) async fn probe(&self, now: Timestamp) -> Result<(), StorageError> {
+    pub async fn probe(&self, now: Timestamp) -> Result<(), StorageError> {
         let key = format!("probes/{}", RecordingId::new(now));
         self.put(&key.into(), "probe\n".into()).await
     }
@@ -311,11 +311,7 @@ impl Storage {
         result.map(drop)
     }
 
-    pub(crate) async fn read(
-        &self,
-        id: &RecordingId,
-        number: u32,
-    ) -> Result<Vec<u8>, StorageError> {
+    pub async fn read(&self, id: &RecordingId, number: u32) -> Result<Vec<u8>, StorageError> {
         let object = self.store.get(&id.segment_key(number)).await?;
         if object.meta.size > MAX_SEGMENT_LEN {
             return Err(StorageError::TooLarge);
@@ -342,10 +338,7 @@ impl Storage {
             .await
     }
 
-    pub(crate) async fn segments(
-        &self,
-        id: &RecordingId,
-    ) -> Result<Option<Segments>, StorageError> {
+    pub async fn segments(&self, id: &RecordingId) -> Result<Option<Segments>, StorageError> {
         Ok(self.list_under(&id.key_prefix()).await?.remove(id))
     }
 

@@ -5,7 +5,7 @@ use std::mem::take;
 
 use super::summary::end_label;
 use super::terminal::{Sanitizer, escape};
-use crate::recordings::cast::{Content, StdStream};
+use crate::cast::{Content, StdStream};
 
 /// A line is broken once this many bytes of it are buffered.
 const MAX_LINE_LEN: usize = 1 << 20;
