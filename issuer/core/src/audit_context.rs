@@ -9,7 +9,7 @@ use crate::encoding::escape::sanitize;
 use crate::timestamp::Timestamp;
 use crate::token::id_token::Claims;
 use crate::token::logout_token::LogoutToken;
-use crate::token::proof::Proof;
+use crate::token::proof::VerifiedProof;
 
 /// The maximum size of a value in an audit record, in bytes.
 const MAX_VALUE_BYTES: usize = 8 * 1024;
@@ -97,7 +97,7 @@ impl AuditContext {
         self.add("session", &terms.session);
     }
 
-    pub(crate) fn add_proof(&mut self, proof: &Proof) {
+    pub(crate) fn add_proof(&mut self, proof: &VerifiedProof) {
         self.add("proofId", proof.id());
         self.add("sessionKey", proof.thumbprint());
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::http::header::AUTHORIZATION;
 use axum::http::{Extensions, HeaderMap, HeaderValue};
 use gatepass_core::cluster::Cluster;
-use gatepass_core::flows::credential::{GatewayCredential, Proof};
+use gatepass_core::flows::credential::{GatewayCredential, ProofKind};
 use gatepass_core::timestamp::Timestamp;
 
 use super::cookie;
@@ -44,7 +44,7 @@ impl CredentialSource {
             let credential = cookie::token(headers)
                 .and_then(|text| connection.credential(cluster, Some(&text)).ok());
             return credential
-                .filter(|credential| credential.proof == Proof::Cookie)
+                .filter(|credential| credential.proof == ProofKind::Cookie)
                 .ok_or_else(|| Rejection::unauthorized("you are not logged in"));
         }
         // An invalid token is refused even if the certificate is valid: the client may have meant

@@ -9,7 +9,7 @@ use gatepass_api::Code;
 use gatepass_break_glass::name::Name;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::encoding::escape::sanitize;
-use gatepass_core::flows::credential::Proof;
+use gatepass_core::flows::credential::ProofKind;
 use gatepass_core::flows::exchange::ApprovedCertificate;
 use gatepass_core::policy::scope::Elevation;
 pub use rate_limit::LogRateLimiter;
@@ -216,7 +216,7 @@ pub struct Closed {
 pub enum AuthMethod {
     BreakGlass,
     #[serde(untagged)]
-    Login(Proof),
+    Login(ProofKind),
 }
 
 /// The details of `exec`, `attach` and `port-forward`.

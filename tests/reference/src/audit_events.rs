@@ -113,7 +113,7 @@ fn every_event_has_an_example() {
 fn every_member_is_described() {
     let mut names = declared_members();
     names.extend(added_members(&repo_path("issuer")));
-    let variants = enum_body("issuer/core/src/flows/credential.rs", "Proof")
+    let variants = enum_body("issuer/core/src/flows/credential.rs", "ProofKind")
         + &enum_body(AUDIT_SOURCE, "AuthMethod");
     let methods = find_all(r"(?m)^    (\w+),$", &variants);
     names.extend(methods.iter().map(|method| camel_case(method)));

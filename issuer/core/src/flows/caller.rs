@@ -16,7 +16,7 @@ use crate::token::binding::{self, Binding};
 use crate::token::id_token::{self, Claims, KeySet, KeySets, TokenUse, UnverifiedToken};
 use crate::token::idp::Client;
 use crate::token::ids;
-use crate::token::proof::{self, Proof, UnverifiedProof};
+use crate::token::proof::{self, UnverifiedProof, VerifiedProof};
 
 /// A user or workload whose ID token is verified. Except for a browser login, the request's proof
 /// is verified too.
@@ -50,7 +50,7 @@ impl Cluster {
         expected: &proof::ExpectedRequest<'_>,
         keys: &KeySets,
         audit: &mut AuditContext,
-    ) -> Result<(Caller<'_>, Proof), Refusal> {
+    ) -> Result<(Caller<'_>, VerifiedProof), Refusal> {
         let now = expected.now;
         let id_token = UnverifiedToken::parse(id_token.expose())?;
         let login_token = login_token.map(|token| UnverifiedToken::parse(token.expose()));

@@ -41,7 +41,7 @@ use crate::token::marker::MacDomain;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewayCredential {
     pub identity: Identity,
-    pub proof: Proof,
+    pub proof: ProofKind,
     pub origin: Origin,
     /// The credential ID of the certificate. The tokens that were issued with it share this ID.
     pub credential_id: String,
@@ -65,7 +65,7 @@ pub struct Identity {
 /// How the client proves that the credential is its own. The variant names appear in audit records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Proof {
+pub enum ProofKind {
     /// A gateway token, together with any client certificate for the key that the token is bound
     /// to.
     BoundToken,
@@ -199,11 +199,15 @@ impl Cluster {
             self.verify_bearer_token(token)
         } else if let Ok(der) = BASE64URL_NOPAD.decode(token.as_bytes()) {
             // A token with a MAC contains a dot, so only a certificate decodes as base64url.
-            self.verify_certificate(&der, Proof::BoundToken)
+            self.verify_certificate(&der, ProofKind::BoundToken)
         } else {
             let decoded = self.decode_with_mac_key::<Claims>(MacDomain::GatewayToken, token);
             decoded.and_then(|(claims, key)| {
-                claims.into_credential(Proof::BoundToken, None, SigningKeys::mac_only(self, key))
+                claims.into_credential(
+                    ProofKind::BoundToken,
+                    None,
+                    SigningKeys::mac_only(self, key),
+                )
             })
         };
         credential.ok_or(CredentialError::Forged)
@@ -235,13 +239,13 @@ impl Claims {
     /// Parses claims that have been verified. `None` if the session marker is malformed.
     fn into_credential(
         self,
-        proof: Proof,
+        proof: ProofKind,
         scope: Option<Scope>,
         signing_keys: SigningKeys,
     ) -> Option<GatewayCredential> {
         let marker = Marker::parse(&self.marker)?;
         let proof = match scope.as_ref().map(|scope| &scope.kind) {
-            Some(ScopeKind::Browser { .. }) => Proof::Cookie,
+            Some(ScopeKind::Browser { .. }) => ProofKind::Cookie,
             Some(ScopeKind::Delegation(_) | ScopeKind::Sudo(_)) | None => proof,
         };
         let login = Login {
@@ -275,11 +279,11 @@ impl GatewayCredential {
     /// set and check it, so the client's clock does not matter.
     pub fn check(&self, key: Option<&str>, now: Timestamp) -> Result<(), CredentialError> {
         match self.proof {
-            Proof::BearerToken => self.check_expiry(now),
-            Proof::BoundToken | Proof::Certificate if key == Some(&self.key) => {
+            ProofKind::BearerToken => self.check_expiry(now),
+            ProofKind::BoundToken | ProofKind::Certificate if key == Some(&self.key) => {
                 self.check_expiry(now)
             }
-            Proof::BoundToken | Proof::Certificate | Proof::Cookie => {
+            ProofKind::BoundToken | ProofKind::Certificate | ProofKind::Cookie => {
                 Err(CredentialError::KeyMismatch)
             }
         }
@@ -298,9 +302,9 @@ impl GatewayCredential {
         login.check_scope(now)?;
         match self.proof {
             _ if now < login.not_after => Ok(()),
-            Proof::Certificate => Err(CredentialError::NotRenewed("client certificate")),
-            Proof::BearerToken => Err(CredentialError::NotRenewed("bearer token")),
-            Proof::BoundToken | Proof::Cookie => Err(CredentialError::Expired),
+            ProofKind::Certificate => Err(CredentialError::NotRenewed("client certificate")),
+            ProofKind::BearerToken => Err(CredentialError::NotRenewed("bearer token")),
+            ProofKind::BoundToken | ProofKind::Cookie => Err(CredentialError::Expired),
         }
     }
 

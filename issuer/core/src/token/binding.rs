@@ -7,7 +7,7 @@ use gatepass_api::seconds_dated_back;
 
 use crate::timestamp::Timestamp;
 use crate::token::id_token::{Claims, LEEWAY};
-use crate::token::proof::Proof;
+use crate::token::proof::VerifiedProof;
 
 const ID_TOKEN: &str = "the ID token";
 const FIRST_ID_TOKEN: &str = "the session's first ID token";
@@ -51,7 +51,7 @@ pub struct Binding {
 pub fn bind(
     id_token: &Claims,
     login_token: Option<&Claims>,
-    proof: &Proof,
+    proof: &VerifiedProof,
     max_session_age: Duration,
     now: Timestamp,
 ) -> Result<Binding, Error> {
@@ -66,7 +66,7 @@ pub fn bind(
 pub fn bind_ignoring_expiry(
     id_token: &Claims,
     login_token: Option<&Claims>,
-    proof: &Proof,
+    proof: &VerifiedProof,
     max_session_age: Duration,
 ) -> Result<Binding, Error> {
     let commitment = proof.commitment();

@@ -81,7 +81,7 @@ struct UnverifiedClaims {
 
 /// A proof that was verified against its request.
 #[derive(Debug)]
-pub struct Proof {
+pub struct VerifiedProof {
     thumbprint: String,
     point: Vec<u8>,
     salt: Salt,
@@ -120,7 +120,7 @@ impl<'a> UnverifiedProof<'a> {
     }
 
     /// Verifies the signature, and that the claims match this request.
-    pub fn verify(self, expected: &ExpectedRequest<'_>) -> Result<Proof, Error> {
+    pub fn verify(self, expected: &ExpectedRequest<'_>) -> Result<VerifiedProof, Error> {
         let key = ParsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &self.point)
             .map_err(|_| Error::BadSignature)?;
         key.verify_sig(self.jws.signing_input, &self.jws.signature)
@@ -143,7 +143,7 @@ impl<'a> UnverifiedProof<'a> {
         if claims.issued_at.abs_diff(expected.now) > MAX_SKEW {
             return Err(Error::NotFresh);
         }
-        Ok(Proof {
+        Ok(VerifiedProof {
             thumbprint: thumbprint(&self.point),
             point: self.point,
             salt: claims.salt,
@@ -153,7 +153,7 @@ impl<'a> UnverifiedProof<'a> {
     }
 }
 
-impl Proof {
+impl VerifiedProof {
     /// The nonce that an ID token must carry to be bound to this proof's key and salt.
     pub fn commitment(&self) -> String {
         let preimage = self.salt.commitment_preimage(&self.thumbprint);

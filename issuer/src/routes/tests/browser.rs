@@ -4,7 +4,7 @@
 use gatepass_api::revocation::Target;
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::flows::browser_login::BrowserLogin;
-use gatepass_core::flows::credential::{GatewayCredential, Proof};
+use gatepass_core::flows::credential::{GatewayCredential, ProofKind};
 use gatepass_core::refusal::Refusal;
 use gatepass_core::token::csr::VerifiedCsr;
 
@@ -74,7 +74,7 @@ async fn browser_credential(
 async fn issues_one_hour_token_for_matching_nonce() {
     let issuer = issuer();
     let credential = browser_credential(&issuer, "one", json!({}), None).await;
-    assert_eq!(credential.proof, Proof::Cookie);
+    assert_eq!(credential.proof, ProofKind::Cookie);
     assert_eq!(credential.login().unwrap().not_after, NOW.add_seconds(3600));
     assert!(
         log_in(&issuer, "one", json!({"nonce": "two"}), None)

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use gatepass_api::gateway::MESSAGE_PREFIX;
 
-use super::{BreakGlassError, CredentialError, GatewayCredential, Login, Origin, Proof};
+use super::{BreakGlassError, CredentialError, GatewayCredential, Login, Origin, ProofKind};
 use crate::cluster::Cluster;
 use crate::policy::authorize::{DenyReason, allows_new_login};
 use crate::policy::revocation::{Denial, LoginSession, Principal, RevocationCache, RevocationView};
@@ -153,13 +153,16 @@ impl Cluster {
     ) -> Result<(), AccessDenied> {
         login.signing_keys.check_not_removed(self, now)?;
         match credential.proof {
-            Proof::BearerToken if !self.bearer_tokens.allows(login.scope.is_some()) => {
+            ProofKind::BearerToken if !self.bearer_tokens.allows(login.scope.is_some()) => {
                 return Err(AccessDenied::BearerTokensDisabled);
             }
-            Proof::Cookie if self.browser_auth.is_none() => {
+            ProofKind::Cookie if self.browser_auth.is_none() => {
                 return Err(AccessDenied::BrowsersDisabled);
             }
-            Proof::BoundToken | Proof::Certificate | Proof::BearerToken | Proof::Cookie => {}
+            ProofKind::BoundToken
+            | ProofKind::Certificate
+            | ProofKind::BearerToken
+            | ProofKind::Cookie => {}
         }
         login.check_scope(now)?;
         if let Some(elevation) = credential.elevation() {
@@ -188,7 +191,7 @@ impl GatewayCredential {
             reason: DenyReason::Revoked {
                 target: kind,
                 reason,
-                suggests_login: is_replaceable && !matches!(self.proof, Proof::Cookie),
+                suggests_login: is_replaceable && !matches!(self.proof, ProofKind::Cookie),
             },
             is_replaceable,
         };
@@ -252,7 +255,7 @@ impl GatewayCredential {
             && is_newer
             // Compare browser credentials only with each other, because the identity provider may
             // report different groups for the browser's OIDC client.
-            && (self.proof == Proof::Cookie) == (newer.proof == Proof::Cookie)
+            && (self.proof == ProofKind::Cookie) == (newer.proof == ProofKind::Cookie)
             && (!is_same_name || !newer.has_all_groups_of(self))
     }
 

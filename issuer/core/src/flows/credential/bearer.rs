@@ -11,7 +11,7 @@ use gatepass_api::Token;
 use gatepass_api::gateway::BEARER_TOKEN_PREFIX;
 use serde::{Deserialize, Serialize};
 
-use super::{Claims, CredentialIds, GatewayCredential, Proof, SigningKeys};
+use super::{Claims, CredentialIds, GatewayCredential, ProofKind, SigningKeys};
 use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::Scope;
@@ -69,6 +69,6 @@ impl Cluster {
             ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
                 .is_ok_and(|key| key.verify_sig(message.as_bytes(), &signature).is_ok())
         })?;
-        claims.into_credential(Proof::BearerToken, scope, signing_keys)
+        claims.into_credential(ProofKind::BearerToken, scope, signing_keys)
     }
 }

@@ -14,7 +14,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 
 use super::certificate::credential_id;
-use super::{CredentialError, GatewayCredential, Identity, Origin, Proof};
+use super::{CredentialError, GatewayCredential, Identity, Origin, ProofKind};
 use crate::cluster::Cluster;
 use crate::timestamp::Timestamp;
 use crate::token::ids::key_id;
@@ -143,7 +143,7 @@ impl GatewayCredential {
                 groups: vec![GROUP.to_owned()],
                 ..Identity::default()
             },
-            proof: Proof::Certificate,
+            proof: ProofKind::Certificate,
             origin: Origin::Emergency(EmergencySession {
                 kit_hash: kit.hash(),
                 not_before: Timestamp::from_unix(leaf.not_before.unix_timestamp()),

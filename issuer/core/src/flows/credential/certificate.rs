@@ -17,7 +17,7 @@ use x509_parser::oid_registry::{OID_X509_COMMON_NAME, OID_X509_ORGANIZATION_NAME
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-use super::{Claims, CredentialError, GatewayCredential, Identity, Proof, SigningKeys};
+use super::{Claims, CredentialError, GatewayCredential, Identity, ProofKind, SigningKeys};
 use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::Scope;
@@ -84,7 +84,7 @@ impl Cluster {
         if let Some(credential) = self.authenticate_break_glass(der) {
             return credential;
         }
-        match self.verify_certificate(der, Proof::Certificate) {
+        match self.verify_certificate(der, ProofKind::Certificate) {
             Some(credential)
                 if credential
                     .login()
@@ -98,7 +98,11 @@ impl Cluster {
         }
     }
 
-    pub(super) fn verify_certificate(&self, der: &[u8], proof: Proof) -> Option<GatewayCredential> {
+    pub(super) fn verify_certificate(
+        &self,
+        der: &[u8],
+        proof: ProofKind,
+    ) -> Option<GatewayCredential> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         let context = read_issuance_context(&certificate)?;
         let (mut username, mut uid, mut groups, mut markers) = ("", "", Vec::new(), Vec::new());

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::{AccessDenied, CredentialError, GatewayCredential, Origin, Proof};
+use super::{AccessDenied, CredentialError, GatewayCredential, Origin, ProofKind};
 use crate::cluster::Cluster;
 use crate::policy::revocation::RevocationCache;
 use crate::timestamp::Timestamp;
@@ -63,7 +63,7 @@ impl GatewayCredential {
             Origin::Login(login) => login,
             Origin::Emergency(_) => return Ok(()),
         };
-        if self.proof == Proof::Cookie && now >= login.not_after {
+        if self.proof == ProofKind::Cookie && now >= login.not_after {
             return Err(CredentialError::Expired.into());
         }
         if now >= login.not_after.max(renewed_until) + grace {
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn cookie_gets_no_grace() {
         let mut cookie = credential("browser", at(600), json!({"browser": "web"}));
-        cookie.proof = Proof::Cookie;
+        cookie.proof = ProofKind::Cookie;
         assert_eq!(cookie.check_renewed(at(0), GRACE, at(599)), Ok(()));
         assert_eq!(
             cookie.check_renewed(at(0), GRACE, at(600)),

@@ -451,8 +451,8 @@ fn compares_browser_credentials_only_with_each_other() {
     let mut old = changed(|_, _| ());
     let mut new =
         changed(|user, login| (user.groups, login.not_after) = (Vec::new(), NOW.add_seconds(700)));
-    old.proof = Proof::Cookie;
+    old.proof = ProofKind::Cookie;
     assert!(!old.has_lost_permissions(&new));
-    new.proof = Proof::Cookie;
+    new.proof = ProofKind::Cookie;
     assert!(old.has_lost_permissions(&new));
 }

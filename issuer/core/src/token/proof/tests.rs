@@ -16,7 +16,7 @@ fn commitment_matches_test_vector() {
     let thumbprint = thumbprint(&point);
     assert_eq!(thumbprint, "cn-I_WNMClehiVp51i_0VpOENW1upEerA8sEam5hn-s");
     let random: [u8; 24] = std::array::from_fn(|i| u8::try_from(i).unwrap());
-    let proof = Proof {
+    let proof = VerifiedProof {
         thumbprint,
         point,
         salt: Salt::new(1_790_000_000, random),
