@@ -50,7 +50,7 @@ pub struct Configuration {
     /// The type of this file.
     pub kind: Kind,
     /// The cluster that this issuer serves.
-    pub cluster: Cluster,
+    pub cluster: ClusterSection,
     /// The listeners for users' clients and for health checks.
     pub listen: Listen,
     /// The listener for the API servers' authorization and audit webhooks. They are used in direct
@@ -126,9 +126,9 @@ pub enum Kind {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Cluster"))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Cluster {
+pub struct ClusterSection {
     /// The cluster's unique ID: 1 to 128 of the characters A-Z, a-z, 0-9, `.`, `_` and `-`. Never
     /// change it: clients store it, and every login session and certificate is bound to it.
     #[serde(deserialize_with = "values::cluster_id")]

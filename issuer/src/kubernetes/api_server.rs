@@ -30,7 +30,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use k8s_openapi::apimachinery::pkg::version::Info;
 use kube::Config;
 use kube::client::ConfigExt as _;
-use kube::config::{Cluster, KubeConfigOptions, Kubeconfig, KubeconfigError};
+use kube::config::{Cluster as KubeconfigCluster, KubeConfigOptions, Kubeconfig, KubeconfigError};
 pub(crate) use multiplex::AllowMultiplexing;
 use multiplex::Http2Pool;
 use read_ahead::ReadAhead;
@@ -254,7 +254,7 @@ fn tcp_connector(config: &Config) -> TcpConnector {
     BoxCloneSyncService::new(tunnel.map_err(BoxError::from))
 }
 
-pub(crate) fn current_cluster(kubeconfig: &Kubeconfig) -> Option<&Cluster> {
+pub(crate) fn current_cluster(kubeconfig: &Kubeconfig) -> Option<&KubeconfigCluster> {
     let name = kubeconfig.current_context.as_ref()?;
     let context = kubeconfig
         .contexts

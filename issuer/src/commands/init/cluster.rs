@@ -17,7 +17,7 @@ use k8s_openapi::api::core::v1::ServiceAccount;
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding};
 use kube::Client;
 use kube::api::{Api, ApiResource, DynamicObject, ListParams, Patch, PatchParams, PostParams};
-use kube::config::{Cluster, Kubeconfig, KubeconfigError};
+use kube::config::{Cluster as KubeconfigCluster, Kubeconfig, KubeconfigError};
 use kube::core::GroupVersionKind;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -159,7 +159,7 @@ pub(super) async fn prepare(
 }
 
 /// Returns the cluster of the current context, with its CA file inlined.
-fn current_cluster(kubeconfig: &Kubeconfig) -> Result<Cluster, ClusterError> {
+fn current_cluster(kubeconfig: &Kubeconfig) -> Result<KubeconfigCluster, ClusterError> {
     let mut cluster = api_server::current_cluster(kubeconfig)
         .cloned()
         .ok_or(ClusterError::NoCluster)?;

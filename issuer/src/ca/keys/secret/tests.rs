@@ -47,9 +47,9 @@ const REQUIRED: [&str; 5] = [
     "serving-ca.key",
 ];
 
-struct Cluster(FakeApiServer);
+struct FakeCluster(FakeApiServer);
 
-impl Cluster {
+impl FakeCluster {
     /// A cluster where the chart has just been installed.
     fn new() -> Self {
         let cluster = Self(FakeApiServer::default());
@@ -254,7 +254,7 @@ fn assert_only_signing_keys_are_new(new: &Entries, old: &Entries) {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_replicas_agree_on_keys() {
-    let cluster = Cluster::new();
+    let cluster = FakeCluster::new();
     let [first, second, third] = [(); 3].map(|()| cluster.replica());
     let (keys, second_keys, third_keys) = tokio::join!(first.sync(), second.sync(), third.sync());
     assert!(keys == second_keys && keys == third_keys && keys.0.len() > 8);
@@ -263,7 +263,7 @@ async fn concurrent_replicas_agree_on_keys() {
 
 #[tokio::test(start_paused = true)]
 async fn deliberate_changes_take_effect_at_once() {
-    let (cluster, replica, keys) = Cluster::running().await;
+    let (cluster, replica, keys) = FakeCluster::running().await;
     let other = new_keys();
     let rotating = keys
         .rotating_to(new_keys())
@@ -288,7 +288,7 @@ async fn deliberate_changes_take_effect_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn restores_missing_entries_at_once() {
-    let (cluster, replica, keys) = Cluster::running().await;
+    let (cluster, replica, keys) = FakeCluster::running().await;
     let keys = keys.rotating_to(new_keys());
     cluster.store(&keys);
     replica.sync().await;
@@ -308,7 +308,7 @@ async fn restores_missing_entries_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn new_replica_waits_for_a_running_one_to_repair_the_secret() {
-    let (cluster, running, keys) = Cluster::running_with_earlier_role().await;
+    let (cluster, running, keys) = FakeCluster::running_with_earlier_role().await;
     for damaged in [
         Entries::default(),
         keys.without(&["serving-ca.key"]),
@@ -322,7 +322,7 @@ async fn new_replica_waits_for_a_running_one_to_repair_the_secret() {
 
 #[tokio::test(start_paused = true)]
 async fn pair_can_be_replaced_in_two_writes() {
-    let (cluster, replica, keys) = Cluster::running().await;
+    let (cluster, replica, keys) = FakeCluster::running().await;
     let other = new_keys();
     cluster.store(&keys.with(CA_KEY, &other.ca_key));
     replica.run_during(sleep(POLL_INTERVAL * 8)).await;
@@ -337,7 +337,7 @@ async fn pair_can_be_replaced_in_two_writes() {
 
 #[tokio::test(start_paused = true)]
 async fn running_replica_undoes_every_write_of_a_dropped_key() {
-    let (cluster, replica, old) = Cluster::running().await;
+    let (cluster, replica, old) = FakeCluster::running().await;
     let keys = cluster.drop_keys(&replica).await;
     let stolen = old.signing_keys();
     let ca_key = KeyPair::from_pem(&stolen.ca_key).unwrap();
@@ -385,7 +385,7 @@ async fn running_replica_undoes_every_write_of_a_dropped_key() {
 
 #[tokio::test(start_paused = true)]
 async fn source_with_new_signing_keys_takes_effect() {
-    let (cluster, replica, old) = Cluster::running().await;
+    let (cluster, replica, old) = FakeCluster::running().await;
     let old = old.rotating_to(new_keys());
     cluster.store(&old);
     cluster.drop_keys(&replica).await;
@@ -401,7 +401,7 @@ async fn source_with_new_signing_keys_takes_effect() {
 
 #[tokio::test(start_paused = true)]
 async fn new_replicas_replace_dropped_keys_that_no_peer_restores() {
-    let (cluster, running, old) = Cluster::running_with_earlier_role().await;
+    let (cluster, running, old) = FakeCluster::running_with_earlier_role().await;
     let keys = cluster.drop_keys(&running).await;
     cluster.store(&old);
     assert!(running.run_during(cluster.replica().sync()).await == keys);
@@ -415,7 +415,7 @@ async fn new_replicas_replace_dropped_keys_that_no_peer_restores() {
 
 #[tokio::test(start_paused = true)]
 async fn new_replica_generates_nothing_while_a_peer_and_a_tool_alternate() {
-    let (cluster, running, old) = Cluster::running_with_earlier_role().await;
+    let (cluster, running, old) = FakeCluster::running_with_earlier_role().await;
     let keys = cluster.drop_keys(&running).await;
     cluster.store(&old);
     let alternate = async {
@@ -433,14 +433,14 @@ async fn new_replica_generates_nothing_while_a_peer_and_a_tool_alternate() {
 
 #[tokio::test(start_paused = true)]
 async fn replica_completes_an_interrupted_emergency_rotation() {
-    let (cluster, replica, old) = Cluster::running().await;
+    let (cluster, replica, old) = FakeCluster::running().await;
     cluster.replica().record_keys(&old).await;
     assert_only_signing_keys_are_new(&replica.sync().await, &old);
 }
 
 #[tokio::test(start_paused = true)]
 async fn lagging_replica_does_not_restore_dropped_keys() {
-    let (cluster, lagging, old) = Cluster::running_with_earlier_role().await;
+    let (cluster, lagging, old) = FakeCluster::running_with_earlier_role().await;
     let current = cluster.replica();
     let keys = cluster.drop_keys(&current).await;
     cluster.store(&Entries::default());
@@ -455,7 +455,7 @@ async fn lagging_replica_does_not_restore_dropped_keys() {
 
 #[tokio::test(start_paused = true)]
 async fn running_replica_restores_a_deleted_record() {
-    let (cluster, replica, old) = Cluster::running().await;
+    let (cluster, replica, old) = FakeCluster::running().await;
     cluster.drop_keys(&replica).await;
     cluster.0.state().delete(RECORD);
     tokio::time::timeout(POLL_INTERVAL * 2, replica.secret.sync_forever())
@@ -467,7 +467,7 @@ async fn running_replica_restores_a_deleted_record() {
 
 #[tokio::test(start_paused = true)]
 async fn hanging_write_to_the_record_does_not_delay_keys() {
-    let (cluster, replica, old) = Cluster::running().await;
+    let (cluster, replica, old) = FakeCluster::running().await;
     let gate = Arc::clone(&cluster.0.state().create_gate);
     let _hang = gate.lock().await;
     replica
@@ -490,7 +490,7 @@ async fn hanging_write_to_the_record_does_not_delay_keys() {
 
 #[tokio::test(start_paused = true)]
 async fn copies_nothing_while_the_record_is_unavailable() {
-    let (cluster, _, _) = Cluster::running().await;
+    let (cluster, _, _) = FakeCluster::running().await;
     for code in [401, 429, 500, 503] {
         cluster.0.state().failures.insert(RECORD, code);
         let replica = cluster.replica();
@@ -504,7 +504,7 @@ async fn copies_nothing_while_the_record_is_unavailable() {
 
 #[tokio::test(start_paused = true)]
 async fn copies_nothing_while_its_copy_of_the_record_is_damaged() {
-    let (cluster, replica, old) = Cluster::running().await;
+    let (cluster, replica, old) = FakeCluster::running().await;
     let keys = cluster.drop_keys(&replica).await;
     std::fs::write(replica.directory.path().join("..dropped-keys"), "{").unwrap();
     cluster.0.state().failures.insert(RECORD, 403);
@@ -518,7 +518,7 @@ async fn copies_nothing_while_its_copy_of_the_record_is_damaged() {
 
 #[tokio::test(start_paused = true)]
 async fn works_with_the_role_of_an_earlier_chart() {
-    let (cluster, replica, old) = Cluster::running_with_earlier_role().await;
+    let (cluster, replica, old) = FakeCluster::running_with_earlier_role().await;
     cluster.0.state().failures.insert(RECORD, 403);
     let keys = cluster.drop_keys(&replica).await;
     assert!(cluster.replica().sync().await == keys);

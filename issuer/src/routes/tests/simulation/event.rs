@@ -40,13 +40,13 @@ pub(super) enum Device {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Cluster {
+pub(super) enum ClusterName {
     /// Has `gateway.streams.requireRenewal`.
     North,
     South,
 }
 
-impl Cluster {
+impl ClusterName {
     pub(super) const ALL: [Self; 2] = [Self::North, Self::South];
 
     pub(super) fn replicas(self) -> [Replica; 2] {
@@ -58,19 +58,19 @@ impl Cluster {
 pub(super) struct Machine(pub(super) User, pub(super) Device);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Replica(pub(super) Cluster, pub(super) usize);
+pub(super) struct Replica(pub(super) ClusterName, pub(super) usize);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Selection {
-    Only(Cluster),
+    Only(ClusterName),
     Everywhere,
 }
 
 impl Selection {
-    pub(super) fn clusters(self) -> Vec<Cluster> {
+    pub(super) fn clusters(self) -> Vec<ClusterName> {
         match self {
             Self::Only(cluster) => vec![cluster],
-            Self::Everywhere => Cluster::ALL.into(),
+            Self::Everywhere => ClusterName::ALL.into(),
         }
     }
 }

@@ -6,7 +6,7 @@ use proptest::sample::select;
 use proptest::strategy::Union;
 use proptest_state_machine::ReferenceStateMachine;
 
-use super::event::{Cluster, Device, Event, Machine, Replica, Selection, Target, User};
+use super::event::{ClusterName, Device, Event, Machine, Replica, Selection, Target, User};
 
 /// The durations of revocations, in seconds.
 pub(super) const SHORT: i64 = 180;
@@ -216,8 +216,8 @@ fn machine(user: BoxedStrategy<User>) -> impl Strategy<Value = Machine> {
         .prop_map(|(user, device)| Machine(user, device))
 }
 
-fn cluster() -> impl Strategy<Value = Cluster> {
-    select(&[Cluster::North, Cluster::North, Cluster::South][..])
+fn cluster() -> impl Strategy<Value = ClusterName> {
+    select(&[ClusterName::North, ClusterName::North, ClusterName::South][..])
 }
 
 fn replica() -> impl Strategy<Value = Replica> {

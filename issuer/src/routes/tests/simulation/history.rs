@@ -8,7 +8,7 @@ use fakes::ClientSession;
 use gatepass_api::revocation::spread::ReportedAccount;
 use gatepass_api::revocation::{self as api, Subject};
 
-use super::event::{Cluster, Event, Machine, Replica, Selection, Target, User};
+use super::event::{ClusterName, Event, Machine, Replica, Selection, Target, User};
 use super::model::{Accounts, Claims, Command, Credential, Model, Revoked, Session, Stream, Truth};
 use super::world::{OpenStream, StreamKind, Token, World, provider};
 
@@ -273,8 +273,8 @@ impl History {
             session: session.clone(),
             issued_at: self.model.now,
         };
-        if replica.0 == Cluster::North {
-            for replica in Cluster::North.replicas() {
+        if replica.0 == ClusterName::North {
+            for replica in ClusterName::North.replicas() {
                 let is_accepted = self.world.renew_streams(&token, replica).await;
                 if self.model.is_connected(replica) {
                     let expected = self.model.refuses_request(&credential, replica);
@@ -374,7 +374,7 @@ impl History {
             .check("command", "`revoke`", expected, !has_succeeded)
     }
 
-    fn reachable(&self, clusters: &[Cluster]) -> Vec<Cluster> {
+    fn reachable(&self, clusters: &[ClusterName]) -> Vec<ClusterName> {
         let clusters = clusters.iter().copied();
         clusters
             .filter(|cluster| self.model.is_reachable(*cluster))
@@ -384,7 +384,7 @@ impl History {
     fn latest_credential(
         &self,
         machine: Machine,
-        clusters: &[Cluster],
+        clusters: &[ClusterName],
     ) -> Option<&(Credential, Token)> {
         let mut credentials = self.credentials.iter();
         credentials.rfind(|(credential, _)| {

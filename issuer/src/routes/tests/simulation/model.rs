@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{BitAnd, BitOr, Not};
 
-use super::event::{Cluster, Machine, Replica, User};
+use super::event::{ClusterName, Machine, Replica, User};
 
 const CERTIFICATE_TTL: i64 = 600;
 const MAX_TOKEN_AGE: i64 = 600;
@@ -45,7 +45,7 @@ pub(super) struct Session {
 #[derive(Clone, Debug)]
 pub(super) struct Credential {
     pub(super) id: usize,
-    pub(super) cluster: Cluster,
+    pub(super) cluster: ClusterName,
     /// The session as it was at issuance.
     pub(super) session: Session,
     pub(super) issued_at: i64,
@@ -65,7 +65,7 @@ pub(super) enum Revoked {
     Subject(User),
     Uid(&'static str),
     Group(&'static str),
-    Session(Cluster, i64),
+    Session(ClusterName, i64),
     Credential(usize),
 }
 
@@ -79,14 +79,14 @@ pub(super) struct Command {
     /// Changes no verdict, because no two names here are spellings of each other.
     pub(super) is_exact: bool,
     pub(super) seconds: i64,
-    pub(super) clusters: Vec<Cluster>,
+    pub(super) clusters: Vec<ClusterName>,
     /// The accounts that a retry carries.
     pub(super) accounts: Accounts,
 }
 
 #[derive(Clone, Debug)]
 struct Revocation {
-    cluster: Cluster,
+    cluster: ClusterName,
     target: Revoked,
     is_block: bool,
     created_at: i64,
@@ -163,7 +163,7 @@ impl Model {
             _ if !self.is_connected(*replica) => Maybe,
             _ => is_revoked,
         };
-        let is_unrenewed = Truth::from(replica.0 == Cluster::North)
+        let is_unrenewed = Truth::from(replica.0 == ClusterName::North)
             & self.is_past(stream.renewed_until + RENEWAL_GRACE);
         let has_expired = self.is_past(credential.session.login_time + MAX_SESSION_AGE);
         is_denied | is_unrenewed | has_expired | stream.has_lost_permissions.into()
@@ -174,7 +174,12 @@ impl Model {
         self.is_cut_off(replica).into()
     }
 
-    fn is_revoked(&self, session: &Session, cluster: Cluster, credential: Option<usize>) -> Truth {
+    fn is_revoked(
+        &self,
+        session: &Session,
+        cluster: ClusterName,
+        credential: Option<usize>,
+    ) -> Truth {
         self.is_revoked_by(self.revocations_in(cluster), session, credential)
     }
 
@@ -223,7 +228,7 @@ impl Model {
         Truth::from(self.now >= earliest) & Maybe | (self.now >= latest + 2).into()
     }
 
-    fn revocations_in(&self, cluster: Cluster) -> impl Iterator<Item = &Revocation> {
+    fn revocations_in(&self, cluster: ClusterName) -> impl Iterator<Item = &Revocation> {
         let revocations = self.revocations.iter();
         revocations.filter(move |revocation| {
             revocation.cluster == cluster && self.now < revocation.expires_at
@@ -243,14 +248,14 @@ impl Model {
     }
 
     /// Whether the operator's requests get through a cluster's gateway.
-    pub(super) fn is_reachable(&self, cluster: Cluster) -> bool {
+    pub(super) fn is_reachable(&self, cluster: ClusterName) -> bool {
         !cluster
             .replicas()
             .into_iter()
             .all(|replica| self.is_cut_off(replica))
     }
 
-    fn is_healthy(&self, cluster: Cluster) -> bool {
+    fn is_healthy(&self, cluster: ClusterName) -> bool {
         cluster
             .replicas()
             .into_iter()
@@ -261,7 +266,7 @@ impl Model {
 /// *Blocked accounts.*
 impl Model {
     /// Whether the latest claims that a cluster knows for the account satisfy `has_name`.
-    fn knows(&self, cluster: Cluster, user: User, has_name: impl Fn(&str) -> bool) -> Truth {
+    fn knows(&self, cluster: ClusterName, user: User, has_name: impl Fn(&str) -> bool) -> Truth {
         let latest = |is_match: bool, is_certain: bool| {
             let sightings = self.sightings.iter().filter(|sighting| {
                 (sighting.replica.0, sighting.claims.user) == (cluster, user)
@@ -282,7 +287,11 @@ impl Model {
         }
     }
 
-    fn blocks_of(&self, cluster: Cluster, name: &'static str) -> impl Iterator<Item = &Revocation> {
+    fn blocks_of(
+        &self,
+        cluster: ClusterName,
+        name: &'static str,
+    ) -> impl Iterator<Item = &Revocation> {
         let revocations = self.revocations_in(cluster);
         revocations.filter(move |revocation| {
             revocation.is_block && revocation.target == Revoked::Name(name)
@@ -291,7 +300,7 @@ impl Model {
 
     /// The accounts that a new block finds in one cluster: those that have the name, and those of
     /// earlier blocks on it.
-    fn find_accounts(&self, cluster: Cluster, name: &'static str) -> Accounts {
+    fn find_accounts(&self, cluster: ClusterName, name: &'static str) -> Accounts {
         User::ALL.map(|user| {
             let earlier = self.blocks_of(cluster, name);
             let earlier = earlier.map(|block| {
@@ -346,7 +355,7 @@ impl Model {
         }
     }
 
-    pub(super) fn log_out(&mut self, session: &Session, cluster: Cluster) {
+    pub(super) fn log_out(&mut self, session: &Session, cluster: ClusterName) {
         self.revocations.push(Revocation {
             cluster,
             target: Revoked::Session(cluster, session.login_time),
@@ -405,7 +414,7 @@ impl Model {
         (fails, reported)
     }
 
-    pub(super) fn unrevoke(&mut self, target: Revoked, cluster: Cluster) {
+    pub(super) fn unrevoke(&mut self, target: Revoked, cluster: ClusterName) {
         for revocations in self.cached.values_mut().chain([&mut self.revocations]) {
             revocations
                 .retain(|revocation| (revocation.cluster, revocation.target) != (cluster, target));

@@ -1,6 +1,6 @@
 //! Histories that once contradicted the manual.
 
-use super::event::Cluster::*;
+use super::event::ClusterName::*;
 use super::event::Device::*;
 use super::event::Event::{self, *};
 use super::event::Selection::*;

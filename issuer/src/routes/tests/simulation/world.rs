@@ -29,7 +29,7 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep};
 use tower::ServiceExt as _;
 
-use super::event::{Cluster, Replica, User};
+use super::event::{ClusterName, Replica, User};
 use super::model::{Claims, Command};
 use crate::app::App;
 use crate::clock::Clock;
@@ -152,7 +152,7 @@ pub(super) fn provider(user: User) -> &'static Idp {
 }
 
 impl Process {
-    fn start(cluster: Cluster, link: FakeApiServer, clock: &Clock) -> Self {
+    fn start(cluster: ClusterName, link: FakeApiServer, clock: &Clock) -> Self {
         let config = Arc::new(ArcSwap::new(Arc::clone(&CONFIGS[cluster as usize])));
         let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
         let store = Arc::new(link.store(&revocations, Arc::clone(clock)));
@@ -195,9 +195,9 @@ impl World {
             move || NOW.add_seconds(skipped.load(Ordering::Relaxed)) + start.elapsed()
         });
         let api_servers = <[FakeApiServer; 2]>::default();
-        let replicas = Cluster::ALL
+        let replicas = ClusterName::ALL
             .into_iter()
-            .flat_map(Cluster::replicas)
+            .flat_map(ClusterName::replicas)
             .map(|replica| {
                 let link = api_servers[replica.0 as usize].new_link();
                 (replica, Process::start(replica.0, link, &clock))
@@ -392,9 +392,9 @@ impl World {
         &mut self,
         target: Target,
         command: &Command,
-        clusters: &[Cluster],
+        clusters: &[ClusterName],
         accounts: &[ReportedAccount],
-    ) -> (Vec<Cluster>, Vec<ReportedAccount>) {
+    ) -> (Vec<ClusterName>, Vec<ReportedAccount>) {
         self.revocation_count += 1;
         let spec = RevocationSpec {
             target,
@@ -437,7 +437,7 @@ impl World {
     /// Creates the last of `revocations`, and reports on all of them.
     async fn create(
         &self,
-        cluster: Cluster,
+        cluster: ClusterName,
         revocations: &[Revocation],
         accounts: &[ReportedAccount],
         is_exact: bool,
@@ -458,7 +458,7 @@ impl World {
         Report::new(revocations, &join_all(statuses).await, accounts, is_exact)
     }
 
-    pub(super) fn unrevoke(&self, target: &Target, cluster: Cluster) {
+    pub(super) fn unrevoke(&self, target: &Target, cluster: ClusterName) {
         let api_server = &self.api_servers[cluster as usize];
         for revocation in api_server.revocations() {
             if revocation.spec.target == *target {

@@ -2,7 +2,7 @@
 
 use super::*;
 
-impl Cluster {
+impl FakeCluster {
     /// Writes `entries` now and right after every update, as a secrets operator does.
     fn keep_reverting_to(&self, entries: &Entries) {
         self.store(entries);
@@ -35,7 +35,7 @@ impl Cluster {
 
 #[tokio::test(start_paused = true)]
 async fn replicas_agree_under_a_reverting_tool() {
-    let (cluster, first, old) = Cluster::running().await;
+    let (cluster, first, old) = FakeCluster::running().await;
     let second = cluster.replica();
     second.sync().await;
     cluster.keep_reverting_to(&old);
@@ -53,7 +53,7 @@ async fn replicas_agree_under_a_reverting_tool() {
 
 #[tokio::test(start_paused = true)]
 async fn first_saved_replacement_wins() {
-    let (cluster, replica, old) = Cluster::running().await;
+    let (cluster, replica, old) = FakeCluster::running().await;
     replica.record_keys(&old).await;
     let winner = old.with_keys(&Keys::replace_all(new_keys()));
     let other_replica = async {
@@ -65,7 +65,7 @@ async fn first_saved_replacement_wins() {
 
 #[tokio::test(start_paused = true)]
 async fn new_replica_restores_the_last_good_set_alone() {
-    let (cluster, _, keys) = Cluster::running().await;
+    let (cluster, _, keys) = FakeCluster::running().await;
     for damaged in [Entries::default(), keys.with(CA_KEY, "no key")] {
         cluster.keep_reverting_to(&damaged);
         let replica = cluster.replica();
@@ -76,7 +76,7 @@ async fn new_replica_restores_the_last_good_set_alone() {
 
 #[tokio::test(start_paused = true)]
 async fn recreated_secret_gets_new_keys() {
-    let (cluster, _, old) = Cluster::running().await;
+    let (cluster, _, old) = FakeCluster::running().await;
     cluster.store(&Entries::default());
     cluster.0.state().objects.get_mut("keys").unwrap()["metadata"]["uid"] = "another".into();
 
@@ -92,7 +92,7 @@ async fn recreated_secret_gets_new_keys() {
 
 #[tokio::test(start_paused = true)]
 async fn good_secret_replaces_any_last_good_set() {
-    let (cluster, replica, keys) = Cluster::running().await;
+    let (cluster, replica, keys) = FakeCluster::running().await;
     for other in [Entries::default(), keys.with_ca(&new_keys())] {
         cluster.store_in(LAST_GOOD, &other);
         assert!(replica.sync_without_delay().await == keys && cluster.last_good() == keys);
@@ -105,7 +105,7 @@ async fn good_secret_replaces_any_last_good_set() {
 
 #[tokio::test(start_paused = true)]
 async fn unusable_or_dropped_last_good_set_is_ignored() {
-    let (cluster, replica, old) = Cluster::running().await;
+    let (cluster, replica, old) = FakeCluster::running().await;
     let keys = cluster.drop_keys(&replica).await;
     for bad in [&old, &keys.with(CA_KEY, "no key")] {
         cluster.store(&old);
@@ -117,7 +117,7 @@ async fn unusable_or_dropped_last_good_set_is_ignored() {
 #[tokio::test(start_paused = true)]
 async fn outdated_last_good_set_is_not_restored() {
     for request in ["GET keys-last-good", "PUT keys-last-good"] {
-        let (cluster, first, old) = Cluster::running().await;
+        let (cluster, first, old) = FakeCluster::running().await;
         let keys = old.with_ca(&new_keys());
         cluster.0.state().denied = vec![request];
         cluster.store(&keys);
@@ -137,7 +137,7 @@ async fn outdated_last_good_set_is_not_restored() {
 
 #[tokio::test(start_paused = true)]
 async fn slow_replica_saves_no_outdated_version() {
-    let (cluster, _, old) = Cluster::running().await;
+    let (cluster, _, old) = FakeCluster::running().await;
     let newest = old.with_ca(&new_keys());
     cluster.store(&old.with_ca(&new_keys()));
     cluster.overtake("GET keys", &["keys", LAST_GOOD], &newest);
@@ -147,7 +147,7 @@ async fn slow_replica_saves_no_outdated_version() {
 
 #[tokio::test(start_paused = true)]
 async fn notices_keys_that_are_dropped_during_a_poll() {
-    let (cluster, running, old) = Cluster::running().await;
+    let (cluster, running, old) = FakeCluster::running().await;
     running.record_keys(&old).await;
     let record = cluster.0.state().delete(RECORD);
     cluster.after("GET keys", move |state| {
@@ -158,7 +158,7 @@ async fn notices_keys_that_are_dropped_during_a_poll() {
 
 #[tokio::test(start_paused = true)]
 async fn gives_up_dropped_keys_while_the_secret_keeps_changing() {
-    let (cluster, replica, old) = Cluster::running().await;
+    let (cluster, replica, old) = FakeCluster::running().await;
     replica.record_keys(&old).await;
     cluster.after("GET keys", |state| {
         drop(state.insert("keys", state.objects["keys"].clone()))
@@ -171,7 +171,7 @@ async fn gives_up_dropped_keys_while_the_secret_keeps_changing() {
 
 #[tokio::test(start_paused = true)]
 async fn gives_up_dropped_keys_although_no_secret_can_be_updated() {
-    let (cluster, replica, old) = Cluster::running().await;
+    let (cluster, replica, old) = FakeCluster::running().await;
     replica.secret.changed.notified().await;
     replica.record_keys(&old).await;
     cluster.0.state().denied = vec!["PUT keys", "PUT keys-last-good"];
@@ -183,7 +183,7 @@ async fn gives_up_dropped_keys_although_no_secret_can_be_updated() {
 
 #[tokio::test(start_paused = true)]
 async fn gives_up_dropped_keys_during_an_edit() {
-    let (cluster, first, old) = Cluster::running().await;
+    let (cluster, first, old) = FakeCluster::running().await;
     let second = cluster.replica();
     second.sync().await;
     first.record_keys(&old).await;
@@ -197,7 +197,7 @@ async fn gives_up_dropped_keys_during_an_edit() {
 
 #[tokio::test(start_paused = true)]
 async fn generates_nothing_while_the_last_good_set_is_unknown() {
-    let (cluster, _, keys) = Cluster::running().await;
+    let (cluster, _, keys) = FakeCluster::running().await;
     cluster.store(&Entries::default());
     cluster.0.state().failures.insert(LAST_GOOD, 500);
 
@@ -211,7 +211,7 @@ async fn generates_nothing_while_the_last_good_set_is_unknown() {
 #[tokio::test(start_paused = true)]
 async fn generates_first_keys_with_an_earlier_chart() {
     for code in [403, 404] {
-        let cluster = Cluster::new();
+        let cluster = FakeCluster::new();
         cluster.0.state().failures.insert(LAST_GOOD, code);
         assert!(!cluster.replica().sync().await.is_empty());
     }

@@ -31,7 +31,7 @@ fn p256() -> KeyPair {
 
 #[tokio::test(start_paused = true)]
 async fn restores_whatever_would_prevent_a_start() {
-    let (cluster, replica, keys) = Cluster::running().await;
+    let (cluster, replica, keys) = FakeCluster::running().await;
     replica.configure(&format!("{CONFIG}{POD_CA}{WEBHOOKS}"));
     let keys = keys.with_pair("services", p256(), NOW);
     cluster.store(&keys);
@@ -72,7 +72,7 @@ async fn restores_whatever_would_prevent_a_start() {
 
 #[tokio::test(start_paused = true)]
 async fn restores_a_rotation_with_unusable_keys() {
-    let (cluster, replica, keys) = Cluster::running().await;
+    let (cluster, replica, keys) = FakeCluster::running().await;
     let mut next = new_keys();
     next.verifying.ca_certificate.truncate(100);
     cluster.store(&keys.rotating_to(next));
@@ -83,7 +83,7 @@ async fn restores_a_rotation_with_unusable_keys() {
 
 #[tokio::test(start_paused = true)]
 async fn restores_all_own_entries_and_no_others() {
-    let (cluster, replica, keys) = Cluster::running().await;
+    let (cluster, replica, keys) = FakeCluster::running().await;
     replica.configure(&CONFIG.replace("DIR/marker.key", "DIR/marker.key, DIR/second.key"));
     let keys = keys.with("second.key", &new_keys().verifying.marker_key);
     cluster.store(&keys.with("changed", "1").with("removed", "1"));
@@ -106,7 +106,7 @@ async fn invalid_configuration_changes_no_verdict() {
         CONFIG.replace("marker.key", "typo.key"),
         CONFIG.replace("DIR/ca.key", "DIR/serving-ca.key"),
     ] {
-        let (cluster, replica, keys) = Cluster::running().await;
+        let (cluster, replica, keys) = FakeCluster::running().await;
         replica.configure(&invalid);
         let new = keys.with_ca(&new_keys());
         for version in [
@@ -125,7 +125,7 @@ async fn invalid_configuration_changes_no_verdict() {
 
 #[tokio::test(start_paused = true)]
 async fn new_replica_with_an_invalid_configuration_changes_no_key() {
-    let (cluster, running, old) = Cluster::running().await;
+    let (cluster, running, old) = FakeCluster::running().await;
     let keys = cluster.drop_keys(&running).await;
     for version in [&keys, &old, &Entries::default()] {
         cluster.store(version);
@@ -139,7 +139,7 @@ async fn new_replica_with_an_invalid_configuration_changes_no_key() {
 
 #[tokio::test(start_paused = true)]
 async fn unusable_version_never_becomes_the_last_good_set() {
-    let (cluster, _, keys) = Cluster::running().await;
+    let (cluster, _, keys) = FakeCluster::running().await;
     let damaged = keys.with(CA_KEY, "no key");
     cluster.store(&damaged);
     cluster
@@ -151,14 +151,14 @@ async fn unusable_version_never_becomes_the_last_good_set() {
 
 #[tokio::test(start_paused = true)]
 async fn serving_certificate_outside_the_secret_is_not_judged() {
-    let (cluster, _, keys) = Cluster::running().await;
+    let (cluster, _, keys) = FakeCluster::running().await;
     let replica = cluster.replica_with(&CONFIG.replace("DIR/serving-ca", "missing"));
     assert!(replica.sync_without_delay().await == keys);
 }
 
 #[tokio::test(start_paused = true)]
 async fn unreachable_signer_needs_only_its_certificate() {
-    let (cluster, replica, keys) = Cluster::running().await;
+    let (cluster, replica, keys) = FakeCluster::running().await;
     replica.configure(&CONFIG.replace("{file: {key: DIR/ca.key", "{agent: {socket: missing"));
     let switched = keys.with_ca(&new_keys()).without(&[CA_KEY]);
     for version in [
@@ -172,7 +172,7 @@ async fn unreachable_signer_needs_only_its_certificate() {
 
 #[tokio::test(start_paused = true)]
 async fn new_replica_adds_a_missing_ca() {
-    let (cluster, running, keys) = Cluster::running().await;
+    let (cluster, running, keys) = FakeCluster::running().await;
     let starting = cluster.replica_with(&format!("{CONFIG}{POD_CA}"));
     assert!(starting.sync().await == keys);
 
@@ -185,7 +185,7 @@ async fn new_replica_adds_a_missing_ca() {
 
 #[tokio::test(start_paused = true)]
 async fn replica_with_expired_keys_undoes_no_edit() {
-    let (cluster, mut replica, keys) = Cluster::running().await;
+    let (cluster, mut replica, keys) = FakeCluster::running().await;
     let later = NOW.add_seconds(11 * 365 * 24 * 3600);
     replica.secret.clock = Arc::new(move || later);
     assert!(replica.sync_without_delay().await == keys);
@@ -203,7 +203,7 @@ async fn replica_with_expired_keys_undoes_no_edit() {
 
 #[tokio::test(start_paused = true)]
 async fn gives_up_dropped_keys_although_no_set_loads() {
-    let (cluster, mut replica, old) = Cluster::running().await;
+    let (cluster, mut replica, old) = FakeCluster::running().await;
     replica.secret.clock = Arc::new(|| NOW.add_seconds(11 * 365 * 24 * 3600));
     replica.record_keys(&old).await;
     let new = old.with_keys(&Keys::replace_all(new_keys()));
@@ -213,7 +213,7 @@ async fn gives_up_dropped_keys_although_no_set_loads() {
 
 #[tokio::test(start_paused = true)]
 async fn dropped_key_in_any_configured_entry_is_undone() {
-    let (cluster, replica, old) = Cluster::running().await;
+    let (cluster, replica, old) = FakeCluster::running().await;
     let keys = cluster
         .drop_keys(&replica)
         .await
