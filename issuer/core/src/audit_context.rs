@@ -24,8 +24,10 @@ pub struct AuditContext {
     /// Whether the ID tokens were bound to the session key, once that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) bound: Option<bool>,
+    /// `None` until a token's signature is verified. Only the methods that take a verified token
+    /// set it.
     #[serde(skip)]
-    pub(crate) subject_kind: SubjectKind,
+    subject_kind: Option<SubjectKind>,
     /// The user's name in the verified ID token, escaped. It identifies the user if a login is
     /// refused before a username is mapped.
     #[serde(skip)]
@@ -39,9 +41,8 @@ pub struct AuditContext {
 
 /// The kind of subject that a token identifies. The kind matters because anyone can get a validly
 /// signed workload token from a public CI platform.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubjectKind {
-    #[default]
     User,
     Workload,
 }
@@ -49,9 +50,7 @@ pub enum SubjectKind {
 impl AuditContext {
     /// The kind of subject, once the token's signature is verified.
     pub fn subject_kind(&self) -> Option<SubjectKind> {
-        self.fields
-            .contains_key("subject")
-            .then_some(self.subject_kind)
+        self.subject_kind
     }
 
     /// Adds a field. The value is escaped, so that it cannot forge or hide a log line.
@@ -60,7 +59,8 @@ impl AuditContext {
             .insert(name, sanitize(text, MAX_VALUE_BYTES).into_owned());
     }
 
-    pub(crate) fn add_token(&mut self, claims: &Claims) {
+    pub(crate) fn add_token(&mut self, claims: &Claims, subject_kind: SubjectKind) {
+        self.subject_kind = Some(subject_kind);
         let names = ["preferred_username", "email"].map(|name| claims.all().get(name)?.as_str());
         self.display_name = sanitize(
             names
@@ -81,6 +81,7 @@ impl AuditContext {
     }
 
     pub(crate) fn add_logout_token(&mut self, token: &LogoutToken) {
+        self.subject_kind = Some(SubjectKind::User);
         self.add("client", token.client_id());
         self.add("subject", token.subject());
         self.add("tokenId", token.id());

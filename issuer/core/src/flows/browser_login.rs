@@ -1,7 +1,7 @@
 //! Approves a certificate for a browser login. The certificate becomes the gateway token in the
 //! browser's cookie. Claim mapping, revocation and auditing work as they do for kubectl.
 
-use crate::audit_context::AuditContext;
+use crate::audit_context::{AuditContext, SubjectKind};
 use crate::cluster::{BrowserAuth, Cluster};
 use crate::flows::caller::{Caller, check_not_revoked};
 use crate::flows::credential::GatewayCredential;
@@ -40,7 +40,7 @@ impl BrowserAuth {
         let keys = keys.get(self.provider).and_then(Option::as_deref);
         let token = UnverifiedToken::parse(token)?;
         let token = id_token::verify(token, &self.authenticator.idp, keys, TokenUse::Fresh, now)?;
-        audit.add_token(&token);
+        audit.add_token(&token, SubjectKind::User);
         audit.bound = Some(false);
         Ok(token)
     }

@@ -56,10 +56,12 @@ impl Cluster {
         let login_token = login_token.map(|token| UnverifiedToken::parse(token.expose()));
         let (authenticator, keys) = self.authenticator_for(&id_token, keys, audit)?;
         let id_token = id_token::verify(id_token, &authenticator.idp, keys, TokenUse::Fresh, now)?;
-        audit.add_token(&id_token);
-        if is_workload(authenticator, &id_token) {
-            audit.subject_kind = SubjectKind::Workload;
-        }
+        let subject_kind = if is_workload(authenticator, &id_token) {
+            SubjectKind::Workload
+        } else {
+            SubjectKind::User
+        };
+        audit.add_token(&id_token, subject_kind);
         let proof = proof.verify(expected)?;
         audit.add_proof(&proof);
         let login_token = login_token

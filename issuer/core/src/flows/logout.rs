@@ -4,7 +4,7 @@
 use gatepass_api::path;
 use gatepass_api::revocation::{LOGIN_LEEWAY, RevocationSpec, Subject, Target};
 
-use crate::audit_context::AuditContext;
+use crate::audit_context::{AuditContext, SubjectKind};
 use crate::cluster::Cluster;
 use crate::encoding::request_body;
 use crate::flows::exchange::RawRequest;
@@ -71,7 +71,7 @@ impl Cluster {
         let token = UnverifiedToken::parse(request.token.expose())?;
         let (authenticator, keys) = self.authenticator_for(&token, keys, audit)?;
         let token = id_token::verify(token, &authenticator.idp, keys, TokenUse::Login, now)?;
-        audit.add_token(&token);
+        audit.add_token(&token, SubjectKind::User);
         // Refuse workloads. They have no session to revoke, and anyone who can get tokens from a
         // public CI platform could create unlimited revocations.
         if authenticator
