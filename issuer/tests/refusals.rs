@@ -203,6 +203,7 @@ fn revocations_and_limits() {
         reason: reason.map(str::to_owned),
         login_after: None,
         user: serde_json::from_str(user).unwrap(),
+        token: None,
     };
     let refusals = [
         revoked(None),

@@ -6,7 +6,6 @@ use gatepass_api::sudo::Terms;
 use serde::Serialize;
 
 use crate::encoding::escape::sanitize;
-use crate::timestamp::Timestamp;
 use crate::token::id_token::Claims;
 use crate::token::logout_token::LogoutToken;
 use crate::token::proof::VerifiedProof;
@@ -32,9 +31,6 @@ pub struct AuditContext {
     /// refused before a username is mapped.
     #[serde(skip)]
     pub display_name: String,
-    /// When the identity provider stated the claims of the verified ID token.
-    #[serde(skip)]
-    pub claims_time: Timestamp,
     #[serde(flatten)]
     fields: BTreeMap<&'static str, String>,
 }
@@ -71,7 +67,6 @@ impl AuditContext {
             256,
         )
         .into_owned();
-        self.claims_time = claims.claims_time();
         self.add("client", claims.client_id());
         self.add("subject", claims.subject());
         if let Some(id) = claims.all().get("jti").and_then(|id| id.as_str()) {

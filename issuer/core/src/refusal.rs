@@ -8,7 +8,7 @@ use crate::policy::revocation::StaleView;
 use crate::policy::user::UserSession;
 use crate::policy::{delegation, mapping, sudo};
 use crate::timestamp::Timestamp;
-use crate::token::id_token::LoginTokenError;
+use crate::token::id_token::{Claims, LoginTokenError};
 use crate::token::{binding, csr, id_token, logout_token, proof};
 
 /// Why a request is refused. Unless the HTTP status is 5xx, `Display` becomes the response's
@@ -53,6 +53,8 @@ pub enum Refusal {
         login_after: Option<Timestamp>,
         /// The user who was refused.
         user: Box<UserSession>,
+        /// `None` if the request had no ID token, as when a browser sends only its cookie.
+        token: Option<TokenOrigin>,
     },
     #[error("nothing was revoked: this token belongs to another account")]
     ForeignToken,
@@ -79,6 +81,27 @@ pub enum Refusal {
     },
     #[error("the audit record could not be written")]
     Audit,
+}
+
+/// Where and when a refused request's verified ID token was issued. The issuer needs this to extend
+/// a block on a username to the user's account.
+#[derive(Debug)]
+pub struct TokenOrigin {
+    /// The OIDC issuer URL.
+    pub provider: String,
+    pub is_workload: bool,
+    /// When the identity provider stated the token's claims.
+    pub claims_time: Timestamp,
+}
+
+impl TokenOrigin {
+    pub(crate) fn of_user(token: &Claims) -> Self {
+        Self {
+            provider: token.issuer().to_owned(),
+            is_workload: false,
+            claims_time: token.claims_time(),
+        }
+    }
 }
 
 impl From<logout_token::Error> for Refusal {

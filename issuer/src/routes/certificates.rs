@@ -129,7 +129,7 @@ pub(super) async fn record_issuance(
         session: approved.session(),
         login_time: approved.login_time(),
         issued_at: (app.clock)(),
-        claims_time: audit_context.claims_time,
+        claims_time: approved.claims_time(),
     };
     app.store
         .record_issuance(&leaf.ids.id, &sighting, &context.config.cluster);

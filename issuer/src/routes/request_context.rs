@@ -160,18 +160,23 @@ impl RequestContext {
         audit_context: &AuditContext,
         refusal: Refusal,
     ) -> Problem {
-        if let (Refusal::Revoked { user, .. }, Some(idp)) = (&refusal, audit_context.idp) {
+        if let Refusal::Revoked {
+            user,
+            token: Some(token),
+            ..
+        } = &refusal
+        {
             let cluster = &self.config.cluster;
             let sighting = Sighting {
-                provider: &cluster.authenticators[idp].idp.issuer,
+                provider: &token.provider,
                 username: user.username(),
                 uid: user.uid(),
                 groups: &[],
-                is_workload: audit_context.subject_kind() == Some(SubjectKind::Workload),
+                is_workload: token.is_workload,
                 session: user.session(),
                 login_time: user.login_time(),
                 issued_at: (app.clock)(),
-                claims_time: audit_context.claims_time,
+                claims_time: token.claims_time,
             };
             app.store.record_refused_user(&sighting, cluster);
         }

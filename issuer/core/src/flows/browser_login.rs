@@ -8,7 +8,7 @@ use crate::flows::credential::GatewayCredential;
 use crate::flows::exchange::{ApprovedCertificate, CertificateContents, Validity};
 use crate::policy::revocation::RevocationCache;
 use crate::policy::scope::{Scope, ScopeKind};
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, TokenOrigin};
 use crate::timestamp::Timestamp;
 use crate::token::binding::Binding;
 use crate::token::csr::VerifiedCsr;
@@ -65,7 +65,8 @@ impl BrowserAuth {
             binding,
         };
         let (identity, user) = cluster.map_identity(&caller, None)?;
-        check_not_revoked(&user, &user.session, revocations, now)?;
+        let token = TokenOrigin::of_user(&caller.id_token);
+        check_not_revoked(&user, &user.session, Some(token), revocations, now)?;
         // Keep the previous cookie's session ID across hourly renewals, so that a logout also
         // closes shells that were opened earlier. Do not keep it if that cookie is revoked, because
         // an attacker with a copy of the cookie could then log out the new session.
@@ -77,7 +78,7 @@ impl BrowserAuth {
             .and_then(GatewayCredential::login)
             .filter(|previous| {
                 previous.subject_id == user.subject_id()
-                    && check_not_revoked(&user, &previous.session, revocations, now).is_ok()
+                    && check_not_revoked(&user, &previous.session, None, revocations, now).is_ok()
             });
         let session = previous.map_or(user.session, |previous| previous.session.clone());
         let kind = ScopeKind::Browser {

@@ -10,7 +10,7 @@ use crate::policy::authorize::MAX_REASON_BYTES;
 use crate::policy::mapping::{Identity, groups_size};
 use crate::policy::revocation::{IssuanceDenial, RevocationCache};
 use crate::policy::user::UserSession;
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, TokenOrigin};
 use crate::timestamp::Timestamp;
 use crate::token::binding::{self, Binding};
 use crate::token::id_token::{self, Claims, KeySet, KeySets, TokenUse, UnverifiedToken};
@@ -30,6 +30,13 @@ pub(crate) struct Caller<'a> {
 impl Caller<'_> {
     pub(crate) fn is_workload(&self) -> bool {
         is_workload(self.authenticator, &self.id_token)
+    }
+
+    pub(crate) fn token_origin(&self) -> TokenOrigin {
+        TokenOrigin {
+            is_workload: self.is_workload(),
+            ..TokenOrigin::of_user(&self.id_token)
+        }
     }
 }
 
@@ -170,10 +177,12 @@ fn check_groups_size(groups: &[String]) -> Result<(), Refusal> {
 }
 
 /// Refuses a user whom [`crate::policy::authorize`] would deny. `session` is the ID of the user's
-/// login session, or of a `lend` or `sudo` credential derived from it.
+/// login session, or of a `lend` or `sudo` credential derived from it. `token` does not affect
+/// the decision, and is only passed on in the refusal.
 pub(crate) fn check_not_revoked(
     user: &UserSession,
     session: &str,
+    token: Option<TokenOrigin>,
     revocations: &RevocationCache,
     now: Timestamp,
 ) -> Result<(), Refusal> {
@@ -186,6 +195,7 @@ pub(crate) fn check_not_revoked(
             reason: reason.map(|reason| sanitize(&reason, MAX_REASON_BYTES).into_owned()),
             login_after,
             user: Box::new(user.clone()),
+            token,
         }),
     }
 }

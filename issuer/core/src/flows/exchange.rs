@@ -147,7 +147,8 @@ impl Cluster {
         } else {
             user.session.clone()
         };
-        check_not_revoked(&user, &session, revocations, now)?;
+        let token = verified.caller.token_origin();
+        check_not_revoked(&user, &session, Some(token), revocations, now)?;
         let kind = match role_request {
             Some(role_request) => {
                 let find_elevation = |view: &_| {
@@ -266,6 +267,11 @@ impl ApprovedCertificate {
     /// The URL of the identity provider that authenticated the user.
     pub fn provider(&self) -> &str {
         &self.provider
+    }
+
+    /// When the identity provider stated the ID token's claims.
+    pub fn claims_time(&self) -> Timestamp {
+        self.claims_time
     }
 
     pub fn is_workload(&self) -> bool {

@@ -15,7 +15,7 @@ use crate::flows::exchange::RawRequest;
 use crate::policy::revocation::RevocationCache;
 use crate::policy::sudo::{AuthnContext, Error, RoleRequest, StepUpError, StepUpRule};
 use crate::policy::user::UserSession;
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, TokenOrigin};
 use crate::timestamp::Timestamp;
 use crate::token::id_token::{self, Claims, KeySets, TokenUse, UnverifiedToken};
 use crate::token::ids::subject_id;
@@ -79,7 +79,8 @@ impl Cluster {
             user,
             confirmation,
         };
-        Ok((participant.validate(now, audit)?, call.action))
+        let token = caller.token_origin();
+        Ok((participant.validate(Some(token), now, audit)?, call.action))
     }
 
     /// Builds the participant for a browser that the gateway has already authenticated.
@@ -111,7 +112,8 @@ impl Cluster {
             user,
             confirmation,
         };
-        participant.validate(now, audit)
+        let token = participant.confirmation.as_ref().map(TokenOrigin::of_user);
+        participant.validate(token, now, audit)
     }
 }
 
@@ -173,12 +175,17 @@ impl Participant<'_> {
 
     /// Checks that sudo is configured, that the user is not revoked, and that any confirming login
     /// is for the same account.
-    fn validate(mut self, now: Timestamp, audit: &mut AuditContext) -> Result<Self, Refusal> {
+    fn validate(
+        mut self,
+        token: Option<TokenOrigin>,
+        now: Timestamp,
+        audit: &mut AuditContext,
+    ) -> Result<Self, Refusal> {
         if self.cluster.roles.0.is_empty() {
             return Err(Error::NoRoles.into());
         }
         audit.add("username", &self.user.user);
-        check_not_revoked(&self.user, &self.user.session, self.revocations, now)?;
+        check_not_revoked(&self.user, &self.user.session, token, self.revocations, now)?;
         if let Some(token) = &self.confirmation {
             if subject_id(token.issuer(), token.subject()) != self.user.subject_id() {
                 return Err(StepUpError::OtherAccount.into());
