@@ -11,9 +11,9 @@ use rcgen::{
     SigningKey,
 };
 use rustls::client::verify_server_name;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 use rustls::server::ParsedCertificate;
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject as _;
 use time::OffsetDateTime;
 use url::Url;
 use x509_cert::der::pem::{LineEnding, encode_string};

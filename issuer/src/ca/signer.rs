@@ -25,8 +25,8 @@ use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 use key_service::verified_signature;
 pub(crate) use key_service::{KeyService, create_ca, matches_certificate};
-use rustls_pki_types::PrivateKeyDer;
-use rustls_pki_types::pem::PemObject as _;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::pem::PemObject as _;
 pub use vault::Vault;
 
 use crate::telemetry::audit::Audited;

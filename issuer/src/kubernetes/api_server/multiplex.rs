@@ -23,7 +23,7 @@ use h2::client::{Builder, SendRequest};
 use h2::{Ping, PingPong};
 use kube::Config;
 use rustls::ClientConfig;
-use rustls_pki_types::ServerName;
+use rustls::pki_types::ServerName;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;

@@ -17,8 +17,8 @@ use gatepass_text::Reader;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use rcgen::KeyPair;
-use rustls_pki_types::PrivateKeyDer;
-use rustls_pki_types::pem::PemObject as _;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::pem::PemObject as _;
 use x509_cert::Certificate;
 use zeroize::Zeroizing;
 
