@@ -21,6 +21,8 @@
 //! | [`workers`] | the threads that serve client connections |
 //! | [`telemetry`] | audit log, metrics, findings and recent activity |
 //! | `https`, `sync`, [`clock`] | the outbound HTTPS client; locking; the only place that reads the time |
+//!
+//! This crate may depend on every other crate under `issuer/`, and on none under `plugin/`.
 
 pub mod app;
 pub mod ca;

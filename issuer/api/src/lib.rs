@@ -5,6 +5,9 @@
 //! JSON in camelCase. Unknown members are rejected in requests and ignored in responses, so a new
 //! issuer can add members without breaking old plugins. Timestamps are RFC 3339 strings, in UTC and
 //! whole seconds.
+//!
+//! Both programs include this crate, so it may depend only on `serde`, `serde_json`, `thiserror`
+//! and `zeroize`.
 
 #![warn(missing_docs)]
 

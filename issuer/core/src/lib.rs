@@ -21,6 +21,10 @@
 //! To add a check, put it in the module that reads the value, add a variant to that module's
 //! `Error`, and map the variant to an error code in [`refusal`]. Test it through the real router,
 //! in `issuer/src/routes/tests/`.
+//!
+//! This crate may depend on `gatepass-api`, `gatepass-break-glass`, `gatepass-escape`, and
+//! libraries for parsing, expressions and cryptography. It must not depend on an async runtime, an
+//! HTTP client or server, a Kubernetes client or `age`.
 
 pub mod audit_context;
 pub mod cluster;

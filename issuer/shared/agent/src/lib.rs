@@ -3,6 +3,9 @@
 //! and certificates.
 //!
 //! An agent blocks all clients while it waits for user input, so callers must set a timeout.
+//!
+//! This crate may depend on `tokio` and on libraries for encoding and cryptography, but on no other
+//! Gatepass crate.
 
 use std::io;
 use std::path::Path;

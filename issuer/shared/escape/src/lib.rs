@@ -1,5 +1,8 @@
 //! Detects deceptive characters and escapes untrusted strings for terminal output. Shared by the
 //! plugin and the issuer.
+//!
+//! `gatepass-core` uses this crate, so it may depend only on libraries that do no I/O, and on no
+//! other Gatepass crate.
 
 mod sanitize;
 mod typed;

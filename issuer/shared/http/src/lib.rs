@@ -1,6 +1,9 @@
 //! HTTP client code that the plugin and the issuer share: server verification ([`tls`]), token
 //! response parsing ([`oauth`]), diagnosis of proxies in front of the gateway ([`probe`]), and
 //! connection timeouts.
+//!
+//! This crate may depend on `gatepass-api` and on libraries for HTTP clients, OAuth and TLS. The
+//! plugin includes it, so it must not depend on `gatepass-core` or a Kubernetes client.
 
 pub mod oauth;
 pub mod probe;

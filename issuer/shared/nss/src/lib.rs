@@ -3,6 +3,8 @@
 //! To look up a host or a user, even a static glibc loads the modules that `/etc/nsswitch.conf`
 //! names, such as `mdns4_minimal`. They need the host's glibc, so the program crashes unless that
 //! is the version it was built with. This is the workspace's only unsafe code.
+//!
+//! This crate may depend only on the standard library.
 
 /// Restricts a static glibc to its built-in services: files in `/etc`, and DNS. The official
 /// kubectl, which is static too, uses the same.

@@ -5,6 +5,8 @@
 //!
 //! An error never quotes the file. The caller adds the file's name, because only the caller knows
 //! whether the path is safe to print.
+//!
+//! This crate may depend only on libraries that decode text, and on `zeroize`.
 
 mod decode;
 mod lines;
