@@ -33,6 +33,44 @@ fn decrypt_share(file: &str) -> Share {
     .unwrap()
 }
 
+/// Shares, requests and verification words all identify a kit by its hash.
+#[test]
+fn stored_kits_keep_their_hashes() {
+    let passphrases = "580b1495bf573d8b729e535998e9c7b38b99d39da4840b9fa99b65b6bb50236d";
+    let age_and_ssh_keys = "0a175e80a2d9044a7f705248263f2f7cfaefd7a3f6ca59668c0c04243299538a";
+    let fleet = "d8634bb5505cf403361400990f2a783effb6e9f42f6699a8de29d838cfb2f5e7";
+
+    for (file, hash) in [
+        (ALICE, passphrases),
+        (BOB, passphrases),
+        (
+            include_str!("first_release/keys/alice.share"),
+            age_and_ssh_keys,
+        ),
+        (
+            include_str!("first_release/keys/bob.share"),
+            age_and_ssh_keys,
+        ),
+        (
+            include_str!("first_release/keys/carol.share"),
+            age_and_ssh_keys,
+        ),
+        (include_str!("first_release/fleet/alice.share"), fleet),
+        (include_str!("first_release/fleet/bob.share"), fleet),
+    ] {
+        let kit = Kit::parse(file).unwrap();
+        assert_eq!(kit.hash().to_string(), hash);
+
+        // Kits are read without age, which relies on their keys being in canonical form.
+        for holder in &kit.payload().holders {
+            assert_eq!(
+                Recipients::parse(holder.lock.as_strings()).unwrap(),
+                holder.lock
+            );
+        }
+    }
+}
+
 #[test]
 fn first_release_files_still_issue_certificate() {
     let [alice, bob] = [ALICE, BOB].map(decrypt_share);
