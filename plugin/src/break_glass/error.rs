@@ -4,11 +4,12 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
 use gatepass_break_glass::approver::ApprovalError;
-use gatepass_break_glass::encryption::{IdentityError, RecipientError};
+use gatepass_break_glass::encryption::IdentityError;
 use gatepass_break_glass::issuers::IssuersError;
 use gatepass_break_glass::keygen::KeygenError;
 use gatepass_break_glass::kit::KitError;
 use gatepass_break_glass::name::{Name, NameError};
+use gatepass_break_glass::recipients::RecipientError;
 use gatepass_break_glass::requester::CeremonyError;
 use gatepass_break_glass::share::ShareError;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use gatepass_api::{Code, Problem, path};
-use gatepass_break_glass::log::Event;
+use gatepass_break_glass::event::Event;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, StatusCode};
 use serde::Serialize;

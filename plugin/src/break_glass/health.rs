@@ -176,7 +176,7 @@ impl KitHealth {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use gatepass_break_glass::encryption::Recipients;
+    use gatepass_break_glass::encryption::parse_recipients;
     use gatepass_break_glass::keygen::{KitSpec, generate};
     use gatepass_break_glass::kit::{Holder, Server};
     use rand_core::OsRng;
@@ -203,7 +203,7 @@ pub(crate) mod tests {
             holders: ["alice", "bob"]
                 .map(|holder| Holder {
                     name: name(holder),
-                    lock: Recipients::parse(&["passphrase"]).unwrap(),
+                    lock: parse_recipients(&["passphrase"]).unwrap(),
                 })
                 .into(),
         };

@@ -28,7 +28,8 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use gatepass_break_glass::log::{Entry, Event};
+use gatepass_break_glass::event::Event;
+use gatepass_break_glass::log::Entry;
 use gatepass_break_glass::name::Name;
 
 use crate::break_glass::error::BreakGlassError;

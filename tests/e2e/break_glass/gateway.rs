@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::process::Command;
 
 use fakes::quorum::Quorum;
-use gatepass_break_glass::log::Event;
+use gatepass_break_glass::event::Event;
 use harness::idp::Idp;
 use harness::issuer::findings::findings_for;
 use harness::issuer::{Issuer, IssuerSetup};

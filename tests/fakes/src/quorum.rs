@@ -1,13 +1,14 @@
 //! An in-memory break-glass quorum that signs without prompting.
 
 use data_encoding::BASE64;
-use gatepass_break_glass::encryption::Recipients;
+use gatepass_break_glass::encryption::parse_recipients;
+use gatepass_break_glass::grant::{Certificate, Grant};
 use gatepass_break_glass::issuers::Issuers;
 use gatepass_break_glass::keygen::{KitSpec, generate};
 use gatepass_break_glass::kit::{Holder, Kit, SYSTEM_CAS, Server};
 use gatepass_break_glass::name::Name;
 use gatepass_break_glass::request::{BACKDATE, RequestKind};
-use gatepass_break_glass::requester::{Ceremony, Certificate, Grant};
+use gatepass_break_glass::requester::Ceremony;
 use gatepass_break_glass::share::Share;
 use rand_core::OsRng;
 use time::macros::datetime;
@@ -38,7 +39,7 @@ impl Quorum {
     pub fn generate(server: Option<Server>) -> Self {
         let holder = |holder| Holder {
             name: parse_name(holder),
-            lock: Recipients::parse(&["passphrase"]).expect("a valid recipient"),
+            lock: parse_recipients(&["passphrase"]).expect("a valid recipient"),
         };
         let spec = KitSpec {
             cluster: "prod".into(),

@@ -5,8 +5,6 @@
 //! Reusing a nonce would leak the share, so nonces exist only in [`PendingApproval`], which cannot
 //! be cloned or serialized and is consumed by signing.
 
-use std::collections::BTreeMap;
-
 use frost_ed25519::round1::{self, SigningCommitments, SigningNonces};
 use frost_ed25519::round2::{self, SignatureShare};
 use frost_ed25519::{Error as FrostError, SigningPackage};
@@ -170,5 +168,3 @@ impl PendingApproval {
         }
     }
 }
-
-pub(crate) type SignatureShares = BTreeMap<frost_ed25519::Identifier, SignatureShare>;

@@ -11,9 +11,7 @@ use frost_ed25519::{
 use rand_core::{CryptoRng, RngCore};
 use time::OffsetDateTime;
 
-use crate::kit::{
-    Holder, Kit, KitError, Payload, Server, VERSION, check_cluster, check_quorum, identifier,
-};
+use crate::kit::{Holder, Kit, KitError, Payload, Server, check_cluster, check_quorum, identifier};
 use crate::share::Share;
 
 #[derive(Clone, Debug)]
@@ -51,20 +49,13 @@ pub fn generate(
 ) -> Result<(Kit, Vec<Share>), KeygenError> {
     spec.check()?;
     let (keys, public_keys) = run_dkg(spec.holders.len(), spec.threshold, rng)?;
-    let payload = Payload {
-        version: VERSION,
-        cluster: spec.cluster,
-        fleet: spec.server.is_none(),
-        issuer: spec
-            .server
-            .as_ref()
-            .and_then(|server| server.issuer.clone()),
-        server: spec.server.as_ref().map(|server| server.url.clone()),
-        server_ca: spec.server.map(|server| server.ca),
-        created: spec.created.truncate_to_second(),
-        holders: spec.holders,
-        keys: public_keys,
-    };
+    let payload = Payload::new(
+        spec.cluster,
+        spec.server,
+        spec.created,
+        spec.holders,
+        public_keys,
+    );
     // All holders sign, which proves that every share works.
     let kit = Kit::sign(&payload, |message| {
         sign_with_keys(&keys, &payload.keys, message, rng)

@@ -14,9 +14,9 @@ use time::{Duration, OffsetDateTime};
 
 use crate::armor::{self, ArmorError, Armored};
 use crate::certificate::{self, Ca, LeafError, VerifiedLeaf};
-use crate::encryption::{self, Recipients};
 use crate::issuers::{Issuers, MAX_URL_LENGTH};
 use crate::name::{Escaped, Name, is_one_line};
+use crate::recipients::Recipients;
 use crate::words::{Words, sha256};
 
 /// A kit whose signatures were verified.
@@ -121,7 +121,10 @@ pub fn pinned_ca(server_ca: &str) -> Option<&str> {
     (server_ca != SYSTEM_CAS).then_some(server_ca)
 }
 
-pub(crate) const VERSION: u8 = 2;
+/// The first line of the encrypted part of a share file.
+pub(crate) const AGE_HEADER: &str = "-----BEGIN AGE ENCRYPTED FILE-----";
+
+const VERSION: u8 = 2;
 
 /// It is long so that a kit does not expire while it sits unused.
 const CA_LIFETIME: Duration = Duration::days(20 * 365);
@@ -134,7 +137,7 @@ impl Kit {
         match armor::read(text) {
             Err(ArmorError::Content { detail, .. }) => Err(KitError::Content(detail)),
             // Share files from early versions contained no kit.
-            Err(ArmorError::NotFound { .. }) if text.contains(encryption::AGE_HEADER) => Err(
+            Err(ArmorError::NotFound { .. }) if text.contains(AGE_HEADER) => Err(
                 KitError::Content(Escaped::new("the share file contains no kit")),
             ),
             file => Self::verify(file?),
@@ -306,6 +309,27 @@ pub(crate) fn identifier(index: usize) -> Result<Identifier, frost_ed25519::Erro
 }
 
 impl Payload {
+    /// The content of a new kit. `server` is `None` for a fleet.
+    pub fn new(
+        cluster: String,
+        server: Option<Server>,
+        created: OffsetDateTime,
+        holders: Vec<Holder>,
+        keys: PublicKeyPackage,
+    ) -> Self {
+        Self {
+            version: VERSION,
+            cluster,
+            fleet: server.is_none(),
+            issuer: server.as_ref().and_then(|server| server.issuer.clone()),
+            server: server.as_ref().map(|server| server.url.clone()),
+            server_ca: server.map(|server| server.ca),
+            created: created.truncate_to_second(),
+            holders,
+            keys,
+        }
+    }
+
     pub(crate) fn threshold(&self) -> usize {
         self.keys.min_signers().unwrap_or_default().into()
     }

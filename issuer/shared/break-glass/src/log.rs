@@ -7,16 +7,15 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use frost_ed25519::round2::SignatureShare;
 use serde::{Deserialize, Serialize};
 use time::{OffsetDateTime, UtcOffset};
 
-use crate::approver::SignatureShares;
 use crate::certificate::USER_PREFIX;
-use crate::kit::{Hash, Kit};
+use crate::event::Event;
+use crate::grant::verify_share;
+use crate::kit::Kit;
 use crate::name::{Escaped, Name};
-use crate::request::{Request, RequestKind, Signers, format_time};
-use crate::requester::{Grant, aggregate_grant, verify_share};
+use crate::request::{Request, RequestKind, format_time};
 
 /// One log entry. It contains no secrets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -25,75 +24,6 @@ pub struct Entry {
     #[serde(with = "time::serde::rfc3339")]
     pub time: OffsetDateTime,
     pub event: Event,
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Event {
-    /// A kit was created.
-    Made { kit: Hash, cluster: String },
-    /// A request was created on this machine.
-    Asked(Request),
-    /// A holder declined a request.
-    Declined(Request),
-    /// A holder signed on this machine.
-    Signed {
-        request: Request,
-        holder: Name,
-        /// All signers, including those on other machines.
-        signers: Signers,
-        share: SignatureShare,
-    },
-    /// A quorum signed a request that was created on this machine.
-    Granted {
-        request: Request,
-        signers: Signers,
-        shares: SignatureShares,
-        /// The credential ID, as in the API server's audit log. `None` for a drill.
-        credential: Option<String>,
-    },
-    /// An emergency session was closed before it expired.
-    Closed {
-        /// The credential ID, as in the API server's audit log.
-        credential: String,
-    },
-    /// The plugin refused an operation, for the given reason.
-    Refused(String),
-}
-
-impl From<&Grant> for Event {
-    fn from(grant: &Grant) -> Self {
-        Self::Granted {
-            request: grant.request.clone(),
-            signers: grant.signers.clone(),
-            shares: grant.shares.clone(),
-            credential: grant
-                .certificate
-                .as_ref()
-                .map(|certificate| certificate.credential_id.clone()),
-        }
-    }
-}
-
-impl Event {
-    /// Verifies a [`Event::Granted`]: each signature share must be valid, and together they must
-    /// yield the certificate that the event names. The certificate's serial number is derived from
-    /// the request, so this also authenticates the reason.
-    pub fn verify_grant(&self, kit: &Kit) -> Option<Grant> {
-        let Self::Granted {
-            request,
-            signers,
-            shares,
-            credential,
-        } = self
-        else {
-            return None;
-        };
-        let grant = aggregate_grant(kit, request.clone(), signers.clone(), shares.clone()).ok()?;
-        let certificate = grant.certificate.as_ref();
-        (certificate.map(|certificate| &certificate.credential_id) == credential.as_ref())
-            .then_some(grant)
-    }
 }
 
 /// The result of verifying an entry.

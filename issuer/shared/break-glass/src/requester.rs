@@ -1,18 +1,15 @@
 //! The requester's side of a ceremony: collects responses, signs last and aggregates the signature.
 
-use aws_lc_rs::digest::{SHA256, digest};
-use data_encoding::HEXLOWER;
 use frost_ed25519::keys::KeyPackage;
 use frost_ed25519::round1::{self, SigningNonces};
-use frost_ed25519::round2::{self, SignatureShare};
-use frost_ed25519::{Error as FrostError, Identifier, SigningPackage, aggregate};
+use frost_ed25519::{Error as FrostError, Identifier, SigningPackage, round2};
 use rand_core::{CryptoRng, RngCore};
 use time::OffsetDateTime;
 
-use crate::approver::{HolderResponse, RoundTwo, SignatureShares};
-use crate::certificate;
+use crate::approver::{HolderResponse, RoundTwo};
+use crate::grant::{Grant, GrantError, SignatureShares, aggregate_grant, verify_share};
 use crate::issuers::Issuers;
-use crate::kit::{Kit, signature_bytes};
+use crate::kit::Kit;
 use crate::name::Name;
 use crate::request::{Request, RequestError, RequestKind, Signers, Terms};
 use crate::share::Share;
@@ -87,23 +84,14 @@ pub enum CeremonyError {
     Certificate(#[from] der::Error),
 }
 
-/// A signed request, with proof of who signed it.
-#[derive(Clone, Debug)]
-pub struct Grant {
-    pub request: Request,
-    pub signers: Signers,
-    pub shares: SignatureShares,
-    pub holders: Vec<Name>,
-    /// `None` for a drill.
-    pub certificate: Option<Certificate>,
-}
-
-/// A certificate that a quorum signed.
-#[derive(Clone, Debug)]
-pub struct Certificate {
-    pub pem: String,
-    /// `X509SHA256=…`, as the API server reports it.
-    pub credential_id: String,
+impl From<GrantError> for CeremonyError {
+    fn from(error: GrantError) -> Self {
+        match error {
+            GrantError::Request(error) => Self::Request(error),
+            GrantError::Frost(error) => Self::Frost(error),
+            GrantError::Certificate(error) => Self::Certificate(error),
+        }
+    }
 }
 
 impl<'k> Ceremony<'k> {
@@ -247,60 +235,11 @@ impl<'k> Ceremony<'k> {
             self.shares
                 .insert(*key.identifier(), round2::sign(&package, &nonces, &key)?);
         }
-        aggregate_grant(self.kit, self.request, self.signers, self.shares)
+        Ok(aggregate_grant(
+            self.kit,
+            self.request,
+            self.signers,
+            self.shares,
+        )?)
     }
-}
-
-/// Verifies each signature share and aggregates them. Only the holder of a key share can produce
-/// its signature share.
-pub(crate) fn aggregate_grant(
-    kit: &Kit,
-    request: Request,
-    signers: Signers,
-    shares: SignatureShares,
-) -> Result<Grant, CeremonyError> {
-    let message = request.message(kit)?;
-    for (id, share) in &shares {
-        verify_share(kit, &signers, *id, share, &message)?;
-    }
-    let package = SigningPackage::new(signers.clone(), &message);
-    let signature = aggregate(&package, &shares, &kit.payload().keys)?;
-    let certificate = match request.is_drill() {
-        true => None,
-        false => {
-            let der = certificate::assemble(&message, &signature_bytes(&signature))?;
-            Some(Certificate {
-                pem: certificate::pem(&der),
-                credential_id: format!(
-                    "X509SHA256={}",
-                    HEXLOWER.encode(digest(&SHA256, &der).as_ref())
-                ),
-            })
-        }
-    };
-    let holders = kit.holders().filter(|(id, _)| shares.contains_key(id));
-    Ok(Grant {
-        holders: holders.map(|(_, name)| name.clone()).collect(),
-        request,
-        signers,
-        shares,
-        certificate,
-    })
-}
-
-/// Verifies one holder's signature share (RFC 9591, section 5.4).
-pub(crate) fn verify_share(
-    kit: &Kit,
-    signers: &Signers,
-    id: Identifier,
-    share: &SignatureShare,
-    message: &[u8],
-) -> Result<(), FrostError> {
-    let keys = &kit.payload().keys;
-    let verifying_share = keys
-        .verifying_shares()
-        .get(&id)
-        .ok_or(FrostError::UnknownIdentifier)?;
-    let package = SigningPackage::new(signers.clone(), message);
-    frost_core::verify_signature_share(id, verifying_share, share, &package, keys.verifying_key())
 }

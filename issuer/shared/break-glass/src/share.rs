@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::armor::normalize;
-use crate::encryption::{AGE_HEADER, MAX_WORK_FACTOR, Prompter, error_summary};
-use crate::kit::{Hash, Kit, KitError};
+use crate::encryption::{MAX_WORK_FACTOR, Prompter, age_recipients, error_summary};
+use crate::kit::{AGE_HEADER, Hash, Kit, KitError};
 use crate::name::{Escaped, Name};
 
 /// One holder's share, and the kit that it belongs to. The secret part is zeroized when this is
@@ -157,7 +157,7 @@ impl Share {
             recipient.set_work_factor(WORK_FACTOR);
             vec![Box::new(recipient) as Box<dyn age::Recipient>]
         } else {
-            holder_keys.to_age(prompter).map_err(encrypt_error)?
+            age_recipients(holder_keys, prompter).map_err(encrypt_error)?
         };
         let encryptor = Encryptor::with_recipients(recipients.iter().map(AsRef::as_ref))
             .map_err(encrypt_error)?;

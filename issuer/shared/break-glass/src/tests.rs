@@ -14,14 +14,17 @@ use time::macros::datetime;
 use zeroize::Zeroizing;
 
 use crate::approver::{Approval, HolderResponse, approve_request};
-use crate::encryption::{Prompter, RecipientError, Recipients, read_identities};
+use crate::encryption::{Prompter, parse_recipients, read_identities};
+use crate::event::Event;
+use crate::grant::Grant;
 use crate::issuers::Issuers;
 use crate::keygen::{KitSpec, generate};
 use crate::kit::{Holder, Kit, Server};
-use crate::log::{Entry, Event, Report, last_drills};
+use crate::log::{Entry, Report, last_drills};
 use crate::name::{Name, Reason};
+use crate::recipients::{RecipientError, Recipients};
 use crate::request::{Request, RequestKind};
-use crate::requester::{Ceremony, Grant, NextStep};
+use crate::requester::{Ceremony, NextStep};
 use crate::share::{Share, ShareError};
 
 const NOW: OffsetDateTime = datetime!(2026-12-11 14:40 UTC);
@@ -64,7 +67,7 @@ fn name(name: &str) -> Name {
 fn spec(threshold: u16, holders: &[(&str, &[&str])]) -> KitSpec {
     let holder = |(name, keys): &(&str, &[&str])| Holder {
         name: self::name(name),
-        lock: Recipients::parse(keys).unwrap(),
+        lock: parse_recipients(keys).unwrap(),
     };
     KitSpec {
         cluster: "prod".into(),
@@ -300,7 +303,7 @@ fn hashes_only_ssh_keys_and_long_keys_for_display() {
                alice@work";
     let age = age::x25519::Identity::generate().to_public().to_string();
     let long_key = format!("age1fake1{}mpy778", "q".repeat(88));
-    let fingerprints = Recipients::parse(&[ssh, &age, &long_key])
+    let fingerprints = parse_recipients(&[ssh, &age, &long_key])
         .unwrap()
         .fingerprints();
     // The output of `ssh-keygen -lf` for the SSH key.
@@ -336,7 +339,7 @@ fn rejects_invalid_keys_without_echoing_them() {
         "sk-ssh-ed25519@openssh.com AAAA",
         "-----BEGIN OPENSSH PRIVATE KEY-----",
     ] {
-        let error = Recipients::parse(&[invalid_key]).unwrap_err();
+        let error = parse_recipients(&[invalid_key]).unwrap_err();
         assert_eq!(error, RecipientError::Unknown, "{invalid_key}");
         assert!(
             invalid_key.is_empty() || !error.to_string().contains(invalid_key),
@@ -344,7 +347,7 @@ fn rejects_invalid_keys_without_echoing_them() {
         );
     }
     assert_eq!(
-        Recipients::parse(&["passphrase", "passphrase"]),
+        parse_recipients(&["passphrase", "passphrase"]),
         Err(RecipientError::PassphraseWithKeys)
     );
     let prompter = ScriptedPrompter::with_secrets(&[]);

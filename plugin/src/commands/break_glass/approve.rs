@@ -5,8 +5,8 @@ use std::io::Write;
 use gatepass_break_glass::approver::{
     Approval, HolderResponse, PendingApproval, RoundTwo, approve_request,
 };
+use gatepass_break_glass::event::Event;
 use gatepass_break_glass::kit::Kit;
-use gatepass_break_glass::log::Event;
 use gatepass_break_glass::request::{Request, Signers, format_time};
 use rand_core::OsRng;
 use time::Duration;

@@ -1,6 +1,6 @@
 //! `close`: closes emergency sessions before they expire.
 
-use gatepass_break_glass::log::Event;
+use gatepass_break_glass::event::Event;
 use gatepass_break_glass::request::format_time;
 
 use super::BreakGlassContext;

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use gatepass_break_glass::encryption::{Prompter, Recipients};
+use gatepass_break_glass::encryption::{Prompter, parse_recipients};
+use gatepass_break_glass::event::Event;
 use gatepass_break_glass::keygen::{KitSpec, generate};
 use gatepass_break_glass::kit::{Holder, Kit, Server};
-use gatepass_break_glass::log::Event;
 use gatepass_break_glass::name::Name;
 use gatepass_break_glass::request::format_time;
 use rand_core::OsRng;
@@ -242,7 +242,7 @@ fn kit_spec(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<KitSpec, Bre
     }
     let holders = holders
         .into_iter()
-        .map(|(name, keys)| match Recipients::parse(&keys) {
+        .map(|(name, keys)| match parse_recipients(&keys) {
             Ok(lock) => Ok(Holder { name, lock }),
             Err(source) => Err(BreakGlassError::Holder { name, source }),
         });

@@ -6,8 +6,8 @@
 //! issuer's own keys.
 
 use gatepass_break_glass::certificate::{GROUP, LeafError, USER_PREFIX, VerifiedLeaf};
+use gatepass_break_glass::event::Event;
 use gatepass_break_glass::kit::{Hash, Kit};
-use gatepass_break_glass::log::Event;
 use gatepass_break_glass::name::{Name, Reason};
 use gatepass_break_glass::request::RequestKind;
 use x509_parser::certificate::X509Certificate;
@@ -186,7 +186,7 @@ impl EmergencySession {
 #[cfg(test)]
 mod tests {
     use fakes::quorum::Quorum;
-    use gatepass_break_glass::requester::Grant;
+    use gatepass_break_glass::grant::Grant;
     use serde_json::{Value, json};
     use x509_parser::pem::parse_x509_pem;
 

@@ -5,13 +5,13 @@ use serde_json::{Value, json};
 use x509_cert_before::TbsCertificate;
 use x509_cert_before::der::asn1::OctetString;
 use x509_cert_before::der::oid::AssociatedOid as _;
-use x509_cert_before::der::{Decode, Encode};
+use x509_cert_before::der::{Any, Decode, Encode};
 use x509_cert_before::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
 
 use super::*;
 use crate::approver::RoundTwo;
 use crate::armor::read;
-use crate::requester::verify_share;
+use crate::grant::verify_share;
 use crate::words::sha256;
 
 const ALICE: &str = include_str!("first_release/alice.share");
@@ -64,7 +64,7 @@ fn stored_kits_keep_their_hashes() {
         // Kits are read without age, which relies on their keys being in canonical form.
         for holder in &kit.payload().holders {
             assert_eq!(
-                Recipients::parse(holder.lock.as_strings()).unwrap(),
+                parse_recipients(holder.lock.as_strings()).unwrap(),
                 holder.lock
             );
         }
@@ -173,7 +173,8 @@ fn reencode<T: for<'a> Decode<'a> + Encode>(value: &OctetString) -> OctetString 
 fn encoding_is_stable_across_library_versions() {
     let (kit, _) = generate_kit(2);
     let leaf = begin_ceremony(&kit, &[]).request().message(&kit).unwrap();
-    let ca = kit.ca().tbs_certificate().unwrap();
+    let ca_parts = Vec::<Any>::from_der(kit.certificate()).unwrap();
+    let ca = ca_parts[0].to_der().unwrap();
     for tbs in [leaf, ca] {
         let mut parsed = TbsCertificate::from_der(&tbs).unwrap();
         // Parsing preserves the raw bytes of names and extensions, so rebuild them to make the
