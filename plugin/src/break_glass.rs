@@ -1,4 +1,4 @@
-//! Break-glass state on this machine. The ceremony itself is in the crate `gatepass-break-glass`,
+//! Break-glass state on this machine. The ceremony itself is in the crate `gatepass-ceremony`,
 //! and its subcommands are in [`crate::commands::break_glass`].
 //!
 //! A certificate signed by a quorum is stored as an emergency [`session`]. `get-credential` returns

@@ -3,15 +3,15 @@
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
-use gatepass_break_glass::approver::ApprovalError;
-use gatepass_break_glass::encryption::IdentityError;
 use gatepass_break_glass::issuers::IssuersError;
-use gatepass_break_glass::keygen::KeygenError;
 use gatepass_break_glass::kit::KitError;
 use gatepass_break_glass::name::{Name, NameError};
 use gatepass_break_glass::recipients::RecipientError;
-use gatepass_break_glass::requester::CeremonyError;
-use gatepass_break_glass::share::ShareError;
+use gatepass_ceremony::approver::ApprovalError;
+use gatepass_ceremony::encryption::IdentityError;
+use gatepass_ceremony::keygen::KeygenError;
+use gatepass_ceremony::requester::CeremonyError;
+use gatepass_ceremony::share::ShareError;
 
 use crate::error::CommandError;
 use crate::os::paths::PathsError;

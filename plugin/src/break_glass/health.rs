@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use gatepass_break_glass::kit::Kit;
-use gatepass_break_glass::log;
 use gatepass_break_glass::name::Name;
+use gatepass_ceremony::log;
 use serde::Serialize;
 use time::{Duration, OffsetDateTime};
 
@@ -176,9 +176,9 @@ impl KitHealth {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use gatepass_break_glass::encryption::parse_recipients;
-    use gatepass_break_glass::keygen::{KitSpec, generate};
     use gatepass_break_glass::kit::{Holder, Server};
+    use gatepass_ceremony::encryption::parse_recipients;
+    use gatepass_ceremony::keygen::{KitSpec, generate};
     use rand_core::OsRng;
     use time::macros::datetime;
 

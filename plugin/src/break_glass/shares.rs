@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use gatepass_break_glass::encryption::{self, Prompter};
 use gatepass_break_glass::kit::Kit;
-use gatepass_break_glass::share::{Share, ShareError, ShareFile};
+use gatepass_ceremony::encryption;
+use gatepass_ceremony::encryption::Prompter;
+use gatepass_ceremony::share::{Share, ShareError, ShareFile};
 
 use super::error::BreakGlassError;
 use super::files::{read_private_key, read_text};

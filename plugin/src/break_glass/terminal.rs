@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use gatepass_break_glass::armor::{Armored, Block, ParsedLine, Reader};
-use gatepass_break_glass::encryption::Prompter;
+use gatepass_ceremony::encryption::Prompter;
 use zeroize::Zeroizing;
 
 use super::error::BreakGlassError;
@@ -264,8 +264,8 @@ impl Prompter for CeremonyTerminal {
 
 #[cfg(test)]
 mod tests {
-    use gatepass_break_glass::approver::RoundTwo;
     use gatepass_break_glass::kit::Hash;
+    use gatepass_ceremony::approver::RoundTwo;
 
     use super::*;
     use crate::os::platform::piped_input;

@@ -29,8 +29,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use gatepass_break_glass::event::Event;
-use gatepass_break_glass::log::Entry;
 use gatepass_break_glass::name::Name;
+use gatepass_ceremony::log::Entry;
 
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::log_file;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use data_encoding::{BASE64, BASE64URL_NOPAD, HEXLOWER, HEXUPPER};
 use frost_ed25519::keys::{KeyPackage, reconstruct};
-use gatepass_break_glass::share::Share;
+use gatepass_ceremony::share::Share;
 use harness::break_glass::participant::{KeyKind, Participant};
 use harness::break_glass::quorum::{OPEN_ARGS, Quorum, log_file};
 use harness::system::memory::count_occurrences;

@@ -6,8 +6,8 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use gatepass_break_glass::encryption::{Prompter, read_identities};
-use gatepass_break_glass::share::Share;
+use gatepass_ceremony::encryption::{Prompter, read_identities};
+use gatepass_ceremony::share::Share;
 use harness::break_glass::participant::{KeyKind, Participant};
 use harness::break_glass::piped_process::PipedProcess;
 use harness::break_glass::quorum::{

@@ -1,15 +1,15 @@
 //! An in-memory break-glass quorum that signs without prompting.
 
 use data_encoding::BASE64;
-use gatepass_break_glass::encryption::parse_recipients;
 use gatepass_break_glass::grant::{Certificate, Grant};
 use gatepass_break_glass::issuers::Issuers;
-use gatepass_break_glass::keygen::{KitSpec, generate};
 use gatepass_break_glass::kit::{Holder, Kit, SYSTEM_CAS, Server};
 use gatepass_break_glass::name::Name;
 use gatepass_break_glass::request::{BACKDATE, RequestKind};
-use gatepass_break_glass::requester::Ceremony;
-use gatepass_break_glass::share::Share;
+use gatepass_ceremony::encryption::parse_recipients;
+use gatepass_ceremony::keygen::{KitSpec, generate};
+use gatepass_ceremony::requester::Ceremony;
+use gatepass_ceremony::share::Share;
 use rand_core::OsRng;
 use time::macros::datetime;
 use time::{Duration, OffsetDateTime};

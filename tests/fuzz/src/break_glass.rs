@@ -3,21 +3,19 @@
 use std::sync::LazyLock;
 
 use data_encoding::BASE64;
-use gatepass_break_glass::approver::{HolderResponse, RoundTwo};
 use gatepass_break_glass::armor;
 use gatepass_break_glass::kit::Kit;
-use gatepass_break_glass::log::Report;
 use gatepass_break_glass::request::Request;
+use gatepass_ceremony::approver::{HolderResponse, RoundTwo};
+use gatepass_ceremony::log::Report;
 use serde_json::json;
 
 use crate::{Target, assert_terminal_safe, to_seeds};
 
-const SHARE: &str =
-    include_str!("../../../issuer/shared/break-glass/src/tests/first_release/alice.share");
-const REQUEST: &str =
-    include_str!("../../../issuer/shared/break-glass/src/tests/first_release/request.txt");
+const SHARE: &str = include_str!("../../../plugin/ceremony/src/tests/first_release/alice.share");
+const REQUEST: &str = include_str!("../../../plugin/ceremony/src/tests/first_release/request.txt");
 const RESPONSE: &str =
-    include_str!("../../../issuer/shared/break-glass/src/tests/first_release/keys/answer.txt");
+    include_str!("../../../plugin/ceremony/src/tests/first_release/keys/answer.txt");
 
 static KIT: LazyLock<Kit> = LazyLock::new(|| Kit::parse(SHARE).expect("a kit"));
 

@@ -177,7 +177,7 @@ fn decode_complete(base64: &str) -> Option<Vec<u8>> {
 
 /// Reverts the typographic substitutions that chat programs make. Returns `None` for invisible
 /// line-breaking hints.
-pub(crate) fn normalize(c: char) -> Option<char> {
+pub fn normalize(c: char) -> Option<char> {
     match c {
         '\u{ad}' | '\u{200b}'..='\u{200d}' | '\u{2060}' | '\u{feff}' => None,
         '\u{2010}'..='\u{2015}' | '\u{2212}' => Some('-'),

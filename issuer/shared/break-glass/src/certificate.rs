@@ -2,8 +2,8 @@
 //!
 //! Each holder builds the bytes to sign locally from the approved request, and never accepts them
 //! from another party. Every release must produce identical bytes, so this module sets each field
-//! explicitly and relies on DER being canonical. `tests/first_release` holds files from the first
-//! release that must stay valid.
+//! explicitly and relies on DER being canonical. The tests of `gatepass-ceremony` hold files from
+//! the first release that must stay valid.
 
 use std::ops::RangeInclusive;
 
@@ -273,7 +273,7 @@ fn read_leaf(tbs: &[u8]) -> Option<(VerifiedLeaf, [u8; 32])> {
 }
 
 /// Builds a certificate from its to-be-signed (TBS) part and the signature.
-pub(crate) fn assemble(tbs: &[u8], signature: &[u8]) -> der::Result<CertificateDer<'static>> {
+pub fn assemble(tbs: &[u8], signature: &[u8]) -> der::Result<CertificateDer<'static>> {
     let certificate = SignedCertificate {
         tbs: Any::from_der(tbs)?,
         algorithm: ed25519(),

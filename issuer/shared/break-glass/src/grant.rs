@@ -46,7 +46,7 @@ pub enum GrantError {
 
 /// Verifies each signature share and aggregates them. Only the holder of a key share can produce
 /// its signature share.
-pub(crate) fn aggregate_grant(
+pub fn aggregate_grant(
     kit: &Kit,
     request: Request,
     signers: Signers,
@@ -82,7 +82,7 @@ pub(crate) fn aggregate_grant(
 }
 
 /// Verifies one holder's signature share (RFC 9591, section 5.4).
-pub(crate) fn verify_share(
+pub fn verify_share(
     kit: &Kit,
     signers: &Signers,
     id: Identifier,

@@ -122,7 +122,7 @@ pub fn pinned_ca(server_ca: &str) -> Option<&str> {
 }
 
 /// The first line of the encrypted part of a share file.
-pub(crate) const AGE_HEADER: &str = "-----BEGIN AGE ENCRYPTED FILE-----";
+pub const AGE_HEADER: &str = "-----BEGIN AGE ENCRYPTED FILE-----";
 
 const VERSION: u8 = 2;
 
@@ -145,7 +145,7 @@ impl Kit {
     }
 
     /// Creates a signed kit. `sign` is called for [`signed_message`] and for the CA certificate.
-    pub(crate) fn sign(
+    pub fn sign(
         payload: &Payload,
         mut sign: impl FnMut(&[u8]) -> Result<Signature, frost_ed25519::Error>,
     ) -> Result<Self, KitError> {
@@ -196,7 +196,7 @@ impl Kit {
     }
 
     /// The armored message, without the file's introduction.
-    pub(crate) fn armored(&self) -> String {
+    pub fn armored(&self) -> String {
         self.file.armor()
     }
 
@@ -298,12 +298,12 @@ fn signed_message(payload: &str) -> Vec<u8> {
 }
 
 /// Encodes an Ed25519 signature (RFC 8032, section 5.1.6).
-pub(crate) fn signature_bytes(signature: &Signature) -> Vec<u8> {
+pub fn signature_bytes(signature: &Signature) -> Vec<u8> {
     signature.serialize().expect("a valid signature serializes")
 }
 
 /// The FROST identifier of the holder at a zero-based index.
-pub(crate) fn identifier(index: usize) -> Result<Identifier, frost_ed25519::Error> {
+pub fn identifier(index: usize) -> Result<Identifier, frost_ed25519::Error> {
     let number = u16::try_from(index + 1).unwrap_or_default();
     Identifier::try_from(number)
 }
@@ -381,7 +381,7 @@ impl Payload {
 }
 
 /// Validates a kit's cluster name, URLs and server CA.
-pub(crate) fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<(), KitError> {
+pub fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<(), KitError> {
     // The name is shown to approvers in a table row, so it must not be able to imitate other rows.
     if cluster.len() > 100 || !is_one_line(cluster) {
         return Err(KitError::Invalid(
@@ -430,7 +430,7 @@ pub(crate) fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<()
 
 /// Validates the threshold and the holders. No user may form a quorum alone, so duplicate names and
 /// shared keys are rejected.
-pub(crate) fn check_quorum(threshold: usize, holders: &[Holder]) -> Result<(), KitError> {
+pub fn check_quorum(threshold: usize, holders: &[Holder]) -> Result<(), KitError> {
     if threshold < 2 {
         return Err(KitError::Invalid(
             "the threshold must be at least 2, so that no holder can gain access alone".into(),
@@ -463,7 +463,7 @@ pub(crate) fn check_quorum(threshold: usize, holders: &[Holder]) -> Result<(), K
 /// The SHA-256 of a kit or a request, serialized as 64 lowercase hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Hash(pub(crate) [u8; 32]);
+pub struct Hash(pub [u8; 32]);
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a hash must be 64 lowercase hexadecimal digits")]

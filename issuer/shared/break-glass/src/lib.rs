@@ -1,33 +1,24 @@
-//! The break-glass ceremony: a quorum of share holders signs a client certificate that is valid for
-//! at most an hour.
+//! Verifies break-glass kits and certificates, for both the plugin and the issuer.
 //!
-//! The CA's complete private key is never computed. [`keygen`] creates one [`share`] of the key for
-//! each holder (FROST threshold signatures, RFC 9591), protected by [`encryption`]. The [`kit`] is
-//! a public file with the CA's public key and the list of holders.
-//!
-//! A user who needs access creates a [`request`]. Holders at the same machine sign in the
-//! [`requester`]'s process, and remote holders sign on their own machines ([`approver`]). The two
-//! sides exchange ASCII-armored messages ([`armor`]). The [`log`] proves who signed.
+//! **Start at [`kit::Kit`]**, the public file with a CA's public key, its holders and their
+//! [`recipients`]. A quorum of holders signs a [`request`], which yields a [`grant`] with a client
+//! [`certificate`] that is valid for at most an hour. An [`event`] carries the proof of who signed.
+//! Kits and requests travel as text ([`armor`]), and users compare them by their [`words`].
 //!
 //! A kit belongs to one cluster or to a fleet. A fleet kit names no cluster, so each of its
 //! requests and certificates lists [`issuers`].
+//!
+//! This crate handles no secrets: key generation, shares and signing are in `gatepass-ceremony`.
+//! The issuer's core uses it, so it may depend only on `gatepass-escape` and on libraries for
+//! signatures and encodings. It must not depend on age, or do any I/O.
 
-pub mod approver;
 pub mod armor;
 pub mod certificate;
-pub mod encryption;
 pub mod event;
 pub mod grant;
 pub mod issuers;
-pub mod keygen;
 pub mod kit;
-pub mod log;
 pub mod name;
 pub mod recipients;
 pub mod request;
-pub mod requester;
-pub mod share;
 pub mod words;
-
-#[cfg(test)]
-mod tests;

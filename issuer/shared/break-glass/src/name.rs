@@ -6,7 +6,7 @@ pub(crate) use gatepass_escape::is_one_line;
 use serde::{Deserialize, Serialize};
 
 /// An untrusted string in an error value. It is escaped when displayed.
-pub(crate) type Escaped = gatepass_escape::Escaped<String>;
+pub type Escaped = gatepass_escape::Escaped<String>;
 
 /// The name of a holder or requester. It appears in certificate subjects, file names and terminal
 /// output, so it is limited to 1 to 64 characters from `A-Z a-z 0-9 . _ @ -` and must start with a

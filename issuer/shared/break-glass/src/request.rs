@@ -107,7 +107,7 @@ pub enum RequestError {
 }
 
 impl Request {
-    pub(crate) fn new(terms: Terms) -> Self {
+    pub fn new(terms: Terms) -> Self {
         Self {
             text: serde_json::to_string(&terms).expect("a request serializes to JSON"),
             terms,
@@ -143,7 +143,7 @@ impl Request {
         ))
     }
 
-    pub(crate) fn expiry(&self, seconds: u32) -> OffsetDateTime {
+    pub fn expiry(&self, seconds: u32) -> OffsetDateTime {
         self.terms
             .time
             .saturating_add(Duration::seconds(seconds.into()) - BACKDATE)

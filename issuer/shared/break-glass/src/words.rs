@@ -15,7 +15,7 @@ use bip39::Language;
 pub struct Words<const N: usize = 6>([u16; N]);
 
 impl<const N: usize> Words<N> {
-    pub(crate) fn from_hash(hash: &[u8; 32]) -> Self {
+    pub fn from_hash(hash: &[u8; 32]) -> Self {
         Self(std::array::from_fn(|word| {
             (0..11).fold(0, |bits, bit| {
                 let position = word * 11 + bit;
@@ -48,7 +48,7 @@ impl<const N: usize> fmt::Display for Words<N> {
 
 /// SHA-256 of the concatenated parts. Callers that need a domain separator pass it as the first
 /// part.
-pub(crate) fn sha256(parts: &[&[u8]]) -> [u8; 32] {
+pub fn sha256(parts: &[&[u8]]) -> [u8; 32] {
     let hash = digest(&SHA256, &parts.concat());
     hash.as_ref().try_into().expect("SHA-256 has 32 bytes")
 }

@@ -8,7 +8,7 @@ use crate::os::platform::piped_input;
 macro_rules! first_release {
     ($file:literal) => {
         include_str!(concat!(
-            "../../../../issuer/shared/break-glass/src/tests/first_release/keys/",
+            "../../../ceremony/src/tests/first_release/keys/",
             $file
         ))
     };

@@ -2,12 +2,12 @@
 
 use std::io::Write;
 
-use gatepass_break_glass::approver::{
-    Approval, HolderResponse, PendingApproval, RoundTwo, approve_request,
-};
 use gatepass_break_glass::event::Event;
 use gatepass_break_glass::kit::Kit;
 use gatepass_break_glass::request::{Request, Signers, format_time};
+use gatepass_ceremony::approver::{
+    Approval, HolderResponse, PendingApproval, RoundTwo, approve_request,
+};
 use rand_core::OsRng;
 use time::Duration;
 

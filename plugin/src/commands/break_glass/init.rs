@@ -4,12 +4,12 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use gatepass_break_glass::encryption::{Prompter, parse_recipients};
 use gatepass_break_glass::event::Event;
-use gatepass_break_glass::keygen::{KitSpec, generate};
 use gatepass_break_glass::kit::{Holder, Kit, Server};
 use gatepass_break_glass::name::Name;
 use gatepass_break_glass::request::format_time;
+use gatepass_ceremony::encryption::{Prompter, parse_recipients};
+use gatepass_ceremony::keygen::{KitSpec, generate};
 use rand_core::OsRng;
 
 use super::BreakGlassContext;

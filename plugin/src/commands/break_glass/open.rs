@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::io::Write;
 
 use data_encoding::BASE64;
-use gatepass_break_glass::approver::HolderResponse;
 use gatepass_break_glass::armor::Armored;
 use gatepass_break_glass::certificate::{LIFETIMES, USER_PREFIX};
 use gatepass_break_glass::event::Event;
@@ -13,8 +12,9 @@ use gatepass_break_glass::issuers::Issuers;
 use gatepass_break_glass::kit::Kit;
 use gatepass_break_glass::name::{Name, Reason};
 use gatepass_break_glass::request::{Request, RequestKind, format_time};
-use gatepass_break_glass::requester::{Ceremony, CeremonyError, NextStep};
-use gatepass_break_glass::share::Share;
+use gatepass_ceremony::approver::HolderResponse;
+use gatepass_ceremony::requester::{Ceremony, CeremonyError, NextStep};
+use gatepass_ceremony::share::Share;
 use rand_core::OsRng;
 use time::Duration;
 

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use gatepass_break_glass::log;
+use gatepass_ceremony::log;
 
 use super::BreakGlassContext;
 use crate::break_glass::error::BreakGlassError;

@@ -1,12 +1,13 @@
 //! Attacks on a ceremony, and the checks that detect them.
 
 use frost_ed25519::{SigningPackage, round2};
+use gatepass_break_glass::armor;
+use gatepass_break_glass::armor::Armored as _;
+use gatepass_break_glass::kit::KitError;
+use gatepass_break_glass::request::RequestError;
 
 use super::*;
 use crate::approver::{ApprovalError, RoundTwo};
-use crate::armor::{self, Armored as _};
-use crate::kit::KitError;
-use crate::request::RequestError;
 use crate::requester::CeremonyError;
 
 /// Modifies a serialized request, as an attacker who relays it could.
@@ -105,7 +106,7 @@ fn rejects_kit_whose_issuer_url_equals_server_url() {
     assert!(error.contains("only as the server"), "{error}");
     let server = spec.server.as_mut().unwrap();
     server.issuer = None;
-    server.ca = crate::kit::SYSTEM_CAS.into();
+    server.ca = gatepass_break_glass::kit::SYSTEM_CAS.into();
     assert!(spec.check().is_ok());
 }
 

@@ -7,15 +7,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use gatepass_break_glass::certificate::USER_PREFIX;
+use gatepass_break_glass::event::Event;
+use gatepass_break_glass::grant::verify_share;
+use gatepass_break_glass::kit::Kit;
+use gatepass_break_glass::name::{Escaped, Name};
+use gatepass_break_glass::request::{Request, RequestKind, format_time};
 use serde::{Deserialize, Serialize};
 use time::{OffsetDateTime, UtcOffset};
-
-use crate::certificate::USER_PREFIX;
-use crate::event::Event;
-use crate::grant::verify_share;
-use crate::kit::Kit;
-use crate::name::{Escaped, Name};
-use crate::request::{Request, RequestKind, format_time};
 
 /// One log entry. It contains no secrets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -1,9 +1,10 @@
 //! Kits for a fleet, whose requests and certificates list gateways.
 
+use gatepass_break_glass::certificate::LeafError;
+use gatepass_break_glass::issuers::{IssuersError, MAX_ISSUERS};
+use gatepass_break_glass::request::{RequestError, Terms};
+
 use super::*;
-use crate::certificate::LeafError;
-use crate::issuers::{IssuersError, MAX_ISSUERS};
-use crate::request::{RequestError, Terms};
 
 const EU: &str = "https://eu.example";
 const US: &str = "https://us.example:8443";

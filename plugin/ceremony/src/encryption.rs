@@ -9,10 +9,9 @@ use age::armor::ArmoredReader;
 use age::plugin::RecipientPluginV1;
 use age::secrecy::SecretString;
 use age::{Callbacks, IdentityFile, encrypted};
+use gatepass_break_glass::name::Escaped;
+use gatepass_break_glass::recipients::{RecipientError, Recipients, without_comment};
 use zeroize::Zeroizing;
-
-use crate::name::Escaped;
-use crate::recipients::{RecipientError, Recipients, without_comment};
 
 /// Prompts the user when a key needs a passphrase, a PIN or a touch. All strings passed to these
 /// methods are safe to print on a terminal.

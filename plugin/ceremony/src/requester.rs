@@ -3,17 +3,19 @@
 use frost_ed25519::keys::KeyPackage;
 use frost_ed25519::round1::{self, SigningNonces};
 use frost_ed25519::{Error as FrostError, Identifier, SigningPackage, round2};
+use gatepass_break_glass::grant::{
+    Grant, GrantError, SignatureShares, aggregate_grant, verify_share,
+};
+use gatepass_break_glass::issuers::Issuers;
+use gatepass_break_glass::kit::Kit;
+use gatepass_break_glass::name::Name;
+use gatepass_break_glass::request::{Request, RequestError, RequestKind, Signers, Terms};
+use gatepass_break_glass::words::Words;
 use rand_core::{CryptoRng, RngCore};
 use time::OffsetDateTime;
 
 use crate::approver::{HolderResponse, RoundTwo};
-use crate::grant::{Grant, GrantError, SignatureShares, aggregate_grant, verify_share};
-use crate::issuers::Issuers;
-use crate::kit::Kit;
-use crate::name::Name;
-use crate::request::{Request, RequestError, RequestKind, Signers, Terms};
 use crate::share::Share;
-use crate::words::Words;
 
 pub struct Ceremony<'k> {
     kit: &'k Kit,

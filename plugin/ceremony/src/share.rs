@@ -10,13 +10,13 @@ use age::secrecy::SecretString;
 use age::{DecryptError, Decryptor, EncryptError, Encryptor, scrypt};
 use data_encoding::{BASE64, HEXLOWER};
 use frost_ed25519::keys::{KeyPackage, VerifyingShare};
+use gatepass_break_glass::armor::normalize;
+use gatepass_break_glass::kit::{AGE_HEADER, Hash, Kit, KitError};
+use gatepass_break_glass::name::{Escaped, Name};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::armor::normalize;
 use crate::encryption::{MAX_WORK_FACTOR, Prompter, age_recipients, error_summary};
-use crate::kit::{AGE_HEADER, Hash, Kit, KitError};
-use crate::name::{Escaped, Name};
 
 /// One holder's share, and the kit that it belongs to. The secret part is zeroized when this is
 /// dropped.

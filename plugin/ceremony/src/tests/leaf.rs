@@ -4,15 +4,15 @@
 use std::str::FromStr as _;
 use std::time::Duration;
 
+use gatepass_break_glass::certificate::{LeafError, assemble};
+use gatepass_break_glass::kit::signature_bytes;
 use x509_cert_before::der::asn1::UtcTime;
 use x509_cert_before::der::{Decode as _, DecodePem as _, Encode as _};
 use x509_cert_before::name::Name as Subject;
 use x509_cert_before::{Certificate, TbsCertificate};
 
 use super::*;
-use crate::certificate::{LeafError, assemble};
 use crate::keygen::sign_with_keys;
-use crate::kit::signature_bytes;
 
 struct Fixture {
     kit: Kit,

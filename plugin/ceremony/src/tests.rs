@@ -8,6 +8,13 @@ mod leaf;
 use std::sync::{Arc, Mutex};
 
 use data_encoding::BASE64;
+use gatepass_break_glass::event::Event;
+use gatepass_break_glass::grant::Grant;
+use gatepass_break_glass::issuers::Issuers;
+use gatepass_break_glass::kit::{Holder, Kit, Server};
+use gatepass_break_glass::name::{Name, Reason};
+use gatepass_break_glass::recipients::{RecipientError, Recipients};
+use gatepass_break_glass::request::{Request, RequestKind};
 use rand_core::OsRng;
 use time::OffsetDateTime;
 use time::macros::datetime;
@@ -15,15 +22,8 @@ use zeroize::Zeroizing;
 
 use crate::approver::{Approval, HolderResponse, approve_request};
 use crate::encryption::{Prompter, parse_recipients, read_identities};
-use crate::event::Event;
-use crate::grant::Grant;
-use crate::issuers::Issuers;
 use crate::keygen::{KitSpec, generate};
-use crate::kit::{Holder, Kit, Server};
 use crate::log::{Entry, Report, last_drills};
-use crate::name::{Name, Reason};
-use crate::recipients::{RecipientError, Recipients};
-use crate::request::{Request, RequestKind};
 use crate::requester::{Ceremony, NextStep};
 use crate::share::{Share, ShareError};
 

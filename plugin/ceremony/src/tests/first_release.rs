@@ -1,6 +1,9 @@
 //! Files that the first release wrote must stay readable. A holder may need their key share twenty
 //! years from now, to sign together with holders who run other releases.
 
+use gatepass_break_glass::armor::read;
+use gatepass_break_glass::grant::verify_share;
+use gatepass_break_glass::words::sha256;
 use serde_json::{Value, json};
 use x509_cert_before::TbsCertificate;
 use x509_cert_before::der::asn1::OctetString;
@@ -10,9 +13,6 @@ use x509_cert_before::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
 
 use super::*;
 use crate::approver::RoundTwo;
-use crate::armor::read;
-use crate::grant::verify_share;
-use crate::words::sha256;
 
 const ALICE: &str = include_str!("first_release/alice.share");
 const BOB: &str = include_str!("first_release/bob.share");

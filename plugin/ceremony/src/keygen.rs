@@ -8,10 +8,12 @@ use frost_ed25519::keys::{KeyPackage, PublicKeyPackage, dkg};
 use frost_ed25519::{
     Error as FrostError, Identifier, Signature, SigningPackage, aggregate, round1, round2,
 };
+use gatepass_break_glass::kit::{
+    Holder, Kit, KitError, Payload, Server, check_cluster, check_quorum, identifier,
+};
 use rand_core::{CryptoRng, RngCore};
 use time::OffsetDateTime;
 
-use crate::kit::{Holder, Kit, KitError, Payload, Server, check_cluster, check_quorum, identifier};
 use crate::share::Share;
 
 #[derive(Clone, Debug)]

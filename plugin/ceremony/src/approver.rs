@@ -8,13 +8,13 @@
 use frost_ed25519::round1::{self, SigningCommitments, SigningNonces};
 use frost_ed25519::round2::{self, SignatureShare};
 use frost_ed25519::{Error as FrostError, SigningPackage};
+use gatepass_break_glass::armor::Armored;
+use gatepass_break_glass::kit::Hash;
+use gatepass_break_glass::name::Name;
+use gatepass_break_glass::request::{Request, RequestError, Signers};
 use rand_core::{CryptoRng, RngCore};
 use serde::{Deserialize, Serialize};
 
-use crate::armor::Armored;
-use crate::kit::Hash;
-use crate::name::Name;
-use crate::request::{Request, RequestError, Signers};
 use crate::share::Share;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
