@@ -18,6 +18,9 @@ pub use revocation::{
 pub use scoped::{ApproveArgs, ContextArgs, DelegationArgs, LendArgs, RequestsArgs, SudoArgs};
 pub use setup::{FleetArgs, SetupArgs, parse_ca_hash};
 
+use crate::auth::login::{self, LoginOptions};
+use crate::config::settings::TargetOptions;
+
 /// Log in to Kubernetes with OpenID Connect and short-lived client certificates.
 #[derive(Debug, Parser)]
 #[command(name = "kubectl-gatepass", bin_name = "kubectl gatepass", version, max_term_width = 100, after_help = help::EXAMPLES)]
@@ -216,6 +219,16 @@ pub struct TargetArgs {
     pub profile: Option<String>,
 }
 
+impl TargetArgs {
+    pub fn options(&self) -> TargetOptions {
+        TargetOptions {
+            issuer: self.issuer.clone(),
+            issuer_ca: self.issuer_ca.clone(),
+            profile: self.profile.clone(),
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default, Args)]
 pub struct GetCredentialArgs {
     #[command(flatten)]
@@ -275,9 +288,26 @@ pub struct LoginArgs {
 }
 
 impl LoginArgs {
+    pub fn options(&self) -> LoginOptions {
+        let flow = self.flow.map(|flow| match flow {
+            LoginFlow::Browser => login::LoginFlow::Browser,
+            LoginFlow::Paste => login::LoginFlow::Paste,
+            LoginFlow::Device => login::LoginFlow::Device,
+        });
+
+        LoginOptions {
+            issuer: self.issuer.clone(),
+            idp: self.idp.clone(),
+            idp_ca: self.idp_ca.clone(),
+            browser_command: self.browser_command.clone(),
+            flow,
+            replaces: self.replaces.clone(),
+        }
+    }
+
     /// Returns the options that this command shares with `get-credential`.
-    pub fn target(&self) -> TargetArgs {
-        TargetArgs {
+    pub fn target(&self) -> TargetOptions {
+        TargetOptions {
             issuer: self.issuer.clone(),
             issuer_ca: self.issuer_ca.clone(),
             profile: self.profile.clone(),
@@ -312,8 +342,8 @@ pub struct LogoutArgs {
 
 impl LogoutArgs {
     /// Returns the options that this command shares with `get-credential`.
-    pub fn target(&self) -> TargetArgs {
-        TargetArgs {
+    pub fn target(&self) -> TargetOptions {
+        TargetOptions {
             issuer: self.issuer.clone(),
             issuer_ca: None,
             profile: self.profile.clone(),

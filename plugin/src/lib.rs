@@ -55,7 +55,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use crate::auth::context::AuthContext;
-use crate::cli::{Command, ContextArgs, SetupArgs, TargetArgs};
+use crate::cli::{Command, ContextArgs, SetupArgs};
 // Parsers of untrusted input in private modules, exported for `tests/fuzz`.
 pub use crate::clients::{
     exec_credential::ExecInfo,
@@ -70,7 +70,7 @@ use crate::commands::{
     completion, context, doctor, get_credential, lend, login, logout, renew_streams, revocation,
     status, sudo, who,
 };
-use crate::config::settings::{ConfigFile, Environment, Settings};
+use crate::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
 use crate::error::{Error, with_hint};
 use crate::os::clock::SystemClock;
 use crate::os::logging;
@@ -122,7 +122,7 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
             ui,
         })
     };
-    let select = |context: &Option<String>, default: TargetArgs| match context {
+    let select = |context: &Option<String>, default: TargetOptions| match context {
         Some(name) => context::resolve(name, env, &paths(env)?),
         None => Ok((default, None)),
     };
@@ -133,13 +133,14 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         }
         Command::RenewStreams(target) => {
             detach();
-            renew_streams::renew_streams(&target, env, &paths(env)?, clock)
+            renew_streams::renew_streams(&target.options(), env, &paths(env)?, clock)
         }
         Command::Setup(args) => run_setup(&args, env, out),
         Command::Login(args) => {
             let (target, route) = select(&args.context, args.target())?;
             let (paths, settings) = paths_and_settings(&target, env)?;
-            login::login(&args, route.as_ref(), &settings, &paths, clock, ui)
+            let options = args.options();
+            login::login(&options, route.as_ref(), &settings, &paths, clock, ui)
         }
         Command::Logout { args, context } => {
             let (target, _) = select(&context, args.target())?;
@@ -150,7 +151,7 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         // session.
         #[cfg(unix)]
         Command::Ssh { mut args, context } => {
-            let (target, _) = select(&context, TargetArgs::default())?;
+            let (target, _) = select(&context, TargetOptions::default())?;
             args.issuer.extend(target.issuer);
             args.profile = target.profile.or(args.profile);
             commands::ssh::ssh(&args, env, &paths(env)?, clock)
@@ -175,12 +176,12 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
             sudo::list(args.output, at, out).await
         }),
         Command::Status(args) => {
-            let (paths, settings) = paths_and_settings(&TargetArgs::default(), env)?;
-            let (selected, _) = select(&args.context, TargetArgs::default())?;
+            let (paths, settings) = paths_and_settings(&TargetOptions::default(), env)?;
+            let (selected, _) = select(&args.context, TargetOptions::default())?;
             status::status(args.format.output, &selected, &settings, &paths, clock, out)
         }
         Command::Doctor(args) => {
-            let (paths, settings) = paths_and_settings(&TargetArgs::default(), env)?;
+            let (paths, settings) = paths_and_settings(&TargetOptions::default(), env)?;
             block_on(doctor::doctor(&args, &settings, env, &paths, clock, out))?
         }
         Command::Revoke(args) if args.selection.is_set() => fleet::revoke(&args, &fleet()?, out),
@@ -199,7 +200,7 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         Command::Revocations(args) => revocation::revocations(&args),
         Command::BreakGlass { command } => {
             let paths = paths(env)?;
-            let settings = settings(&TargetArgs::default(), env, &paths);
+            let settings = settings(&TargetOptions::default(), env, &paths);
             commands::break_glass::run(command, settings, env, &paths, clock, out)
         }
         Command::Version { path: true } => {
@@ -257,13 +258,16 @@ fn paths(env: &Environment) -> Result<Paths, Error> {
 }
 
 /// Loads the settings, and starts logging.
-fn settings(target: &TargetArgs, env: &Environment, paths: &Paths) -> Result<Settings, Error> {
+fn settings(target: &TargetOptions, env: &Environment, paths: &Paths) -> Result<Settings, Error> {
     let settings = Settings::for_user(target, env, ConfigFile::read(&paths.config_file())?)?;
     logging::start(settings.log_level());
     Ok(settings)
 }
 
-fn paths_and_settings(target: &TargetArgs, env: &Environment) -> Result<(Paths, Settings), Error> {
+fn paths_and_settings(
+    target: &TargetOptions,
+    env: &Environment,
+) -> Result<(Paths, Settings), Error> {
     let paths = paths(env)?;
     settings(target, env, &paths).map(|settings| (paths, settings))
 }

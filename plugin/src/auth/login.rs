@@ -15,6 +15,7 @@ mod trust;
 mod workload;
 
 use std::cell::Cell;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use browser::PendingResponse;
@@ -33,7 +34,6 @@ use crate::auth::attempts::Stage;
 use crate::auth::context::{AuthContext, TrustedContext};
 use crate::auth::credential::Credential;
 use crate::auth::{background, exchange, store};
-use crate::cli::{LoginArgs, LoginFlow};
 use crate::clients::issuer::{IssuerError, proxy};
 use crate::clients::oidc::Provider;
 use crate::config::settings::Settings;
@@ -46,6 +46,34 @@ use crate::os::terminal::is_completing;
 use crate::session::{Commitment, LoginCa, Session, Tokens};
 use crate::text::escape::Escaped;
 use crate::text::hints::login_command;
+
+/// The user's choices for one login. A login that kubectl starts uses the defaults, because a
+/// kubeconfig must not control these.
+#[derive(Clone, Debug, Default)]
+pub struct LoginOptions {
+    /// The issuer's URL, if the user typed it. That is their consent to trust a new issuer.
+    pub issuer: Option<String>,
+    /// The identity provider to use, if the cluster has several.
+    pub idp: Option<String>,
+    /// A PEM file with the identity provider's CA.
+    pub idp_ca: Option<PathBuf>,
+    /// The program that opens the login page.
+    pub browser_command: Option<String>,
+    pub flow: Option<LoginFlow>,
+    /// The issuer's previous URL, which is then no longer trusted.
+    pub replaces: Option<String>,
+}
+
+/// The way in which the user wants to log in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoginFlow {
+    /// With a browser on this machine.
+    Browser,
+    /// With a browser on any device, by pasting the redirect URL into the terminal.
+    Paste,
+    /// With a browser on any device, by entering a code.
+    Device,
+}
 
 /// Time allowed for a login's network requests, in addition to the time allowed for the user.
 const REQUESTS_TIMEOUT: Duration = Duration::from_secs(180);
@@ -83,7 +111,11 @@ impl SupportedFlow {
 
 /// Selects one of the flows that the issuer offers. Without a local browser the device flow is
 /// preferred, because typing a code is easier than pasting the redirect URL.
-fn choose_flow(ctx: &AuthContext<'_>, args: &LoginArgs, offered: &[Flow]) -> Option<SupportedFlow> {
+fn choose_flow(
+    ctx: &AuthContext<'_>,
+    args: &LoginOptions,
+    offered: &[Flow],
+) -> Option<SupportedFlow> {
     use SupportedFlow::{Browser, Device};
 
     let preference_order: &[SupportedFlow] = match args.flow {
@@ -98,7 +130,7 @@ fn choose_flow(ctx: &AuthContext<'_>, args: &LoginArgs, offered: &[Flow]) -> Opt
         .find(|flow| flow.is_in(offered))
 }
 
-fn opens_browser(ctx: &AuthContext<'_>, args: &LoginArgs) -> bool {
+fn opens_browser(ctx: &AuthContext<'_>, args: &LoginOptions) -> bool {
     match args.flow {
         Some(flow) => flow == LoginFlow::Browser,
         None => args.browser_command.is_some() || ctx.settings.has_browser,
@@ -111,7 +143,7 @@ struct FlowInput<'a> {
     /// The scopes, parameters and redirect port for this login.
     idp: &'a IdentityProvider,
     nonce: &'a str,
-    args: &'a LoginArgs,
+    args: &'a LoginOptions,
     /// Why a login is needed, for the prompt. `None` if the user ran `login` explicitly.
     reason: Option<&'a str>,
     stage: &'a Cell<Stage>,
@@ -179,7 +211,7 @@ pub struct Login<'a> {
 pub async fn log_in<'a>(
     ctx: &TrustedContext<'a>,
     login_lock: LockGuard,
-    args: &LoginArgs,
+    args: &LoginOptions,
     reason: Option<&str>,
 ) -> Result<LoggedIn<'a>, Error> {
     if let Some(source) = &ctx.settings.workload {
@@ -449,9 +481,9 @@ mod tests {
         ] {
             let mut home = FakeHome::new(UNREACHABLE_URL, true);
             home.settings.has_browser = has_browser;
-            let args = LoginArgs {
+            let args = LoginOptions {
                 flow: requested_flow,
-                ..LoginArgs::default()
+                ..LoginOptions::default()
             };
             let chosen = choose_flow(&home.context(), &args, offered);
             assert_eq!(

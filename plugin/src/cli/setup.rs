@@ -3,7 +3,8 @@ use std::path::PathBuf;
 use clap::Args;
 use data_encoding::HEXLOWER_PERMISSIVE;
 
-use super::{OutputFormat, TargetArgs};
+use super::OutputFormat;
+use crate::config::settings::TargetOptions;
 use crate::text::selector::{Labels, Selector};
 
 #[derive(Clone, Debug, Default, Args)]
@@ -86,10 +87,10 @@ impl FleetArgs {
 
 impl SetupArgs {
     /// Returns the options that this command shares with `get-credential`.
-    pub fn target(&self) -> TargetArgs {
-        TargetArgs {
+    pub fn target(&self) -> TargetOptions {
+        TargetOptions {
             issuer: self.issuer.clone(),
-            ..TargetArgs::default()
+            ..TargetOptions::default()
         }
     }
 }

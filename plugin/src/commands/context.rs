@@ -2,9 +2,8 @@
 //!
 //! A kubeconfig is untrusted, so the result only selects an issuer. It never makes one trusted.
 
-use crate::cli::TargetArgs;
 use crate::clients::kubeconfig::{Cluster, Config, KubeconfigError, server_url};
-use crate::config::settings::{ConfigFile, Environment, Settings};
+use crate::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
 use crate::error::{CommandError, Error};
 use crate::http::Route;
 use crate::os::paths::Paths;
@@ -44,7 +43,7 @@ pub fn resolve(
     name: &str,
     env: &Environment,
     paths: &Paths,
-) -> Result<(TargetArgs, Option<Route>), Error> {
+) -> Result<(TargetOptions, Option<Route>), Error> {
     let config = block_on(Config::read())?.map_err(SelectionError::from)?;
     let Some(entry) = config.contexts.iter().find(|entry| entry.name == name) else {
         return Err(SelectionError::Unknown(name.into()).into());
@@ -55,7 +54,7 @@ pub fn resolve(
     };
 
     // The environment overrides the cluster's extension, but not the user's exec entry.
-    let mut target = TargetArgs::default();
+    let mut target = TargetOptions::default();
     if user.names_issuer() || env.var("GATEPASS_ISSUER").is_none() {
         target.issuer = user.issuer(cluster).map(str::to_owned);
     }

@@ -25,11 +25,11 @@ pub use requests::requests;
 pub use revocation::{revoke, unrevoke};
 
 use crate::auth::batch::Batch;
-use crate::cli::{ConnectionArgs, SelectionArgs, TargetArgs};
+use crate::cli::{ConnectionArgs, SelectionArgs};
 use crate::clients::ssh_agent::with_signing_queue;
 use crate::commands::get_credential::invocation::{Invocation, Services};
 use crate::commands::lend::ancestor;
-use crate::config::settings::{ConfigFile, Environment, Settings};
+use crate::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
 use crate::config::trusted_issuers::TrustedIssuersFile;
 use crate::error::{Error, with_hint};
 use crate::os::clock::Clock;
@@ -85,7 +85,7 @@ impl Fleet<'_> {
     ) -> Result<Results<T>, Error> {
         ancestor::refuse_descendant()?;
         let config_file = ConfigFile::read(&self.paths.config_file())?;
-        let settings = Settings::for_user(&TargetArgs::default(), self.env, config_file)?;
+        let settings = Settings::for_user(&TargetOptions::default(), self.env, config_file)?;
         logging::start(settings.log_level());
         let store = settings.store(&self.paths)?;
         let services = Services {

@@ -1,9 +1,8 @@
 //! `login`: trusts an issuer and starts a new session.
 
 use crate::auth::context::{AuthContext, stored_session};
-use crate::auth::login::{self, lock_login, log_in, stored_fingerprint};
+use crate::auth::login::{self, LoginOptions, lock_login, log_in, stored_fingerprint};
 use crate::auth::renewal::renew;
-use crate::cli::LoginArgs;
 use crate::clients::kubeconfig::{Config, same_url};
 use crate::config::settings::{IssuerUrl, Settings, SettingsError};
 use crate::config::trusted_issuers::TrustedIssuersFile;
@@ -19,7 +18,7 @@ use crate::store;
 
 /// Trusts the issuer if it is new, and starts a new session even if one exists.
 pub fn login(
-    args: &LoginArgs,
+    args: &LoginOptions,
     route: Option<&Route>,
     settings: &Settings,
     paths: &Paths,

@@ -12,8 +12,7 @@ use crate::auth::context::{AuthContext, Purpose, TrustedContext};
 use crate::auth::credential::Credential;
 use crate::auth::renewal::renew;
 use crate::auth::streams::{Lease, Progress, keep_open};
-use crate::cli::TargetArgs;
-use crate::config::settings::{ConfigFile, Environment, Settings};
+use crate::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
 use crate::error::Error;
 use crate::os::clock::{Clock, sleep};
 use crate::os::paths::Paths;
@@ -21,7 +20,7 @@ use crate::os::runtime::block_on;
 use crate::os::terminal::Terminal;
 
 pub fn renew_streams(
-    target: &TargetArgs,
+    target: &TargetOptions,
     env: &Environment,
     paths: &Paths,
     clock: &dyn Clock,

@@ -13,10 +13,10 @@ use crate::auth::context::stored_session;
 use crate::auth::credential::{Credential, Freshness, Origin};
 use crate::auth::{advice, background};
 use crate::break_glass::session::EmergencySessionStore;
-use crate::cli::{OutputFormat, TargetArgs};
+use crate::cli::OutputFormat;
 use crate::clients::kubeconfig::Config;
 use crate::clients::oidc::account_name;
-use crate::config::settings::Settings;
+use crate::config::settings::{Settings, TargetOptions};
 use crate::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use crate::error::Error;
 use crate::os::clock::{Clock, from_rfc3339};
@@ -114,7 +114,7 @@ struct CredentialRow {
 /// Text output also shows open emergency sessions and any break-glass maintenance that is due.
 pub fn status(
     output: OutputFormat,
-    selected: &TargetArgs,
+    selected: &TargetOptions,
     settings: &Settings,
     paths: &Paths,
     clock: &dyn Clock,

@@ -22,7 +22,6 @@ use serde_json::Value;
 pub use token_source::TokenSource;
 use tracing::level_filters::LevelFilter;
 
-use crate::cli::TargetArgs;
 use crate::http::Trust;
 use crate::os::paths::{Paths, is_remote};
 use crate::store::{self, Store, StoreError};
@@ -183,6 +182,15 @@ impl fmt::Display for IssuerUrl {
 
 const DEFAULT_PROFILE: &str = "default";
 
+/// The issuer and profile that a command selects. These override all other sources of settings.
+#[derive(Clone, Debug, Default)]
+pub struct TargetOptions {
+    pub issuer: Option<String>,
+    /// A PEM file with the CA of the issuer's serving certificate.
+    pub issuer_ca: Option<PathBuf>,
+    pub profile: Option<String>,
+}
+
 /// The merged settings of one command. They do not change after they are built.
 #[derive(Debug)]
 pub struct Settings {
@@ -237,7 +245,7 @@ impl Settings {
     /// Builds the settings for `get-credential`. Fails if the kubeconfig contains a disallowed
     /// setting.
     pub fn for_kubectl(
-        target: &TargetArgs,
+        target: &TargetOptions,
         env: &Environment,
         extension: Option<&Value>,
         file: ConfigFile,
@@ -261,7 +269,7 @@ impl Settings {
 
     /// Builds the settings for a command that the user runs directly, which gets no exec extension.
     pub fn for_user(
-        target: &TargetArgs,
+        target: &TargetOptions,
         env: &Environment,
         file: ConfigFile,
     ) -> Result<Self, SettingsError> {
@@ -269,7 +277,7 @@ impl Settings {
     }
 
     fn merge(
-        target: &TargetArgs,
+        target: &TargetOptions,
         env: &Environment,
         extension: Extension,
         file: ConfigFile,

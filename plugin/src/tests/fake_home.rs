@@ -7,8 +7,7 @@ use time::Duration;
 use crate::auth::context::{AuthContext, TrustedContext};
 use crate::auth::credential::Credential;
 use crate::auth::credential::tests::{issuer_response, test_credential};
-use crate::cli::TargetArgs;
-use crate::config::settings::{ConfigFile, Environment, Settings};
+use crate::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
 use crate::config::trusted_issuers::TrustedIssuer;
 use crate::config::trusted_issuers::tests::pinned;
 use crate::os::clock::{Clock as _, SystemClock};
@@ -60,16 +59,16 @@ pub(crate) struct FakeHome {
 impl FakeHome {
     /// Creates a home configured for the issuer at `url`.
     pub(crate) fn new(url: &str, interactive: bool) -> Self {
-        let target = TargetArgs {
+        let target = TargetOptions {
             issuer: Some(url.into()),
-            ..TargetArgs::default()
+            ..TargetOptions::default()
         };
         let mut home = Self::for_target(&target);
         home.ui.non_interactive = !interactive;
         home
     }
 
-    pub(crate) fn for_target(target: &TargetArgs) -> Self {
+    pub(crate) fn for_target(target: &TargetOptions) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::from_env(|_| Some(dir.path().to_path_buf())).unwrap();
         let config_file = ConfigFile {

@@ -100,7 +100,7 @@ fn reads_files_from_first_release() {
     assert_eq!(response["status"]["clientCertificateData"], "CERTIFICATE");
 
     let config_file = ConfigFile::read(&paths.config_file()).unwrap();
-    let settings = Settings::for_user(&target, &env, config_file).unwrap();
+    let settings = Settings::for_user(&target.options(), &env, config_file).unwrap();
     let store = settings.store(&paths).unwrap();
     let issuer = settings.issuer().unwrap();
     let ui = FakeUi::default();

@@ -14,10 +14,9 @@ use loopback::Loopback;
 pub(super) use loopback::PendingResponse;
 use url::Url;
 
-use super::{FlowInput, opens_browser};
+use super::{FlowInput, LoginOptions, opens_browser};
 use crate::auth::attempts::Stage;
 use crate::auth::context::AuthContext;
-use crate::cli::LoginArgs;
 use crate::clients::oidc::ErrorKind;
 use crate::config::trusted_issuers::TrustedIssuer;
 use crate::error::Error;
@@ -123,7 +122,7 @@ pub(super) async fn get_tokens(
 }
 
 /// Opens a login page if the login uses a browser on this machine. Returns whether it did.
-pub(super) fn open(context: &AuthContext<'_>, args: &LoginArgs, url: &Url) -> bool {
+pub(super) fn open(context: &AuthContext<'_>, args: &LoginOptions, url: &Url) -> bool {
     let command = args.browser_command.as_ref().map(std::slice::from_ref);
     let command = command.or(context.settings.file.browser_command.as_deref());
     opens_browser(context, args)

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 
 use gatepass_api::{Token, asks_for_refresh_token};
 
-use super::{FlowInput, SupportedFlow, browser, discover, lock_login, trust};
+use super::{FlowInput, LoginOptions, SupportedFlow, browser, discover, lock_login, trust};
 use crate::auth::attempts::Stage;
 use crate::auth::context::TrustedContext;
-use crate::cli::LoginArgs;
 use crate::error::Error;
 
 pub struct Confirmation<'a> {
@@ -27,7 +26,7 @@ pub async fn confirm<T>(
     send: impl AsyncFnOnce(Token) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let login_lock = lock_login(ctx, None).await?;
-    let args = LoginArgs::default();
+    let args = LoginOptions::default();
     let (ref ctx, mut idp, mut flow) = trust::refresh_pins(ctx, &args).await?;
     // Do not request a refresh token, because Dex would invalidate the stored session's refresh
     // token when it issues a new one.

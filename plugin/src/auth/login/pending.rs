@@ -12,9 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use url::Url;
 
-use super::{browser, total_timeout};
+use super::{LoginOptions, browser, total_timeout};
 use crate::auth::context::TrustedContext;
-use crate::cli::LoginArgs;
 use crate::error::Error;
 use crate::os::files::LockGuard;
 use crate::os::state_file::StateFile;
@@ -67,7 +66,7 @@ impl PendingLogin {
     }
 
     /// Prints each published URL, and opens it if the user ran `login` explicitly.
-    async fn show_urls(&self, ctx: &TrustedContext<'_>, args: Option<&LoginArgs>) -> Infallible {
+    async fn show_urls(&self, ctx: &TrustedContext<'_>, args: Option<&LoginOptions>) -> Infallible {
         let mut printed_url = None;
         loop {
             // Sleep first, so that a new lock holder can clear the URL that a killed process left
@@ -94,7 +93,7 @@ impl PendingLogin {
 /// holds the arguments if the caller is the `login` command.
 pub async fn lock_login(
     ctx: &TrustedContext<'_>,
-    args: Option<&LoginArgs>,
+    args: Option<&LoginOptions>,
 ) -> Result<LockGuard, Error> {
     let entry = ctx.session_entry();
     let locks = ctx.locks();

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use super::{LoggedIn, lock_login, log_in};
+use super::{LoggedIn, LoginOptions, lock_login, log_in};
 use crate::auth::cache;
 use crate::auth::context::TrustedContext;
 use crate::auth::renewal::renew;
-use crate::cli::LoginArgs;
 use crate::error::Error;
 use crate::os::platform::kubectl_run_time;
 
@@ -54,7 +53,7 @@ pub async fn once(need: LoginNeed<'_>) -> Result<LoggedIn<'_>, Error> {
     if would_disturb || would_undo_logout(ctx) {
         return Err(ctx.login_required(need.reason));
     }
-    log_in(ctx, lock, &LoginArgs::default(), Some(&need.reason)).await
+    log_in(ctx, lock, &LoginOptions::default(), Some(&need.reason)).await
 }
 
 /// Calls `request`. If that needs a login, calls `announce`, logs in and calls `request` again.

@@ -7,9 +7,8 @@ use gatepass_api::gateway::Discovery;
 use gatepass_api::{Binding, ClusterInfo, IdentityProvider};
 use time::Duration;
 
-use super::{SupportedFlow, choose_flow};
+use super::{LoginOptions, SupportedFlow, choose_flow};
 use crate::auth::context::{AuthContext, TrustedContext};
-use crate::cli::LoginArgs;
 use crate::config::settings::{IssuerSettings, IssuerUrl, normalize_certificates, read_pem};
 use crate::config::trusted_issuers::{self, PinnedIdp, TrustError, TrustedIssuer};
 use crate::error::Error;
@@ -28,7 +27,7 @@ pub async fn ensure_trusted<'a>(ctx: &AuthContext<'a>) -> Result<TrustedContext<
         None if ctx.ui.interactive() => ctx.settings.issuer_ca.clone(),
         None => return Err(TrustError::NotTrusted(ctx.issuer.clone()).into()),
     };
-    let (proposed, _) = propose_pins(ctx, ca, &LoginArgs::default(), None).await?;
+    let (proposed, _) = propose_pins(ctx, ca, &LoginOptions::default(), None).await?;
     show_pins(ctx, "new issuer", &proposed);
     // Repeat the URL: the issuer controls the names shown above, and long ones could push the URL
     // off the screen.
@@ -59,7 +58,7 @@ pub(super) async fn trust_for_workload<'a>(
         (None, Some(configured)) => configured_ca(ctx, configured)?,
         (None, None) => return Err(TrustError::NotTrusted(ctx.issuer.clone()).into()),
     };
-    let (current, _) = propose_pins(ctx, ca, &LoginArgs::default(), None).await?;
+    let (current, _) = propose_pins(ctx, ca, &LoginOptions::default(), None).await?;
     match pinned {
         Some(pinned) if pinned.cluster_id != current.cluster_id => Err(pin_changed(
             ctx,
@@ -76,7 +75,7 @@ pub(super) async fn trust_for_workload<'a>(
 /// passed on the command line.
 pub async fn trust_for_login(
     ctx: &AuthContext<'_>,
-    args: &LoginArgs,
+    args: &LoginOptions,
 ) -> Result<TrustedIssuer, Error> {
     if let Some(pinned) = ctx.trusted_issuers().find(ctx.issuer)? {
         return apply_login_args(ctx, pinned, args);
@@ -96,7 +95,7 @@ pub async fn trust_for_login(
 fn apply_login_args(
     ctx: &AuthContext<'_>,
     mut pinned: TrustedIssuer,
-    args: &LoginArgs,
+    args: &LoginOptions,
 ) -> Result<TrustedIssuer, Error> {
     check_settings(ctx, &pinned)?;
     let idp = &mut pinned.identity_provider;
@@ -114,7 +113,7 @@ fn apply_login_args(
 /// the flow to use.
 pub(super) async fn refresh_pins<'a>(
     ctx: &TrustedContext<'a>,
-    args: &LoginArgs,
+    args: &LoginOptions,
 ) -> Result<(TrustedContext<'a>, IdentityProvider, SupportedFlow), Error> {
     let (mut discovery, offset) = ctx.client()?.discovery().await?;
     ctx.pins
@@ -165,7 +164,7 @@ pub(super) async fn refresh_pins<'a>(
 pub async fn propose_pins(
     ctx: &AuthContext<'_>,
     ca: Option<String>,
-    args: &LoginArgs,
+    args: &LoginOptions,
     existing: Option<&TrustedIssuer>,
 ) -> Result<(TrustedIssuer, Discovery), Error> {
     let (mut discovery, offset) = ctx.issuer_client(ca.as_deref())?.discovery().await?;

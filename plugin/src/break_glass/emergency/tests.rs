@@ -4,8 +4,7 @@ use super::super::session::tests::{
     NOW, certificate_and_key, open_session, paths_and_stores, session_for, test_kit_hash,
 };
 use super::*;
-use crate::cli::TargetArgs;
-use crate::config::settings::{ConfigFile, Environment};
+use crate::config::settings::{ConfigFile, Environment, TargetOptions};
 use crate::os::clock::FixedClock;
 use crate::tests::fake_home::FakeUi;
 
@@ -80,9 +79,9 @@ impl TestHome {
 const SERVER: &str = "https://server";
 
 fn settings_for(issuer: Option<&str>) -> Settings {
-    let target = TargetArgs {
+    let target = TargetOptions {
         issuer: issuer.map(str::to_owned),
-        ..TargetArgs::default()
+        ..TargetOptions::default()
     };
     Settings::for_user(&target, &Environment::default(), ConfigFile::default()).unwrap()
 }

@@ -5,8 +5,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::*;
 use crate::break_glass::session::tests::paths_and_stores;
-use crate::cli::TargetArgs;
-use crate::config::settings::{ConfigFile, Environment, IssuerUrl};
+use crate::config::settings::{ConfigFile, Environment, IssuerUrl, TargetOptions};
 use crate::config::trusted_issuers::TrustedIssuersFile;
 use crate::os::clock::SystemClock;
 use crate::os::runtime::block_on;
@@ -40,9 +39,9 @@ fn trust_issuer(paths: &Paths, issuer: &FakeServer, idp: &FakeServer) -> Setting
 }
 
 fn settings_for(issuer: &str) -> Settings {
-    let target = TargetArgs {
+    let target = TargetOptions {
         issuer: Some(issuer.into()),
-        ..TargetArgs::default()
+        ..TargetOptions::default()
     };
     Settings::for_user(&target, &Environment::default(), ConfigFile::default()).unwrap()
 }

@@ -49,8 +49,12 @@ impl Invocation {
         info: ExecInfo,
         file: ConfigFile,
     ) -> Result<Self, SettingsError> {
-        let settings =
-            Settings::for_kubectl(&command.target, env, info.cluster.config.as_ref(), file)?;
+        let settings = Settings::for_kubectl(
+            &command.target.options(),
+            env,
+            info.cluster.config.as_ref(),
+            file,
+        )?;
         let declares_gateway = command.gateway || env.var(GATEWAY_VARIABLE) == Some("true");
         // Use `--gateway` only if the client does not report its server, because
         // `kubectl --cluster` can combine a user entry with any server.

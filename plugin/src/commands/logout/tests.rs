@@ -5,8 +5,7 @@ use zeroize::Zeroizing;
 use super::*;
 use crate::auth::credential::Credential;
 use crate::auth::credential::tests::issuer_response;
-use crate::cli::TargetArgs;
-use crate::config::settings::{ConfigFile, Environment};
+use crate::config::settings::{ConfigFile, Environment, TargetOptions};
 use crate::keys::sha256_base64url;
 use crate::os::clock::SystemClock;
 use crate::os::runtime::block_on;
@@ -33,7 +32,7 @@ impl Home {
         };
         session.apply_refresh(Some(refreshed), None);
         let home = Self {
-            machine: fake_home::FakeHome::for_target(&TargetArgs::default()),
+            machine: fake_home::FakeHome::for_target(&TargetOptions::default()),
             session,
         };
         home.machine
@@ -126,9 +125,9 @@ impl Home {
 
 #[test]
 fn rejects_untrusted_issuer() {
-    let target = TargetArgs {
+    let target = TargetOptions {
         issuer: Some("https://tpyo.example".into()),
-        ..TargetArgs::default()
+        ..TargetOptions::default()
     };
     let settings =
         Settings::for_user(&target, &Environment::default(), ConfigFile::default()).unwrap();

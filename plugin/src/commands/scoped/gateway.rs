@@ -14,13 +14,13 @@ use crate::auth::context::{AuthContext, TrustedContext};
 use crate::auth::exchange::{self, Scope};
 use crate::auth::login::{self, PinnedSession};
 use crate::auth::streams::HeldLease;
-use crate::cli::{ContextArgs, TargetArgs};
+use crate::cli::ContextArgs;
 use crate::clients::issuer::IssuerError;
 use crate::clients::kubeconfig::{self, Config, KubeconfigError};
 use crate::clients::ssh_agent;
 use crate::commands::context::route;
 use crate::commands::logout::issuers::revoke_at;
-use crate::config::settings::{ConfigFile, Environment, Settings};
+use crate::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
 use crate::error::{CommandError, Error};
 use crate::http::Route;
 use crate::keys::CredentialKey;
@@ -187,7 +187,7 @@ impl Gateway<'_> {
 }
 
 /// Returns the context's issuer, and the proxy or tunnel through which kubectl reaches that issuer.
-fn issuer_and_route(entries: &Value) -> Result<(TargetArgs, Option<Route>), ContextError> {
+fn issuer_and_route(entries: &Value) -> Result<(TargetOptions, Option<Route>), ContextError> {
     let config = Config::deserialize(entries).map_err(KubeconfigError::from)?;
     let user_and_cluster = config
         .contexts
@@ -199,7 +199,7 @@ fn issuer_and_route(entries: &Value) -> Result<(TargetArgs, Option<Route>), Cont
         return Err(ContextError::Direct);
     }
 
-    let target = TargetArgs {
+    let target = TargetOptions {
         issuer: Some(issuer.to_owned()),
         issuer_ca: None,
         profile: user.profile(cluster).map(str::to_owned),

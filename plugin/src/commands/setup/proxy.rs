@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::ca::require_issuer;
 use crate::auth::context::AuthContext;
 use crate::auth::login;
-use crate::cli::LoginArgs;
+use crate::auth::login::LoginOptions;
 use crate::clients::issuer::IssuerClient;
 use crate::clients::issuer::proxy::{Interception, Target};
 use crate::config::settings::Settings;
@@ -34,9 +34,9 @@ pub(super) async fn propose_pins(
     previous_pins: Option<&TrustedIssuer>,
     unknown_ca: Error,
 ) -> Result<(TrustedIssuer, Discovery), Error> {
-    let args = LoginArgs {
+    let args = LoginOptions {
         idp,
-        ..LoginArgs::default()
+        ..LoginOptions::default()
     };
     let proposal = login::propose_pins(ctx, ca.clone(), &args, previous_pins).await;
     let Err(Error::Issuer(error)) = &proposal else {

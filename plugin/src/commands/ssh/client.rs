@@ -35,10 +35,10 @@ use crate::auth::forwarded_sockets::SOCKET_DIR;
 use crate::auth::login::{self, PinnedSession};
 use crate::auth::renewal::with_session;
 use crate::auth::streams::HeldLease;
-use crate::cli::{DelegationArgs, SshArgs, TargetArgs};
+use crate::cli::{DelegationArgs, SshArgs};
 use crate::commands::lend::ancestor;
 use crate::commands::scoped::program::propagate_exit;
-use crate::config::settings::{ConfigFile, Environment, IssuerUrl, Settings};
+use crate::config::settings::{ConfigFile, Environment, IssuerUrl, Settings, TargetOptions};
 use crate::config::trusted_issuers::{TrustError, TrustedIssuersFile};
 use crate::error::Error;
 use crate::keys::random;
@@ -130,7 +130,7 @@ pub fn ssh(
             program => Some(program.unwrap_or(DEFAULT_ASKPASS).into()),
         };
         let load_settings = |issuer: Option<String>| {
-            let target = TargetArgs {
+            let target = TargetOptions {
                 issuer,
                 issuer_ca: None,
                 profile: command.profile.clone(),

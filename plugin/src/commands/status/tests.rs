@@ -40,7 +40,7 @@ fn run(home: &FakeHome, format: OutputFormat, now: OffsetDateTime) -> String {
     let mut out = Vec::new();
     status(
         format,
-        &TargetArgs::default(),
+        &TargetOptions::default(),
         &home.settings,
         &home.paths,
         &FixedClock(now),
@@ -234,12 +234,12 @@ fn shows_emergency_session_without_trusted_issuers() {
     let (paths, sessions, store) = paths_and_stores(dir.path());
     let (certificate, key) = certificate_and_key(NOW);
     let session = open_session(&sessions, &store, &session_for(&certificate), &key);
-    let settings = FakeHome::for_target(&TargetArgs::default()).settings;
+    let settings = FakeHome::for_target(&TargetOptions::default()).settings;
     let status_text = |output, now| {
         let mut out = Vec::new();
         status(
             output,
-            &TargetArgs::default(),
+            &TargetOptions::default(),
             &settings,
             &paths,
             &FixedClock(now),

@@ -18,9 +18,9 @@ fn parse_config(text: &str) -> Result<ConfigFile, SettingsError> {
 #[test]
 fn applies_settings_in_order_of_precedence() {
     let resolve = |flag: Option<&str>, vars: &[(&str, &str)], extension: Option<&Value>| {
-        let target = TargetArgs {
+        let target = TargetOptions {
             issuer: flag.map(Into::into),
-            ..TargetArgs::default()
+            ..TargetOptions::default()
         };
         let config = parse_config("issuer: https://file").unwrap();
         let settings = Settings::for_kubectl(&target, &env(vars), extension, config).unwrap();
@@ -161,7 +161,7 @@ fn resolves_paths_against_config_directory() {
 fn ignores_kubernetes_service_variables() {
     let settings = |name: &str| {
         let env = env(&[(name, "tcp://10.78.0.9:443")]);
-        Settings::for_kubectl(&TargetArgs::default(), &env, None, ConfigFile::default())
+        Settings::for_kubectl(&TargetOptions::default(), &env, None, ConfigFile::default())
     };
     for name in [
         "GATEPASS_SERVICE_HOST",
@@ -185,9 +185,9 @@ fn treats_missing_file_as_empty() {
 
 #[test]
 fn rejects_invalid_profile_name() {
-    let bad = TargetArgs {
+    let bad = TargetOptions {
         profile: Some("a/b".into()),
-        ..TargetArgs::default()
+        ..TargetOptions::default()
     };
     assert!(Settings::for_user(&bad, &env(&[]), ConfigFile::default()).is_err());
 }

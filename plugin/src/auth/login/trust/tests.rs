@@ -73,7 +73,7 @@ fn rejects_provider_with_unknown_flow() {
 #[tokio::test]
 async fn does_not_trust_issuer_from_environment() {
     let home = FakeHome::new(UNREACHABLE_URL, true);
-    let result = trust_for_login(&home.context(), &LoginArgs::default()).await;
+    let result = trust_for_login(&home.context(), &LoginOptions::default()).await;
     assert!(matches!(
         result,
         Err(Error::Trust(TrustError::NotTrusted(_)))
@@ -87,7 +87,9 @@ async fn stale_login_does_not_revert_new_pins() {
     let mut stale = home.trusted(|trusted| trusted.identity_provider.issuer = "https://idp".into());
     stale.pins.certificate_authority = Some(issuer.ca.clone());
     let new_pins = home.trust(|trusted| trusted.identity_provider.issuer = "https://other".into());
-    refresh_pins(&stale, &LoginArgs::default()).await.unwrap();
+    refresh_pins(&stale, &LoginOptions::default())
+        .await
+        .unwrap();
     assert_eq!(home.context().trusted_issuers().all().unwrap(), [new_pins]);
 }
 
@@ -106,7 +108,7 @@ async fn keeps_scopes_while_issuer_cannot_reach_provider() {
         trusted.certificate_authority = Some(issuer.ca.clone());
         trusted.identity_provider.issuer = "https://idp".into();
     });
-    let args = LoginArgs::default();
+    let args = LoginOptions::default();
     let (_, requested, _) = refresh_pins(&ctx, &args).await.unwrap();
     assert_eq!(requested.scopes, ["openid", "groups"]);
     assert_eq!(home.ui.output(), "");
@@ -146,7 +148,7 @@ async fn keeps_only_granted_scopes_of_other_clusters() {
     let mut session = test_session("alice", SystemClock.now(), "t");
     session.scopes = vec!["openid".into(), "email".into(), "of-no-cluster".into()];
     ctx.save_session(&session, "session");
-    let (_, requested, _) = refresh_pins(&ctx, &LoginArgs::default()).await.unwrap();
+    let (_, requested, _) = refresh_pins(&ctx, &LoginOptions::default()).await.unwrap();
     assert_eq!(requested.scopes, ["openid", "groups", "email"]);
 }
 
