@@ -11,6 +11,7 @@ pub mod command_line;
 pub mod completion;
 pub mod context;
 pub mod doctor;
+pub mod error;
 pub mod fleet;
 pub mod get_credential;
 pub mod lend;

@@ -61,9 +61,6 @@ pub enum Error {
     /// error.
     #[error("the program exited with code {0}")]
     ChildExited(u8),
-    #[cfg(not(unix))]
-    #[error("kubectl gatepass ssh works on Linux, macOS and other Unix systems only")]
-    NeedsUnix,
     #[error(
         "you logged in as {account_name}, but your other clusters use another account; the login \
          was not saved"
@@ -77,11 +74,6 @@ pub enum Error {
     IssuerTooOld(IssuerUrl),
     #[error("the login succeeded, but the issuer still refuses access: {0}")]
     RejectedAfterLogin(String),
-    #[error(
-        "the kubeconfig runs `{0}`, but a kubeconfig may run only get-credential; the command was \
-         not run"
-    )]
-    ForbiddenInKubeconfig(&'static str),
     #[error("the clock of {server} is {offset_text} {reference_clocks}; the login was not saved")]
     ClockSkew {
         /// The server whose clock is wrong: the issuer or the identity provider.
@@ -99,22 +91,6 @@ pub enum Error {
     Output(#[source] io::Error),
     #[error("{0}")]
     Command(Box<dyn CommandError>),
-    #[error("{0} of the checks failed")]
-    ChecksFailed(usize),
-    /// `logout` got an unknown URL. This is an error so that a typo does not look like a successful
-    /// logout.
-    #[error("{0} is not a trusted issuer on this machine, so nothing was logged out")]
-    NotLoggedOut(IssuerUrl),
-    #[error(
-        "cannot choose where to log in, because this machine trusts several issuers: {}",
-        .0.join(", ")
-    )]
-    AmbiguousIssuer(Vec<String>),
-    #[error(
-        "cannot choose which session to end, because you are logged in at several issuers: {}",
-        .0.join(", ")
-    )]
-    AmbiguousSession(Vec<String>),
     #[error(transparent)]
     Runtime(#[from] RuntimeError),
 }
@@ -185,10 +161,6 @@ impl Error {
             }
             Self::SessionEnded(_) => "run the command again",
             Self::IssuerTooOld(_) => "ask your platform team to upgrade the issuer",
-            Self::ForbiddenInKubeconfig(_) => {
-                "set the exec `args` in the kubeconfig to [get-credential], or run the command \
-                 directly in a terminal"
-            }
             Self::LoginTimeout(_) => {
                 "check the browser, which may show why the login was refused, then try again. If \
                  no browser opened, run: kubectl gatepass login --flow paste"
@@ -198,25 +170,12 @@ impl Error {
                 "stop the program that uses the port, or ask your platform team for a different \
                  port (clients[].redirectPort in the issuer's configuration)"
             }
-            Self::NotLoggedOut(_) => {
-                "list your sessions: kubectl gatepass status; or log out of all of them: kubectl \
-                 gatepass logout --all"
-            }
-            Self::AmbiguousIssuer(_) => {
-                "specify one: kubectl gatepass login <issuer URL> [--profile NAME]"
-            }
-            Self::AmbiguousSession(_) => {
-                "specify one: kubectl gatepass logout <issuer URL> [--profile NAME], or use --all"
-            }
             Self::ExecInfo(_)
             | Self::Key(_)
             | Self::Output(_)
             | Self::Runtime(_)
             | Self::AlreadyReported
-            | Self::ChildExited(_)
-            | Self::ChecksFailed(_) => return None,
-            #[cfg(not(unix))]
-            Self::NeedsUnix => return None,
+            | Self::ChildExited(_) => return None,
         };
         Some(hint.into())
     }
@@ -225,12 +184,7 @@ impl Error {
     /// child process failed, and 1 otherwise. kubectl displays the code but does not act on it.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::Settings(_)
-            | Self::ExecInfo(_)
-            | Self::AmbiguousIssuer(_)
-            | Self::AmbiguousSession(_)
-            | Self::NotLoggedOut(_)
-            | Self::ForbiddenInKubeconfig(_) => 2,
+            Self::Settings(_) | Self::ExecInfo(_) => 2,
             Self::Command(error) if error.is_usage_error() => 2,
             Self::ChildExited(code) => *code,
             _ => 1,

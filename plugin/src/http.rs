@@ -29,6 +29,10 @@ const CONNECTION_FAILURES: [io::ErrorKind; 6] = [
     io::ErrorKind::UnexpectedEof,
 ];
 
+/// The maximum number of clusters to contact at once. Each needs a socket, and macOS limits a
+/// process to 256 open files by default.
+pub const MAX_CONCURRENCY: usize = 100;
+
 /// Maximum response size. Metadata and token responses are far smaller.
 const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
 /// Timeout for a complete response.

@@ -42,8 +42,11 @@ mod config;
 mod error;
 mod http;
 mod keys;
+mod logging;
 mod os;
 mod output;
+mod parallel;
+mod selector;
 mod session;
 pub mod store;
 #[cfg(test)]
@@ -62,6 +65,7 @@ pub use crate::clients::{
     kubeconfig::Config as Kubeconfig,
     oidc::{Provider, Redirect},
 };
+use crate::commands::error::UsageError;
 use crate::commands::fleet::{self, Fleet};
 use crate::commands::scoped::gateway::Gateway;
 use crate::commands::setup::fleet::FleetSetup;
@@ -73,7 +77,6 @@ use crate::commands::{
 use crate::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
 use crate::error::{Error, with_hint};
 use crate::os::clock::SystemClock;
-use crate::os::logging;
 use crate::os::paths::Paths;
 use crate::os::platform::{HOME, detach, reexec_as_home_owner};
 use crate::os::runtime::block_on;
@@ -110,7 +113,7 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
     if let Some(command) = command.forbidden_in_kubeconfig()
         && env.var("KUBERNETES_EXEC_INFO").is_some()
     {
-        return Err(Error::ForbiddenInKubeconfig(command));
+        return Err(UsageError::ForbiddenInKubeconfig(command).into());
     }
     let clock = &SystemClock;
     let ui = &Terminal::INTERACTIVE;
@@ -157,7 +160,7 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
             commands::ssh::ssh(&args, env, &paths(env)?, clock)
         }
         #[cfg(not(unix))]
-        Command::Ssh { .. } => Err(Error::NeedsUnix),
+        Command::Ssh { .. } => Err(commands::error::NeedsUnix.into()),
         Command::Lend(args) => at_gateway(&args.cluster, env, async |at| {
             lend::lend(&args, at, env).await
         }),

@@ -4,15 +4,12 @@
 //! [`state_file`] updates JSON files that concurrent processes share. [`memory_dir`] is the
 //! fallback for a read-only home directory.
 //!
-//! [`terminal`] and [`logging`] write to stderr. [`clock`] is the only reader of the system time,
-//! and [`runtime`] runs async code. [`parallel`] runs a task for many clusters at once.
-//! [`platform`] holds the differences between Unix and Windows.
+//! [`terminal`] writes to stderr. [`clock`] is the only reader of the system time, and [`runtime`]
+//! runs async code. [`platform`] holds the differences between Unix and Windows.
 
 pub mod clock;
 pub mod files;
-pub mod logging;
 pub mod memory_dir;
-pub mod parallel;
 pub mod paths;
 pub mod platform;
 pub mod runtime;

@@ -21,7 +21,7 @@ use crate::auth::credential::Credential;
 use crate::auth::streams::{Lease, Progress, needs_user};
 use crate::config::settings::IssuerUrl;
 use crate::config::trusted_issuers::TrustedIssuer;
-use crate::os::parallel::MAX_CONCURRENCY;
+use crate::http::MAX_CONCURRENCY;
 use crate::os::platform::spawn_detached;
 use crate::os::state_file::StateFile;
 use crate::store::lock::{LockKind, Locks};

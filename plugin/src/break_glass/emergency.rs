@@ -20,6 +20,7 @@ use crate::os::runtime::block_on;
 use crate::os::terminal::Ui;
 use crate::store::{Store, StoreError};
 use crate::text::escape::Escaped;
+use crate::text::server::{same_url, server_url};
 
 /// The parts of kubectl's credential request that emergency sessions need.
 pub struct CredentialRequest<'a> {
@@ -138,11 +139,8 @@ impl CredentialRequest<'_> {
 
         let kit_issuer = server.issuer.as_ref().unwrap_or(&server.url);
         let issuer = self.settings.issuer.as_ref();
-        let has_issuer =
-            issuer.is_some_and(|issuer| kubeconfig::same_url(issuer.as_str(), kit_issuer));
-        let has_server = self
-            .server
-            .is_some_and(|url| kubeconfig::same_url(url, &server.url));
+        let has_issuer = issuer.is_some_and(|issuer| same_url(issuer.as_str(), kit_issuer));
+        let has_server = self.server.is_some_and(|url| same_url(url, &server.url));
         has_issuer || has_server
     }
 
@@ -205,7 +203,7 @@ impl CredentialRequest<'_> {
     /// load balancer from an API server.
     fn reaches_gateway_of(&self, session: &EmergencySession) -> bool {
         let issuer = self.settings.issuer.as_ref().map(IssuerUrl::as_str);
-        let server = self.server.and_then(kubeconfig::server_url);
+        let server = self.server.and_then(server_url);
         let Some(server) =
             server.filter(|_| issuer.is_some_and(|issuer| session.is_for_issuer(issuer)))
         else {

@@ -15,10 +15,10 @@ use time::OffsetDateTime;
 use url::Url;
 
 use super::session::EmergencySession;
-use crate::clients::kubeconfig::same_url;
 use crate::http::{self, HttpError, Trust};
 use crate::os::runtime::block_on;
 use crate::text::escape::Escaped;
+use crate::text::server::same_url;
 
 /// The timeout of a request, including the DNS lookup.
 pub const PROBE_TIMEOUT: Duration = gatepass_http::CONNECT_TIMEOUT;

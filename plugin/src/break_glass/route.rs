@@ -8,13 +8,13 @@ use time::OffsetDateTime;
 
 use super::hints::{ADD_KIT, CHECK_NETWORK, OPT_IN, REPLACE_KIT, trust_kit_ca};
 use super::probe::{self, CaTrust, Endpoint, PROBE_TIMEOUT, ProbeError, ProbeResponse};
-use crate::clients::kubeconfig::same_url;
 use crate::config::settings::{Settings, read_pem};
 use crate::config::trusted_issuers::TrustedIssuersFile;
 use crate::os::paths::Paths;
 use crate::os::runtime::block_on;
 use crate::text::escape::Escaped;
 use crate::text::hints::SETUP_HINT;
+use crate::text::server::same_url;
 
 /// One server that was probed.
 #[derive(Clone, Debug)]

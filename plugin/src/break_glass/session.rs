@@ -19,12 +19,12 @@ use time::{Duration, OffsetDateTime};
 use x509_parser::pem::parse_x509_pem;
 
 use crate::auth::certificate::credential_id;
-use crate::clients::kubeconfig::same_url;
 use crate::keys::sha256_base64url;
 use crate::os::clock::seconds;
 use crate::output::time_of_day;
 use crate::text::escape::Escaped;
 use crate::text::hints::contexts_flags;
+use crate::text::server::same_url;
 
 /// An emergency session. It contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,8 +6,8 @@ use clap::{ArgGroup, Args};
 use gatepass_api::revocation::spread::ReportedAccount;
 use time::Duration;
 
+use crate::selector::Selector;
 use crate::text::duration;
-use crate::text::selector::Selector;
 
 const TARGET_ARGS: [&str; 7] = [
     "user",

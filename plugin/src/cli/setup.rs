@@ -5,7 +5,7 @@ use data_encoding::HEXLOWER_PERMISSIVE;
 
 use super::OutputFormat;
 use crate::config::settings::TargetOptions;
-use crate::text::selector::{Labels, Selector};
+use crate::selector::{Labels, Selector};
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct SetupArgs {

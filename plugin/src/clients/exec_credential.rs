@@ -12,10 +12,10 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use zeroize::Zeroizing;
 
-use crate::clients::kubeconfig::{same_url, server_url};
 use crate::config::settings::{Settings, certificates_without};
 use crate::http::Route;
 use crate::keys::{pkcs8_to_sec1, sha256_base64url};
+use crate::text::server::{same_url, server_url};
 
 /// The `client.authentication.k8s.io` versions that kubectl 1.22 and later support.
 const VERSIONS: [&str; 2] = [

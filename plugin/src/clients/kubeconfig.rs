@@ -13,6 +13,7 @@ use crate::clients::kubectl::{self, KubectlError};
 use crate::config::settings::{IssuerUrl, Settings};
 use crate::os::paths::is_remote;
 use crate::text::document::null_as_default;
+use crate::text::server::{same_url, server_url};
 
 /// The parts of a kubeconfig that this program reads. kubectl prints an empty list as `null`.
 #[derive(Deserialize)]
@@ -192,28 +193,6 @@ pub fn extension<'a>(entry: &'a Value, name: &str) -> &'a Value {
     let mut extensions = entry["extensions"].as_array().into_iter().flatten();
     let found = extensions.find(|extension| extension["name"] == name);
     found.map_or(&Value::Null, |found| &found["extension"])
-}
-
-/// Parses a server URL as kubectl does: `https://` is optional.
-pub(crate) fn server_url(text: &str) -> Option<Url> {
-    let url = Url::parse(text).ok().filter(Url::has_host);
-    url.or_else(|| Url::parse(&format!("https://{text}")).ok())
-}
-
-/// Whether two URLs refer to the same server after normalization.
-pub(crate) fn same_url(url: &str, other: &str) -> bool {
-    let parts = |text| {
-        let url = server_url(text)?;
-        let host = url.host_str()?.trim_end_matches('.').to_owned();
-        let path = url.path().trim_end_matches('/').to_owned();
-        Some((
-            url.scheme().to_owned(),
-            host,
-            url.port_or_known_default(),
-            path,
-        ))
-    };
-    url == other || parts(url).is_some_and(|url| Some(url) == parts(other))
 }
 
 impl Cluster {

@@ -2,13 +2,14 @@
 //!
 //! A kubeconfig is untrusted, so the result only selects an issuer. It never makes one trusted.
 
-use crate::clients::kubeconfig::{Cluster, Config, KubeconfigError, server_url};
+use crate::clients::kubeconfig::{Cluster, Config, KubeconfigError};
 use crate::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
 use crate::error::{CommandError, Error};
 use crate::http::Route;
 use crate::os::paths::Paths;
 use crate::os::runtime::block_on;
 use crate::text::escape::Escaped;
+use crate::text::server::server_url;
 
 #[derive(Debug, thiserror::Error)]
 enum SelectionError {

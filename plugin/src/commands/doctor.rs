@@ -23,18 +23,20 @@ use unused::UnusedIssuers;
 use crate::auth::context::stored_session;
 use crate::break_glass::session::EmergencySessionStore;
 use crate::cli::{DoctorArgs, OutputFormat};
-use crate::clients::kubeconfig::{Config, same_url};
+use crate::clients::kubeconfig::Config;
 use crate::commands::break_glass::readiness::check_online;
+use crate::commands::error::ChecksFailed;
 use crate::config::settings::{Environment, Settings};
 use crate::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use crate::error::Error;
 use crate::os::clock::Clock;
-use crate::os::parallel::for_each_cluster_up_to;
 use crate::os::paths::Paths;
 use crate::output;
+use crate::parallel::for_each_cluster_up_to;
 use crate::session::Session;
 use crate::store::{self, Entry, Store, StoreError};
 use crate::text::escape;
+use crate::text::server::same_url;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -209,7 +211,7 @@ pub async fn doctor(
         .count()
     {
         0 => Ok(()),
-        failed => Err(Error::ChecksFailed(failed)),
+        failed => Err(ChecksFailed(failed).into()),
     }
 }
 

@@ -32,12 +32,13 @@ use crate::commands::lend::ancestor;
 use crate::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
 use crate::config::trusted_issuers::TrustedIssuersFile;
 use crate::error::{Error, with_hint};
+use crate::http::MAX_CONCURRENCY;
+use crate::logging;
 use crate::os::clock::Clock;
-use crate::os::logging;
-use crate::os::parallel::{MAX_CONCURRENCY, for_each_cluster};
 use crate::os::paths::Paths;
 use crate::os::runtime::block_on;
 use crate::os::terminal::{Terminal, Ui};
+use crate::parallel::for_each_cluster;
 
 /// The dependencies of a command that runs in several contexts.
 pub struct Fleet<'a> {

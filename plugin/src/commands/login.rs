@@ -3,7 +3,8 @@
 use crate::auth::context::{AuthContext, stored_session};
 use crate::auth::login::{self, LoginOptions, lock_login, log_in, stored_fingerprint};
 use crate::auth::renewal::renew;
-use crate::clients::kubeconfig::{Config, same_url};
+use crate::clients::kubeconfig::Config;
+use crate::commands::error::UsageError;
 use crate::config::settings::{IssuerUrl, Settings, SettingsError};
 use crate::config::trusted_issuers::TrustedIssuersFile;
 use crate::error::Error;
@@ -15,6 +16,7 @@ use crate::os::terminal::Ui;
 use crate::output::in_words;
 use crate::session::{CannotRefresh, Session};
 use crate::store;
+use crate::text::server::same_url;
 
 /// Trusts the issuer if it is new, and starts a new session even if one exists.
 pub fn login(
@@ -98,7 +100,7 @@ fn default_issuer(paths: &Paths) -> Result<IssuerUrl, Error> {
             let config = block_on(Config::current())?.ok();
             let current = config.and_then(|config| config.only_issuer());
             let found = current.and_then(|current| urls.iter().find(|url| same_url(&current, url)));
-            found.ok_or_else(|| Error::AmbiguousIssuer(urls.clone()))?
+            found.ok_or_else(|| UsageError::AmbiguousIssuer(urls.clone()))?
         }
     };
     IssuerUrl::parse(url).map_err(|_| SettingsError::NoIssuer.into())

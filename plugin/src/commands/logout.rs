@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::auth::attempts::Attempts;
 use crate::cli::LogoutArgs;
 use crate::clients::oidc;
+use crate::commands::error::UsageError;
 use crate::config::settings::Settings;
 use crate::config::trusted_issuers::{PinnedIdp, TrustedIssuer, TrustedIssuersFile};
 use crate::error::{CommandError, Error};
@@ -305,7 +306,7 @@ fn choose_sessions(
     if let Some(url) = &settings.issuer {
         return match issuers.iter().find(|trusted| trusted.url == url.as_str()) {
             Some(trusted) => Ok([session_name(trusted, profile)].into()),
-            None => Err(Error::NotLoggedOut(url.clone())),
+            None => Err(UsageError::NotLoggedOut(url.clone()).into()),
         };
     }
     let used_issuers = issuers
@@ -316,9 +317,10 @@ fn choose_sessions(
         .map(|trusted| session_name(trusted, profile))
         .collect();
     if sessions.len() > 1 {
-        return Err(Error::AmbiguousSession(
+        return Err(UsageError::AmbiguousSession(
             used_issuers.map(|trusted| trusted.url.clone()).collect(),
-        ));
+        )
+        .into());
     }
     Ok(sessions)
 }

@@ -19,9 +19,9 @@ use crate::break_glass::files::{check_writable, read_text, write_new};
 use crate::break_glass::hints::{ADD_KIT, BIND_GROUP, OPT_IN, trust_kit_ca};
 use crate::break_glass::kits::{KitStore, file_name};
 use crate::cli::break_glass::InitArgs;
-use crate::clients::kubeconfig::{same_url, server_url};
 use crate::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use crate::text::escape::{self, Escaped, argument};
+use crate::text::server::{same_url, server_url};
 
 pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
     let (terminal, kits) = (&ctx.terminal, KitStore::new(ctx.paths));

@@ -10,9 +10,9 @@ use crate::break_glass::kubeconfig_entry;
 use crate::break_glass::route::{Problem, Verdict};
 use crate::commands::get_credential::invocation::Services;
 use crate::error::Error;
-use crate::os::parallel::{for_each_cluster, for_each_cluster_up_to};
 use crate::os::runtime::block_on;
 use crate::os::terminal::DeferredUi;
+use crate::parallel::{for_each_cluster, for_each_cluster_up_to};
 use crate::text::escape::{Escaped, argument};
 
 const MAX_KUBECTL_PROCESSES: usize = 8;

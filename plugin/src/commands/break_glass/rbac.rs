@@ -14,7 +14,6 @@ use super::targets::{Target, Targets};
 use crate::auth::batch::Batch;
 use crate::break_glass::hints::BIND_GROUP;
 use crate::break_glass::route::Problem;
-use crate::clients::kubeconfig::same_url;
 use crate::clients::kubectl::{self, KubectlError};
 use crate::commands::fleet::contexts::Context;
 use crate::commands::get_credential::invocation::Services;
@@ -25,6 +24,7 @@ use crate::error::Error;
 use crate::os::terminal::Terminal;
 use crate::store::{Store, StoreError};
 use crate::text::escape::{Escaped, argument};
+use crate::text::server::same_url;
 
 /// Long enough for the ten retries after which kubectl reports that a gateway is unavailable.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -8,13 +8,13 @@ use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::kits::KitStore;
 use crate::cli::ConnectionArgs;
 use crate::cli::break_glass::{CeremonyArgs, ClusterArgs};
-use crate::clients::kubeconfig::same_url;
 use crate::commands::fleet::contexts::{self, Context};
 use crate::commands::setup::kubeconfig::Kubeconfig;
 use crate::config::settings::{ConfigFile, Environment};
 use crate::config::trusted_issuers::TrustedIssuersFile;
 use crate::error::Error;
 use crate::text::escape::Escaped;
+use crate::text::server::same_url;
 
 #[derive(Default)]
 pub(super) struct Selection {

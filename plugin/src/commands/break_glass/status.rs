@@ -13,6 +13,7 @@ use super::readiness::check_online;
 use crate::break_glass::health::{KitHealth, Severity};
 use crate::break_glass::session::{EmergencySessionStore, EmergencySessions};
 use crate::cli::break_glass::StatusArgs;
+use crate::commands::error::ChecksFailed;
 use crate::error::Error;
 use crate::os::runtime::block_on;
 use crate::output;
@@ -62,7 +63,7 @@ pub(super) fn status(
         .count()
     {
         0 => Ok(()),
-        failed => Err(Error::ChecksFailed(failed)),
+        failed => Err(ChecksFailed(failed).into()),
     }
 }
 

@@ -13,12 +13,12 @@ use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::probe::Endpoint;
 use crate::break_glass::route::{Problem, Route, Verdict};
 use crate::break_glass::{clocks, kubeconfig_entry};
-use crate::clients::kubeconfig::same_url;
 use crate::commands::fleet::contexts::Context;
 use crate::commands::get_credential::invocation::Invocation;
-use crate::os::parallel::for_each_cluster;
+use crate::parallel::for_each_cluster;
 use crate::text::escape::Escaped;
 use crate::text::hints::SETUP_HINT;
+use crate::text::server::same_url;
 
 /// The probed routes of a kit.
 pub(super) struct Targets<'a> {

@@ -8,12 +8,13 @@ use gatepass_http::probe::Problem;
 use super::{CHECK_TIMEOUT, CheckResult};
 use crate::auth::credential::Credential;
 use crate::clients::issuer::proxy::{Diagnosis, Target};
-use crate::clients::kubeconfig::{Config, server_url};
+use crate::clients::kubeconfig::Config;
 use crate::config::settings::Settings;
 use crate::config::trusted_issuers::TrustedIssuer;
 use crate::http::Route;
 use crate::store::Store;
 use crate::text::hints::INSPECTION_HINT;
+use crate::text::server::server_url;
 
 const CHECK: &str = "gateway";
 /// Longer than the timeout of other checks, because measuring a proxy's header size limit takes

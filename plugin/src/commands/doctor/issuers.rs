@@ -15,7 +15,7 @@ use crate::config::settings::{IssuerUrl, Settings};
 use crate::config::trusted_issuers::{self, TrustedIssuer};
 use crate::error::Error;
 use crate::os::clock::{Clock, describe_offset};
-use crate::os::parallel::for_each_cluster;
+use crate::parallel::for_each_cluster;
 use crate::store::Store;
 use crate::text::hints::{SETUP_HINT, login_command};
 

@@ -9,7 +9,7 @@ use super::{CheckResult, CheckStatus, MAX_HEAVY_CHECKS, NETWORK_HINT};
 use crate::clients::kubeconfig::{Cluster, Config, KubeconfigError, User};
 use crate::clients::kubectl::{self, KubectlError};
 use crate::error::HINT_MARKER;
-use crate::os::parallel::for_each_cluster_up_to;
+use crate::parallel::for_each_cluster_up_to;
 use crate::text::escape::{Escaped, argument};
 use crate::text::hints::SETUP_HINT;
 

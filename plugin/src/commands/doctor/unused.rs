@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 
 use super::{CheckResult, CheckStatus};
-use crate::clients::kubeconfig::{Config, same_url};
+use crate::clients::kubeconfig::Config;
 use crate::config::settings::Settings;
 use crate::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use crate::os::paths::Paths;
 use crate::text::escape;
+use crate::text::server::same_url;
 
 pub(super) struct UnusedIssuers {
     urls: BTreeSet<String>,

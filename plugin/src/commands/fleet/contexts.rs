@@ -17,7 +17,6 @@ use crate::auth::batch::Batch;
 use crate::break_glass::probe::Endpoint;
 use crate::cli::{ConnectionArgs, SelectionArgs};
 use crate::clients::exec_credential::ExecCredential;
-use crate::clients::kubeconfig::{same_url, server_url};
 use crate::commands::get_credential::invocation::{Invocation, Services};
 use crate::commands::get_credential::recovery;
 use crate::commands::setup::fleet::ownership::labels;
@@ -26,6 +25,7 @@ use crate::config::settings::{ConfigFile, Environment, IssuerUrl, SettingsError,
 use crate::error::{CommandError, Error};
 use crate::os::terminal::{Terminal, Ui as _};
 use crate::text::escape::{Escaped, argument};
+use crate::text::server::{same_url, server_url};
 
 pub struct Context {
     pub name: String,

@@ -3,8 +3,9 @@
 use gatepass_api::kubeconfig::EXTENSION;
 use serde_json::{Value, json};
 
-use crate::clients::kubeconfig::{extension, same_url};
+use crate::clients::kubeconfig::extension;
 use crate::commands::setup::fleet::ownership::is_from_fleet;
+use crate::text::server::same_url;
 
 const SUBCOMMAND: &str = "get-credential";
 

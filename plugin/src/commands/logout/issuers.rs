@@ -16,7 +16,7 @@ use crate::config::trusted_issuers::TrustedIssuer;
 use crate::error::Error;
 use crate::http::Route;
 use crate::os::clock::Clock;
-use crate::os::parallel::for_each_cluster;
+use crate::parallel::for_each_cluster;
 use crate::session::Session;
 use crate::text::escape::Escaped;
 

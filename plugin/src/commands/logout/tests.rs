@@ -136,10 +136,10 @@ fn rejects_untrusted_issuer() {
         profile: None,
         all: false,
     };
-    assert!(matches!(
-        choose_sessions(&command, &settings, &[]),
-        Err(Error::NotLoggedOut(_))
-    ));
+    let error = choose_sessions(&command, &settings, &[]).err().unwrap();
+    let expected = UsageError::NotLoggedOut(settings.issuer().unwrap().clone());
+    assert_eq!(error.to_string(), expected.to_string());
+    assert_eq!(error.exit_code(), 2);
     let all = LogoutArgs {
         all: true,
         ..command

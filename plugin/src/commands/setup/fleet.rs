@@ -32,10 +32,10 @@ use crate::config::settings::{Environment, Settings, read_pem};
 use crate::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use crate::error::Error;
 use crate::os::clock::Clock;
-use crate::os::parallel::for_each_cluster;
 use crate::os::paths::Paths;
 use crate::os::terminal::Ui;
 use crate::output::print;
+use crate::parallel::for_each_cluster;
 
 /// The settings and services that `setup --fleet` uses.
 pub struct FleetSetup<'a> {

@@ -10,6 +10,7 @@ use crate::break_glass::kits::KitStore;
 use crate::break_glass::session::tests::{
     NOW, certificate_and_key, open_session, paths_and_stores, session_at, session_for,
 };
+use crate::commands::error::ChecksFailed;
 use crate::os::clock::{FixedClock, SystemClock};
 use crate::output::in_words;
 use crate::session::{CannotRefresh, test_session};
@@ -108,7 +109,7 @@ fn expired_or_revoked_session_is_not_a_login() {
         "expired",
     );
 
-    ctx.attempts().record_failure(&Error::ChecksFailed(2));
+    ctx.attempts().record_failure(&ChecksFailed(2).into());
     assert_text(
         &home,
         start,
@@ -206,7 +207,7 @@ fn predicts_next_command_without_credential() {
     session.cannot_refresh = Some(CannotRefresh::refused("disabled"));
     ctx.save_session(&session, "session");
     assert_status("the next kubectl command starts a login");
-    ctx.attempts().record_failure(&Error::ChecksFailed(2));
+    ctx.attempts().record_failure(&ChecksFailed(2).into());
     assert_status("the next kubectl command tries again");
 }
 

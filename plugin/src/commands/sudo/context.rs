@@ -2,10 +2,11 @@
 //! chooses their own context names.
 
 use crate::cli::{ApproveArgs, ContextArgs};
-use crate::clients::kubeconfig::{Config, same_url};
+use crate::clients::kubeconfig::Config;
 use crate::commands::scoped::gateway::ContextError;
 use crate::error::Error;
 use crate::os::runtime::block_on;
+use crate::text::server::same_url;
 
 pub fn approval_context(command: &ApproveArgs) -> Result<ContextArgs, Error> {
     let Some(issuer) = &command.issuer else {

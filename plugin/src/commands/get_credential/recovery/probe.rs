@@ -9,8 +9,8 @@ use tokio::time::timeout;
 use crate::auth::context::AuthContext;
 use crate::break_glass::probe::Endpoint;
 use crate::clients::exec_credential::{ExecCredential, ExecInfo};
-use crate::clients::kubeconfig::server_url;
 use crate::http::{self, Trust};
+use crate::text::server::server_url;
 
 /// kubectl waits for the probe, which is usually needless.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);

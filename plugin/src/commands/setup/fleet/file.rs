@@ -16,8 +16,8 @@ use crate::cli::parse_ca_hash;
 use crate::config::settings::{IssuerUrl, Settings};
 use crate::http::{self, HttpError, Trust};
 use crate::keys::sha256_hex;
+use crate::selector::Labels;
 use crate::text::document;
-use crate::text::selector::Labels;
 
 const MAX_CLUSTERS: usize = 5000;
 const MAX_LABELS: usize = 32;

@@ -16,7 +16,7 @@ use crate::commands::setup::entries::Names;
 use crate::commands::setup::kubeconfig::{
     Kubeconfig, List, is_legacy_user, is_user_entry_for_issuer,
 };
-use crate::text::selector::Labels;
+use crate::selector::Labels;
 
 const EXTENSION: &str = "gatepass.dev/fleet";
 

@@ -10,8 +10,8 @@ use super::error::FleetError;
 use super::pins::{Change, Pins, SYSTEM_CAS};
 use crate::error::with_hint;
 use crate::output::table;
+use crate::selector::Labels;
 use crate::text::escape::{self, Escaped};
-use crate::text::selector::Labels;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]

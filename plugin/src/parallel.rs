@@ -4,9 +4,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use futures_util::{StreamExt as _, stream};
 
-/// The maximum number of clusters to contact at once. Each needs a socket, and macOS limits a
-/// process to 256 open files by default.
-pub const MAX_CONCURRENCY: usize = 100;
+use crate::http::MAX_CONCURRENCY;
 
 /// Calls `task` for each cluster, and returns the results in the same order. A slow task occupies
 /// one slot and does not delay the others.

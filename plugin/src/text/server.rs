@@ -1,0 +1,25 @@
+//! Parses and compares the server URLs of kubeconfigs.
+
+use url::Url;
+
+/// Parses a server URL as kubectl does: `https://` is optional.
+pub fn server_url(text: &str) -> Option<Url> {
+    let url = Url::parse(text).ok().filter(Url::has_host);
+    url.or_else(|| Url::parse(&format!("https://{text}")).ok())
+}
+
+/// Whether two URLs refer to the same server after normalization.
+pub fn same_url(url: &str, other: &str) -> bool {
+    let parts = |text| {
+        let url = server_url(text)?;
+        let host = url.host_str()?.trim_end_matches('.').to_owned();
+        let path = url.path().trim_end_matches('/').to_owned();
+        Some((
+            url.scheme().to_owned(),
+            host,
+            url.port_or_known_default(),
+            path,
+        ))
+    };
+    url == other || parts(url).is_some_and(|url| Some(url) == parts(other))
+}
