@@ -412,7 +412,7 @@ mod tests {
     use reqwest::dns::{Name, Resolve, Resolving};
 
     use super::*;
-    use crate::tests::fake_issuer::{NO_RESPONSE, fake_server};
+    use crate::testing::fake_issuer::{NO_RESPONSE, fake_server};
 
     /// Returns the error of a GET request to a server that handles its first connection with
     /// `respond`.

@@ -50,6 +50,8 @@ mod selector;
 mod session;
 pub mod store;
 #[cfg(test)]
+mod testing;
+#[cfg(test)]
 mod tests;
 pub mod text;
 

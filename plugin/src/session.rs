@@ -366,24 +366,12 @@ impl Session {
     }
 }
 
-/// A test ID token that contains the nonce.
-#[cfg(test)]
-pub(crate) fn test_id_token(subject: &str, iat: OffsetDateTime, token: &str) -> IdToken {
-    IdToken::new(Token::new(token.into()), subject, iat)
-}
-
-/// A test session as it would be stored after a login at `login_time`.
-#[cfg(test)]
-pub(crate) fn test_session(subject: &str, login_time: OffsetDateTime, id_token: &str) -> Session {
-    let id_token = test_id_token(subject, login_time, id_token);
-    Session::from_id_token(&Commitment::new(login_time).unwrap(), id_token)
-}
-
 #[cfg(test)]
 mod tests {
     use time::macros::datetime;
 
     use super::*;
+    use crate::testing::fixtures::{test_id_token, test_session};
 
     fn session() -> Session {
         test_session("sub", NOW, "login")

@@ -45,8 +45,7 @@ mod tests {
     use time::{Duration, OffsetDateTime};
 
     use super::*;
-    use crate::config::trusted_issuers::tests::pinned;
-    use crate::session::{test_id_token, test_session};
+    use crate::testing::fixtures::{pinned, test_id_token, test_session};
 
     /// The advice at an issuer whose `maxTokenAge` is ten minutes.
     fn advice(lifetime: Duration, change: impl FnOnce(&mut Session)) -> String {

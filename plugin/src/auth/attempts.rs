@@ -344,7 +344,7 @@ mod tests {
     use time::macros::datetime;
 
     use super::*;
-    use crate::session::test_session;
+    use crate::testing::fixtures::test_session;
 
     const START: OffsetDateTime = datetime!(2026-11-22 00:00:10 UTC);
     const ISSUER: Entry<'_> = Entry::Credential {

@@ -181,7 +181,7 @@ impl Batch {
 mod tests {
     use super::*;
     use crate::auth::renewal::tests::expired_session;
-    use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
+    use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
 
     #[tokio::test]
     async fn rejection_by_one_cluster_does_not_prevent_login() {

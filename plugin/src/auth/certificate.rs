@@ -48,7 +48,7 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
     use super::*;
-    use crate::auth::credential::tests::issuer_response;
+    use crate::testing::fixtures::issuer_response;
 
     fn response(key: &CredentialKey) -> CertificateResponse {
         let pair = KeyPair::from_pem(&key.pem()).unwrap();

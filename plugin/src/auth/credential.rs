@@ -309,48 +309,13 @@ impl Credential {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use time::macros::datetime;
 
     use super::*;
+    use crate::testing::fixtures::{issuer_response, test_credential};
 
     const NOW: OffsetDateTime = datetime!(2026-11-22 00:00:00 UTC);
-
-    /// A minimal issuer response.
-    pub(crate) fn issuer_response(username: &str) -> CertificateResponse {
-        CertificateResponse {
-            missing_groups_claim: None,
-            warnings: vec![],
-            pass: None,
-            certificate: "C".into(),
-            credential_id: format!("id-of-{username}"),
-            not_before: String::new(),
-            not_after: String::new(),
-            username: username.into(),
-            uid: String::new(),
-            groups: vec![],
-            session: String::new(),
-            session_end: String::new(),
-            bound: true,
-            server_time: String::new(),
-        }
-    }
-
-    /// A credential that is issued at `now`, and valid for ten minutes.
-    pub(crate) fn test_credential(
-        response: CertificateResponse,
-        now: OffsetDateTime,
-    ) -> Credential {
-        let not_after = now.truncate_to_second() + Duration::minutes(10);
-        Credential::new(
-            response,
-            not_after,
-            String::from("key").into(),
-            now,
-            Duration::ZERO,
-            0,
-        )
-    }
 
     fn credential(offset: i64, jitter: u16) -> Credential {
         let offset = Duration::seconds(offset);

@@ -137,8 +137,8 @@ pub fn accept(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::credential::tests::{issuer_response, test_credential};
-    use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
+    use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+    use crate::testing::fixtures::{issuer_response, test_credential};
 
     #[test]
     fn reuses_key_only_for_same_login_at_gateway() {

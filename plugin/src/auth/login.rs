@@ -452,9 +452,9 @@ async fn warn_about_header_limit(ctx: &TrustedContext<'_>, credential: &Credenti
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::trusted_issuers::tests::pinned;
     use crate::os::clock::from_unix;
-    use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
+    use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+    use crate::testing::fixtures::pinned;
 
     #[test]
     fn selects_requested_or_best_available_flow() {

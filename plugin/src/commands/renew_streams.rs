@@ -127,8 +127,8 @@ fn is_logged_out(context: &TrustedContext<'_>) -> bool {
 mod tests {
     use super::*;
     use crate::os::clock::SystemClock;
-    use crate::session::test_session;
-    use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
+    use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+    use crate::testing::fixtures::test_session;
 
     #[tokio::test(start_paused = true)]
     async fn exits_only_between_renewals() {

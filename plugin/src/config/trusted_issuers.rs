@@ -249,4 +249,4 @@ pub fn check_pins<'i>(
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

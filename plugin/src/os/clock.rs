@@ -119,17 +119,6 @@ pub fn describe_offset(offset: Duration) -> String {
     format!("{} s {direction}", offset.whole_seconds().unsigned_abs())
 }
 
-/// A clock that always returns the same time.
-#[cfg(test)]
-pub(crate) struct FixedClock(pub(crate) OffsetDateTime);
-
-#[cfg(test)]
-impl Clock for FixedClock {
-    fn now(&self) -> OffsetDateTime {
-        self.0
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicI64, Ordering};

@@ -15,10 +15,10 @@ use crate::cli::{GetCredentialArgs, TargetArgs};
 use crate::commands::get_credential::get_credential;
 use crate::config::settings::{ConfigFile, Environment, Settings};
 use crate::keys::SessionKey;
-use crate::os::clock::FixedClock;
 use crate::os::paths::{Paths, create_private_dir};
 use crate::session::Session;
-use crate::tests::fake_home::FakeUi;
+use crate::testing::fake_home::FakeUi;
+use crate::testing::fixtures::FixedClock;
 
 const LOGIN_TIME: OffsetDateTime = datetime!(2026-12-22 16:17:48 UTC);
 const CONFIG: &str = r#"

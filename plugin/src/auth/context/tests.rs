@@ -1,7 +1,7 @@
 use super::*;
 use crate::os::clock::SystemClock;
-use crate::session::test_session;
-use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
+use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+use crate::testing::fixtures::test_session;
 
 #[test]
 fn ignores_session_superseded_by_other_account() {

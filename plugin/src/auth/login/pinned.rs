@@ -57,8 +57,8 @@ impl PinnedSession {
 mod tests {
     use super::*;
     use crate::os::clock::{Clock as _, SystemClock};
-    use crate::session::test_session;
-    use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
+    use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+    use crate::testing::fixtures::test_session;
 
     #[tokio::test]
     async fn uses_only_first_session() {

@@ -104,8 +104,8 @@ mod tests {
 
     use super::*;
     use crate::os::clock::{Clock as _, SystemClock};
-    use crate::session::test_session;
-    use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
+    use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+    use crate::testing::fixtures::test_session;
 
     #[tokio::test]
     async fn keeps_replaced_sessions_that_may_still_be_valid() {

@@ -308,7 +308,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::tests::fake_issuer::{NO_RESPONSE, fake_server, time_out_requests};
+    use crate::testing::fake_issuer::{NO_RESPONSE, fake_server, time_out_requests};
 
     /// Requests a token from a fake GitHub with these responses. Returns the result and the number
     /// of requests.

@@ -4,18 +4,11 @@ use time::format_description::well_known::Rfc3339;
 use super::*;
 use crate::auth::attempts::Attempts;
 use crate::os::clock::{Clock as _, SystemClock};
-use crate::session::{LoginCa, test_id_token, test_session};
-use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL, due_credential, fresh_credential};
-use crate::tests::fake_issuer::{FakeServer, fake_server, problem};
-
-fn seconds_ago(seconds: i64) -> OffsetDateTime {
-    SystemClock.now() - time::Duration::seconds(seconds)
-}
-
-/// A session for Alice that began `age` seconds ago.
-fn session(age: i64) -> Session {
-    test_session("alice", seconds_ago(age), "t")
-}
+use crate::session::LoginCa;
+use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL, due_credential, fresh_credential};
+use crate::testing::fake_issuer::{FakeServer, fake_server, problem};
+use crate::testing::fixtures::{test_id_token, test_session};
+use crate::testing::revoked::{RevokedClient, revoked_response, seconds_ago, session};
 
 /// A session whose ID token has expired, and that has no refresh token.
 pub(crate) fn expired_session() -> Session {
@@ -24,58 +17,6 @@ pub(crate) fn expired_session() -> Session {
     let mut session = session(300);
     session.apply_refresh(Some(expired), None);
     session
-}
-
-/// A revocation response from an issuer with no clock offset. `login_after` is in seconds from now.
-pub(crate) fn revoked_response(login_after: Option<i64>) -> (u16, Value) {
-    let rfc3339 = |age| {
-        seconds_ago(age)
-            .truncate_to_second()
-            .format(&Rfc3339)
-            .unwrap()
-    };
-    let (status, mut body) = problem(403, "revoked", &rfc3339(0));
-    body["detail"] = json!("laptop stolen");
-    if let Some(after) = login_after {
-        body["loginAfter"] = json!(rfc3339(-after));
-    }
-    (status, body)
-}
-
-/// A client whose user logged in two minutes ago and whose credential is due for renewal.
-pub(crate) struct RevokedClient {
-    pub(crate) home: FakeHome,
-    issuer: FakeServer,
-}
-
-impl RevokedClient {
-    pub(crate) fn new(login_after: Option<i64>) -> Self {
-        let issuer = fake_server(vec![revoked_response(login_after)]);
-        let home = FakeHome::new(&issuer.url, true);
-        let ctx = home.trusted(|trusted| trusted.certificate_authority = Some(issuer.ca.clone()));
-        ctx.save_session(&session(120), "session");
-        ctx.save_credential(&due_credential("alice"));
-        Self { home, issuer }
-    }
-
-    fn context(&self) -> TrustedContext<'_> {
-        self.home.context().pinned().unwrap()
-    }
-
-    /// Asserts that the credential was deleted, but the session and the record of its use remain.
-    pub(crate) fn assert_only_credential_deleted(&self) {
-        let ctx = self.context();
-        let session = ctx.session().unwrap();
-        let session = session.expect("a response from the issuer must never delete the session");
-        assert!(ctx.credential().is_none());
-        let recorded = ctx.trusted_issuers().all().unwrap().remove(0);
-        assert_eq!(recorded.shown.get("default"), Some(&session.fingerprint()));
-        assert_eq!(
-            self.issuer.requests.try_iter().count(),
-            1,
-            "exactly one request"
-        );
-    }
 }
 
 fn requests_login(outcome: &Result<Credential, Error>) -> bool {

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::os::clock::Clock;
-use crate::tests::fake_home::FakeHome;
-use crate::tests::fake_issuer::{fake_server, problem};
+use crate::testing::fake_home::FakeHome;
+use crate::testing::fake_issuer::{fake_server, problem};
 
 /// Stands still, except that it jumps ahead when the loop sleeps after a round.
 #[derive(Default)]

@@ -5,8 +5,8 @@ use super::super::session::tests::{
 };
 use super::*;
 use crate::config::settings::{ConfigFile, Environment, TargetOptions};
-use crate::os::clock::FixedClock;
-use crate::tests::fake_home::FakeUi;
+use crate::testing::fake_home::FakeUi;
+use crate::testing::fixtures::FixedClock;
 
 const OTHER_CA: &str = "-----BEGIN CERTIFICATE-----\nBBBB\n-----END CERTIFICATE-----\n";
 

@@ -230,10 +230,10 @@ mod tests {
     use super::*;
     use crate::clients::oidc::tests::{idp, provider};
     use crate::config::trusted_issuers::PinnedIdp;
-    use crate::config::trusted_issuers::tests::idp as requested_idp;
     use crate::http::Trust;
     use crate::keys::sha256_base64url;
-    use crate::tests::fake_issuer::{OWN_URL, fake_server};
+    use crate::testing::fake_issuer::{OWN_URL, fake_server};
+    use crate::testing::fixtures::idp as requested_idp;
 
     const CONNECTION_ERROR: (u16, &str) = (0, "");
 

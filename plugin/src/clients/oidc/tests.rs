@@ -3,8 +3,8 @@ use gatepass_api::LOGIN_PARAMETERS;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::config::trusted_issuers::tests::idp as requested_idp;
-use crate::tests::fake_issuer::{OWN_URL, fake_server};
+use crate::testing::fake_issuer::{OWN_URL, fake_server};
+use crate::testing::fixtures::idp as requested_idp;
 
 pub(super) fn idp() -> PinnedIdp {
     PinnedIdp {

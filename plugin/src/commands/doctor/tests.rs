@@ -10,7 +10,7 @@ use crate::config::trusted_issuers::TrustedIssuersFile;
 use crate::os::clock::SystemClock;
 use crate::os::runtime::block_on;
 use crate::store::StoreKind;
-use crate::tests::fake_issuer::{FakeServer, OWN_URL, fake_server};
+use crate::testing::fake_issuer::{FakeServer, OWN_URL, fake_server};
 
 fn discovery_response() -> (u16, Value) {
     let now = SystemClock.now().format(&Rfc3339).unwrap();

@@ -183,7 +183,7 @@ pub(super) mod tests {
     use time::OffsetDateTime;
 
     use super::*;
-    use crate::tests::fake_issuer::{FakeServer, fake_server};
+    use crate::testing::fake_issuer::{FakeServer, fake_server};
 
     /// Starts a fake server that sends these responses in order, and returns it with a client.
     pub(in super::super) fn fake_api(responses: Vec<(u16, Value)>) -> (Api, FakeServer) {

@@ -379,7 +379,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::tests::fake_home::FakeUi;
+    use crate::testing::fake_home::FakeUi;
 
     fn receipt(replies: Vec<(&str, Reply<()>)>) -> Receipt<()> {
         let command = CommandLine::new("revoke")

@@ -104,7 +104,7 @@ mod tests {
 
     use super::*;
     use crate::auth::credential::Origin;
-    use crate::auth::credential::tests::{issuer_response, test_credential};
+    use crate::testing::fixtures::{issuer_response, test_credential};
 
     const CLIENT_GO: Recipient = Recipient {
         server: ServerKind::Gateway,

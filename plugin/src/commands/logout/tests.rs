@@ -4,15 +4,15 @@ use zeroize::Zeroizing;
 
 use super::*;
 use crate::auth::credential::Credential;
-use crate::auth::credential::tests::issuer_response;
 use crate::config::settings::{ConfigFile, Environment, TargetOptions};
 use crate::keys::sha256_base64url;
 use crate::os::clock::SystemClock;
 use crate::os::runtime::block_on;
-use crate::session::{IdToken, test_id_token, test_session};
+use crate::session::IdToken;
 use crate::store::Entry;
-use crate::tests::fake_home;
-use crate::tests::fake_issuer::{NO_RESPONSE, fake_server, problem, time_out_requests};
+use crate::testing::fake_home;
+use crate::testing::fake_issuer::{NO_RESPONSE, fake_server, problem, time_out_requests};
+use crate::testing::fixtures::{issuer_response, test_id_token, test_session};
 
 const IDP: &str = "https://127.0.0.1:1";
 

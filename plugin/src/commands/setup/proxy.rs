@@ -132,8 +132,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::tests::fake_home::FakeHome;
-    use crate::tests::fake_issuer::{OWN_CA, fake_server};
+    use crate::testing::fake_home::FakeHome;
+    use crate::testing::fake_issuer::{OWN_CA, fake_server};
 
     #[tokio::test]
     async fn adds_proxy_ca_only_where_kubectl_needs_it() {

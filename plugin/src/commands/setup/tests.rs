@@ -7,10 +7,10 @@ use time::format_description::well_known::Rfc3339;
 
 use super::kubeconfig::allow_plugin;
 use super::*;
-use crate::config::trusted_issuers::tests::info;
 use crate::os::clock::{Clock as _, SystemClock};
-use crate::tests::fake_home::{FakeHome, fresh_credential};
-use crate::tests::fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server, problem};
+use crate::testing::fake_home::{FakeHome, fresh_credential};
+use crate::testing::fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server, problem};
+use crate::testing::fixtures::info;
 
 /// A machine with all of kubectl's files in one directory, and a user who confirms every prompt.
 struct Machine {

@@ -12,10 +12,10 @@ use super::host::request_credential_in;
 use super::*;
 use crate::auth::forwarded_sockets::may_use_cached;
 use crate::cli::{DelegationArgs, SshArgs};
-use crate::config::trusted_issuers::tests::pinned;
 use crate::config::trusted_issuers::{TrustError, TrustedIssuer};
 use crate::error::Error;
-use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL, fresh_credential};
+use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL, fresh_credential};
+use crate::testing::fixtures::pinned;
 
 fn ssh_args(ask: bool) -> SshArgs {
     SshArgs {

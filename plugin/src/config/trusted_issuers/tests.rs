@@ -1,63 +1,9 @@
-//! Tests of issuer pinning. Other modules' tests also use the issuer fixtures defined here.
+//! Tests of issuer pinning.
 
 use gatepass_api::{CertificateLimits, Flow, SessionLimits};
 
 use super::*;
-
-pub(crate) fn url(text: &str) -> IssuerUrl {
-    IssuerUrl::parse(text).unwrap()
-}
-
-pub(crate) fn idp(issuer: &str) -> IdentityProvider {
-    IdentityProvider {
-        issuer: issuer.into(),
-        certificate_authority: None,
-        client_id: "gatepass".into(),
-        scopes: vec!["openid".into(), "groups".into()],
-        parameters: BTreeMap::new(),
-        redirect_port: None,
-        client_secret: None,
-        flows: vec![Flow::Browser],
-        binding: Binding::Required,
-        max_token_age_seconds: 600,
-    }
-}
-
-pub(crate) fn info() -> ClusterInfo {
-    ClusterInfo {
-        purposes: Vec::new(),
-        cluster_id: "prod-1".into(),
-        name: "prod".into(),
-        url: "https://a".into(),
-        server_time: String::new(),
-        api_server: None,
-        identity_providers: vec![idp("https://idp")],
-        certificate: CertificateLimits {
-            max_ttl_seconds: 600,
-        },
-        session: SessionLimits { max_seconds: 43200 },
-    }
-}
-
-/// The pins of an issuer that responds with [`info`].
-pub(crate) fn pinned() -> TrustedIssuer {
-    TrustedIssuer {
-        url: "https://a".into(),
-        certificate_authority: None,
-        cluster_id: "prod-1".into(),
-        cluster_name: "prod".into(),
-        identity_provider: PinnedIdp {
-            scopes: vec!["openid".into(), "groups".into()],
-            max_token_age_seconds: 600,
-            ..PinnedIdp::unpinned("https://idp", "gatepass")
-        },
-        measured_offset: Duration::ZERO,
-        longest_session: None,
-        shown: BTreeMap::new(),
-        logins: Vec::new(),
-        hosts: BTreeMap::new(),
-    }
-}
+use crate::testing::fixtures::{idp, info, pinned, url};
 
 fn changed_pin(change: impl Fn(&mut ClusterInfo)) -> Option<&'static str> {
     let mut current = info();

@@ -6,7 +6,7 @@ use super::*;
 use crate::auth::background::state;
 use crate::auth::streams::Failure;
 use crate::error::Error;
-use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
+use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
 
 const ENTRY: Entry<'_> = Entry::Credential {
     issuer: UNREACHABLE_URL,

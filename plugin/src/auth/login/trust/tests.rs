@@ -3,11 +3,10 @@ use time::format_description::well_known::Rfc3339;
 
 use super::*;
 use crate::config::settings::TokenSource;
-use crate::config::trusted_issuers::tests::{idp, info, url};
 use crate::os::clock::{Clock as _, SystemClock};
-use crate::session::test_session;
-use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
-use crate::tests::fake_issuer::{FakeServer, OWN_URL, fake_server};
+use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+use crate::testing::fake_issuer::{FakeServer, OWN_URL, fake_server};
+use crate::testing::fixtures::{idp, info, test_session, url};
 
 /// An issuer that describes its cluster once.
 fn fake_issuer(mut response: ClusterInfo) -> FakeServer {

@@ -11,9 +11,9 @@ use crate::break_glass::session::tests::{
 };
 use crate::break_glass::terminal::CeremonyTerminal;
 use crate::config::settings::{ConfigFile, Settings};
-use crate::os::clock::FixedClock;
 use crate::os::paths::Paths;
 use crate::store::{Store, StoreKind};
+use crate::testing::fixtures::FixedClock;
 
 struct Machine {
     _dir: tempfile::TempDir,

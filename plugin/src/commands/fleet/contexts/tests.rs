@@ -2,9 +2,9 @@ use gatepass_api::Token;
 use time::OffsetDateTime;
 
 use super::*;
-use crate::auth::renewal::tests::revoked_response;
 use crate::commands::get_credential::recovery::tests::Client;
 use crate::os::clock::SystemClock;
+use crate::testing::revoked::revoked_response;
 
 async fn list(client: &Client, emergency_credential: Option<ExecCredential>) -> Outcome {
     let server = Server {

@@ -7,17 +7,18 @@ use time::format_description::well_known::Rfc3339;
 
 use super::*;
 use crate::auth::certificate::credential_id;
-use crate::auth::credential::tests::{issuer_response, test_credential};
-use crate::auth::renewal::tests::revoked_response;
 use crate::config::settings::Environment;
-use crate::config::trusted_issuers::tests::info;
 use crate::keys::CredentialKey;
-use crate::os::clock::{Clock as _, FixedClock, SystemClock};
-use crate::session::{Commitment, Session, test_id_token, test_session};
-use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
-use crate::tests::fake_issuer::{
+use crate::os::clock::{Clock as _, SystemClock};
+use crate::session::{Commitment, Session};
+use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+use crate::testing::fake_issuer::{
     FakeServer, NO_RESPONSE, OWN_URL, fake_server, problem, time_out_requests,
 };
+use crate::testing::fixtures::{
+    FixedClock, info, issuer_response, test_credential, test_id_token, test_session,
+};
+use crate::testing::revoked::revoked_response;
 
 type Response = (u16, Value);
 

@@ -1,7 +1,7 @@
 use super::*;
-use crate::auth::renewal::tests::RevokedClient;
 use crate::os::clock::{Clock as _, SystemClock};
-use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL, due_credential, fresh_credential};
+use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL, due_credential, fresh_credential};
+use crate::testing::revoked::RevokedClient;
 
 const FAILURE: Error = Error::LoginTimeout(1);
 

@@ -1,7 +1,7 @@
 use std::fs;
 
 use super::*;
-use crate::auth::credential::tests::issuer_response;
+use crate::testing::fixtures::issuer_response;
 
 fn response(token: &str) -> CertificateResponse {
     CertificateResponse {

@@ -108,7 +108,7 @@ fn file_error(file: &StateFile<Fleets>, source: io::Error) -> TrustError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
+    use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
 
     /// Written by release 7dd4154d after it set up `?ref=staging` and then `?ref=prod`. The staging
     /// fleet's key holds the pins of prod.

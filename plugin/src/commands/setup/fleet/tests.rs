@@ -8,10 +8,10 @@ use time::format_description::well_known::Rfc3339;
 
 use super::*;
 use crate::cli::{Cli, Command};
-use crate::config::trusted_issuers::tests::info;
 use crate::os::clock::SystemClock;
-use crate::tests::fake_home::{FakeHome, UNREACHABLE_URL};
-use crate::tests::fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server};
+use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+use crate::testing::fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server};
+use crate::testing::fixtures::info;
 
 /// How many `setup` runs a fake issuer serves after the first. No test needs more.
 const LATER_RUNS: usize = 12;

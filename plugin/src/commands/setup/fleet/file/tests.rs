@@ -1,5 +1,5 @@
 use super::*;
-use crate::tests::fake_issuer::fake_server;
+use crate::testing::fake_issuer::fake_server;
 
 const VALID_FILE: &str = "\
 clusters:

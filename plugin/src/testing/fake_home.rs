@@ -6,29 +6,28 @@ use time::Duration;
 
 use crate::auth::context::{AuthContext, TrustedContext};
 use crate::auth::credential::Credential;
-use crate::auth::credential::tests::{issuer_response, test_credential};
 use crate::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
 use crate::config::trusted_issuers::TrustedIssuer;
-use crate::config::trusted_issuers::tests::pinned;
 use crate::os::clock::{Clock as _, SystemClock};
 use crate::os::paths::Paths;
 use crate::os::terminal::Ui;
 use crate::store::{Store, StoreKind};
+use crate::testing::fixtures::{issuer_response, pinned, test_credential};
 
 /// Nothing listens at this address, so every request fails immediately.
-pub(crate) const UNREACHABLE_URL: &str = "https://127.0.0.1:1";
+pub const UNREACHABLE_URL: &str = "https://127.0.0.1:1";
 
 /// Records all messages and prompts, and responds to every confirmation prompt with `confirms`.
 #[derive(Default)]
-pub(crate) struct FakeUi {
+pub struct FakeUi {
     /// Makes the UI non-interactive.
-    pub(crate) non_interactive: bool,
-    pub(crate) confirms: bool,
-    pub(crate) output: Mutex<Vec<String>>,
+    pub non_interactive: bool,
+    pub confirms: bool,
+    pub output: Mutex<Vec<String>>,
 }
 
 impl FakeUi {
-    pub(crate) fn output(&self) -> String {
+    pub fn output(&self) -> String {
         self.output.lock().unwrap().join("\n")
     }
 }
@@ -48,17 +47,17 @@ impl Ui for FakeUi {
     }
 }
 
-pub(crate) struct FakeHome {
-    pub(crate) settings: Settings,
-    pub(crate) paths: Paths,
-    pub(crate) store: Store,
-    pub(crate) ui: FakeUi,
+pub struct FakeHome {
+    pub settings: Settings,
+    pub paths: Paths,
+    pub store: Store,
+    pub ui: FakeUi,
     _dir: tempfile::TempDir,
 }
 
 impl FakeHome {
     /// Creates a home configured for the issuer at `url`.
-    pub(crate) fn new(url: &str, interactive: bool) -> Self {
+    pub fn new(url: &str, interactive: bool) -> Self {
         let target = TargetOptions {
             issuer: Some(url.into()),
             ..TargetOptions::default()
@@ -68,7 +67,7 @@ impl FakeHome {
         home
     }
 
-    pub(crate) fn for_target(target: &TargetOptions) -> Self {
+    pub fn for_target(target: &TargetOptions) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::from_env(|_| Some(dir.path().to_path_buf())).unwrap();
         let config_file = ConfigFile {
@@ -85,7 +84,7 @@ impl FakeHome {
         }
     }
 
-    pub(crate) fn context(&self) -> AuthContext<'_> {
+    pub fn context(&self) -> AuthContext<'_> {
         let Self {
             settings,
             paths,
@@ -104,7 +103,7 @@ impl FakeHome {
     }
 
     /// Stores default pins for the issuer, modified by `change`.
-    pub(crate) fn trust(&self, change: impl FnOnce(&mut TrustedIssuer)) -> TrustedIssuer {
+    pub fn trust(&self, change: impl FnOnce(&mut TrustedIssuer)) -> TrustedIssuer {
         let context = self.context();
         let mut trusted = TrustedIssuer {
             url: context.issuer.as_str().into(),
@@ -119,17 +118,17 @@ impl FakeHome {
         trusted
     }
 
-    pub(crate) fn trusted(&self, change: impl FnOnce(&mut TrustedIssuer)) -> TrustedContext<'_> {
+    pub fn trusted(&self, change: impl FnOnce(&mut TrustedIssuer)) -> TrustedContext<'_> {
         self.context().with_pins(self.trust(change))
     }
 }
 
 /// A credential that was just issued.
-pub(crate) fn fresh_credential(username: &str) -> Credential {
+pub fn fresh_credential(username: &str) -> Credential {
     test_credential(issuer_response(username), SystemClock.now())
 }
 
 /// A credential that is due for renewal.
-pub(crate) fn due_credential(username: &str) -> Credential {
+pub fn due_credential(username: &str) -> Credential {
     fresh_credential(username).postpone_renewal(SystemClock.now() - Duration::minutes(1))
 }

@@ -15,35 +15,35 @@ use rustls::{ServerConfig, ServerConnection, Stream};
 use serde_json::{Value, json};
 
 /// A request that the fake server received.
-pub(crate) struct RecordedRequest {
-    pub(crate) path: String,
-    pub(crate) authorization: Option<String>,
-    pub(crate) proof: Value,
-    pub(crate) body: Vec<u8>,
+pub struct RecordedRequest {
+    pub path: String,
+    pub authorization: Option<String>,
+    pub proof: Value,
+    pub body: Vec<u8>,
 }
 
 /// Makes [`fake_server`] hold the connection open without responding.
-pub(crate) const NO_RESPONSE: (u16, Value) = (0, Value::Null);
+pub const NO_RESPONSE: (u16, Value) = (0, Value::Null);
 
 /// Placeholder in a response for the server's own URL.
-pub(crate) const OWN_URL: &str = "https://itself.invalid";
+pub const OWN_URL: &str = "https://itself.invalid";
 
 /// Placeholder in a response for the server's own CA.
-pub(crate) const OWN_CA: &str = "its CA";
+pub const OWN_CA: &str = "its CA";
 
 /// An issuer or identity provider that serves its scripted responses in order, then stops
 /// listening.
-pub(crate) struct FakeServer {
-    pub(crate) url: String,
-    pub(crate) ca: String,
+pub struct FakeServer {
+    pub url: String,
+    pub ca: String,
     /// The CA's public key hash, as used by `kubeadm join`.
-    pub(crate) ca_hash: [u8; 32],
-    pub(crate) requests: mpsc::Receiver<RecordedRequest>,
+    pub ca_hash: [u8; 32],
+    pub requests: mpsc::Receiver<RecordedRequest>,
 }
 
 impl FakeServer {
     /// Waits for the next recorded request.
-    pub(crate) fn next(&self) -> RecordedRequest {
+    pub fn next(&self) -> RecordedRequest {
         self.requests
             .recv_timeout(Duration::from_secs(180))
             .expect("a request arrives")
@@ -52,7 +52,7 @@ impl FakeServer {
 
 /// Waits until each server has received a request, and then advances tokio's clock by `timeout`.
 /// The clock cannot stay paused, because it would then also skip ahead during TLS handshakes.
-pub(crate) async fn time_out_requests(servers: &[FakeServer], timeout: Duration) {
+pub async fn time_out_requests(servers: &[FakeServer], timeout: Duration) {
     let start = tokio::time::Instant::now();
     for server in servers {
         while server.requests.try_recv().is_err() {
@@ -103,7 +103,7 @@ fn read_request(stream: &mut impl std::io::Read) -> RecordedRequest {
 }
 
 /// Starts a server on a free port.
-pub(crate) fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
+pub fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec!["127.0.0.1".into()]).unwrap();
     // Mark the self-signed certificate as a CA, as `openssl req -x509` does.
@@ -176,7 +176,7 @@ pub(crate) fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
 }
 
 /// An error response with a problem document.
-pub(crate) fn problem(status: u16, code: &str, server_time: &str) -> (u16, Value) {
+pub fn problem(status: u16, code: &str, server_time: &str) -> (u16, Value) {
     let body = json!({
         "type": format!("urn:gatepass:problem:{code}"), "title": "t", "status": status, "code": code, "detail": "d",
         "requestId": "r", "serverTime": server_time,

@@ -1,0 +1,8 @@
+//! Test doubles that the unit tests of the client and of the commands share.
+
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
+
+pub mod fake_home;
+pub mod fake_issuer;
+pub mod fixtures;
+pub mod revoked;
