@@ -11,15 +11,14 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
+use gatepass_client::auth::login::{self, LoginOptions};
+use gatepass_client::config::settings::TargetOptions;
 pub use revocation::{
     ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs, SelectionArgs, UnrevokeArgs,
     WhoArgs,
 };
 pub use scoped::{ApproveArgs, ContextArgs, DelegationArgs, LendArgs, RequestsArgs, SudoArgs};
 pub use setup::{FleetArgs, SetupArgs, parse_ca_hash};
-
-use crate::auth::login::{self, LoginOptions};
-use crate::config::settings::TargetOptions;
 
 /// Log in to Kubernetes with OpenID Connect and short-lived client certificates.
 #[derive(Debug, Parser)]

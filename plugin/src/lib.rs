@@ -3,8 +3,11 @@
 //!
 //! **Start at `run_steps` in [`commands::get_credential`]**, the command that kubectl runs. It
 //! takes the credential from an emergency session or the cache. Otherwise it refreshes the
-//! [`session`] or logs in, exchanges the ID token for a certificate at the issuer, and stores that
-//! in the keyring. Each step is a module of that name.
+//! session or logs in, exchanges the ID token for a certificate at the issuer, and stores that in
+//! the keyring. Those steps are in [`gatepass_client`].
+//!
+//! This crate holds the command line and the commands. It may depend on the client,
+//! [`gatepass_ceremony`], `gatepass-api` and the shared crates, but not on the issuer or its core.
 //!
 //! Each layer depends only on itself and the layers below it:
 //!
@@ -12,13 +15,9 @@
 //! |---|---|
 //! | [`commands`] | One module per subcommand. |
 //! | [`break_glass`] | Emergency access: the break-glass CAs and sessions stored on this machine. |
-//! | [`auth`] | Login, renewal and the resulting credential. |
-//! | [`output`], [`error`] | Output formats; the top-level error with its hint and exit code. |
-//! | [`clients`] | The issuer, the identity provider, the SSH agent and kubectl. |
-//! | [`config`] | Settings and trusted issuers. |
-//! | [`cli`], [`store`], [`session`], [`http`] | Command-line arguments, secret storage, the login session and the HTTP client. |
-//! | [`os`], [`keys`] | Files, terminal, clock and platform differences; key pairs and digests. |
-//! | [`text`] | Parsing, terminal escaping and hints. |
+//! | [`output`], [`clients`] | Output formats; kubectl and the kubeconfig. |
+//! | [`cli`] | Command-line arguments. |
+//! | [`logging`], [`parallel`], [`selector`] | The debug log, tasks for many clusters, and label selectors. |
 
 #![expect(
     unreachable_pub,
@@ -27,46 +26,39 @@
 )]
 #![cfg_attr(
     not(target_os = "linux"),
-    expect(
+    allow(
         dead_code,
-        reason = "some code is used only by `ssh` and the Linux keyring backends"
+        reason = "some code is used only by `ssh`, or only on Linux"
     )
 )]
 
-mod auth;
 mod break_glass;
 pub mod cli;
 mod clients;
 mod commands;
-mod config;
-mod error;
-mod http;
-mod keys;
 mod logging;
-mod os;
 mod output;
 mod parallel;
 mod selector;
-mod session;
-pub mod store;
-#[cfg(test)]
-mod testing;
 #[cfg(test)]
 mod tests;
-pub mod text;
 
 use std::io::{self, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use crate::auth::context::AuthContext;
+use gatepass_client::auth::context::AuthContext;
+use gatepass_client::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
+use gatepass_client::error::{Error, with_hint};
+use gatepass_client::os::clock::SystemClock;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::platform::{HOME, detach, reexec_as_home_owner};
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::os::terminal::{self, Terminal};
+
 use crate::cli::{Command, ContextArgs, SetupArgs};
-// Parsers of untrusted input in private modules, exported for `tests/fuzz`.
-pub use crate::clients::{
-    exec_credential::ExecInfo,
-    kubeconfig::Config as Kubeconfig,
-    oidc::{Provider, Redirect},
-};
+// A parser of untrusted input, exported for `tests/fuzz`.
+pub use crate::clients::kubeconfig::Config as Kubeconfig;
 use crate::commands::error::UsageError;
 use crate::commands::fleet::{self, Fleet};
 use crate::commands::scoped::gateway::Gateway;
@@ -76,13 +68,6 @@ use crate::commands::{
     completion, context, doctor, get_credential, lend, login, logout, renew_streams, revocation,
     status, sudo, who,
 };
-use crate::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
-use crate::error::{Error, with_hint};
-use crate::os::clock::SystemClock;
-use crate::os::paths::Paths;
-use crate::os::platform::{HOME, detach, reexec_as_home_owner};
-use crate::os::runtime::block_on;
-use crate::os::terminal::{self, Terminal};
 
 /// Parses the command line, runs the command and returns the exit code.
 pub fn main() -> ExitCode {

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use gatepass_client::os::platform::is_in_raw_mode;
 use tracing::Subscriber;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::Layer;
@@ -11,7 +12,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use crate::os::platform::is_in_raw_mode;
+const OWN_CRATES: [&str; 2] = ["kubectl_gatepass", "gatepass_client"];
 
 /// Starts logging, unless the output would corrupt the screen of a full-screen program such as k9s.
 pub fn start(level: LevelFilter) {
@@ -31,7 +32,10 @@ where
     W: for<'w> MakeWriter<'w> + 'static,
 {
     let filter = filter_fn(move |record| {
-        record.target().starts_with("kubectl_gatepass") && *record.level() <= level
+        let is_own = OWN_CRATES
+            .iter()
+            .any(|name| record.target().starts_with(name));
+        is_own && *record.level() <= level
     });
     tracing_subscriber::fmt::layer()
         .with_writer(writer)
@@ -67,9 +71,11 @@ mod tests {
             tracing_subscriber::registry().with(layer(LevelFilter::TRACE, move || writer.clone()));
         tracing::subscriber::with_default(subscriber, || {
             tracing::trace!("from the plugin");
+            tracing::trace!(target: "gatepass_client::auth", "from the client");
             tracing::error!(target: "hyper::proto::h1", "from hyper");
         });
         let log = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+        assert!(log.contains("from the client"), "{log}");
         assert!(
             log.contains("from the plugin") && !log.contains("from hyper"),
             "{log}"

@@ -2,12 +2,12 @@
 
 use std::io::{self, Write};
 
+use gatepass_client::error::Error;
+use gatepass_client::text::escape::{self, Escaped};
 use serde::Serialize;
 use time::{Duration, OffsetDateTime};
 
 use crate::cli::OutputFormat;
-use crate::error::Error;
-use crate::text::escape::{self, Escaped};
 
 /// Prints `data` as JSON or YAML, or calls `print_text` for human-readable output.
 pub fn print<W: Write>(

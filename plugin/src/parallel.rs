@@ -3,8 +3,7 @@
 use std::io::{self, IsTerminal as _, Write as _};
 
 use futures_util::{StreamExt as _, stream};
-
-use crate::http::MAX_CONCURRENCY;
+use gatepass_client::http::MAX_CONCURRENCY;
 
 /// Calls `task` for each cluster, and returns the results in the same order. A slow task occupies
 /// one slot and does not delay the others.

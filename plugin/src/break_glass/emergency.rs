@@ -1,6 +1,18 @@
 //! Serves an open emergency session from `get-credential`.
 
 use gatepass_break_glass::kit::Kit;
+use gatepass_client::clients::exec_credential::{ClientIdentity, ExecCredential, ServerKind};
+use gatepass_client::clients::issuer::IssuerError;
+use gatepass_client::clients::oidc::ErrorKind;
+use gatepass_client::config::settings::{IssuerUrl, Settings, SettingsError};
+use gatepass_client::error::{CommandError as _, Error, with_hint};
+use gatepass_client::os::clock::Clock;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::os::terminal::Ui;
+use gatepass_client::store::{Store, StoreError};
+use gatepass_client::text::escape::Escaped;
+use gatepass_client::text::server::{same_url, server_url};
 
 use super::error::{BreakGlassError, OPEN_COMMAND};
 use super::hints::OPT_IN;
@@ -8,19 +20,6 @@ use super::kits::KitStore;
 use super::probe::{self, Endpoint, PROBE_TIMEOUT};
 use super::session::{EmergencySession, EmergencySessionStore, EmergencySessions};
 use super::{kubeconfig_entry, route};
-use crate::clients::exec_credential::{ClientIdentity, ExecCredential, ServerKind};
-use crate::clients::issuer::IssuerError;
-use crate::clients::kubeconfig;
-use crate::clients::oidc::ErrorKind;
-use crate::config::settings::{IssuerUrl, Settings, SettingsError};
-use crate::error::{CommandError as _, Error, with_hint};
-use crate::os::clock::Clock;
-use crate::os::paths::Paths;
-use crate::os::runtime::block_on;
-use crate::os::terminal::Ui;
-use crate::store::{Store, StoreError};
-use crate::text::escape::Escaped;
-use crate::text::server::{same_url, server_url};
 
 /// The parts of kubectl's credential request that emergency sessions need.
 pub struct CredentialRequest<'a> {

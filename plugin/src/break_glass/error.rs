@@ -12,10 +12,9 @@ use gatepass_ceremony::encryption::IdentityError;
 use gatepass_ceremony::keygen::KeygenError;
 use gatepass_ceremony::requester::CeremonyError;
 use gatepass_ceremony::share::ShareError;
-
-use crate::error::CommandError;
-use crate::os::paths::PathsError;
-use crate::text::escape;
+use gatepass_client::error::CommandError;
+use gatepass_client::os::paths::PathsError;
+use gatepass_client::text::escape;
 
 pub const OPEN_COMMAND: &str = "kubectl gatepass break-glass open --reason 'IdP down, ticket 4711'";
 

@@ -8,6 +8,8 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use gatepass_api::{Code, Problem, path};
 use gatepass_break_glass::event::Event;
+use gatepass_client::http::{self, HttpError, Trust};
+use gatepass_client::text::escape::Escaped;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, StatusCode};
 use serde::Serialize;
@@ -16,8 +18,6 @@ use serde_json::{Value, json};
 use super::hints::BIND_GROUP;
 use super::permissions;
 use super::route::{self, Route};
-use crate::http::{self, HttpError, Trust};
-use crate::text::escape::Escaped;
 
 const RULES_REVIEW_PATH: &str = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
 const ACCESS_REVIEW_PATH: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";

@@ -8,11 +8,11 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 
+use gatepass_client::os::files::{open_regular, parent_dir, persist, sync_parent_dir};
 use gatepass_text::Reader;
 use zeroize::Zeroizing;
 
 use super::error::BreakGlassError;
-use crate::os::files::{open_regular, parent_dir, persist, sync_parent_dir};
 
 /// The maximum file size, chosen to fit large logs. Kits, share files and keys are much smaller.
 const MAX_FILE_MIB: u64 = 16;

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use gatepass_break_glass::kit::Kit;
 use gatepass_break_glass::name::Name;
 use gatepass_ceremony::log;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::text::escape::{Escaped, argument};
 use serde::Serialize;
 use time::{Duration, OffsetDateTime};
 
@@ -14,8 +16,6 @@ use super::hints::REPLACE_KIT;
 use super::kits::KitStore;
 use super::log_file;
 use super::route::Problem;
-use crate::os::paths::Paths;
-use crate::text::escape::{Escaped, argument};
 
 pub struct KitHealth {
     pub path: PathBuf,

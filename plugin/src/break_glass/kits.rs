@@ -5,13 +5,13 @@ use std::{fs, io};
 
 use gatepass_break_glass::kit::{Hash, Kit};
 use gatepass_break_glass::request::format_time;
+use gatepass_client::os::paths::{Paths, create_private_dir};
+use gatepass_client::text::escape;
 use serde::{Deserialize, Serialize};
 
 use super::error::BreakGlassError;
 use super::files::{file_error, read_regular_text, read_text, replace};
 use super::terminal::CeremonyTerminal;
-use crate::os::paths::{Paths, create_private_dir};
-use crate::text::escape;
 
 /// The kit directory. Kits are public files and are verified on every read.
 pub struct KitStore {
@@ -248,7 +248,7 @@ mod tests {
             kits.save(kit).unwrap();
         }
         fs::write(kits.dir.join("damaged.kit"), "").unwrap();
-        let terminal = CeremonyTerminal::with_input(crate::os::platform::piped_input(
+        let terminal = CeremonyTerminal::with_input(gatepass_client::os::platform::piped_input(
             io::Cursor::new("3\nprod\n2\n".to_owned()),
         ));
         let chosen = kits.select(None, &terminal).unwrap();

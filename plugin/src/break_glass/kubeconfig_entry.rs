@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use data_encoding::BASE64;
 use gatepass_api::kubeconfig::{EXTENSION, entries, entries_with_issuer};
 use gatepass_break_glass::kit::{Kit, Server, pinned_ca};
+use gatepass_client::os::paths::Paths;
+use gatepass_client::text::escape;
 use serde_json::{Value, json};
 
 use super::error::BreakGlassError;
 use super::files;
 use super::kits::file_name;
-use crate::os::paths::Paths;
-use crate::text::escape;
 
 pub(crate) fn to_yaml(kit: &Kit) -> Result<String, BreakGlassError> {
     let Some(server) = kit.server() else {

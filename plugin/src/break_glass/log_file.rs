@@ -4,9 +4,10 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
+use gatepass_client::os::files::open_regular;
+use gatepass_client::os::paths::{Paths, create_private_dir};
+
 use super::error::BreakGlassError;
-use crate::os::files::open_regular;
-use crate::os::paths::{Paths, create_private_dir};
 
 pub fn path(paths: &Paths) -> PathBuf {
     paths.break_glass_dir().join("log.jsonl")

@@ -6,6 +6,10 @@ use std::time::Duration;
 
 use gatepass_api::path;
 use gatepass_break_glass::kit::pinned_ca;
+use gatepass_client::http::{self, HttpError, Trust};
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::text::escape::Escaped;
+use gatepass_client::text::server::same_url;
 use reqwest::header;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
@@ -15,10 +19,6 @@ use time::OffsetDateTime;
 use url::Url;
 
 use super::session::EmergencySession;
-use crate::http::{self, HttpError, Trust};
-use crate::os::runtime::block_on;
-use crate::text::escape::Escaped;
-use crate::text::server::same_url;
 
 /// The timeout of a request, including the DNS lookup.
 pub const PROBE_TIMEOUT: Duration = gatepass_http::CONNECT_TIMEOUT;

@@ -4,17 +4,17 @@
 use std::time::Duration;
 
 use gatepass_break_glass::kit::{Kit, pinned_ca};
+use gatepass_client::config::settings::{Settings, read_pem};
+use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::text::escape::Escaped;
+use gatepass_client::text::hints::SETUP_HINT;
+use gatepass_client::text::server::same_url;
 use time::OffsetDateTime;
 
 use super::hints::{ADD_KIT, CHECK_NETWORK, OPT_IN, REPLACE_KIT, trust_kit_ca};
 use super::probe::{self, CaTrust, Endpoint, PROBE_TIMEOUT, ProbeError, ProbeResponse};
-use crate::config::settings::{Settings, read_pem};
-use crate::config::trusted_issuers::TrustedIssuersFile;
-use crate::os::paths::Paths;
-use crate::os::runtime::block_on;
-use crate::text::escape::Escaped;
-use crate::text::hints::SETUP_HINT;
-use crate::text::server::same_url;
 
 /// One server that was probed.
 #[derive(Clone, Debug)]

@@ -12,19 +12,19 @@ use std::collections::BTreeSet;
 pub use error::EmergencySessionError;
 use gatepass_break_glass::issuers::Issuers;
 use gatepass_break_glass::kit::{Hash, Kit};
+use gatepass_client::auth::certificate::credential_id;
+use gatepass_client::keys::sha256_base64url;
+use gatepass_client::os::clock::seconds;
+use gatepass_client::text::escape::Escaped;
+use gatepass_client::text::hints::contexts_flags;
+use gatepass_client::text::server::same_url;
 use rcgen::KeyPair;
 use serde::{Deserialize, Serialize};
 pub use store::{EmergencySessionStore, EmergencySessions};
 use time::{Duration, OffsetDateTime};
 use x509_parser::pem::parse_x509_pem;
 
-use crate::auth::certificate::credential_id;
-use crate::keys::sha256_base64url;
-use crate::os::clock::seconds;
 use crate::output::time_of_day;
-use crate::text::escape::Escaped;
-use crate::text::hints::contexts_flags;
-use crate::text::server::same_url;
 
 /// An emergency session. It contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use gatepass_break_glass::kit::Kit;
-use gatepass_ceremony::encryption;
-use gatepass_ceremony::encryption::Prompter;
+use gatepass_ceremony::encryption::{self, Prompter};
 use gatepass_ceremony::share::{Share, ShareError, ShareFile};
 
 use super::error::BreakGlassError;

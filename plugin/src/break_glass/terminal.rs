@@ -11,11 +11,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use gatepass_break_glass::armor::{Armored, Block, ParsedLine, Reader};
 use gatepass_ceremony::encryption::Prompter;
+use gatepass_client::os::platform::{LineInput, can_read_stdin, drain_input, stdin_lines};
+use gatepass_client::text::escape;
 use zeroize::Zeroizing;
 
 use super::error::BreakGlassError;
-use crate::os::platform::{LineInput, can_read_stdin, drain_input, stdin_lines};
-use crate::text::escape;
 
 /// Writes prompts to stderr, and reads answers and messages line by line from stdin.
 ///
@@ -266,9 +266,9 @@ impl Prompter for CeremonyTerminal {
 mod tests {
     use gatepass_break_glass::kit::Hash;
     use gatepass_ceremony::approver::RoundTwo;
+    use gatepass_client::os::platform::piped_input;
 
     use super::*;
-    use crate::os::platform::piped_input;
 
     fn terminal_with_input(text: &str) -> CeremonyTerminal {
         CeremonyTerminal::with_input(piped_input(io::Cursor::new(text.to_owned())))
@@ -341,9 +341,8 @@ mod tests {
     fn input_pasted_before_prompt_does_not_answer_it() {
         use std::fs::File;
 
+        use gatepass_client::os::platform::TerminalInput;
         use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
-
-        use crate::os::platform::TerminalInput;
 
         let controller = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
         grantpt(&controller).unwrap();

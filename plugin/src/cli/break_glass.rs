@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use gatepass_client::text::duration;
 use time::Duration;
 
 use super::{OutputFormat, SelectionArgs};
-use crate::text::duration;
 
 /// The `break-glass` subcommands.
 #[derive(Clone, Debug, Subcommand)]

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 use gatepass_api::revocation::spread::ReportedAccount;
+use gatepass_client::text::duration;
 use time::Duration;
 
 use crate::selector::Selector;
-use crate::text::duration;
 
 const TARGET_ARGS: [&str; 7] = [
     "user",

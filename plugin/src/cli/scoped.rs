@@ -5,9 +5,9 @@ use std::ffi::OsString;
 
 use clap::Args;
 use gatepass_api::parse_namespace;
+use gatepass_client::text::duration;
 
 use super::{OutputFormat, SelectionArgs};
-use crate::text::duration;
 
 /// Selects the cluster for a command.
 #[derive(Clone, Debug, Args)]

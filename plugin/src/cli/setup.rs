@@ -2,9 +2,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use data_encoding::HEXLOWER_PERMISSIVE;
+use gatepass_client::config::settings::TargetOptions;
 
 use super::OutputFormat;
-use crate::config::settings::TargetOptions;
 use crate::selector::{Labels, Selector};
 
 #[derive(Clone, Debug, Default, Args)]

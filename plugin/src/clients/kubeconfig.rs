@@ -5,15 +5,14 @@ use std::fs;
 use std::path::Path;
 
 use gatepass_api::kubeconfig::{EXTENSION, GATEWAY_FLAG, GATEWAY_VARIABLE};
+use gatepass_client::config::settings::{IssuerUrl, Settings};
+use gatepass_client::os::paths::is_remote;
+use gatepass_client::text::document::null_as_default;
+use gatepass_client::text::server::{same_url, server_url};
 use serde::Deserialize;
 use serde_json::Value;
-use url::Url;
 
 use crate::clients::kubectl::{self, KubectlError};
-use crate::config::settings::{IssuerUrl, Settings};
-use crate::os::paths::is_remote;
-use crate::text::document::null_as_default;
-use crate::text::server::{same_url, server_url};
 
 /// The parts of a kubeconfig that this program reads. kubectl prints an empty list as `null`.
 #[derive(Deserialize)]

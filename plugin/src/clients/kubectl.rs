@@ -4,9 +4,8 @@ use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
+use gatepass_client::text::escape::Escaped;
 use tokio::process::Command;
-
-use crate::text::escape::Escaped;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 

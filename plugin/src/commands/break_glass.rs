@@ -31,16 +31,16 @@ use std::sync::Arc;
 use gatepass_break_glass::event::Event;
 use gatepass_break_glass::name::Name;
 use gatepass_ceremony::log::Entry;
+use gatepass_client::config::settings::{Environment, Settings};
+use gatepass_client::error::Error;
+use gatepass_client::os::clock::Clock;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::platform::HOME;
 
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::log_file;
 use crate::break_glass::terminal::CeremonyTerminal;
 use crate::cli::break_glass::BreakGlassCommand;
-use crate::config::settings::{Environment, Settings};
-use crate::error::Error;
-use crate::os::clock::Clock;
-use crate::os::paths::Paths;
-use crate::os::platform::HOME;
 
 /// Dependencies shared by the `break-glass` subcommands.
 pub struct BreakGlassContext<'a> {
@@ -81,7 +81,7 @@ impl BreakGlassContext<'_> {
         if let Err(error) = log_file::append(&path, &entry.to_json_line()) {
             self.terminal.say(&format!(
                 "Failed to write to the break-glass log ({}): {error}",
-                crate::text::escape::path(&path)
+                gatepass_client::text::escape::path(&path)
             ));
         }
     }

@@ -2,9 +2,10 @@
 
 use std::fmt;
 
+use gatepass_client::text::escape::{Escaped, argument};
+use gatepass_client::text::hints::contexts_flags;
+
 use crate::cli::ConnectionArgs;
-use crate::text::escape::{Escaped, argument};
-use crate::text::hints::contexts_flags;
 
 /// A shell-quoted command line, initially without the flags that select contexts. A value that
 /// cannot be quoted becomes a placeholder such as `<USER>`, which the shell rejects, so that the

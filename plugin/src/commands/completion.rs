@@ -10,10 +10,10 @@ use std::path::Path;
 
 use clap::{Command, CommandFactory as _, ValueHint};
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate, complete};
+use gatepass_client::os::runtime::block_on;
 
 use crate::cli::Cli;
 use crate::clients::kubeconfig::Config;
-use crate::os::runtime::block_on;
 
 /// Whether the program was started under the name that kubectl uses for completion.
 pub fn is_completer(program: &OsStr) -> bool {

@@ -2,14 +2,15 @@
 //!
 //! A kubeconfig is untrusted, so the result only selects an issuer. It never makes one trusted.
 
+use gatepass_client::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
+use gatepass_client::error::{CommandError, Error};
+use gatepass_client::http::Route;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::text::escape::Escaped;
+use gatepass_client::text::server::server_url;
+
 use crate::clients::kubeconfig::{Cluster, Config, KubeconfigError};
-use crate::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
-use crate::error::{CommandError, Error};
-use crate::http::Route;
-use crate::os::paths::Paths;
-use crate::os::runtime::block_on;
-use crate::text::escape::Escaped;
-use crate::text::server::server_url;
 
 #[derive(Debug, thiserror::Error)]
 enum SelectionError {

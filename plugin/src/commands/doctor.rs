@@ -16,27 +16,27 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
+use gatepass_client::auth::context::stored_session;
+use gatepass_client::config::settings::{Environment, Settings};
+use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
+use gatepass_client::error::Error;
+use gatepass_client::os::clock::Clock;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::session::Session;
+use gatepass_client::store::{self, Entry, Store, StoreError};
+use gatepass_client::text::escape;
+use gatepass_client::text::server::same_url;
 use serde::Serialize;
 use time::OffsetDateTime;
 use unused::UnusedIssuers;
 
-use crate::auth::context::stored_session;
 use crate::break_glass::session::EmergencySessionStore;
 use crate::cli::{DoctorArgs, OutputFormat};
 use crate::clients::kubeconfig::Config;
 use crate::commands::break_glass::readiness::check_online;
 use crate::commands::error::ChecksFailed;
-use crate::config::settings::{Environment, Settings};
-use crate::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
-use crate::error::Error;
-use crate::os::clock::Clock;
-use crate::os::paths::Paths;
 use crate::output;
 use crate::parallel::for_each_cluster_up_to;
-use crate::session::Session;
-use crate::store::{self, Entry, Store, StoreError};
-use crate::text::escape;
-use crate::text::server::same_url;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]

@@ -1,7 +1,7 @@
 //! Errors of the commands that have no error type of their own.
 
-use crate::config::settings::IssuerUrl;
-use crate::error::CommandError;
+use gatepass_client::config::settings::IssuerUrl;
+use gatepass_client::error::CommandError;
 
 /// An error that the user can fix by changing the command line.
 #[derive(Debug, thiserror::Error)]

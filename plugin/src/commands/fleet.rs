@@ -19,25 +19,25 @@ use std::io::{self, IsTerminal as _};
 use api::{Api, ApiError};
 use contexts::Context;
 use futures_util::{StreamExt as _, stream};
+use gatepass_client::auth::batch::Batch;
+use gatepass_client::clients::ssh_agent::with_signing_queue;
+use gatepass_client::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
+use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
+use gatepass_client::error::{Error, with_hint};
+use gatepass_client::http::MAX_CONCURRENCY;
+use gatepass_client::os::clock::Clock;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::os::terminal::{Terminal, Ui};
 pub use list::{revocations, who};
 use receipt::{Outcome, Reply, Results, Row};
 pub use requests::requests;
 pub use revocation::{revoke, unrevoke};
 
-use crate::auth::batch::Batch;
 use crate::cli::{ConnectionArgs, SelectionArgs};
-use crate::clients::ssh_agent::with_signing_queue;
 use crate::commands::get_credential::invocation::{Invocation, Services};
 use crate::commands::lend::ancestor;
-use crate::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
-use crate::config::trusted_issuers::TrustedIssuersFile;
-use crate::error::{Error, with_hint};
-use crate::http::MAX_CONCURRENCY;
 use crate::logging;
-use crate::os::clock::Clock;
-use crate::os::paths::Paths;
-use crate::os::runtime::block_on;
-use crate::os::terminal::{Terminal, Ui};
 use crate::parallel::for_each_cluster;
 
 /// The dependencies of a command that runs in several contexts.

@@ -11,26 +11,26 @@ mod stderr;
 
 use std::io::Write;
 
+use gatepass_client::auth::attempts::Attempts;
+use gatepass_client::auth::cache::{self, Cached};
+use gatepass_client::auth::{background, login};
+use gatepass_client::clients::exec_credential::{ExecCredential, ExecInfo};
+use gatepass_client::config::settings::{ConfigFile, Environment};
+use gatepass_client::error::Error;
+use gatepass_client::keys::sha256_base64url;
+use gatepass_client::os::clock::Clock;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::platform::parent_pid;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::os::terminal::{DeferredUi, Terminal, Ui};
+use gatepass_client::store::Entry;
 use invocation::{Invocation, Services};
 use recovery::replace_if_rejected;
 
-use crate::auth::attempts::Attempts;
-use crate::auth::cache::{self, Cached};
-use crate::auth::{background, login};
 use crate::break_glass::emergency::{self, Emergency};
 use crate::cli::GetCredentialArgs;
-use crate::clients::exec_credential::{ExecCredential, ExecInfo};
 use crate::commands::lend::ancestor;
-use crate::config::settings::{ConfigFile, Environment};
-use crate::error::Error;
-use crate::keys::sha256_base64url;
 use crate::logging;
-use crate::os::clock::Clock;
-use crate::os::paths::Paths;
-use crate::os::platform::parent_pid;
-use crate::os::runtime::block_on;
-use crate::os::terminal::{DeferredUi, Terminal, Ui};
-use crate::store::Entry;
 
 /// Writes a credential to `out`.
 ///
@@ -186,6 +186,9 @@ mod tests {
     use std::fs;
 
     use data_encoding::BASE64;
+    use gatepass_client::config::trusted_issuers::TrustError;
+    use gatepass_client::keys::pkcs8_to_sec1;
+    use gatepass_client::os::clock::SystemClock;
     use serde_json::{Value, json};
     use time::Duration;
 
@@ -193,9 +196,6 @@ mod tests {
     use crate::break_glass::session::tests::{
         certificate_and_key, open_session, paths_and_stores, session_at,
     };
-    use crate::config::trusted_issuers::TrustError;
-    use crate::keys::pkcs8_to_sec1;
-    use crate::os::clock::SystemClock;
 
     /// Runs the command without a terminal, and returns the `status` that it prints.
     fn run(paths: &Paths, cluster: Value) -> Result<Value, Error> {

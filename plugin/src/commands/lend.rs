@@ -4,22 +4,22 @@
 pub mod ancestor;
 
 use gatepass_api::{CertificateResponse, Delegation};
+use gatepass_client::auth::exchange::Scope;
+use gatepass_client::auth::streams::needs_user;
+use gatepass_client::config::settings::Environment;
+use gatepass_client::config::trusted_issuers::TrustedIssuer;
+use gatepass_client::error::{CommandError, Error};
+use gatepass_client::keys::CredentialKey;
+use gatepass_client::os::clock::sleep;
+use gatepass_client::os::platform::Signals;
+use gatepass_client::text::escape::Escaped;
 use time::{Duration, OffsetDateTime};
 
-use crate::auth::exchange::Scope;
-use crate::auth::streams::needs_user;
 use crate::cli::{DelegationArgs, LendArgs};
 use crate::commands::scoped::credential_dir::{CredentialDir, KubeconfigSpec};
 use crate::commands::scoped::gateway::Gateway;
 use crate::commands::scoped::program::{Program, ProgramError};
-use crate::config::settings::Environment;
-use crate::config::trusted_issuers::TrustedIssuer;
-use crate::error::{CommandError, Error};
-use crate::keys::CredentialKey;
-use crate::os::clock::sleep;
-use crate::os::platform::Signals;
 use crate::output::time_of_day;
-use crate::text::escape::Escaped;
 
 /// Minimum interval between attempts to renew the token.
 const RETRY_INTERVAL: Duration = Duration::seconds(10);

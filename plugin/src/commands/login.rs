@@ -1,22 +1,23 @@
 //! `login`: trusts an issuer and starts a new session.
 
-use crate::auth::context::{AuthContext, stored_session};
-use crate::auth::login::{self, LoginOptions, lock_login, log_in, stored_fingerprint};
-use crate::auth::renewal::renew;
+use gatepass_client::auth::context::{AuthContext, stored_session};
+use gatepass_client::auth::login::{self, LoginOptions, lock_login, log_in, stored_fingerprint};
+use gatepass_client::auth::renewal::renew;
+use gatepass_client::config::settings::{IssuerUrl, Settings, SettingsError};
+use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
+use gatepass_client::error::Error;
+use gatepass_client::http::Route;
+use gatepass_client::os::clock::Clock;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::os::terminal::Ui;
+use gatepass_client::session::{CannotRefresh, Session};
+use gatepass_client::store;
+use gatepass_client::text::server::same_url;
+
 use crate::clients::kubeconfig::Config;
 use crate::commands::error::UsageError;
-use crate::config::settings::{IssuerUrl, Settings, SettingsError};
-use crate::config::trusted_issuers::TrustedIssuersFile;
-use crate::error::Error;
-use crate::http::Route;
-use crate::os::clock::Clock;
-use crate::os::paths::Paths;
-use crate::os::runtime::block_on;
-use crate::os::terminal::Ui;
 use crate::output::in_words;
-use crate::session::{CannotRefresh, Session};
-use crate::store;
-use crate::text::server::same_url;
 
 /// Trusts the issuer if it is new, and starts a new session even if one exists.
 pub fn login(

@@ -6,20 +6,21 @@ pub(crate) mod issuers;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::auth::attempts::Attempts;
+use gatepass_client::auth::attempts::Attempts;
+use gatepass_client::clients::oidc;
+use gatepass_client::config::settings::Settings;
+use gatepass_client::config::trusted_issuers::{PinnedIdp, TrustedIssuer, TrustedIssuersFile};
+use gatepass_client::error::{CommandError, Error};
+use gatepass_client::os::clock::Clock;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::terminal::Ui;
+use gatepass_client::session::Session;
+use gatepass_client::store::lock::{LockKind, Locks};
+use gatepass_client::store::{SessionName, Store};
+use gatepass_client::text::escape::Escaped;
+
 use crate::cli::LogoutArgs;
-use crate::clients::oidc;
 use crate::commands::error::UsageError;
-use crate::config::settings::Settings;
-use crate::config::trusted_issuers::{PinnedIdp, TrustedIssuer, TrustedIssuersFile};
-use crate::error::{CommandError, Error};
-use crate::os::clock::Clock;
-use crate::os::paths::Paths;
-use crate::os::terminal::Ui;
-use crate::session::Session;
-use crate::store::lock::{LockKind, Locks};
-use crate::store::{SessionName, Store};
-use crate::text::escape::Escaped;
 
 /// How long to wait for a login or renewal in progress.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(20);

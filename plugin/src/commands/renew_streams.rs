@@ -3,21 +3,20 @@
 
 use std::cell::RefCell;
 
+use gatepass_client::auth::background::roster::Roster;
+use gatepass_client::auth::cache;
+use gatepass_client::auth::context::{AuthContext, Purpose, TrustedContext};
+use gatepass_client::auth::credential::Credential;
+use gatepass_client::auth::renewal::renew;
+use gatepass_client::auth::streams::{Lease, Progress, keep_open};
+use gatepass_client::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
+use gatepass_client::error::Error;
+use gatepass_client::os::clock::{Clock, sleep};
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::os::terminal::Terminal;
 use time::Duration;
 use tokio::sync::Mutex;
-
-use crate::auth::background::roster::Roster;
-use crate::auth::cache;
-use crate::auth::context::{AuthContext, Purpose, TrustedContext};
-use crate::auth::credential::Credential;
-use crate::auth::renewal::renew;
-use crate::auth::streams::{Lease, Progress, keep_open};
-use crate::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
-use crate::error::Error;
-use crate::os::clock::{Clock, sleep};
-use crate::os::paths::Paths;
-use crate::os::runtime::block_on;
-use crate::os::terminal::Terminal;
 
 pub fn renew_streams(
     target: &TargetOptions,
@@ -125,10 +124,11 @@ fn is_logged_out(context: &TrustedContext<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use gatepass_client::os::clock::SystemClock;
+    use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+    use gatepass_client::testing::fixtures::test_session;
+
     use super::*;
-    use crate::os::clock::SystemClock;
-    use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
-    use crate::testing::fixtures::test_session;
 
     #[tokio::test(start_paused = true)]
     async fn exits_only_between_renewals() {

@@ -22,6 +22,12 @@ use gatepass_api::revocation::verdict::{
     AccountReport, CONFIRMATION_TIMEOUT, Report, SETTLE_TIME, Verdict,
 };
 use gatepass_api::revocation::{Revocation, RevocationSpec, Subject, Target};
+use gatepass_client::config::settings::Environment;
+use gatepass_client::error::{CommandError, Error, with_hint};
+use gatepass_client::keys::random;
+use gatepass_client::os::clock::Clock;
+use gatepass_client::os::terminal::Ui;
+use gatepass_client::text::escape::Escaped;
 use report::NOT_SEEN;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
@@ -29,12 +35,6 @@ use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 
 use crate::cli::{ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs, UnrevokeArgs};
-use crate::config::settings::Environment;
-use crate::error::{CommandError, Error, with_hint};
-use crate::keys::random;
-use crate::os::clock::Clock;
-use crate::os::terminal::Ui;
-use crate::text::escape::Escaped;
 
 const RESOURCE: &str = "revocations.gatepass.dev";
 /// Default duration of a user or group revocation.

@@ -18,18 +18,18 @@ use entries::{Names, context_entry, entries, server_settings};
 pub use error::SetupError;
 use gatepass_api::ClusterInfo;
 use gatepass_api::gateway::{BearerTokens, Discovery};
+use gatepass_client::auth::context::AuthContext;
+use gatepass_client::auth::login;
+use gatepass_client::config::settings::Environment;
+use gatepass_client::config::trusted_issuers::{self, TrustedIssuer};
+use gatepass_client::error::Error;
+use gatepass_client::os::terminal::Ui;
+use gatepass_client::text::escape::{self, Escaped};
 use kubeconfig::{Kubeconfig, merge};
 use serde_json::Value;
 use yaml_file::{Prepared, YamlFile, prepare_all};
 
-use crate::auth::context::AuthContext;
-use crate::auth::login;
 use crate::cli::SetupArgs;
-use crate::config::settings::Environment;
-use crate::config::trusted_issuers::{self, TrustedIssuer};
-use crate::error::Error;
-use crate::os::terminal::Ui;
-use crate::text::escape::{self, Escaped};
 
 /// Shows the issuer, cluster and identity provider that will be trusted, and the files that will
 /// change. After one confirmation prompt, writes the files. Running it again repairs kubeconfig

@@ -4,28 +4,28 @@ mod text;
 
 use std::io::Write;
 
+use gatepass_client::auth::attempts::Attempts;
+use gatepass_client::auth::context::stored_session;
+use gatepass_client::auth::credential::{Credential, Freshness, Origin};
+use gatepass_client::auth::{advice, background};
+use gatepass_client::clients::oidc::account_name;
+use gatepass_client::config::settings::{Settings, TargetOptions};
+use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
+use gatepass_client::error::Error;
+use gatepass_client::os::clock::{Clock, from_rfc3339};
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::session::Session;
+use gatepass_client::store::Store;
+use gatepass_client::text::escape::Escaped;
 use serde::Serialize;
 use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 
-use crate::auth::attempts::Attempts;
-use crate::auth::context::stored_session;
-use crate::auth::credential::{Credential, Freshness, Origin};
-use crate::auth::{advice, background};
 use crate::break_glass::session::EmergencySessionStore;
 use crate::cli::OutputFormat;
 use crate::clients::kubeconfig::Config;
-use crate::clients::oidc::account_name;
-use crate::config::settings::{Settings, TargetOptions};
-use crate::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
-use crate::error::Error;
-use crate::os::clock::{Clock, from_rfc3339};
-use crate::os::paths::Paths;
-use crate::os::runtime::block_on;
 use crate::output::print;
-use crate::session::Session;
-use crate::store::Store;
-use crate::text::escape::Escaped;
 
 /// One cluster under one profile. Fields that are skipped in JSON are only for the [`text`].
 #[derive(Serialize)]

@@ -16,22 +16,22 @@ use call::{SudoError, call, call_with_confirmation, without_generic_hint};
 pub use context::approval_context;
 use gatepass_api::sudo::{Action, State, SudoRequest, Wish};
 use gatepass_api::{CertificateResponse, path};
+use gatepass_client::auth::exchange::{Scope, require_scope};
+use gatepass_client::config::settings::Environment;
+use gatepass_client::error::Error;
+use gatepass_client::keys::{CredentialKey, sha256_base64url};
+use gatepass_client::os::clock::sleep;
+use gatepass_client::os::platform::Signals;
+use gatepass_client::text::escape::{Escaped, argument};
 pub use list::list;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::auth::exchange::{Scope, require_scope};
 use crate::cli::SudoArgs;
 use crate::commands::lend::ancestor;
 use crate::commands::scoped::credential_dir::{CredentialDir, KubeconfigSpec};
 use crate::commands::scoped::gateway::Gateway;
 use crate::commands::scoped::program::{Program, ProgramError, unless_interrupted};
-use crate::config::settings::Environment;
-use crate::error::Error;
-use crate::keys::{CredentialKey, sha256_base64url};
-use crate::os::clock::sleep;
-use crate::os::platform::Signals;
 use crate::output::time_of_day;
-use crate::text::escape::{Escaped, argument};
 
 /// Minimum interval between polls. The issuer usually holds each request open for longer.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

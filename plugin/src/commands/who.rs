@@ -6,13 +6,13 @@ use std::thread;
 
 use gatepass_api::path;
 use gatepass_api::people::Activity;
+use gatepass_client::error::{CommandError, Error};
+use gatepass_client::os::terminal::Ui;
+use gatepass_client::text::escape::Escaped;
 
 use crate::cli::WhoArgs;
 use crate::commands::revocation::kubectl;
-use crate::error::{CommandError, Error};
-use crate::os::terminal::Ui;
 use crate::output::{print, table};
-use crate::text::escape::Escaped;
 
 #[derive(Debug, thiserror::Error)]
 enum WhoError {

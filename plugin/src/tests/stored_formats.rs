@@ -6,19 +6,19 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::{BASE64, HEXLOWER};
+use gatepass_client::auth::context::AuthContext;
+use gatepass_client::config::settings::{ConfigFile, Environment, Settings};
+use gatepass_client::keys::SessionKey;
+use gatepass_client::os::paths::{Paths, create_private_dir};
+use gatepass_client::session::Session;
+use gatepass_client::testing::fake_home::FakeUi;
+use gatepass_client::testing::fixtures::FixedClock;
 use serde_json::{Value, json};
 use time::macros::datetime;
 use time::{Duration, OffsetDateTime};
 
-use crate::auth::context::AuthContext;
 use crate::cli::{GetCredentialArgs, TargetArgs};
 use crate::commands::get_credential::get_credential;
-use crate::config::settings::{ConfigFile, Environment, Settings};
-use crate::keys::SessionKey;
-use crate::os::paths::{Paths, create_private_dir};
-use crate::session::Session;
-use crate::testing::fake_home::FakeUi;
-use crate::testing::fixtures::FixedClock;
 
 const LOGIN_TIME: OffsetDateTime = datetime!(2026-12-22 16:17:48 UTC);
 const CONFIG: &str = r#"

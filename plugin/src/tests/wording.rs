@@ -7,16 +7,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use gatepass_api::{Code, Problem};
+use gatepass_client::clients::issuer::{IssuerError, IssuerRefusal};
+use gatepass_client::config::settings::{IssuerUrl, SettingsError};
+use gatepass_client::config::trusted_issuers::TrustError;
+use gatepass_client::error::{Error, with_hint};
+use gatepass_client::store::StoreError;
 use insta::assert_snapshot;
 
 use crate::break_glass::error::BreakGlassError;
-use crate::clients::issuer::{IssuerError, IssuerRefusal};
+use crate::commands::error::UsageError;
 use crate::commands::revocation::RevocationError;
 use crate::commands::setup::SetupError;
-use crate::config::settings::{IssuerUrl, SettingsError};
-use crate::config::trusted_issuers::TrustError;
-use crate::error::{Error, with_hint};
-use crate::store::StoreError;
 
 /// Renders each error as the plugin prints it, prefixed with its exit code.
 fn render(errors: impl IntoIterator<Item = impl Into<Error>>) -> String {
@@ -78,17 +79,19 @@ fn login_errors() {
         LoginTimeout(300),
         IssuerTooOld(url()),
         RejectedAfterLogin("REASON".into()),
-        ForbiddenInKubeconfig("logout"),
+        UsageError::ForbiddenInKubeconfig("logout").into(),
         Listen(":8000".into(), io::ErrorKind::AddrInUse.into()),
-        NotLoggedOut(url()),
-        AmbiguousIssuer(vec![
+        UsageError::NotLoggedOut(url()).into(),
+        UsageError::AmbiguousIssuer(vec![
             "https://a.example.com".into(),
             "https://b.example.com".into(),
-        ]),
-        AmbiguousSession(vec![
+        ])
+        .into(),
+        UsageError::AmbiguousSession(vec![
             "https://a.example.com".into(),
             "https://b.example.com".into(),
-        ]),
+        ])
+        .into(),
     ];
     assert_snapshot!(render(errors));
 }

@@ -3,9 +3,11 @@
 
 use std::sync::LazyLock;
 
+use gatepass_client::clients::exec_credential::ExecInfo;
+use gatepass_client::clients::oidc::{Provider, Redirect};
+use gatepass_client::text::document;
 use gatepass_core::token::id_token::KeySet;
-use kubectl_gatepass::text::document;
-use kubectl_gatepass::{ExecInfo, Kubeconfig, Provider, Redirect};
+use kubectl_gatepass::Kubeconfig;
 use serde_json::{from_value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixListener;

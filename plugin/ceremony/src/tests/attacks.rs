@@ -1,8 +1,7 @@
 //! Attacks on a ceremony, and the checks that detect them.
 
 use frost_ed25519::{SigningPackage, round2};
-use gatepass_break_glass::armor;
-use gatepass_break_glass::armor::Armored as _;
+use gatepass_break_glass::armor::{self, Armored as _};
 use gatepass_break_glass::kit::KitError;
 use gatepass_break_glass::request::RequestError;
 

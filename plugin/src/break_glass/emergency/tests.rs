@@ -1,12 +1,12 @@
+use gatepass_client::config::settings::{ConfigFile, Environment, TargetOptions};
+use gatepass_client::testing::fake_home::FakeUi;
+use gatepass_client::testing::fixtures::FixedClock;
 use time::Duration;
 
 use super::super::session::tests::{
     NOW, certificate_and_key, open_session, paths_and_stores, session_for, test_kit_hash,
 };
 use super::*;
-use crate::config::settings::{ConfigFile, Environment, TargetOptions};
-use crate::testing::fake_home::FakeUi;
-use crate::testing::fixtures::FixedClock;
 
 const OTHER_CA: &str = "-----BEGIN CERTIFICATE-----\nBBBB\n-----END CERTIFICATE-----\n";
 
@@ -190,7 +190,7 @@ fn serves_session_at_gateway_named_in_kit() {
 fn falls_back_when_session_key_is_missing() {
     let home = TestHome::new();
     let session = home.open(|_| ());
-    let entry = crate::store::Entry::BreakGlass {
+    let entry = gatepass_client::store::Entry::BreakGlass {
         credential: &session.credential_id,
     };
     home.store.delete(&entry).unwrap();

@@ -2,6 +2,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::thread;
 
+use gatepass_client::os::runtime::block_on;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -10,7 +11,6 @@ use time::macros::datetime;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::*;
-use crate::os::runtime::block_on;
 
 struct Ca {
     issuer: Issuer<'static, KeyPair>,
@@ -182,7 +182,10 @@ fn rejects_invalid_url_or_ca() {
     ] {
         let error = probe_blocking(url, &ca).unwrap_err();
         assert!(matches!(error, ProbeError::Url(_)), "{url:?}");
-        assert!(crate::text::escape::is_plain(&error.to_string()), "{error}");
+        assert!(
+            gatepass_client::text::escape::is_plain(&error.to_string()),
+            "{error}"
+        );
     }
     let result = block_on(probe(
         &Endpoint::new("https://127.0.0.1:1", Some("no PEM")),

@@ -3,10 +3,10 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::error::CommandError;
-use crate::os::paths::PathsError;
-use crate::store::StoreError;
-use crate::text::escape;
+use gatepass_client::error::CommandError;
+use gatepass_client::os::paths::PathsError;
+use gatepass_client::store::StoreError;
+use gatepass_client::text::escape;
 
 #[derive(Debug, thiserror::Error)]
 pub enum EmergencySessionError {

@@ -1,14 +1,14 @@
 use std::fs;
 use std::path::Path;
 
+use gatepass_client::error::CommandError as _;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::store::{Store, StoreError};
 use rcgen::{CertificateParams, KeyPair};
 use time::macros::datetime;
 
 use super::*;
 use crate::break_glass::health;
-use crate::error::CommandError as _;
-use crate::os::paths::Paths;
-use crate::store::{Store, StoreError};
 
 pub(crate) const NOW: OffsetDateTime = datetime!(2026-11-22 12:00:00 UTC);
 const CA: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
@@ -279,7 +279,7 @@ fn rejects_key_of_another_certificate() {
     let (_, sessions, store) = paths_and_stores(dir.path());
     let ((certificate, key), (_, other_key)) = (certificate_and_key(NOW), certificate_and_key(NOW));
     let session = open_session(&sessions, &store, &session_for(&certificate), &key);
-    let entry = crate::store::Entry::BreakGlass {
+    let entry = gatepass_client::store::Entry::BreakGlass {
         credential: &session.credential_id,
     };
     store.save(&entry, other_key.as_bytes(), None).unwrap();
@@ -347,7 +347,7 @@ fn warns_about_pipe_without_blocking() {
     assert!(
         warnings
             .iter()
-            .all(|warning| crate::text::escape::is_plain(warning)),
+            .all(|warning| gatepass_client::text::escape::is_plain(warning)),
         "{warnings:?}"
     );
     assert!(
@@ -365,7 +365,7 @@ fn announcement_escapes_control_characters() {
     let mut session = session_with_offset(Duration::ZERO);
     session.cluster = "prod\u{1b}[2J\u{202e}\n".into();
     let line = session.announcement();
-    assert!(crate::text::escape::is_plain(&line), "{line}");
+    assert!(gatepass_client::text::escape::is_plain(&line), "{line}");
     assert!(
         line.starts_with("BREAK-GLASS: prod")
             && line.contains("as break-glass:alice until 12:55 UTC")

@@ -1,9 +1,9 @@
 use std::{fs, io};
 
+use gatepass_client::os::platform::piped_input;
 use gatepass_text::saved_forms;
 
 use super::*;
-use crate::os::platform::piped_input;
 
 macro_rules! first_release {
     ($file:literal) => {

@@ -1,9 +1,8 @@
 //! Formats rows of names and values. Long values wrap with an indent, so that untrusted text never
 //! starts in the name column and cannot be mistaken for a separate row.
 
+use gatepass_client::text::escape;
 use unicode_width::UnicodeWidthChar as _;
-
-use crate::text::escape;
 
 /// The column at which values start.
 const INDENT: usize = 15;

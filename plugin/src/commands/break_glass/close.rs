@@ -2,13 +2,13 @@
 
 use gatepass_break_glass::event::Event;
 use gatepass_break_glass::request::format_time;
+use gatepass_client::error::{CommandError as _, with_hint};
+use gatepass_client::text::escape::Escaped;
 
 use super::BreakGlassContext;
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::probe;
 use crate::break_glass::session::{EmergencySession, EmergencySessionError, EmergencySessionStore};
-use crate::error::{CommandError as _, with_hint};
-use crate::text::escape::Escaped;
 
 /// Closes every emergency session. Deleting the keys has priority, so this continues even if
 /// closing one session or writing the log fails.

@@ -2,12 +2,12 @@
 
 use data_encoding::BASE64;
 use gatepass_break_glass::kit::{SYSTEM_CAS, Server};
+use gatepass_client::config::settings::certificates_without;
+use gatepass_client::os::runtime::block_on;
 
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::files::read_text;
 use crate::clients::kubeconfig::{Config, NamedCluster, context_entries};
-use crate::config::settings::certificates_without;
-use crate::os::runtime::block_on;
 
 pub struct ClusterEntry {
     pub name: String,

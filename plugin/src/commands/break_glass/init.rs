@@ -10,6 +10,9 @@ use gatepass_break_glass::name::Name;
 use gatepass_break_glass::request::format_time;
 use gatepass_ceremony::encryption::{Prompter, parse_recipients};
 use gatepass_ceremony::keygen::{KitSpec, generate};
+use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
+use gatepass_client::text::escape::{self, Escaped, argument};
+use gatepass_client::text::server::{same_url, server_url};
 use rand_core::OsRng;
 
 use super::BreakGlassContext;
@@ -19,9 +22,6 @@ use crate::break_glass::files::{check_writable, read_text, write_new};
 use crate::break_glass::hints::{ADD_KIT, BIND_GROUP, OPT_IN, trust_kit_ca};
 use crate::break_glass::kits::{KitStore, file_name};
 use crate::cli::break_glass::InitArgs;
-use crate::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
-use crate::text::escape::{self, Escaped, argument};
-use crate::text::server::{same_url, server_url};
 
 pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
     let (terminal, kits) = (&ctx.terminal, KitStore::new(ctx.paths));

@@ -15,6 +15,12 @@ use gatepass_break_glass::request::{Request, RequestKind, format_time};
 use gatepass_ceremony::approver::HolderResponse;
 use gatepass_ceremony::requester::{Ceremony, CeremonyError, NextStep};
 use gatepass_ceremony::share::Share;
+use gatepass_client::error::{Error, with_hint};
+use gatepass_client::keys::CredentialKey;
+use gatepass_client::os::paths::create_private_dir;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::store::Store;
+use gatepass_client::text::escape::{self, Escaped};
 use rand_core::OsRng;
 use time::Duration;
 
@@ -30,12 +36,6 @@ use crate::break_glass::route::Route;
 use crate::break_glass::session::{EmergencySession, EmergencySessionError, EmergencySessionStore};
 use crate::break_glass::shares;
 use crate::cli::break_glass::{CeremonyArgs, DrillArgs, OpenArgs};
-use crate::error::{Error, with_hint};
-use crate::keys::CredentialKey;
-use crate::os::paths::create_private_dir;
-use crate::os::runtime::block_on;
-use crate::store::Store;
-use crate::text::escape::{self, Escaped};
 
 /// How long `open` waits for the gateways of a fleet before the ceremony. The certificate also
 /// lists those that do not respond.

@@ -1,6 +1,11 @@
 //! Reports each route of a kit before a ceremony, after `open` and after a drill, and decides
 //! whether the command succeeds.
 
+use gatepass_client::error::Error;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::os::terminal::DeferredUi;
+use gatepass_client::text::escape::{Escaped, argument};
+
 use super::BreakGlassContext;
 use super::rbac::BindingCheck;
 use super::targets::{Target, Targets};
@@ -9,11 +14,7 @@ use crate::break_glass::evidence::{Evidence, RequestError};
 use crate::break_glass::kubeconfig_entry;
 use crate::break_glass::route::{Problem, Verdict};
 use crate::commands::get_credential::invocation::Services;
-use crate::error::Error;
-use crate::os::runtime::block_on;
-use crate::os::terminal::DeferredUi;
 use crate::parallel::{for_each_cluster, for_each_cluster_up_to};
-use crate::text::escape::{Escaped, argument};
 
 const MAX_KUBECTL_PROCESSES: usize = 8;
 

@@ -6,12 +6,18 @@ use std::time::Duration;
 
 use gatepass_api::Code;
 use gatepass_break_glass::certificate::GROUP;
+use gatepass_client::auth::batch::Batch;
+use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
+use gatepass_client::error::Error;
+use gatepass_client::os::terminal::Terminal;
+use gatepass_client::store::{Store, StoreError};
+use gatepass_client::text::escape::{Escaped, argument};
+use gatepass_client::text::server::same_url;
 use serde_json::Value;
 use url::Url;
 
 use super::BreakGlassContext;
 use super::targets::{Target, Targets};
-use crate::auth::batch::Batch;
 use crate::break_glass::hints::BIND_GROUP;
 use crate::break_glass::route::Problem;
 use crate::clients::kubectl::{self, KubectlError};
@@ -19,12 +25,6 @@ use crate::commands::fleet::contexts::Context;
 use crate::commands::get_credential::invocation::Services;
 use crate::commands::lend::ancestor;
 use crate::commands::setup::kubeconfig::{Kubeconfig, List};
-use crate::config::trusted_issuers::TrustedIssuersFile;
-use crate::error::Error;
-use crate::os::terminal::Terminal;
-use crate::store::{Store, StoreError};
-use crate::text::escape::{Escaped, argument};
-use crate::text::server::same_url;
 
 /// Long enough for the ten retries after which kubectl reports that a gateway is unavailable.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,15 +1,16 @@
 //! Probes the stored kits as a drill does, for `break-glass status` and `doctor`.
 
+use gatepass_client::config::settings::{Environment, Settings};
+use gatepass_client::os::paths::Paths;
+use gatepass_client::text::escape::argument;
+use gatepass_client::text::hints::SETUP_HINT;
+
 use super::selection::Selection;
 use super::targets::{Target, Targets};
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::health::{KitHealth, Readiness, Severity, check_offline};
 use crate::break_glass::probe::PROBE_TIMEOUT;
 use crate::break_glass::route::Problem;
-use crate::config::settings::{Environment, Settings};
-use crate::os::paths::Paths;
-use crate::text::escape::argument;
-use crate::text::hints::SETUP_HINT;
 
 /// Checks the stored kits and probes whether their API servers and gateways accept them.
 pub async fn check_online(

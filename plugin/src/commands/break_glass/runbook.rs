@@ -3,9 +3,8 @@
 use aws_lc_rs::digest::{SHA256, digest};
 use gatepass_break_glass::kit::Kit;
 use gatepass_break_glass::request::format_time;
+use gatepass_client::text::escape::Escaped;
 use time::OffsetDateTime;
-
-use crate::text::escape::Escaped;
 
 /// Renders the runbook as 80-column plain text. It fits on one page even with fifteen holders.
 pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {

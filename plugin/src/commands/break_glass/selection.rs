@@ -2,6 +2,11 @@
 //! the identity provider, and ignores unreadable state, because none of them may block access.
 
 use gatepass_break_glass::kit::{Kit, Server};
+use gatepass_client::config::settings::{ConfigFile, Environment};
+use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
+use gatepass_client::error::Error;
+use gatepass_client::text::escape::Escaped;
+use gatepass_client::text::server::same_url;
 
 use super::BreakGlassContext;
 use crate::break_glass::error::BreakGlassError;
@@ -10,11 +15,6 @@ use crate::cli::ConnectionArgs;
 use crate::cli::break_glass::{CeremonyArgs, ClusterArgs};
 use crate::commands::fleet::contexts::{self, Context};
 use crate::commands::setup::kubeconfig::Kubeconfig;
-use crate::config::settings::{ConfigFile, Environment};
-use crate::config::trusted_issuers::TrustedIssuersFile;
-use crate::error::Error;
-use crate::text::escape::Escaped;
-use crate::text::server::same_url;
 
 #[derive(Default)]
 pub(super) struct Selection {

@@ -5,6 +5,9 @@ use std::io::Write;
 
 use gatepass_break_glass::kit::Kit;
 use gatepass_break_glass::request::format_time;
+use gatepass_client::error::Error;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::text::escape::{self, Escaped};
 use serde_json::json;
 use time::OffsetDateTime;
 
@@ -14,10 +17,7 @@ use crate::break_glass::health::{KitHealth, Severity};
 use crate::break_glass::session::{EmergencySessionStore, EmergencySessions};
 use crate::cli::break_glass::StatusArgs;
 use crate::commands::error::ChecksFailed;
-use crate::error::Error;
-use crate::os::runtime::block_on;
 use crate::output;
-use crate::text::escape::{self, Escaped};
 
 /// Prints the kits, the emergency sessions, and the holders who are due for a drill.
 pub(super) fn status(

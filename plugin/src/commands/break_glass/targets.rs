@@ -6,6 +6,9 @@ use std::time::{Duration, Instant};
 
 use gatepass_break_glass::issuers::Issuers;
 use gatepass_break_glass::kit::{Kit, Server, pinned_ca};
+use gatepass_client::text::escape::Escaped;
+use gatepass_client::text::hints::SETUP_HINT;
+use gatepass_client::text::server::same_url;
 use time::OffsetDateTime;
 
 use super::selection::{self, Selection};
@@ -16,9 +19,6 @@ use crate::break_glass::{clocks, kubeconfig_entry};
 use crate::commands::fleet::contexts::Context;
 use crate::commands::get_credential::invocation::Invocation;
 use crate::parallel::for_each_cluster;
-use crate::text::escape::Escaped;
-use crate::text::hints::SETUP_HINT;
-use crate::text::server::same_url;
 
 /// The probed routes of a kit.
 pub(super) struct Targets<'a> {

@@ -5,13 +5,13 @@ use std::io::Write;
 use gatepass_break_glass::kit::Kit;
 use gatepass_break_glass::name::Name;
 use gatepass_break_glass::request::format_time;
+use gatepass_client::text::escape::{self, Escaped};
 
 use super::{BreakGlassContext, runbook};
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::kits::KitStore;
 use crate::break_glass::{kubeconfig_entry, shares};
 use crate::cli::break_glass::VerifyArgs;
-use crate::text::escape::{self, Escaped};
 
 const FLEET_CA_QUESTION: &str = "This kit is for a fleet, and API servers reject its certificates. \
     Adding its CA to an API server would only let a quorum with a modified program act as any user \

@@ -1,12 +1,12 @@
 //! Checks which keys in the SSH agent can serve as the session key.
 
 use gatepass_agent::Key;
+use gatepass_client::clients::ssh_agent::{AgentError, list_keys};
+use gatepass_client::config::settings::Settings;
+use gatepass_client::text::escape::Escaped;
 use tokio::time::timeout;
 
 use super::{CHECK_TIMEOUT, CheckResult};
-use crate::clients::ssh_agent::{AgentError, list_keys};
-use crate::config::settings::Settings;
-use crate::text::escape::Escaped;
 
 const CHECK: &str = "session key";
 

@@ -1,11 +1,11 @@
 //! Checks that the stored break-glass kits are usable, and reports open emergency sessions.
 
+use gatepass_client::text::escape::Escaped;
 use time::OffsetDateTime;
 
 use super::CheckResult;
 use crate::break_glass::health::{KitHealth, Severity};
 use crate::break_glass::session::EmergencySessions;
-use crate::text::escape::Escaped;
 
 const CHECK: &str = "break-glass";
 

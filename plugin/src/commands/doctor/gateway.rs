@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use gatepass_api::gateway::Authentication;
+use gatepass_client::auth::credential::Credential;
+use gatepass_client::clients::issuer::proxy::{Diagnosis, Target};
+use gatepass_client::config::settings::Settings;
+use gatepass_client::config::trusted_issuers::TrustedIssuer;
+use gatepass_client::http::Route;
+use gatepass_client::store::Store;
+use gatepass_client::text::hints::INSPECTION_HINT;
+use gatepass_client::text::server::server_url;
 use gatepass_http::probe::Problem;
 
 use super::{CHECK_TIMEOUT, CheckResult};
-use crate::auth::credential::Credential;
-use crate::clients::issuer::proxy::{Diagnosis, Target};
 use crate::clients::kubeconfig::Config;
-use crate::config::settings::Settings;
-use crate::config::trusted_issuers::TrustedIssuer;
-use crate::http::Route;
-use crate::store::Store;
-use crate::text::hints::INSPECTION_HINT;
-use crate::text::server::server_url;
 
 const CHECK: &str = "gateway";
 /// Longer than the timeout of other checks, because measuring a proxy's header size limit takes

@@ -4,20 +4,20 @@
 use std::collections::BTreeMap;
 
 use gatepass_api::gateway::Authentication;
+use gatepass_client::clients::issuer::IssuerClient;
+use gatepass_client::clients::issuer::proxy::Interception;
+use gatepass_client::clients::oidc::Provider;
+use gatepass_client::config::settings::{IssuerUrl, Settings};
+use gatepass_client::config::trusted_issuers::{self, TrustedIssuer};
+use gatepass_client::error::Error;
+use gatepass_client::os::clock::{Clock, describe_offset};
+use gatepass_client::store::Store;
+use gatepass_client::text::hints::{SETUP_HINT, login_command};
 use time::Duration;
 
 use super::unused::UnusedIssuers;
 use super::{CHECK_TIMEOUT, CheckResult, NETWORK_HINT, sessions_by_profile};
-use crate::clients::issuer::IssuerClient;
-use crate::clients::issuer::proxy::Interception;
-use crate::clients::oidc::Provider;
-use crate::config::settings::{IssuerUrl, Settings};
-use crate::config::trusted_issuers::{self, TrustedIssuer};
-use crate::error::Error;
-use crate::os::clock::{Clock, describe_offset};
 use crate::parallel::for_each_cluster;
-use crate::store::Store;
-use crate::text::hints::{SETUP_HINT, login_command};
 
 /// Clock skew up to this limit is harmless, because time checks allow at least 30 s of leeway and
 /// certificates are backdated.

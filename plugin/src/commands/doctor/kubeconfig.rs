@@ -3,15 +3,15 @@
 use std::iter::once;
 
 use gatepass_api::gateway::MESSAGE_PREFIX;
+use gatepass_client::error::HINT_MARKER;
+use gatepass_client::text::escape::{Escaped, argument};
+use gatepass_client::text::hints::SETUP_HINT;
 use serde_json::Value;
 
 use super::{CheckResult, CheckStatus, MAX_HEAVY_CHECKS, NETWORK_HINT};
 use crate::clients::kubeconfig::{Cluster, Config, KubeconfigError, User};
 use crate::clients::kubectl::{self, KubectlError};
-use crate::error::HINT_MARKER;
 use crate::parallel::for_each_cluster_up_to;
-use crate::text::escape::{Escaped, argument};
-use crate::text::hints::SETUP_HINT;
 
 const CHECK: &str = "kubeconfig";
 const REFUSAL_HINT: &str = "fix any failed check above, or log in again: kubectl gatepass login; \
@@ -331,10 +331,10 @@ fn interpret_whoami(
 #[cfg(test)]
 mod tests {
     use gatepass_api::kubeconfig::{EXTENSION, entries};
+    use gatepass_client::os::runtime::block_on;
     use serde_json::json;
 
     use super::*;
-    use crate::os::runtime::block_on;
 
     const ISSUER: &str = "https://i.example.com";
 

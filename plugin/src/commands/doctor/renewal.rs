@@ -1,14 +1,14 @@
 //! Checks the background process that keeps shells open at gateways that require renewals.
 
+use gatepass_client::auth::advice;
+use gatepass_client::auth::background::{self, Record};
+use gatepass_client::auth::credential::{Credential, Freshness};
+use gatepass_client::config::trusted_issuers::TrustedIssuer;
+use gatepass_client::session::Session;
+use gatepass_client::store::Store;
 use time::OffsetDateTime;
 
 use super::{CheckResult, CheckStatus, sessions_by_profile};
-use crate::auth::advice;
-use crate::auth::background::{self, Record};
-use crate::auth::credential::{Credential, Freshness};
-use crate::config::trusted_issuers::TrustedIssuer;
-use crate::session::Session;
-use crate::store::Store;
 
 const CHECK: &str = "renewal";
 

@@ -1,16 +1,16 @@
 use std::fs;
 
+use gatepass_client::config::settings::{ConfigFile, Environment, IssuerUrl, TargetOptions};
+use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
+use gatepass_client::os::clock::SystemClock;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::store::StoreKind;
+use gatepass_client::testing::fake_issuer::{FakeServer, OWN_URL, fake_server};
 use serde_json::{Value, json};
 use time::format_description::well_known::Rfc3339;
 
 use super::*;
 use crate::break_glass::session::tests::paths_and_stores;
-use crate::config::settings::{ConfigFile, Environment, IssuerUrl, TargetOptions};
-use crate::config::trusted_issuers::TrustedIssuersFile;
-use crate::os::clock::SystemClock;
-use crate::os::runtime::block_on;
-use crate::store::StoreKind;
-use crate::testing::fake_issuer::{FakeServer, OWN_URL, fake_server};
 
 fn discovery_response() -> (u16, Value) {
     let now = SystemClock.now().format(&Rfc3339).unwrap();

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use gatepass_client::config::settings::Settings;
+use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
+use gatepass_client::os::paths::Paths;
+use gatepass_client::text::escape;
+use gatepass_client::text::server::same_url;
+
 use super::{CheckResult, CheckStatus};
 use crate::clients::kubeconfig::Config;
-use crate::config::settings::Settings;
-use crate::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
-use crate::os::paths::Paths;
-use crate::text::escape;
-use crate::text::server::same_url;
 
 pub(super) struct UnusedIssuers {
     urls: BTreeSet<String>,

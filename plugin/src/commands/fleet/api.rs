@@ -2,6 +2,9 @@
 
 use gatepass_api::gateway::SUDO_COMMAND;
 use gatepass_api::revocation::{API_VERSION, PLURAL};
+use gatepass_client::clients::exec_credential::ExecCredential;
+use gatepass_client::clients::issuer::RETRY_DELAYS;
+use gatepass_client::http::{self, HttpError, Trust};
 use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderMap, WARNING};
 use reqwest::{Client, Method, StatusCode};
 use serde::de::DeserializeOwned;
@@ -10,9 +13,6 @@ use url::Url;
 use zeroize::Zeroizing;
 
 use crate::break_glass::probe::Endpoint;
-use crate::clients::exec_credential::ExecCredential;
-use crate::clients::issuer::RETRY_DELAYS;
-use crate::http::{self, HttpError, Trust};
 
 /// Enough for about 20,000 revocations.
 const MAX_RESPONSE_BYTES: usize = 32 * 1024 * 1024;
@@ -179,11 +179,11 @@ fn parse_sudo_roles(headers: &HeaderMap) -> Option<Vec<String>> {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use gatepass_client::testing::fake_issuer::{FakeServer, fake_server};
     use serde_json::json;
     use time::OffsetDateTime;
 
     use super::*;
-    use crate::testing::fake_issuer::{FakeServer, fake_server};
 
     /// Starts a fake server that sends these responses in order, and returns it with a client.
     pub(in super::super) fn fake_api(responses: Vec<(u16, Value)>) -> (Api, FakeServer) {

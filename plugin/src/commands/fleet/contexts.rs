@@ -4,6 +4,15 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use data_encoding::BASE64;
+use gatepass_client::auth::batch::Batch;
+use gatepass_client::clients::exec_credential::ExecCredential;
+use gatepass_client::config::settings::{
+    ConfigFile, Environment, IssuerUrl, SettingsError, read_text,
+};
+use gatepass_client::error::{CommandError, Error};
+use gatepass_client::os::terminal::{Terminal, Ui as _};
+use gatepass_client::text::escape::{Escaped, argument};
+use gatepass_client::text::server::{same_url, server_url};
 use reqwest::StatusCode;
 use reqwest::header::{HeaderMap, HeaderValue};
 use serde::Deserialize as _;
@@ -13,19 +22,12 @@ use super::Task;
 use super::api::{Api, Server};
 use super::receipt::{Outcome, Reply};
 use super::recognition::{is_gatepass, unwrapped_exec};
-use crate::auth::batch::Batch;
 use crate::break_glass::probe::Endpoint;
 use crate::cli::{ConnectionArgs, SelectionArgs};
-use crate::clients::exec_credential::ExecCredential;
 use crate::commands::get_credential::invocation::{Invocation, Services};
 use crate::commands::get_credential::recovery;
 use crate::commands::setup::fleet::ownership::labels;
 use crate::commands::setup::kubeconfig::{Kubeconfig, List};
-use crate::config::settings::{ConfigFile, Environment, IssuerUrl, SettingsError, read_text};
-use crate::error::{CommandError, Error};
-use crate::os::terminal::{Terminal, Ui as _};
-use crate::text::escape::{Escaped, argument};
-use crate::text::server::{same_url, server_url};
 
 pub struct Context {
     pub name: String,

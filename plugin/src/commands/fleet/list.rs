@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use gatepass_api::path;
 use gatepass_api::people::Activity;
 use gatepass_api::revocation::status::Status;
+use gatepass_client::error::Error;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -13,7 +14,6 @@ use super::api::{Api, revocations_path};
 use super::receipt::{Outcome, Receipt, Reply, Row, output_format, print_failures};
 use crate::cli::{RevocationsArgs, WhoArgs};
 use crate::commands::command_line::CommandLine;
-use crate::error::Error;
 use crate::output::table;
 
 /// A Kubernetes list. Its items stay untyped, so that they are printed with every field.

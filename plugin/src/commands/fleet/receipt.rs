@@ -5,6 +5,11 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use clap::ValueEnum as _;
+use gatepass_client::clients::issuer::IssuerError;
+use gatepass_client::config::settings::IssuerUrl;
+use gatepass_client::error::{CommandError, Error};
+use gatepass_client::os::terminal::Ui;
+use gatepass_client::text::escape::Escaped;
 use reqwest::StatusCode;
 use serde::Serialize;
 use time::OffsetDateTime;
@@ -12,13 +17,8 @@ use time::format_description::well_known::Rfc3339;
 
 use super::api::ApiError;
 use crate::cli::{ConnectionArgs, OutputFormat};
-use crate::clients::issuer::IssuerError;
 use crate::commands::command_line::CommandLine;
-use crate::config::settings::IssuerUrl;
-use crate::error::{CommandError, Error};
-use crate::os::terminal::Ui;
 use crate::output::{print, table};
-use crate::text::escape::Escaped;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(into = "&str")]
@@ -376,10 +376,10 @@ impl<T: Serialize> Receipt<T> {
 
 #[cfg(test)]
 mod tests {
+    use gatepass_client::testing::fake_home::FakeUi;
     use serde_json::json;
 
     use super::*;
-    use crate::testing::fake_home::FakeUi;
 
     fn receipt(replies: Vec<(&str, Reply<()>)>) -> Receipt<()> {
         let command = CommandLine::new("revoke")

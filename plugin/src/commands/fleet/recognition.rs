@@ -1,11 +1,11 @@
 //! Recognizes the contexts that belong to Gatepass, however their credential plugin is spelled.
 
 use gatepass_api::kubeconfig::EXTENSION;
+use gatepass_client::text::server::same_url;
 use serde_json::{Value, json};
 
 use crate::clients::kubeconfig::extension;
 use crate::commands::setup::fleet::ownership::is_from_fleet;
-use crate::text::server::same_url;
 
 const SUBCOMMAND: &str = "get-credential";
 

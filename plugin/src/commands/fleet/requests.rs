@@ -3,18 +3,18 @@
 use std::io::Write;
 
 use gatepass_api::sudo::SudoRequest;
+use gatepass_client::auth::batch::Batch;
+use gatepass_client::error::Error;
 use serde::Serialize;
 
 use super::Fleet;
 use super::contexts::Context;
 use super::list::items_by_cluster;
 use super::receipt::{Outcome, Receipt, Reply, print_failures};
-use crate::auth::batch::Batch;
 use crate::cli::{ConnectionArgs, RequestsArgs};
 use crate::commands::command_line::CommandLine;
 use crate::commands::get_credential::invocation::Services;
 use crate::commands::sudo::list;
-use crate::error::Error;
 use crate::output::table;
 
 #[derive(Serialize)]

@@ -12,6 +12,8 @@ use gatepass_api::revocation::verdict::{
     AccountReport, CONFIRMATION_TIMEOUT, Report, SETTLE_TIME, Verdict,
 };
 use gatepass_api::revocation::{Revocation, Target, UNKNOWN_NAME};
+use gatepass_client::error::Error;
+use gatepass_client::text::escape::Escaped;
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize as _, Serialize};
 use serde_json::{Value, json};
@@ -25,8 +27,6 @@ use crate::cli::{OutputFormat, RevokeArgs, UnrevokeArgs};
 use crate::commands::command_line::CommandLine;
 use crate::commands::revocation::report::{self, NOT_SEEN, with_accounts, with_target_flags};
 use crate::commands::revocation::{RevocationError, build_revocation, own_session, targets, typed};
-use crate::error::Error;
-use crate::text::escape::Escaped;
 
 /// The interval between polls of a revocation's status starts at this value, and doubles up to
 /// [`MAX_POLL_INTERVAL`].

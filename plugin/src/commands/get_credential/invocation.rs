@@ -4,25 +4,27 @@
 use std::ffi::OsString;
 
 use gatepass_api::kubeconfig::{EXTENSION, GATEWAY_VARIABLE};
+use gatepass_client::auth::batch::Batch;
+use gatepass_client::auth::cache::{self, Cached};
+use gatepass_client::auth::context::AuthContext;
+use gatepass_client::auth::credential::Credential;
+use gatepass_client::clients::exec_credential::{ExecCredential, ExecInfo, ServerKind};
+use gatepass_client::config::settings::{
+    ConfigFile, Environment, IssuerUrl, Settings, SettingsError,
+};
+use gatepass_client::error::Error;
+use gatepass_client::http::Route;
+use gatepass_client::os::clock::Clock;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::terminal::Ui;
+use gatepass_client::store::{Entry, Store, StoreError};
 use serde_json::{Value, json};
 
 use super::recipient::Recipient;
 use super::refresh;
-use crate::auth::batch::Batch;
-use crate::auth::cache::{self, Cached};
-use crate::auth::context::AuthContext;
-use crate::auth::credential::Credential;
 use crate::break_glass::emergency::{self, CredentialRequest, Emergency};
 use crate::cli::{GetCredentialArgs, parse_get_credential};
-use crate::clients::exec_credential::{ExecCredential, ExecInfo, ServerKind};
 use crate::clients::kubeconfig::extension;
-use crate::config::settings::{ConfigFile, Environment, IssuerUrl, Settings, SettingsError};
-use crate::error::Error;
-use crate::http::Route;
-use crate::os::clock::Clock;
-use crate::os::paths::Paths;
-use crate::os::terminal::Ui;
-use crate::store::{Entry, Store, StoreError};
 
 /// The services that all contexts of a command share.
 #[derive(Clone, Copy)]

@@ -6,12 +6,12 @@
 //! either the current certificate or a bearer token.
 
 use gatepass_api::gateway::BearerTokens;
+use gatepass_client::auth::context::Purpose;
+use gatepass_client::auth::credential::Credential;
+use gatepass_client::clients::exec_credential::{ExecCredential, ServerKind};
+use gatepass_client::error::CommandError;
 
-use crate::auth::context::Purpose;
-use crate::auth::credential::Credential;
 use crate::cli::CredentialForm;
-use crate::clients::exec_credential::{ExecCredential, ServerKind};
-use crate::error::CommandError;
 
 /// The program that receives the credential, and the server that it connects to.
 #[derive(Clone, Copy, Debug)]
@@ -100,11 +100,11 @@ impl Recipient {
 mod tests {
     use gatepass_api::gateway::Authentication;
     use gatepass_api::{CertificateResponse, Token};
+    use gatepass_client::auth::credential::Origin;
+    use gatepass_client::testing::fixtures::{issuer_response, test_credential};
     use time::OffsetDateTime;
 
     use super::*;
-    use crate::auth::credential::Origin;
-    use crate::testing::fixtures::{issuer_response, test_credential};
 
     const CLIENT_GO: Recipient = Recipient {
         server: ServerKind::Gateway,

@@ -10,20 +10,20 @@ use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::Path;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use gatepass_client::auth::cache;
+use gatepass_client::auth::context::AuthContext;
+use gatepass_client::auth::credential::{Credential, Origin};
+use gatepass_client::auth::login::check_settings;
+use gatepass_client::auth::renewal::replace;
+use gatepass_client::clients::exec_credential::ExecCredential;
+use gatepass_client::error::{Error, with_hint};
+use gatepass_client::os::files::open_regular;
+use gatepass_client::os::memory_dir::fallback_for;
+use gatepass_client::os::paths::create_private_dir;
+use gatepass_client::os::runtime::block_on;
 
 use super::invocation::Invocation;
-use crate::auth::cache;
-use crate::auth::context::AuthContext;
-use crate::auth::credential::{Credential, Origin};
-use crate::auth::login::check_settings;
-use crate::auth::renewal::replace;
-use crate::clients::exec_credential::ExecCredential;
 use crate::commands::lend::ancestor;
-use crate::error::{Error, with_hint};
-use crate::os::files::open_regular;
-use crate::os::memory_dir::fallback_for;
-use crate::os::paths::create_private_dir;
-use crate::os::runtime::block_on;
 
 /// Returns the caller's parts of `cached`, or of its replacement if the cluster rejects it.
 ///

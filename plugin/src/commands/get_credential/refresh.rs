@@ -1,13 +1,14 @@
 //! Obtains a new credential from the session, or else by a login.
 
-use crate::auth::cache;
-use crate::auth::context::{AuthContext, TrustedContext};
-use crate::auth::credential::{Credential, Freshness};
-use crate::auth::login::{self, LoginNeed, WorkloadError};
-use crate::auth::renewal::{concurrent_result, renew};
+use gatepass_client::auth::cache;
+use gatepass_client::auth::context::{AuthContext, TrustedContext};
+use gatepass_client::auth::credential::{Credential, Freshness};
+use gatepass_client::auth::login::{self, LoginNeed, WorkloadError};
+use gatepass_client::auth::renewal::{concurrent_result, renew};
+use gatepass_client::error::{Error, with_hint};
+use gatepass_client::store::lock::LockKind;
+
 use crate::commands::lend::ancestor;
-use crate::error::{Error, with_hint};
-use crate::store::lock::LockKind;
 
 #[must_use]
 enum Refreshed<'a> {

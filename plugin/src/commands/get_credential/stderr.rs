@@ -3,8 +3,9 @@
 
 use std::io::{self, IsTerminal as _};
 
+use gatepass_client::clients::exec_credential::ExecInfo;
+
 use crate::cli::GetCredentialArgs;
-use crate::clients::exec_credential::ExecInfo;
 
 /// Whether the caller may parse stderr, so that a successful run must keep it empty. client-go
 /// never does, and a terminal is not parsed. Any other caller may if it passes `--issuer`, as

@@ -8,11 +8,11 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::path::PathBuf;
 
-use crate::error::CommandError;
-use crate::os::files::{LockGuard, open_regular};
-use crate::os::memory_dir::is_read_only;
-use crate::os::paths::Paths;
-use crate::os::platform::process_ancestry;
+use gatepass_client::error::CommandError;
+use gatepass_client::os::files::{LockGuard, open_regular};
+use gatepass_client::os::memory_dir::is_read_only;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::platform::process_ancestry;
 
 #[derive(Debug, thiserror::Error)]
 #[error(

@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use gatepass_api::LogoutRequest;
 use gatepass_api::revocation::is_session_id;
+use gatepass_client::auth::credential::Credential;
+use gatepass_client::clients::issuer::{IssuerClient, IssuerError, IssuerRequest};
+use gatepass_client::clients::ssh_agent::{SshAgent, extra_timeout, with_signing_queue};
+use gatepass_client::config::settings::IssuerUrl;
+use gatepass_client::config::trusted_issuers::TrustedIssuer;
+use gatepass_client::error::Error;
+use gatepass_client::http::Route;
+use gatepass_client::os::clock::Clock;
+use gatepass_client::session::Session;
+use gatepass_client::text::escape::Escaped;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use super::LogoutContext;
-use crate::auth::credential::Credential;
-use crate::clients::issuer::{IssuerClient, IssuerError, IssuerRequest};
-use crate::clients::ssh_agent::{SshAgent, extra_timeout, with_signing_queue};
-use crate::config::settings::IssuerUrl;
-use crate::config::trusted_issuers::TrustedIssuer;
-use crate::error::Error;
-use crate::http::Route;
-use crate::os::clock::Clock;
 use crate::parallel::for_each_cluster;
-use crate::session::Session;
-use crate::text::escape::Escaped;
 
 /// Timeout for each issuer request. Issuers are called in parallel.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,18 +1,18 @@
 use data_encoding::BASE64URL_NOPAD;
+use gatepass_client::auth::credential::Credential;
+use gatepass_client::config::settings::{ConfigFile, Environment, TargetOptions};
+use gatepass_client::keys::sha256_base64url;
+use gatepass_client::os::clock::SystemClock;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::session::IdToken;
+use gatepass_client::store::Entry;
+use gatepass_client::testing::fake_home;
+use gatepass_client::testing::fake_issuer::{NO_RESPONSE, fake_server, problem, time_out_requests};
+use gatepass_client::testing::fixtures::{issuer_response, test_id_token, test_session};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::*;
-use crate::auth::credential::Credential;
-use crate::config::settings::{ConfigFile, Environment, TargetOptions};
-use crate::keys::sha256_base64url;
-use crate::os::clock::SystemClock;
-use crate::os::runtime::block_on;
-use crate::session::IdToken;
-use crate::store::Entry;
-use crate::testing::fake_home;
-use crate::testing::fake_issuer::{NO_RESPONSE, fake_server, problem, time_out_requests};
-use crate::testing::fixtures::{issuer_response, test_id_token, test_session};
 
 const IDP: &str = "https://127.0.0.1:1";
 
@@ -67,7 +67,7 @@ impl Home {
             logins: Vec::new(),
             hosts: [].into(),
         };
-        let url = crate::config::settings::IssuerUrl::parse(url).unwrap();
+        let url = gatepass_client::config::settings::IssuerUrl::parse(url).unwrap();
         TrustedIssuersFile::new(self.machine.paths.state_dir())
             .save(trusted, &url, None)
             .unwrap();

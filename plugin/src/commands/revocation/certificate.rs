@@ -6,13 +6,13 @@ use data_encoding::BASE64URL_NOPAD;
 use gatepass_api::Marker;
 use gatepass_api::gateway::BEARER_TOKEN_PREFIX;
 use gatepass_api::revocation::Target;
+use gatepass_client::auth::certificate::credential_id;
 use gatepass_text::Reader;
 use serde_json::Value;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
 
 use super::RevocationError;
-use crate::auth::certificate::credential_id;
 use crate::commands::scoped::credential_dir::TOKEN_FILE;
 
 /// The common name of `lend` and `sudo` certificates. These certificates only prove possession of a

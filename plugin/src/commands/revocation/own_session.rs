@@ -7,13 +7,13 @@ use std::process::Stdio;
 use gatepass_api::gateway::{MESSAGE_PREFIX, REVOKED_MESSAGE};
 use gatepass_api::revocation::verdict::SETTLE_TIME;
 use gatepass_api::revocation::{API_VERSION, PLURAL, Target};
+use gatepass_client::config::settings::Environment;
+use gatepass_client::os::paths::Paths;
 use time::OffsetDateTime;
 
 use super::{RevocationError, kubectl, run_kubectl};
 use crate::break_glass::session::EmergencySessionStore;
 use crate::cli::ConnectionArgs;
-use crate::config::settings::Environment;
-use crate::os::paths::Paths;
 
 pub const ALREADY_REFUSED: &str = "the cluster already refuses this context's credential as \
     revoked; to add a revocation, use another credential";

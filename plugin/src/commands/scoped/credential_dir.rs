@@ -7,14 +7,13 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use gatepass_api::CertificateResponse;
+use gatepass_client::config::settings::Environment;
+use gatepass_client::error::CommandError;
+use gatepass_client::keys::{CredentialKey, pkcs8_to_sec1};
+use gatepass_client::os::files::{open_regular, persist};
+use gatepass_client::os::memory_dir;
 use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
-
-use crate::config::settings::Environment;
-use crate::error::CommandError;
-use crate::keys::{CredentialKey, pkcs8_to_sec1};
-use crate::os::files::{open_regular, persist};
-use crate::os::memory_dir;
 
 /// The name of the file with the gateway token, next to `tls.crt`.
 pub const TOKEN_FILE: &str = "token";

@@ -4,33 +4,33 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use gatepass_api::CertificateResponse;
+use gatepass_client::auth::context::{AuthContext, TrustedContext};
+use gatepass_client::auth::exchange::{self, Scope};
+use gatepass_client::auth::login::{self, PinnedSession};
+use gatepass_client::auth::streams::HeldLease;
+use gatepass_client::clients::issuer::IssuerError;
+use gatepass_client::clients::ssh_agent;
+use gatepass_client::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
+use gatepass_client::error::{CommandError, Error};
+use gatepass_client::http::Route;
+use gatepass_client::keys::CredentialKey;
+use gatepass_client::os::clock::Clock;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::os::terminal::Terminal;
+use gatepass_client::session::Session;
+use gatepass_client::text::escape::Escaped;
+use gatepass_client::text::hints::SETUP_HINT;
 use serde::Deserialize as _;
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::time::timeout;
 
-use crate::auth::context::{AuthContext, TrustedContext};
-use crate::auth::exchange::{self, Scope};
-use crate::auth::login::{self, PinnedSession};
-use crate::auth::streams::HeldLease;
 use crate::cli::ContextArgs;
-use crate::clients::issuer::IssuerError;
 use crate::clients::kubeconfig::{self, Config, KubeconfigError};
-use crate::clients::ssh_agent;
 use crate::commands::context::route;
 use crate::commands::logout::issuers::revoke_at;
-use crate::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
-use crate::error::{CommandError, Error};
-use crate::http::Route;
-use crate::keys::CredentialKey;
-use crate::os::clock::Clock;
-use crate::os::paths::Paths;
-use crate::os::runtime::block_on;
-use crate::os::terminal::Terminal;
-use crate::session::Session;
-use crate::text::escape::Escaped;
-use crate::text::hints::SETUP_HINT;
 
 /// A trusted issuer that is also its cluster's gateway.
 pub struct Gateway<'a> {

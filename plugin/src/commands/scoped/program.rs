@@ -9,13 +9,13 @@ use std::pin::pin;
 use std::process::ExitStatus;
 
 use futures_util::FutureExt as _;
+use gatepass_client::config::settings::Environment;
+use gatepass_client::error::{CommandError, Error};
+use gatepass_client::os::platform::Signals;
+use gatepass_client::text::escape::Escaped;
 use tokio::process::Command;
 
 use crate::commands::scoped::credential_dir::CredentialDir;
-use crate::config::settings::Environment;
-use crate::error::{CommandError, Error};
-use crate::os::platform::Signals;
-use crate::text::escape::Escaped;
 
 /// A program whose executable was found, and its arguments.
 pub struct Program<'a> {

@@ -5,12 +5,11 @@ use std::iter::once;
 
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use gatepass_api::{ClusterInfo, path};
+use gatepass_client::clients::issuer::IssuerError;
+use gatepass_client::config::settings::{IssuerUrl, normalize_certificates};
+use gatepass_client::http;
 use pem::Pem;
 use x509_parser::parse_x509_certificate;
-
-use crate::clients::issuer::IssuerError;
-use crate::config::settings::{IssuerUrl, normalize_certificates};
-use crate::http;
 
 /// Returns the CA certificates that this hash covers, or `None` if the issuer sends none. The rest
 /// of the response is ignored, because it may come from an attacker.

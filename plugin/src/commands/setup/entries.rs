@@ -4,9 +4,8 @@ use data_encoding::BASE64;
 use gatepass_api::ApiServer;
 use gatepass_api::gateway::Discovery;
 use gatepass_api::kubeconfig::{EXTENSION, GATEWAY_FLAG, entries_with_issuer};
+use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use serde_json::{Value, json};
-
-use crate::config::trusted_issuers::TrustedIssuer;
 
 pub(super) const PROFILE_FLAG: &str = "--profile";
 

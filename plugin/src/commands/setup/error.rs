@@ -1,10 +1,10 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::config::settings::IssuerUrl;
-use crate::config::trusted_issuers::TrustError;
-use crate::error::CommandError;
-use crate::text::escape::Escaped;
+use gatepass_client::config::settings::IssuerUrl;
+use gatepass_client::config::trusted_issuers::TrustError;
+use gatepass_client::error::CommandError;
+use gatepass_client::text::escape::Escaped;
 
 /// Why `setup` failed. Only [`SetupError::WriteFailed`] leaves changes behind.
 #[derive(Debug, thiserror::Error)]

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use gatepass_client::config::settings::Environment;
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::clients::kubeconfig::is_this_program;
-use crate::config::settings::Environment;
 
 const PROGRAM_NAME: &str = "kubectl-gatepass";
 

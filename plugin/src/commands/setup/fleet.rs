@@ -17,6 +17,13 @@ use std::io::Write;
 
 use error::{ClusterError, FleetError};
 use file::{Entry, Source};
+use gatepass_client::auth::context::AuthContext;
+use gatepass_client::config::settings::{Environment, Settings, read_pem};
+use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
+use gatepass_client::error::Error;
+use gatepass_client::os::clock::Clock;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::terminal::Ui;
 use history::History;
 use ownership::Ownership;
 use plan::{ContactedIssuer, Planner};
@@ -26,14 +33,7 @@ use super::entries::server_settings;
 use super::kubeconfig::Kubeconfig;
 use super::yaml_file::{Prepared, YamlFile, prepare_all};
 use super::{ca, confirm, exec_command, proxy};
-use crate::auth::context::AuthContext;
 use crate::cli::{FleetArgs, OutputFormat, SetupArgs};
-use crate::config::settings::{Environment, Settings, read_pem};
-use crate::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
-use crate::error::Error;
-use crate::os::clock::Clock;
-use crate::os::paths::Paths;
-use crate::os::terminal::Ui;
 use crate::output::print;
 use crate::parallel::for_each_cluster;
 

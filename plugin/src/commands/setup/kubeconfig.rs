@@ -6,13 +6,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use gatepass_api::kubeconfig::{GATEWAY_FLAG, GATEWAY_VARIABLE, USER, user_name};
+use gatepass_client::config::settings::Environment;
+use gatepass_client::text::document::expand_tilde;
 use serde_json::{Map, Value, json};
 
 use super::SetupError;
 use super::entries::{Names, PROFILE_FLAG};
 use super::yaml_file::YamlFile;
-use crate::config::settings::Environment;
-use crate::text::document::expand_tilde;
 
 /// The path of a file in the `.kube` directory. On Windows, there are up to three home directories,
 /// and kubectl uses the first that contains a kubeconfig. If none does, kubectl prefers `HOME`,

@@ -3,26 +3,19 @@
 use data_encoding::BASE64;
 use gatepass_api::Code;
 use gatepass_api::gateway::{Authentication, Discovery};
+use gatepass_client::auth::context::AuthContext;
+use gatepass_client::auth::login::{self, LoginOptions};
+use gatepass_client::clients::issuer::IssuerClient;
+use gatepass_client::clients::issuer::proxy::{Interception, Target};
+use gatepass_client::config::settings::Settings;
+use gatepass_client::config::trusted_issuers::TrustedIssuer;
+use gatepass_client::error::Error;
+use gatepass_client::http::Trust;
+use gatepass_client::os::terminal::Ui;
+use gatepass_client::text::escape;
 use serde_json::Value;
 
 use super::ca::require_issuer;
-use crate::auth::context::AuthContext;
-use crate::auth::login;
-use crate::auth::login::LoginOptions;
-use crate::clients::issuer::IssuerClient;
-use crate::clients::issuer::proxy::{Interception, Target};
-use crate::config::settings::Settings;
-use crate::config::trusted_issuers::TrustedIssuer;
-use crate::error::{CommandError, Error};
-use crate::http::Trust;
-use crate::os::terminal::Ui;
-use crate::text::escape;
-
-impl CommandError for Interception {
-    fn hint(&self) -> Option<String> {
-        Some(Self::hint(self))
-    }
-}
 
 /// Like [`login::propose_pins`], with a specific error if the URL has a wrong path, or if a proxy
 /// has replaced the issuer's certificate. Any other certificate that `ca` does not verify fails
@@ -129,11 +122,11 @@ pub(super) async fn warn_if_incompatible(
 
 #[cfg(test)]
 mod tests {
+    use gatepass_client::testing::fake_home::FakeHome;
+    use gatepass_client::testing::fake_issuer::{OWN_CA, fake_server};
     use serde_json::json;
 
     use super::*;
-    use crate::testing::fake_home::FakeHome;
-    use crate::testing::fake_issuer::{OWN_CA, fake_server};
 
     #[tokio::test]
     async fn adds_proxy_ca_only_where_kubectl_needs_it() {

@@ -2,15 +2,15 @@ use std::fs;
 
 use data_encoding::BASE64;
 use gatepass_api::kubeconfig::EXTENSION;
+use gatepass_client::os::clock::{Clock as _, SystemClock};
+use gatepass_client::testing::fake_home::{FakeHome, fresh_credential};
+use gatepass_client::testing::fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server, problem};
+use gatepass_client::testing::fixtures::info;
 use serde_json::json;
 use time::format_description::well_known::Rfc3339;
 
 use super::kubeconfig::allow_plugin;
 use super::*;
-use crate::os::clock::{Clock as _, SystemClock};
-use crate::testing::fake_home::{FakeHome, fresh_credential};
-use crate::testing::fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server, problem};
-use crate::testing::fixtures::info;
 
 /// A machine with all of kubectl's files in one directory, and a user who confirms every prompt.
 struct Machine {

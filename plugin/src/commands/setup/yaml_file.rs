@@ -5,12 +5,12 @@ use std::io::{self, Seek as _, Write as _};
 use std::iter::once;
 use std::path::{Path, PathBuf, absolute};
 
+use gatepass_client::os::files::persist;
+use gatepass_client::text::document;
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
 use super::SetupError;
-use crate::os::files::persist;
-use crate::text::document;
 
 /// A YAML file. Writing it drops comments, as `kubectl config` does.
 pub(super) struct YamlFile {

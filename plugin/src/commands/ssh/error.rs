@@ -1,7 +1,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::error::CommandError;
+use gatepass_client::error::CommandError;
 
 /// Why `ssh` cannot connect, or why the host gets no certificate.
 #[derive(Debug, thiserror::Error)]

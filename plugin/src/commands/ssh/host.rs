@@ -9,20 +9,20 @@ use std::time::Duration;
 use std::{fs, io};
 
 use gatepass_api::gateway::Issued;
+use gatepass_client::auth::context::AuthContext;
+use gatepass_client::auth::credential::{Credential, Origin};
+use gatepass_client::auth::forwarded_sockets::{self, SOCKET_DIR, client_id};
+use gatepass_client::auth::{cache, exchange, login};
+use gatepass_client::error::Error;
+use gatepass_client::os::platform::process_ancestry;
+use gatepass_client::store::lock::LockKind;
+use gatepass_client::text::escape;
 use rustix::process::geteuid;
 use tokio::io::BufReader;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 use super::{Reply, Request, SshError, VERSION, receive, send};
-use crate::auth::context::AuthContext;
-use crate::auth::credential::{Credential, Origin};
-use crate::auth::forwarded_sockets::{self, SOCKET_DIR, client_id};
-use crate::auth::{cache, exchange, login};
-use crate::error::Error;
-use crate::os::platform::process_ancestry;
-use crate::store::lock::LockKind;
-use crate::text::escape;
 
 /// Timeout for the first reply. A suspended client must not block kubectl for long.
 const FIRST_REPLY_TIMEOUT: Duration = Duration::from_secs(5);

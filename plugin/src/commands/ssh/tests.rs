@@ -3,6 +3,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
 
+use gatepass_client::auth::forwarded_sockets::may_use_cached;
+use gatepass_client::config::trusted_issuers::{TrustError, TrustedIssuer};
+use gatepass_client::error::Error;
+use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL, fresh_credential};
+use gatepass_client::testing::fixtures::pinned;
 use tokio::io::BufReader;
 use tokio::net::UnixStream;
 
@@ -10,12 +15,7 @@ use super::client::{allowed_issuers, confirm_with_askpass};
 use super::error::SshError;
 use super::host::request_credential_in;
 use super::*;
-use crate::auth::forwarded_sockets::may_use_cached;
 use crate::cli::{DelegationArgs, SshArgs};
-use crate::config::trusted_issuers::{TrustError, TrustedIssuer};
-use crate::error::Error;
-use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL, fresh_credential};
-use crate::testing::fixtures::pinned;
 
 fn ssh_args(ask: bool) -> SshArgs {
     SshArgs {
@@ -188,7 +188,10 @@ async fn rejects_ambiguous_client() {
     let bind = |name: &str| listen(&dir.path().join(name));
     let mut cached = fresh_credential("alice");
     cached.session = "s".into();
-    let cached = cached.with_origin(crate::auth::credential::Origin::SshClient("alices"), None);
+    let cached = cached.with_origin(
+        gatepass_client::auth::credential::Origin::SshClient("alices"),
+        None,
+    );
     let _first = bind("gatepass-alices-1.sock");
     let _second = bind("gatepass-alices-2.sock");
     assert!(may_use_cached(dir.path(), &cached));

@@ -1,20 +1,22 @@
 use gatepass_api::Token;
+use gatepass_client::auth::context::TrustedContext;
+use gatepass_client::os::clock::SystemClock;
+use gatepass_client::session::CannotRefresh;
+use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+use gatepass_client::testing::fixtures::{
+    FixedClock, issuer_response, test_credential, test_session,
+};
 use serde_json::Value;
 
 use super::text::print_break_glass;
 use super::*;
-use crate::auth::context::TrustedContext;
 use crate::break_glass::health;
 use crate::break_glass::kits::KitStore;
 use crate::break_glass::session::tests::{
     NOW, certificate_and_key, open_session, paths_and_stores, session_at, session_for,
 };
 use crate::commands::error::ChecksFailed;
-use crate::os::clock::SystemClock;
 use crate::output::in_words;
-use crate::session::CannotRefresh;
-use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
-use crate::testing::fixtures::{FixedClock, issuer_response, test_credential, test_session};
 
 fn used_issuer(home: &FakeHome) -> TrustedContext<'_> {
     home.trusted(|trusted| {

@@ -2,16 +2,16 @@
 
 use std::io::{self, Write};
 
+use gatepass_client::auth::background;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::text::escape::{self, Escaped};
+use gatepass_client::text::hints::SETUP_HINT;
 use time::{Duration, OffsetDateTime};
 
 use super::{Row, SessionRow, SessionState};
-use crate::auth::background;
 use crate::break_glass::health::check_offline;
 use crate::break_glass::session::EmergencySession;
-use crate::os::paths::Paths;
 use crate::output::in_words;
-use crate::text::escape::{self, Escaped};
-use crate::text::hints::SETUP_HINT;
 
 /// Starts with what kubectl uses now: emergency sessions, and then the current context.
 pub(super) fn print_rows(

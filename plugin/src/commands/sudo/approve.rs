@@ -3,14 +3,14 @@
 use std::io::{self, Write as _};
 
 use gatepass_api::sudo::{Action, State, SudoRequest};
+use gatepass_client::auth::exchange::require_scope;
+use gatepass_client::error::Error;
+use gatepass_client::os::platform::{drain_input, stdin_lines};
+use gatepass_client::text::escape::Escaped;
 
 use super::call::{SudoError, call, call_with_confirmation};
-use crate::auth::exchange::require_scope;
 use crate::commands::lend::ancestor;
 use crate::commands::scoped::gateway::Gateway;
-use crate::error::Error;
-use crate::os::platform::{drain_input, stdin_lines};
-use crate::text::escape::Escaped;
 
 /// Shows the request, prompts the approver, and sends the decision to the issuer.
 pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {

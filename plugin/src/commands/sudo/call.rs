@@ -2,17 +2,17 @@
 
 use gatepass_api::sudo::{Action, SudoCall, SudoRequest};
 use gatepass_api::{Code, Token};
+use gatepass_client::auth::context::TrustedContext;
+use gatepass_client::auth::login::{Confirmation, confirm};
+use gatepass_client::auth::renewal::with_session;
+use gatepass_client::clients::issuer::{IssuerError, IssuerRequest};
+use gatepass_client::error::{CommandError, Error};
+use gatepass_client::keys::sha256_base64url;
+use gatepass_client::session::Session;
+use gatepass_client::text::escape::Escaped;
 use serde::de::DeserializeOwned;
 
-use crate::auth::context::TrustedContext;
-use crate::auth::login::{Confirmation, confirm};
-use crate::auth::renewal::with_session;
-use crate::clients::issuer::{IssuerError, IssuerRequest};
 use crate::commands::scoped::gateway::Gateway;
-use crate::error::{CommandError, Error};
-use crate::keys::sha256_base64url;
-use crate::session::Session;
-use crate::text::escape::Escaped;
 
 /// Why a role was not granted.
 #[derive(Debug, thiserror::Error)]

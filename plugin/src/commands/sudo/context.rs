@@ -1,12 +1,13 @@
 //! Finds the approver's context for an issuer. The requester cannot name it, because each user
 //! chooses their own context names.
 
+use gatepass_client::error::Error;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::text::server::same_url;
+
 use crate::cli::{ApproveArgs, ContextArgs};
 use crate::clients::kubeconfig::Config;
 use crate::commands::scoped::gateway::ContextError;
-use crate::error::Error;
-use crate::os::runtime::block_on;
-use crate::text::server::same_url;
 
 pub fn approval_context(command: &ApproveArgs) -> Result<ContextArgs, Error> {
     let Some(issuer) = &command.issuer else {

@@ -3,19 +3,19 @@
 use std::io::Write;
 
 use gatepass_api::sudo::{Action, NO_ROLES, SudoRequest};
+use gatepass_client::auth::batch::Batch;
+use gatepass_client::auth::context::AuthContext;
+use gatepass_client::auth::exchange::require_scope;
+use gatepass_client::auth::login::ensure_trusted;
+use gatepass_client::auth::renewal::with_session;
+use gatepass_client::clients::issuer::IssuerError;
+use gatepass_client::error::Error;
+use gatepass_client::session::Session;
 
 use super::call::{call, send, without_generic_hint};
-use crate::auth::batch::Batch;
-use crate::auth::context::AuthContext;
-use crate::auth::exchange::require_scope;
-use crate::auth::login::ensure_trusted;
-use crate::auth::renewal::with_session;
 use crate::cli::OutputFormat;
-use crate::clients::issuer::IssuerError;
 use crate::commands::scoped::gateway::Gateway;
-use crate::error::Error;
 use crate::output::{print, table};
-use crate::session::Session;
 
 pub const HEADER: [&str; 8] = [
     "ID",

@@ -2,6 +2,10 @@ use std::fs;
 use std::sync::Arc;
 
 use gatepass_break_glass::kit::Hash;
+use gatepass_client::config::settings::{ConfigFile, Settings};
+use gatepass_client::os::paths::Paths;
+use gatepass_client::store::{Store, StoreKind};
+use gatepass_client::testing::fixtures::FixedClock;
 use time::{Duration, OffsetDateTime};
 
 use super::*;
@@ -10,10 +14,6 @@ use crate::break_glass::session::tests::{
     NOW, certificate_and_key, open_session, paths_and_stores, session_for, test_kit_hash,
 };
 use crate::break_glass::terminal::CeremonyTerminal;
-use crate::config::settings::{ConfigFile, Settings};
-use crate::os::paths::Paths;
-use crate::store::{Store, StoreKind};
-use crate::testing::fixtures::FixedClock;
 
 struct Machine {
     _dir: tempfile::TempDir,
@@ -51,7 +51,7 @@ impl Machine {
         };
         let ctx = BreakGlassContext {
             settings,
-            env: &crate::config::settings::Environment::default(),
+            env: &gatepass_client::config::settings::Environment::default(),
             paths: &self.paths,
             clock: &FixedClock(now),
             terminal: Arc::new(CeremonyTerminal::stdio(None)),

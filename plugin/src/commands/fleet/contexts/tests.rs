@@ -1,10 +1,10 @@
 use gatepass_api::Token;
+use gatepass_client::os::clock::SystemClock;
+use gatepass_client::testing::revoked::revoked_response;
 use time::OffsetDateTime;
 
 use super::*;
 use crate::commands::get_credential::recovery::tests::Client;
-use crate::os::clock::SystemClock;
-use crate::testing::revoked::revoked_response;
 
 async fn list(client: &Client, emergency_credential: Option<ExecCredential>) -> Outcome {
     let server = Server {

@@ -10,6 +10,9 @@ use gatepass_api::Marker;
 use gatepass_api::revocation::spread::{ReportedAccount, Spread, companion};
 use gatepass_api::revocation::verdict::{CONFIRMATION_TIMEOUT, Report};
 use gatepass_api::revocation::{Revocation, Target};
+use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
+use gatepass_client::error::Error;
+use gatepass_client::text::escape::Escaped;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -18,9 +21,6 @@ use crate::cli::{RevokeArgs, SelectionArgs};
 use crate::commands::fleet::Fleet;
 use crate::commands::fleet::api::{Api, ApiError};
 use crate::commands::fleet::receipt::{Outcome, Reply, Row};
-use crate::config::trusted_issuers::TrustedIssuersFile;
-use crate::error::Error;
-use crate::text::escape::Escaped;
 
 const OWN_ACCOUNT_WARNING: &str = "a reported account has your own UID or subject ID, so it was \
     not blocked. Unless you once had this name, the cluster that reported it may be compromised";

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use gatepass_client::auth::context::AuthContext;
+use gatepass_client::clients::exec_credential::{ExecCredential, ExecInfo};
+use gatepass_client::http::{self, Trust};
+use gatepass_client::text::server::server_url;
 use reqwest::StatusCode;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::auth::context::AuthContext;
 use crate::break_glass::probe::Endpoint;
-use crate::clients::exec_credential::{ExecCredential, ExecInfo};
-use crate::http::{self, Trust};
-use crate::text::server::server_url;
 
 /// kubectl waits for the probe, which is usually needless.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);

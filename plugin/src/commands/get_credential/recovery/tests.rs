@@ -1,24 +1,24 @@
 use data_encoding::BASE64;
 use gatepass_api::CertificateResponse;
+use gatepass_client::auth::certificate::credential_id;
+use gatepass_client::config::settings::Environment;
+use gatepass_client::keys::CredentialKey;
+use gatepass_client::os::clock::{Clock as _, SystemClock};
+use gatepass_client::session::{Commitment, Session};
+use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+use gatepass_client::testing::fake_issuer::{
+    FakeServer, NO_RESPONSE, OWN_URL, fake_server, problem, time_out_requests,
+};
+use gatepass_client::testing::fixtures::{
+    FixedClock, info, issuer_response, test_credential, test_id_token, test_session,
+};
+use gatepass_client::testing::revoked::revoked_response;
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::{Value, json};
 use time::Duration;
 use time::format_description::well_known::Rfc3339;
 
 use super::*;
-use crate::auth::certificate::credential_id;
-use crate::config::settings::Environment;
-use crate::keys::CredentialKey;
-use crate::os::clock::{Clock as _, SystemClock};
-use crate::session::{Commitment, Session};
-use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
-use crate::testing::fake_issuer::{
-    FakeServer, NO_RESPONSE, OWN_URL, fake_server, problem, time_out_requests,
-};
-use crate::testing::fixtures::{
-    FixedClock, info, issuer_response, test_credential, test_id_token, test_session,
-};
-use crate::testing::revoked::revoked_response;
 
 type Response = (u16, Value);
 

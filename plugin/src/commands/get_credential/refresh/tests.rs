@@ -1,7 +1,10 @@
+use gatepass_client::os::clock::{Clock as _, SystemClock};
+use gatepass_client::testing::fake_home::{
+    FakeHome, UNREACHABLE_URL, due_credential, fresh_credential,
+};
+use gatepass_client::testing::revoked::RevokedClient;
+
 use super::*;
-use crate::os::clock::{Clock as _, SystemClock};
-use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL, due_credential, fresh_credential};
-use crate::testing::revoked::RevokedClient;
 
 const FAILURE: Error = Error::LoginTimeout(1);
 

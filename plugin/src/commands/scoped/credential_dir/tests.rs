@@ -1,7 +1,8 @@
 use std::fs;
 
+use gatepass_client::testing::fixtures::issuer_response;
+
 use super::*;
-use crate::testing::fixtures::issuer_response;
 
 fn response(token: &str) -> CertificateResponse {
     CertificateResponse {

@@ -1,5 +1,5 @@
-use crate::error::CommandError;
-use crate::text::escape::Escaped;
+use gatepass_client::error::CommandError;
+use gatepass_client::text::escape::Escaped;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FleetError {

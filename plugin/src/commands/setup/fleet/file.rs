@@ -5,6 +5,10 @@ use std::path::{self, Path};
 use std::{fmt, io};
 
 use gatepass_api::fleet::{check_label_key, check_label_value, check_name};
+use gatepass_client::config::settings::{IssuerUrl, Settings};
+use gatepass_client::http::{self, HttpError, Trust};
+use gatepass_client::keys::sha256_hex;
+use gatepass_client::text::document;
 use gatepass_text::Reader;
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -13,11 +17,7 @@ use url::Url;
 
 use super::error::FleetError;
 use crate::cli::parse_ca_hash;
-use crate::config::settings::{IssuerUrl, Settings};
-use crate::http::{self, HttpError, Trust};
-use crate::keys::sha256_hex;
 use crate::selector::Labels;
-use crate::text::document;
 
 const MAX_CLUSTERS: usize = 5000;
 const MAX_LABELS: usize = 32;

@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use gatepass_client::config::trusted_issuers::TrustError;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::state_file::StateFile;
 use serde::{Deserialize, Serialize};
 
 use super::file::Source;
 use super::pins::Pins;
-use crate::config::trusted_issuers::TrustError;
-use crate::os::paths::Paths;
-use crate::os::state_file::StateFile;
 
 /// Records by source, and then by cluster name.
 type Fleets = BTreeMap<String, BTreeMap<String, Record>>;
@@ -107,8 +107,9 @@ fn file_error(file: &StateFile<Fleets>, source: io::Error) -> TrustError {
 
 #[cfg(test)]
 mod tests {
+    use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+
     use super::*;
-    use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
 
     /// Written by release 7dd4154d after it set up `?ref=staging` and then `?ref=prod`. The staging
     /// fleet's key holds the pins of prod.

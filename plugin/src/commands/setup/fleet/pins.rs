@@ -4,13 +4,13 @@
 use data_encoding::{BASE64, HEXLOWER};
 use gatepass_api::ApiServer;
 use gatepass_api::kubeconfig::EXTENSION;
+use gatepass_client::config::trusted_issuers::TrustedIssuer;
+use gatepass_client::keys::sha256_hex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::clients::kubeconfig::extension;
 use crate::commands::setup::ca;
-use crate::config::trusted_issuers::TrustedIssuer;
-use crate::keys::sha256_hex;
 
 /// A field is `None` if it is unknown: the trusted issuers file and the kubeconfig each hold only
 /// some pins. CAs are stored as fingerprints.

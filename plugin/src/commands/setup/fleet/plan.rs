@@ -3,6 +3,8 @@
 use std::collections::{HashMap, HashSet};
 
 use gatepass_api::gateway::Discovery;
+use gatepass_client::config::trusted_issuers::{NewIssuer, TrustError, TrustedIssuer};
+use gatepass_client::error::Error;
 use serde_json::{Value, json};
 
 use super::error::ClusterError;
@@ -15,8 +17,6 @@ use crate::cli::FleetArgs;
 use crate::commands::setup::entries::{Names, entries};
 use crate::commands::setup::kubeconfig::{Kubeconfig, List, is_user_entry_for_issuer, merge};
 use crate::commands::setup::profile;
-use crate::config::trusted_issuers::{NewIssuer, TrustError, TrustedIssuer};
-use crate::error::Error;
 
 /// An issuer's discovery response, and the settings derived from it.
 pub(super) struct ContactedIssuer {

@@ -4,14 +4,14 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use gatepass_client::error::with_hint;
+use gatepass_client::text::escape::{self, Escaped};
 use serde::Serialize;
 
 use super::error::FleetError;
 use super::pins::{Change, Pins, SYSTEM_CAS};
-use crate::error::with_hint;
 use crate::output::table;
 use crate::selector::Labels;
-use crate::text::escape::{self, Escaped};
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]

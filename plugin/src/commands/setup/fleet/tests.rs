@@ -3,15 +3,15 @@ use std::path::PathBuf;
 
 use clap::Parser as _;
 use data_encoding::HEXLOWER;
+use gatepass_client::os::clock::SystemClock;
+use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+use gatepass_client::testing::fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server};
+use gatepass_client::testing::fixtures::info;
 use serde_json::{Value, json};
 use time::format_description::well_known::Rfc3339;
 
 use super::*;
 use crate::cli::{Cli, Command};
-use crate::os::clock::SystemClock;
-use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
-use crate::testing::fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server};
-use crate::testing::fixtures::info;
 
 /// How many `setup` runs a fake issuer serves after the first. No test needs more.
 const LATER_RUNS: usize = 12;

@@ -1,5 +1,6 @@
+use gatepass_client::testing::fake_issuer::fake_server;
+
 use super::*;
-use crate::testing::fake_issuer::fake_server;
 
 const VALID_FILE: &str = "\
 clusters:

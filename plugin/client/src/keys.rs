@@ -1,0 +1,206 @@
+//! The plugin's key pairs. A session key signs the DPoP-style proofs (RFC 9449) that authenticate
+//! requests to the issuer. A credential key is the key of a client certificate.
+
+use aws_lc_rs::digest;
+use aws_lc_rs::encoding::{AsDer, EcPrivateKeyRfc5915Der};
+use aws_lc_rs::error::Unspecified;
+use aws_lc_rs::rand::SecureRandom;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
+use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
+use gatepass_api::{PROOF_TYPE, Salt};
+use jsonwebtoken::jwk::{Jwk, ThumbprintHash};
+use jsonwebtoken::{Algorithm, EncodingKey};
+use rcgen::{CertificateParams, KeyPair};
+use serde::Serialize;
+use serde_json::json;
+use zeroize::{Zeroize as _, Zeroizing};
+
+#[derive(Debug, thiserror::Error)]
+pub enum KeyError {
+    #[error("the system's random number generator failed")]
+    Random(#[from] Unspecified),
+    #[error("failed to create a key or certificate signing request: {0}")]
+    Key(#[from] rcgen::Error),
+    #[error("cannot sign the request to the issuer with the session's key: {0}")]
+    Proof(#[from] jsonwebtoken::errors::Error),
+}
+
+/// The P-256 key of a session. It is used only to sign proofs.
+pub struct SessionKey {
+    pub private: PrivateKey,
+    public: Jwk,
+    /// The JWK thumbprint (RFC 7638): SHA-256, base64url-encoded.
+    thumbprint: String,
+}
+
+pub enum PrivateKey {
+    Local(EncodingKey),
+    /// The key is in an SSH agent, and is identified by this uncompressed public point.
+    InAgent(Vec<u8>),
+}
+
+impl SessionKey {
+    /// Generates a key and returns it with its PKCS#8 encoding, which the session stores.
+    pub fn generate() -> Result<(Self, Zeroizing<Vec<u8>>), KeyError> {
+        let pkcs8 = Zeroizing::new(KeyPair::generate()?.serialize_der());
+        Ok((Self::read(&pkcs8)?, pkcs8))
+    }
+
+    /// Parses a stored key: either PKCS#8 or the public point of a key in an SSH agent. Does not
+    /// contact the agent.
+    pub fn read(stored: &[u8]) -> Result<Self, KeyError> {
+        let (public, private) = match stored {
+            [4, point @ ..] if point.len() == 64 => {
+                let [x, y] =
+                    [&point[..32], &point[32..]].map(|number| BASE64URL_NOPAD.encode(number));
+                let public =
+                    serde_json::from_value(json!({"kty": "EC", "crv": "P-256", "x": x, "y": y}));
+                let private = PrivateKey::InAgent(stored.to_vec());
+                (public.expect("the JWK is valid"), private)
+            }
+            pkcs8 => {
+                let key = EncodingKey::from_ec_der(pkcs8);
+                let public = Jwk::from_encoding_key(&key, Algorithm::ES256)?;
+                (public, PrivateKey::Local(key))
+            }
+        };
+        let thumbprint = Jwk::thumbprint(&public, ThumbprintHash::SHA256)?;
+        Ok(Self {
+            private,
+            public,
+            thumbprint,
+        })
+    }
+
+    /// The SSH fingerprint, if the key is held by an agent.
+    pub fn agent_fingerprint(&self) -> Option<String> {
+        match &self.private {
+            PrivateKey::Local(_) => None,
+            PrivateKey::InAgent(point) => Some(gatepass_agent::fingerprint(point)),
+        }
+    }
+
+    /// Returns the OIDC nonce that binds an ID token to this key: a hash of the key's thumbprint
+    /// and the salt.
+    pub fn nonce(&self, salt: &Salt) -> String {
+        sha256_base64url(&salt.commitment_preimage(&self.thumbprint))
+    }
+
+    /// The JWS signing input of a proof (RFC 9449 section 4.2): its encoded header and claims.
+    pub(crate) fn signing_input(&self, claims: &impl Serialize) -> String {
+        let header = json!({"typ": PROOF_TYPE, "alg": "ES256", "jwk": self.public});
+        [header, json!(claims)]
+            .map(|part| BASE64URL_NOPAD.encode(part.to_string().as_bytes()))
+            .join(".")
+    }
+}
+
+/// The P-256 key of a credential. Only its CSR leaves the machine. Each certificate has its own
+/// key, except in gateway mode, where all certificates of one session share a key.
+pub struct CredentialKey(KeyPair);
+
+impl CredentialKey {
+    pub fn generate() -> Result<Self, KeyError> {
+        Ok(Self(KeyPair::generate()?))
+    }
+
+    /// Parses the output of [`Self::pem`].
+    pub fn from_pem(pem: &str) -> Result<Self, KeyError> {
+        Ok(Self(KeyPair::from_pem(pem)?))
+    }
+
+    /// A PEM-encoded certificate signing request. The issuer uses only its public key.
+    pub fn csr(&self) -> Result<String, KeyError> {
+        Ok(CertificateParams::default()
+            .serialize_request(&self.0)?
+            .pem()?)
+    }
+
+    /// The public key as an uncompressed point (SEC 1 section 2.3.3).
+    pub fn public_point(&self) -> &[u8] {
+        self.0.public_key_raw()
+    }
+
+    /// The private key as PEM-encoded PKCS#8.
+    pub fn pem(&self) -> Zeroizing<String> {
+        Zeroizing::new(self.0.serialize_pem())
+    }
+}
+
+/// Converts a P-256 key from PKCS#8 to SEC1, both PEM. SEC1 is the only encoding that every client
+/// library reads. Returns `None` for other keys.
+pub fn pkcs8_to_sec1(pkcs8: &str) -> Option<Zeroizing<String>> {
+    let pkcs8 = Zeroizing::new(pem::parse(pkcs8).ok()?.into_contents());
+    let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &pkcs8).ok()?;
+    let der: EcPrivateKeyRfc5915Der<'_> = AsDer::as_der(&pair.private_key()).ok()?;
+    let block = pem::Pem::new("EC PRIVATE KEY", der.as_ref());
+    let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+    let encoded = Zeroizing::new(pem::encode_config(&block, config));
+    block.into_contents().zeroize();
+    Some(encoded)
+}
+
+/// SHA-256 as base64url without padding.
+pub fn sha256_base64url(bytes: &[u8]) -> String {
+    BASE64URL_NOPAD.encode(digest::digest(&digest::SHA256, bytes).as_ref())
+}
+
+pub fn sha256_hex(bytes: &[u8]) -> String {
+    HEXLOWER.encode(digest::digest(&digest::SHA256, bytes).as_ref())
+}
+
+pub fn random<const N: usize>(rng: &dyn SecureRandom) -> Result<[u8; N], KeyError> {
+    let mut bytes = [0; N];
+    rng.fill(&mut bytes)?;
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use gatepass_api::ProofClaims;
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn proof_contains_only_public_key() {
+        let (key, pkcs8) = SessionKey::generate().unwrap();
+        let reloaded = SessionKey::read(&pkcs8).unwrap();
+        assert_eq!(key.thumbprint, reloaded.thumbprint);
+        assert_eq!(key.thumbprint.len(), 43);
+
+        let claims = ProofClaims {
+            htm: "POST".into(),
+            htu: "https://i/v1/certificates".into(),
+            iat: 1,
+            jti: "j".into(),
+            cluster: "c".into(),
+            salt: "s".into(),
+            body: "b".into(),
+        };
+        let proof = reloaded.signing_input(&claims);
+        let header = BASE64URL_NOPAD
+            .decode(proof.split('.').next().unwrap().as_bytes())
+            .unwrap();
+        let header: Value = serde_json::from_slice(&header).unwrap();
+        assert_eq!(header["typ"], "dpop+jwt");
+        assert_eq!(header["alg"], "ES256");
+        assert_eq!(header["jwk"]["crv"], "P-256");
+        assert_eq!(header["jwk"]["d"], Value::Null);
+    }
+
+    #[test]
+    fn each_credential_has_its_own_key() {
+        let (first, second) = (
+            CredentialKey::generate().unwrap(),
+            CredentialKey::generate().unwrap(),
+        );
+        assert_ne!(*first.pem(), *second.pem());
+        assert!(
+            first
+                .csr()
+                .unwrap()
+                .starts_with("-----BEGIN CERTIFICATE REQUEST-----")
+        );
+    }
+}

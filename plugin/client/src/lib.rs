@@ -1,0 +1,42 @@
+//! The plugin's way from login to keyring, without its commands.
+//!
+//! **Start at [`auth`].** [`auth::login`] starts a [`session`] at the identity provider,
+//! [`auth::exchange`] trades its ID token for a certificate at the issuer, and [`auth::store`] puts
+//! that in the keyring. Later runs find it in the [`auth::cache`], until [`auth::renewal`] replaces
+//! it. The plugin's `get-credential` command calls these steps from `run_steps`.
+//!
+//! This crate may depend on `gatepass-api` and on the shared crates other than break-glass. It must
+//! not depend on clap, age, the ceremony or the issuer.
+//!
+//! Each layer depends only on itself and the layers below it:
+//!
+//! | Layer | Contents |
+//! |---|---|
+//! | [`auth`] | Login, renewal and the resulting credential. |
+//! | [`error`] | The top-level error with its hint and exit code. |
+//! | [`clients`] | The issuer, the identity provider, the SSH agent and kubectl's protocol. |
+//! | [`config`] | Settings and trusted issuers. |
+//! | [`store`], [`session`], [`http`] | Secret storage, the login session and the HTTP client. |
+//! | [`os`], [`keys`] | Files, terminal, clock and platform differences; key pairs and digests. |
+//! | [`text`] | Parsing, terminal escaping and hints. |
+
+#![cfg_attr(
+    not(target_os = "linux"),
+    allow(
+        dead_code,
+        reason = "some code is used only by `ssh` and the Linux keyring backends"
+    )
+)]
+
+pub mod auth;
+pub mod clients;
+pub mod config;
+pub mod error;
+pub mod http;
+pub mod keys;
+pub mod os;
+pub mod session;
+pub mod store;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+pub mod text;

@@ -1,0 +1,403 @@
+//! Stores secrets: the credential of each cluster, the session of each identity provider, and the
+//! keys of emergency sessions.
+//!
+//! Each storage location implements [`Backend`]. The macOS and Windows keyrings are accessed
+//! through keyring-core. The kernel keyring, Secret Service and file backends are written here,
+//! because ready-made ones open unlock dialogs on reads and lack timeouts and expiry.
+
+mod encrypted;
+mod entry;
+mod error;
+mod file;
+#[cfg(target_os = "linux")]
+mod kernel;
+pub mod lock;
+mod memory;
+#[cfg(not(target_os = "linux"))]
+mod native;
+#[cfg(target_os = "linux")]
+mod secret_service;
+mod timeout;
+
+use std::fmt::Debug;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+pub use entry::{Entry, SessionName};
+pub use error::StoreError;
+use serde::Deserialize;
+use zeroize::Zeroizing;
+
+use crate::os::memory_dir::fallback_for;
+
+/// The `store` setting of the configuration file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StoreKind {
+    /// Stores credentials in the kernel keyring if it is allowed and has room, and in memory
+    /// otherwise. Sessions go to the desktop keyring or, without a desktop, to the same backend as
+    /// credentials. On macOS and Windows, all secrets are encrypted files whose key is in the
+    /// system keyring.
+    #[default]
+    Keyring,
+    /// Stores everything in the kernel keyring or its fallback. This needs no desktop, but a reboot
+    /// deletes all secrets.
+    Kernel,
+    /// Stores everything in unencrypted files with mode 0600. Anyone with access to the disk or a
+    /// backup can read them.
+    File,
+}
+
+/// Timeout for keyring calls. A keyring that serves fifty processes at once on a busy machine may
+/// take seconds.
+pub(crate) const KEYRING_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// The secrets of one home directory.
+#[derive(Debug)]
+pub struct Store {
+    state_dir: PathBuf,
+    /// The backend that survives a reboot: the desktop keyring or files. Preferred for sessions.
+    persistent: Option<Arc<dyn Backend>>,
+    /// The backends that a reboot clears, in order of preference.
+    volatile: Vec<Arc<dyn Backend>>,
+    last_hint: Mutex<Option<String>>,
+}
+
+/// Stores secrets by key, which here means an entry's name ([`Entry::key`]). A backend opens
+/// nothing until it is first used.
+trait Backend: Debug + Send + Sync {
+    fn name(&self) -> &'static str;
+    /// Returns `None` if the secret is missing or unreadable.
+    fn get(&self, key: &str) -> Result<Option<Secret>, StoreError>;
+    /// Replaces a secret atomically: after a crash, either the old or the new value is stored.
+    fn set(&self, key: &str, secret: &[u8], attributes: &Attributes) -> Result<(), StoreError>;
+    /// Deletes a secret and returns whether it existed.
+    fn delete(&self, key: &str) -> Result<bool, StoreError>;
+    /// The keys of all secrets that Gatepass has stored in this backend.
+    fn keys(&self) -> Result<Vec<String>, StoreError>;
+}
+
+type Secret = Zeroizing<Vec<u8>>;
+
+/// Metadata that only some backends can store with a secret.
+#[derive(Default)]
+struct Attributes {
+    /// The name shown in the keyring's user interface.
+    label: String,
+    /// The time after which the backend deletes the secret.
+    expires_in: Option<Duration>,
+}
+
+/// Marks Gatepass's entries in a backend: as a prefix of their names, or as the `service` attribute
+/// by which `secret-tool` finds them.
+const SERVICE: &str = "gatepass";
+
+/// The kernel keyring's name in messages. A reboot clears this backend.
+pub const KERNEL: &str = "the kernel keyring";
+/// The in-memory backend's name in messages. Its files are lost when the machine or container
+/// stops.
+pub const MEMORY: &str = "memory";
+
+/// A secret, and where it was found.
+pub struct StoredSecret {
+    pub secret: Zeroizing<Vec<u8>>,
+    /// The backend's name, for messages.
+    pub backend: &'static str,
+}
+
+impl Store {
+    /// Creates the store without contacting the desktop keyring.
+    ///
+    /// `kernel_allowed` controls whether the kernel keyring may be used. It defaults to true,
+    /// except for uid 0 with [`StoreKind::Keyring`], because root shares that keyring with every
+    /// container that runs as root. `timeout` applies to every call that could hang.
+    pub fn new(
+        kind: StoreKind,
+        kernel_allowed: Option<bool>,
+        state_dir: &Path,
+        timeout: Duration,
+    ) -> Result<Self, StoreError> {
+        match kind {
+            StoreKind::Keyring => {
+                let (desktop, volatile) = keyrings(state_dir, kernel_allowed, timeout)?;
+                Ok(Self::with_backends(state_dir, Some(desktop), volatile))
+            }
+            StoreKind::Kernel => {
+                match keyrings(state_dir, kernel_allowed.or(Some(true)), timeout)?.1 {
+                    volatile if volatile.is_empty() => Err(StoreError::Unsupported {
+                        store: "kernel keyring",
+                    }),
+                    volatile => Ok(Self::with_backends(state_dir, None, volatile)),
+                }
+            }
+            StoreKind::File => Ok(Self::files(state_dir)),
+        }
+    }
+
+    /// The store of [`StoreKind::File`].
+    pub fn files(state_dir: &Path) -> Self {
+        let files = file::Files::new(state_dir.join("secrets"));
+        Self::with_backends(state_dir, Some(Arc::new(files)), Vec::new())
+    }
+
+    fn with_backends(
+        state_dir: &Path,
+        persistent: Option<Arc<dyn Backend>>,
+        volatile: Vec<Arc<dyn Backend>>,
+    ) -> Self {
+        Self {
+            state_dir: state_dir.to_owned(),
+            persistent,
+            volatile,
+            last_hint: Mutex::new(None),
+        }
+    }
+
+    /// The directory for the state files and locks that belong to these secrets. If secrets are
+    /// stored in memory, this directory is in memory too and is separate for each login UID.
+    /// Administrators who share the root account then do not share locks or login records.
+    pub fn metadata_dir(&self) -> PathBuf {
+        let is_in_memory = (self.volatile.first()).is_some_and(|backend| backend.name() == MEMORY);
+        let tmpfs_dir = is_in_memory.then(|| fallback_for(&self.state_dir, true));
+        tmpfs_dir
+            .flatten()
+            .unwrap_or_else(|| self.state_dir.clone())
+    }
+
+    /// Returns whether this error's hint was the last one shown, and records it as shown.
+    pub(crate) fn check_hint_shown(&self, error: &StoreError) -> bool {
+        let mut last_hint = self
+            .last_hint
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let hint = error.hint();
+        last_hint.replace(hint.clone()) == Some(hint)
+    }
+
+    pub fn load(&self, entry: &Entry<'_>) -> Result<Option<Zeroizing<Vec<u8>>>, StoreError> {
+        Ok(self.find(entry)?.map(|stored| stored.secret))
+    }
+
+    /// Like [`Store::load`], but also returns the backend's name.
+    ///
+    /// Stops at the first backend that has the entry.
+    pub fn find(&self, entry: &Entry<'_>) -> Result<Option<StoredSecret>, StoreError> {
+        self.read_backends(entry).next().transpose()
+    }
+
+    /// Returns an entry's secrets from all backends. A user who logged in both on the desktop and
+    /// over SSH has two sessions.
+    pub fn all(&self, entry: &Entry<'_>) -> Result<Vec<StoredSecret>, StoreError> {
+        let mut secrets = Vec::new();
+        for result in self.read_backends(entry) {
+            match result {
+                Ok(stored) => secrets.push(stored),
+                Err(error) if secrets.is_empty() => return Err(error),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to read the secret from another backend")
+                }
+            }
+        }
+        Ok(secrets)
+    }
+
+    fn read_backends(
+        &self,
+        entry: &Entry<'_>,
+    ) -> impl Iterator<Item = Result<StoredSecret, StoreError>> {
+        let key = entry.key(&self.state_dir);
+        self.backends(entry)
+            .filter_map(move |(backend, falls_back)| match backend.get(&key) {
+                Ok(secret) => Some(Ok(StoredSecret {
+                    secret: secret?,
+                    backend: backend.name(),
+                })),
+                Err(error) if falls_back(&error) => {
+                    tracing::debug!(%error, "looking for the secret in the next backend");
+                    None
+                }
+                Err(error) => Some(Err(error)),
+            })
+    }
+
+    /// Stores a secret, replacing any previous one. The kernel keyring deletes it after
+    /// `expires_in`.
+    pub fn save(
+        &self,
+        entry: &Entry<'_>,
+        secret: &[u8],
+        expires_in: Option<Duration>,
+    ) -> Result<(), StoreError> {
+        let key = entry.key(&self.state_dir);
+        let attributes = Attributes {
+            label: entry.label(),
+            expires_in,
+        };
+        let (mut backends, mut previous_error) = (self.backends(entry), None);
+        while let Some((backend, falls_back)) = backends.next() {
+            match backend.set(&key, secret, &attributes) {
+                Err(error) if falls_back(&error) => {
+                    // Delete any stale secret in this backend, because it would shadow the new
+                    // secret in the fallback.
+                    let _ = backend.delete(&key);
+                    tracing::debug!(%error, "storing the secret in the next backend");
+                    previous_error = Some(error);
+                }
+                // If this backend is unavailable, report the previous backend's error instead,
+                // because its hint is more useful.
+                Err(error) if error.is_unavailable() => return Err(previous_error.unwrap_or(error)),
+                result => {
+                    // Delete the session from the fallback backends. A shell without a desktop
+                    // would otherwise find an older session there, whose refresh token may already
+                    // have been used.
+                    if result.is_ok() && matches!(entry, Entry::Session { .. }) {
+                        backends.for_each(|(backend, _)| drop(backend.delete(&key)));
+                    }
+                    return result;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes an entry from all backends and returns whether it existed. Fails if no session was
+    /// found and the desktop keyring, which may hold it, is unreachable.
+    pub fn delete(&self, entry: &Entry<'_>) -> Result<bool, StoreError> {
+        let key = entry.key(&self.state_dir);
+        let (mut outcome, mut skipped_error) = (Ok(false), None);
+        for (backend, falls_back) in self.backends(entry) {
+            outcome = match backend.delete(&key) {
+                Err(error)
+                    if falls_back(&error)
+                        || error.is_unavailable() && !self.volatile.is_empty() =>
+                {
+                    skipped_error = Some(error);
+                    outcome
+                }
+                Err(error) => Err(error),
+                Ok(deleted) => outcome.map(|deleted_earlier| deleted_earlier || deleted),
+            };
+        }
+        match (outcome, skipped_error, entry) {
+            (Ok(false), Some(skipped_error), Entry::Session { .. }) => Err(skipped_error),
+            (outcome, ..) => outcome,
+        }
+    }
+
+    /// Lists the sessions of this home directory.
+    pub fn sessions(&self) -> Result<Vec<SessionName>, StoreError> {
+        // `Entry::Probe` selects the same backends as a session.
+        let keys = self.keys_beside(&Entry::Probe)?;
+        let names = keys
+            .iter()
+            .filter_map(|key| entry::parse_session_name(key, &self.state_dir));
+
+        let mut names: Vec<_> = names.collect();
+        names.sort();
+        names.dedup();
+        Ok(names)
+    }
+
+    /// Deletes the tokens that `ssh` obtained from these issuers, for all hosts.
+    pub fn delete_host_leases(&self, issuers: &[&str], profile: &str) -> Result<(), StoreError> {
+        let any_lease = Entry::HostLease {
+            issuer: "",
+            profile,
+            host: "",
+        };
+        for key in self.keys_beside(&any_lease)? {
+            if let Some([issuer, _, host]) = &entry::parse_parts(&key, entry::HOST_LEASE)
+                && issuers.contains(&issuer.as_str())
+            {
+                self.delete(&Entry::HostLease {
+                    issuer,
+                    profile,
+                    host,
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The names of all secrets in the backends that may hold `entry`.
+    fn keys_beside(&self, entry: &Entry<'_>) -> Result<Vec<String>, StoreError> {
+        let mut all = Vec::new();
+        for (backend, falls_back) in self.backends(entry) {
+            match backend.keys() {
+                Err(error) if falls_back(&error) => {}
+                keys => all.extend(keys?),
+            }
+        }
+        Ok(all)
+    }
+
+    /// The backends for an entry, in order of preference. Each comes with a predicate for the
+    /// errors that allow falling back to the next.
+    fn backends(
+        &self,
+        entry: &Entry<'_>,
+    ) -> impl Iterator<Item = (&dyn Backend, impl Fn(&StoreError) -> bool)> {
+        let (persistent, volatile) = (self.persistent.iter(), self.volatile.iter());
+        let (backends, starts_persistent): (Vec<_>, _) = match entry {
+            // Keep credentials out of the desktop keyring. Every kubectl process reads one, and
+            // hundreds at once would overload it.
+            Entry::Credential { .. } | Entry::HostLease { .. } if !self.volatile.is_empty() => {
+                (volatile.collect(), false)
+            }
+            // Prefer the volatile backends, because break-glass keys expire within an hour.
+            // Credentials get here only if there are none.
+            Entry::Credential { .. } | Entry::HostLease { .. } | Entry::BreakGlass { .. } => {
+                (volatile.chain(persistent).collect(), false)
+            }
+            Entry::Session { .. } | Entry::Probe => (
+                persistent.chain(volatile).collect(),
+                self.persistent.is_some(),
+            ),
+        };
+        let last_index = backends.len() - 1;
+        let backends = backends.into_iter().enumerate();
+        backends.map(move |(index, backend)| {
+            let falls_back = match index {
+                // Do not fall back from a desktop keyring that is unresponsive or has the session
+                // locked away: it is usable again once it recovers.
+                0 if starts_persistent => StoreError::is_unavailable,
+                _ => StoreError::allows_fallback,
+            };
+            (&**backend, move |error: &StoreError| {
+                index < last_index && falls_back(error)
+            })
+        })
+    }
+}
+
+/// Returns the desktop keyring and the volatile backends. Encrypted files in memory hold whatever
+/// does not fit in the kernel keyring, or everything if that keyring may not be used.
+#[cfg(target_os = "linux")]
+fn keyrings(
+    dir: &Path,
+    kernel_allowed: Option<bool>,
+    timeout: Duration,
+) -> Result<Keyrings, StoreError> {
+    let desktop = secret_service::DesktopKeyring::new(timeout);
+    let is_root = rustix::process::getuid().is_root();
+    let mut volatile: Vec<Arc<dyn Backend>> = Vec::new();
+    if kernel_allowed.unwrap_or(!is_root) && kernel::is_usable() {
+        let keyring = encrypted::Encrypted::new(dir, kernel::UserKeyring, encrypted::is_session);
+        volatile.push(Arc::new(keyring));
+    }
+    volatile.push(Arc::new(encrypted::Encrypted::new(
+        dir,
+        memory::InMemory,
+        |_| true,
+    )));
+    Ok((Arc::new(desktop), volatile))
+}
+#[cfg(not(target_os = "linux"))]
+use native::keyrings;
+
+/// The desktop keyring, and the volatile backends in order of preference.
+type Keyrings = (Arc<dyn Backend>, Vec<Arc<dyn Backend>>);
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,156 @@
+//! Advisory locks, so that concurrent processes refresh a session once, prompt the user once and
+//! request one certificate.
+//!
+//! A process that needs several locks takes them in this order: `login`, `issue`, `refresh`.
+//!
+//! Each lock is held on an empty file. The kernel releases it when the process exits, even after a
+//! crash. The files are never deleted, because a process waiting on a deleted file and a process
+//! that recreates it would both hold the lock.
+//!
+//! If the home directory is read-only or on a network drive without locking, lock files in memory
+//! are used instead. If those are unavailable too, processes continue without locks and may prompt
+//! twice.
+
+use std::fs::{File, TryLockError};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{io, thread};
+
+use tokio::sync::oneshot;
+
+use crate::keys::sha256_hex;
+use crate::os::files::{LockGuard, lock, open_lock};
+use crate::os::memory_dir::fallback_for;
+use crate::os::paths::create_private_dir;
+use crate::store::Entry;
+
+/// The operation that a lock protects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LockKind {
+    /// Refreshing the session at its identity provider, and updating the stored session. Never held
+    /// while waiting for a login. Only a logout holds it while waiting for an issuer.
+    Refresh,
+    /// Requesting a certificate from one issuer. This is separate from `Refresh`, so that an
+    /// unresponsive issuer does not block other clusters that share the session.
+    Issue,
+    /// Prompting the user to log in. Other processes wait for the result.
+    Login,
+    /// Asking the SSH agent for a signature. No other lock is taken while this one is held.
+    Sign,
+    /// Being one of the processes that renew a credential. Taken before any other lock.
+    Slot(u8),
+    /// Being the working renewal process of release 9b9d6cfb or earlier.
+    Background,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum LockError {
+    #[error(
+        "timed out after {} s waiting for another kubectl-gatepass process to release {path}",
+        .after.as_secs_f32(),
+        path = path.display()
+    )]
+    Busy { path: PathBuf, after: Duration },
+    #[error("failed to wait for the lock {path}: {source}", path = path.display())]
+    Unusable { path: PathBuf, source: io::Error },
+}
+
+/// The locks of one home directory.
+#[derive(Debug, Clone)]
+pub struct Locks {
+    dir: PathBuf,
+}
+
+impl Locks {
+    /// Creates no files until the first lock is taken.
+    pub fn new(dir: PathBuf) -> Self {
+        Self { dir }
+    }
+
+    pub fn try_acquire(&self, entry: &Entry<'_>, kind: LockKind) -> Option<LockGuard> {
+        self.try_acquire_or_open(entry, kind, File::try_lock).ok()
+    }
+
+    /// Whether a process holds the lock. `None` if locking is unavailable.
+    pub(crate) fn is_held(&self, entry: &Entry<'_>, kind: LockKind) -> Option<bool> {
+        // With a shared lock, two processes that check at once do not see each other.
+        match self.try_acquire_or_open(entry, kind, File::try_lock_shared) {
+            Ok(LockGuard(None)) => None,
+            attempt => Some(attempt.is_err()),
+        }
+    }
+
+    /// Takes a lock as soon as it is free, waiting at most for `timeout`.
+    pub async fn acquire(
+        &self,
+        entry: &Entry<'_>,
+        kind: LockKind,
+        timeout: Duration,
+    ) -> Result<LockGuard, LockError> {
+        let (path, file) = match self.try_acquire_or_open(entry, kind, File::try_lock) {
+            Ok(guard) => return Ok(guard),
+            Err(busy_lock) => busy_lock,
+        };
+        let (sender, receiver) = oneshot::channel();
+        // The blocking call returns as soon as the lock is free, but cannot be cancelled. It runs
+        // on a detached thread, so that it never delays the runtime's shutdown. If it returns after
+        // the timeout, the guard has no receiver and is dropped, which releases the lock.
+        let wait = move || drop(sender.send(lock(file)));
+        let unusable = |source| LockError::Unusable {
+            path: path.clone(),
+            source,
+        };
+        thread::Builder::new()
+            .name("lock".into())
+            .spawn(wait)
+            .map_err(unusable)?;
+        match tokio::time::timeout(timeout, receiver).await {
+            Ok(Ok(guard)) => guard.map_err(unusable),
+            Ok(Err(_)) => Err(unusable(io::Error::other(
+                "the worker thread exited unexpectedly",
+            ))),
+            Err(_) => Err(LockError::Busy {
+                path,
+                after: timeout,
+            }),
+        }
+    }
+
+    /// Returns the lock, or the file to wait on if another process holds it.
+    fn try_acquire_or_open(
+        &self,
+        entry: &Entry<'_>,
+        kind: LockKind,
+        try_lock: fn(&File) -> Result<(), TryLockError>,
+    ) -> Result<LockGuard, (PathBuf, File)> {
+        let kind = match kind {
+            LockKind::Refresh => "refresh",
+            LockKind::Issue => "issue",
+            LockKind::Login => "login",
+            LockKind::Sign => "sign",
+            LockKind::Background => "background",
+            LockKind::Slot(slot) => &format!("slot{slot}"),
+        };
+        // Hash the entry name, because it contains URLs and can exceed the file name limit.
+        let name = sha256_hex(entry.key(&self.dir).as_bytes());
+        let try_lock_in = |dir: &Path| {
+            create_private_dir(dir).map_err(io::Error::other)?;
+            let path = dir.join(format!("{name}.{kind}"));
+            let file = open_lock(&path)?;
+            match try_lock(&file) {
+                Ok(()) => Ok(Ok(LockGuard(Some(file)))),
+                Err(TryLockError::WouldBlock) => Ok(Err((path, file))),
+                Err(TryLockError::Error(error)) => Err(error),
+            }
+        };
+        let attempt = try_lock_in(&self.dir)
+            .or_else(|error| try_lock_in(&fallback_for(&self.dir, true).ok_or(error)?));
+        attempt.unwrap_or_else(|error| {
+            tracing::info!(%error, "file locking is unavailable; continuing without a lock");
+            Ok(LockGuard(None))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;
