@@ -24,7 +24,7 @@ use gatepass_core::flows::exchange::ApprovedCertificate;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 use key_service::verified_signature;
-pub(crate) use key_service::{KeyService, create_ca, matches_certificate};
+pub(crate) use key_service::{KeyMatch, KeyService, compare_key, create_ca};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
 pub use vault::Vault;
@@ -47,10 +47,12 @@ impl Signer {
     pub fn from_pem(certificate: &str, key: &str, now: Timestamp) -> Result<Self, LoadError> {
         let ca = CaCertificate::from_pem(certificate, now)?;
         let key = parse_key_pair(key)?;
+
         // SubjectPublicKeyInfo ends with the public key's bytes.
         if !ca.public_key().ends_with(key.public_key().as_ref()) {
             return Err(LoadError::KeyMismatch);
         }
+
         let key = Key::File(key);
         Ok(Self { ca, key })
     }

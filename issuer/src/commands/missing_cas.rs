@@ -16,7 +16,7 @@ use tower::BoxError;
 use crate::ca::keys::secret::KeySecret;
 use crate::ca::keys::unique_name;
 use crate::ca::pki;
-use crate::ca::signer::{create_ca, matches_certificate};
+use crate::ca::signer::{KeyMatch, compare_key, create_ca};
 use crate::config::Configuration;
 use crate::config::sections::signer::key_header;
 
@@ -33,6 +33,7 @@ pub(super) async fn create(
     let Ok(configuration) = Configuration::read_without_files(file) else {
         return Ok(());
     };
+
     let mut was_missing = false;
     // Repeat until nothing is missing, because `append_to_files` appends nothing if another replica
     // has changed the Secret in the meantime.
@@ -42,14 +43,18 @@ pub(super) async fn create(
         if missing.is_empty() {
             break;
         }
+
         was_missing = true;
         match secret {
             Some(secret) => secret.append_to_files(&missing).await?,
-            None => missing.iter().try_for_each(|(path, text)| {
-                append(path, text).map_err(|error| format!("{}: {error}", path.display()))
-            })?,
+            None => {
+                for (path, text) in &missing {
+                    append(path, text).map_err(|error| format!("{}: {error}", path.display()))?;
+                }
+            }
         }
     }
+
     if was_missing && secret.is_some() && configuration.signer.is_switching() {
         tracing::info!("waiting for the other replicas to load the new key");
         tokio::time::sleep(PROPAGATION_DELAY).await;
@@ -64,38 +69,44 @@ async fn new_signer_ca(
     now: Timestamp,
 ) -> Result<Option<(PathBuf, String)>, BoxError> {
     let signer = &configuration.signer;
-    let Some(((name, path), service)) = signer
-        .external_key()
-        .zip(signer.service(configuration.directory())?)
-    else {
+    let Some(service) = signer.service(configuration.directory())? else {
         return Ok(None);
     };
-    let (header, path) = (key_header(&name), configuration.directory().join(path));
+    let Some((name, path)) = signer.external_key() else {
+        return Ok(None);
+    };
+
+    let header = key_header(&name);
+    let path = configuration.directory().join(path);
     let text = if path.exists() {
         Reader::SMALL.lossy().read(&path)?.to_string()
     } else {
         String::new()
     };
     let certificates = |text: &str| pki::extract_certificates(text.as_bytes()).unwrap_or_default();
+
     if let Some((_, after_header)) = text.rsplit_once(&format!("{header}\n")) {
         // Start even if the key service is unreachable. But fail if the key does not match its
         // certificate, so that a rollout does not replace a working replica with one that cannot
         // sign.
-        return match matches_certificate(&*service, &certificates(after_header), now).await {
-            Some(false) => Err(format!(
+        return match compare_key(&*service, &certificates(after_header), now).await {
+            KeyMatch::Same | KeyMatch::Unknown => Ok(None),
+            KeyMatch::Different => Err(format!(
                 "the key `{name}` no longer matches its CA certificate: configure a new key or key \
                  version, or remove this key's header line and certificate from {}",
                 path.display()
-            ))?,
-            _ => Ok(None),
+            )
+            .into()),
         };
     }
+
     // Reuse the file's first certificate if it matches the key: the operator may have supplied one
     // that their own CA signed.
     let mut pem = certificates(&text);
-    if matches_certificate(&*service, &pem, now).await != Some(true) {
+    if compare_key(&*service, &pem, now).await != KeyMatch::Same {
         pem = create_ca(service, unique_name("gatepass", &SystemRandom::new())?, now).await?;
     }
+
     Ok(Some((path, format!("\n{header}\n{pem}"))))
 }
 
@@ -108,11 +119,13 @@ fn new_pod_ca(
     let Some(files) = &configuration.pod_certificates else {
         return Ok(Vec::new());
     };
+
     let [certificate, key] =
         [&files.certificate, &files.key].map(|file| configuration.directory().join(&file.path));
     if certificate.exists() || key.exists() {
         return Ok(Vec::new());
     }
+
     let ca = pki::generate_ca(
         &unique_name("gatepass-services", &SystemRandom::new())?,
         &[ServerAuth, ClientAuth],

@@ -71,6 +71,7 @@ impl CaCertificate {
                 extn_value: OctetString::new(Utf8StringRef::new(&text)?.to_der()?)?,
             })
         });
+
         self.draft_with_subject(approved, subject(approved)?, context_extension.transpose()?)
     }
 
@@ -84,6 +85,7 @@ impl CaCertificate {
     ) -> Result<SignedCertificate, SignError> {
         let subject = vec![rdn(COMMON_NAME, PLACEHOLDER_NAME)?];
         let draft = self.draft_with_subject(approved, subject.into(), None)?;
+
         let to_error = |_| SignError("failed to generate or use a throwaway signing key".into());
         let key = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).map_err(to_error)?;
         let signature = key
@@ -104,6 +106,7 @@ impl CaCertificate {
         // Set the first two bits to 01, so that the serial number is positive and has a constant
         // length. 158 random bits remain.
         serial[0] = serial[0] & 0x7f | 0x40;
+
         let key = approved.csr().key();
         let constraints = BasicConstraints {
             ca: false,
@@ -121,6 +124,7 @@ impl CaCertificate {
             extension(false, &authority_key_id)?,
         ];
         extensions.extend(extra_extension);
+
         let tbs = TbsCertificate {
             version: Version::V3,
             serial_number: SerialNumber::new(&serial)?,
@@ -134,6 +138,7 @@ impl CaCertificate {
             key: key.clone(),
             extensions,
         };
+
         Ok(Draft {
             ca: self,
             to_be_signed: tbs.to_der()?,
@@ -151,9 +156,11 @@ impl Draft<'_> {
             algorithm: ecdsa_with_sha256(),
             signature: BitString::from_bytes(signature)?,
         };
+
         let der = certificate.to_der()?;
         let pem = encode_string("CERTIFICATE", LineEnding::LF, &der)
             .map_err(|error| SignError(error.to_string()))?;
+
         Ok(SignedCertificate {
             chain: pem + &self.ca.intermediates,
             ids: CredentialIds::new(&der),

@@ -90,16 +90,25 @@ fn point(key: &[u8]) -> &[u8] {
     &key[key.len().saturating_sub(POINT_LEN)..]
 }
 
-/// Whether the first certificate in `pem` matches the service's key. Returns `None` if the
-/// certificate is unusable or the key cannot be fetched.
-pub(crate) async fn matches_certificate(
-    service: &dyn KeyService,
-    pem: &str,
-    now: Timestamp,
-) -> Option<bool> {
-    let ca = CaCertificate::from_pem(pem, now).ok()?;
-    let key = with_timeout(service, service.public_key()).await.ok()?;
-    Some(point(ca.public_key()) == point(&key))
+#[derive(PartialEq)]
+pub(crate) enum KeyMatch {
+    Same,
+    Different,
+    /// The certificate is unusable, or the key cannot be fetched.
+    Unknown,
+}
+
+/// Compares the service's key with that of the first certificate in `pem`.
+pub(crate) async fn compare_key(service: &dyn KeyService, pem: &str, now: Timestamp) -> KeyMatch {
+    let Ok(ca) = CaCertificate::from_pem(pem, now) else {
+        return KeyMatch::Unknown;
+    };
+
+    match with_timeout(service, service.public_key()).await {
+        Ok(key) if point(&key) == point(ca.public_key()) => KeyMatch::Same,
+        Ok(_) => KeyMatch::Different,
+        Err(_) => KeyMatch::Unknown,
+    }
 }
 
 /// Creates a self-signed CA certificate for the service's key and returns it as PEM.

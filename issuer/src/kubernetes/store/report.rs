@@ -79,6 +79,7 @@ impl Store {
             seen.providers = cluster.providers().map(str::to_owned).collect();
             seen.add(sighting, cluster.prefixes())
         };
+
         if is_new {
             self.mark_outdated(self.blocks_of(sighting.username));
         }
@@ -121,6 +122,7 @@ impl Store {
             // Revoking a name has no effect on break-glass.
             Origin::Emergency(_) => return,
         };
+
         let sighting = Sighting {
             provider: &login.provider,
             username: &credential.identity.username,
@@ -154,10 +156,12 @@ impl Store {
             let object = object.map_err(|error| error_message(&error))?;
             Ok::<_, String>(RevocationObject::new(object).status)
         };
+
         let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
         while read().await?.condition(ACCEPTED).is_none() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
+
         sleep(SETTLE_TIME).await;
         read().await
     }
@@ -168,9 +172,16 @@ impl Store {
         let Ok(revocation) = object.validate() else {
             return true;
         };
-        let can_gain = object.status.reason() != CHECKED || revocation.follows_accounts();
-        !object.status.is_enforced()
-            || can_gain && self.observations.seen().contains(&revocation.spec().target)
+        if !object.status.is_enforced() {
+            return true;
+        }
+
+        let is_final = object.status.reason() == CHECKED && !revocation.follows_accounts();
+        if is_final {
+            return false;
+        }
+
+        self.observations.seen().contains(&revocation.spec().target)
     }
 
     /// Updates the status of each queued revocation, and of each that is marked as outdated.
@@ -264,6 +275,7 @@ impl Store {
         if let Err(problem) = object.validate() {
             tracing::error!(name, %problem, "ignoring an invalid revocation");
         }
+
         let api = &self.resource.api;
         let parameters = PatchParams::default();
         match api
@@ -290,11 +302,11 @@ impl Store {
     }
 
     fn log_status_error(&self, error: &kube::Error) {
-        if !self
+        let was_logged = self
             .observations
             .is_error_logged
-            .swap(true, Ordering::Relaxed)
-        {
+            .swap(true, Ordering::Relaxed);
+        if !was_logged {
             tracing::warn!(
                 error = error_message(error),
                 "failed to update the status of revocations; they are still enforced"
