@@ -172,7 +172,7 @@ async fn gives_up_dropped_keys_while_the_secret_keeps_changing() {
 #[tokio::test(start_paused = true)]
 async fn gives_up_dropped_keys_although_no_secret_can_be_updated() {
     let (cluster, replica, old) = FakeCluster::running().await;
-    replica.secret.changed.notified().await;
+    assert!(replica.secret.changed.notified().now_or_never().is_some());
     replica.record_keys(&old).await;
     cluster.0.state().denied = vec!["PUT keys", "PUT keys-last-good"];
 
