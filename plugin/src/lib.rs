@@ -79,11 +79,13 @@ pub fn main() -> ExitCode {
         let printed = completion::print_candidates(args, &mut io::stdout().lock());
         return printed.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
+
     let command = cli::parse(&args);
     let env = Environment::new(std::env::vars_os());
     let Err(error) = run(command, &env, &mut io::stdout().lock()) else {
         return ExitCode::SUCCESS;
     };
+
     // Do not repeat an error that a child process or an earlier run has printed. kubectl runs a
     // failing plugin several times.
     if !matches!(error, Error::AlreadyReported | Error::ChildExited(_)) {
@@ -102,6 +104,7 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
     {
         return Err(UsageError::ForbiddenInKubeconfig(command).into());
     }
+
     let clock = &SystemClock;
     let ui = &Terminal::INTERACTIVE;
     let fleet = || {
@@ -211,6 +214,7 @@ fn run_setup(command: &SetupArgs, env: &Environment, out: &mut impl Write) -> Re
         interactive: io::stdin().is_terminal(),
         ..Terminal::INTERACTIVE
     };
+
     if let Some(source) = &command.fleet.source {
         let setup = FleetSetup {
             command,
@@ -222,6 +226,7 @@ fn run_setup(command: &SetupArgs, env: &Environment, out: &mut impl Write) -> Re
         };
         return block_on(setup.run(source, out))?;
     }
+
     let store = settings.store(paths)?;
     let ctx = AuthContext::new(settings.issuer()?, settings, paths, &store, clock, ui);
     block_on(setup::setup(command, &ctx, env, out))?

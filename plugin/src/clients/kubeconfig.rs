@@ -30,12 +30,12 @@ pub struct Config {
 #[derive(Deserialize)]
 pub(crate) struct NamedCluster {
     pub(crate) name: String,
-    pub(crate) cluster: Cluster,
+    pub(crate) cluster: ClusterEntry,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) struct Cluster {
+pub(crate) struct ClusterEntry {
     #[serde(default)]
     pub(crate) server: String,
     pub(crate) certificate_authority: Option<String>,
@@ -131,37 +131,43 @@ impl Config {
         profile: &str,
         settings: &Settings,
     ) -> Vec<String> {
-        let is_match = |entry: &&NamedContext| {
-            let default_issuer = settings.issuer.as_ref().map_or("", IssuerUrl::as_str);
-            self.user_and_cluster(&entry.context)
-                .is_some_and(|(user, cluster)| {
-                    user.uses_plugin()
-                        && same_url(user.issuer(cluster).unwrap_or(default_issuer), issuer)
-                        && user.profile(cluster).unwrap_or(&settings.profile) == profile
-                })
-        };
-        self.contexts
-            .iter()
-            .filter(is_match)
-            .map(|entry| entry.name.clone())
-            .collect()
+        let default_issuer = settings.issuer.as_ref().map_or("", IssuerUrl::as_str);
+
+        let mut names = Vec::new();
+        for entry in &self.contexts {
+            let Some((user, cluster)) = self.user_and_cluster(&entry.context) else {
+                continue;
+            };
+            if !user.uses_plugin() {
+                continue;
+            }
+
+            let context_issuer = user.issuer(cluster).unwrap_or(default_issuer);
+            let context_profile = user.profile(cluster).unwrap_or(&settings.profile);
+            if same_url(context_issuer, issuer) && context_profile == profile {
+                names.push(entry.name.clone());
+            }
+        }
+        names
     }
 
     /// The issuer of the first context, if that context uses this plugin. Meant for a kubeconfig
     /// that has only one context.
     pub fn only_issuer(&self) -> Option<String> {
         let (user, cluster) = self.user_and_cluster(&self.contexts.first()?.context)?;
-        user.uses_plugin()
-            .then(|| user.issuer(cluster))?
-            .map(str::to_owned)
+        if !user.uses_plugin() {
+            return None;
+        }
+
+        user.issuer(cluster).map(str::to_owned)
     }
 
-    pub(crate) fn user_and_cluster(&self, context: &Context) -> Option<(&User, &Cluster)> {
+    pub(crate) fn user_and_cluster(&self, context: &Context) -> Option<(&User, &ClusterEntry)> {
         let user = self.users.iter().find(|entry| entry.name == context.user)?;
         Some((&user.user, self.cluster(context)?))
     }
 
-    pub(crate) fn cluster(&self, context: &Context) -> Option<&Cluster> {
+    pub(crate) fn cluster(&self, context: &Context) -> Option<&ClusterEntry> {
         let entry = self
             .clusters
             .iter()
@@ -194,7 +200,7 @@ pub fn extension<'a>(entry: &'a Value, name: &str) -> &'a Value {
     found.map_or(&Value::Null, |found| &found["extension"])
 }
 
-impl Cluster {
+impl ClusterEntry {
     /// Whether the cluster's server is this issuer's gateway.
     pub(crate) fn is_behind(&self, issuer: &str) -> bool {
         same_url(&self.server, issuer)
@@ -281,21 +287,21 @@ impl User {
     }
 
     /// The issuer URL that kubectl passes to the plugin for this cluster.
-    pub(crate) fn issuer<'a>(&'a self, cluster: &'a Cluster) -> Option<&'a str> {
+    pub(crate) fn issuer<'a>(&'a self, cluster: &'a ClusterEntry) -> Option<&'a str> {
         self.setting(cluster, "issuer")
     }
 
-    pub(crate) fn profile<'a>(&'a self, cluster: &'a Cluster) -> Option<&'a str> {
+    pub(crate) fn profile<'a>(&'a self, cluster: &'a ClusterEntry) -> Option<&'a str> {
         self.setting(cluster, "profile")
     }
 
-    fn setting<'a>(&'a self, cluster: &'a Cluster, key: &str) -> Option<&'a str> {
+    fn setting<'a>(&'a self, cluster: &'a ClusterEntry, key: &str) -> Option<&'a str> {
         let exec = self.exec.as_ref()?;
-        let from_cluster = exec
-            .provide_cluster_info
-            .then(|| cluster.setting(key))
-            .flatten();
-        exec.setting(key).or(from_cluster)
+        if !exec.provide_cluster_info {
+            return exec.setting(key);
+        }
+
+        exec.setting(key).or_else(|| cluster.setting(key))
     }
 }
 

@@ -10,7 +10,7 @@ use gatepass_client::os::runtime::block_on;
 use gatepass_client::text::escape::Escaped;
 use gatepass_client::text::server::server_url;
 
-use crate::clients::kubeconfig::{Cluster, Config, KubeconfigError};
+use crate::clients::kubeconfig::{ClusterEntry, Config, KubeconfigError};
 
 #[derive(Debug, thiserror::Error)]
 enum SelectionError {
@@ -72,7 +72,7 @@ pub fn resolve(
 }
 
 /// The proxy or tunnel through which kubectl reaches the issuer's gateway, if there is one.
-pub fn route(cluster: &Cluster, issuer: &str) -> Option<Route> {
+pub fn route(cluster: &ClusterEntry, issuer: &str) -> Option<Route> {
     let proxy = cluster.proxy_url.clone();
     let is_proxied = cluster.is_behind(issuer) && proxy.is_some();
     if !is_proxied && !cluster.is_tunnel_to(issuer) {

@@ -48,15 +48,8 @@ pub fn get_credential(
         paths,
         clock,
     };
-    let read_inputs = || {
-        ancestor::refuse_descendant_fast(paths)?;
-        let info = caller
-            .exec_info
-            .map_or_else(|| Ok(ExecInfo::for_direct_run()), ExecInfo::parse)?;
-        let file = ConfigFile::read(&paths.config_file())?;
-        Ok(Invocation::new(command, env, info, file)?)
-    };
-    let invocation = &read_inputs().map_err(|error| caller.report_once(&UNKNOWN_ENTRY, error))?;
+    let invocation = &read_invocation(command, env, &caller)
+        .map_err(|error| caller.report_once(&UNKNOWN_ENTRY, error))?;
     let Invocation { settings, info, .. } = invocation;
 
     // kuberlr replaces itself with kubectl, whose first call must not look like a repeated one.
@@ -132,6 +125,21 @@ fn run_steps(
 
     let issued = block_on(refresh::renew_or_log_in(&ctx, cached.valid()))??;
     invocation.select(issued)
+}
+
+fn read_invocation(
+    command: &GetCredentialArgs,
+    env: &Environment,
+    caller: &Caller<'_>,
+) -> Result<Invocation, Error> {
+    ancestor::refuse_descendant_fast(caller.paths)?;
+
+    let info = match caller.exec_info {
+        Some(json) => ExecInfo::parse(json)?,
+        None => ExecInfo::for_direct_run(),
+    };
+    let file = ConfigFile::read(&caller.paths.config_file())?;
+    Ok(Invocation::new(command, env, info, file)?)
 }
 
 /// Placeholder entry for errors that occur before the settings, and therefore the issuer, are

@@ -43,6 +43,7 @@ pub fn login(
         let load_session = || stored_session(ctx.store, &ctx.session_entry(), clock.now());
         let old_session = load_session().map(|(session, _)| session);
         let login_lock = lock_login(&ctx, Some(args)).await?;
+
         // If another command logged in while this one waited for the lock, reuse that session
         // instead of prompting again.
         let has_concurrent_login = old_session.as_ref().is_ok_and(|old_session| {
@@ -59,9 +60,13 @@ pub fn login(
                 .credential()
                 .await?
         };
+
         // If the identity provider returned no ID token when the old session was refreshed, expect
         // the same for the new session.
-        let omits_id_token = matches!(old_session, Ok(Some(old)) if old.cannot_refresh == Some(CannotRefresh::NoIdToken));
+        let omits_id_token = match &old_session {
+            Ok(Some(old)) => old.cannot_refresh == Some(CannotRefresh::NoIdToken),
+            Ok(None) | Err(_) => false,
+        };
         let (session, backend) = load_session().unwrap_or_default();
         let can_renew = !omits_id_token && session.is_some_and(|session| session.can_refresh());
         Ok::<_, Error>((credential, can_renew, backend))
@@ -83,6 +88,7 @@ pub fn login(
         }
         _ => String::new(),
     };
+
     ctx.say(&format!(
         "logged in as {} ({groups})\n  your access {validity}{storage_note}",
         credential.username,

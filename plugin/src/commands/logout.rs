@@ -61,6 +61,7 @@ pub async fn logout(
     let store = settings.store(paths)?;
     let issuers_file = TrustedIssuersFile::new(paths.state_dir());
     let issuers = issuers_file.all()?;
+
     let mut failures = LogoutError::default();
     let mut selected_sessions = choose_sessions(command, settings, &issuers)?;
     if command.all {
@@ -74,9 +75,11 @@ pub async fn logout(
             ),
         }
     }
+
     if selected_sessions.is_empty() && failures.messages.is_empty() {
         ui.say("kubectl-gatepass: you are not logged in");
     }
+
     let mut ctx = LogoutContext {
         settings,
         store: &store,
@@ -97,10 +100,11 @@ pub async fn logout(
             ctx.failures.add(message, hint);
         }
     }
-    match ctx.failures.messages.is_empty() {
-        true => Ok(()),
-        false => Err(ctx.failures.into()),
+
+    if !ctx.failures.messages.is_empty() {
+        return Err(ctx.failures.into());
     }
+    Ok(())
 }
 
 fn describe_session(session: &SessionName) -> String {
@@ -139,6 +143,7 @@ impl LogoutContext<'_> {
                  login would start a new session",
             );
         }
+
         let _refresh_lock = self
             .locks
             .acquire(&entry, LockKind::Refresh, LOCK_TIMEOUT)
@@ -204,19 +209,8 @@ impl LogoutContext<'_> {
                     &name.profile,
                     &fingerprints,
                 );
-                let (message_prefix, message_suffix) = match deleted {
-                    true => ("logged out at", message_suffix),
-                    false => ("there was no session at", ""),
-                };
-                let clusters: Vec<_> = matching_issuers
-                    .iter()
-                    .map(|trusted| trusted.cluster_name.as_str())
-                    .collect();
-                self.ui.say(&format!(
-                    "kubectl-gatepass: {message_prefix} {}{message_suffix}; clusters: {}",
-                    describe_session(name),
-                    Escaped(clusters.join(", "))
-                ));
+
+                self.report_logout(name, &matching_issuers, deleted, message_suffix);
             }
             Err(error) if error.is_unavailable() => self.failures.add(
                 format!(
@@ -239,6 +233,29 @@ impl LogoutContext<'_> {
         Ok(())
     }
 
+    fn report_logout(
+        &self,
+        name: &SessionName,
+        matching_issuers: &[&TrustedIssuer],
+        deleted: bool,
+        message_suffix: &str,
+    ) {
+        let (message_prefix, message_suffix) = if deleted {
+            ("logged out at", message_suffix)
+        } else {
+            ("there was no session at", "")
+        };
+        let clusters: Vec<_> = matching_issuers
+            .iter()
+            .map(|trusted| trusted.cluster_name.as_str())
+            .collect();
+        self.ui.say(&format!(
+            "kubectl-gatepass: {message_prefix} {}{message_suffix}; clusters: {}",
+            describe_session(name),
+            Escaped(clusters.join(", "))
+        ));
+    }
+
     /// Revokes the refresh token. Returns the rest of the "logged out at …" message.
     async fn revoke_refresh_token(
         &mut self,
@@ -254,6 +271,7 @@ impl LogoutContext<'_> {
                     revocation_endpoint, so a copy of the refresh token would work until it \
                     expires or you end the session at the provider";
         };
+
         // Several issuers may use this identity provider. Prefer one that pins the provider's CA.
         let pinned = matching_issuers
             .iter()
@@ -262,6 +280,7 @@ impl LogoutContext<'_> {
             .max_by_key(|pinned| pinned.certificate_authority.is_some())
             .cloned()
             .unwrap_or_else(|| PinnedIdp::unpinned(&name.idp, &name.client_id));
+
         let revocation = async {
             let ca = idp.ca_for_session(session.idp_ca.as_ref(), self.settings)?;
             Ok::<_, Error>(
@@ -303,6 +322,7 @@ fn choose_sessions(
         });
         return Ok(all.collect());
     }
+
     let profile = settings.profile.as_str();
     if let Some(url) = &settings.issuer {
         return match issuers.iter().find(|trusted| trusted.url == url.as_str()) {
@@ -310,6 +330,7 @@ fn choose_sessions(
             None => Err(UsageError::NotLoggedOut(url.clone()).into()),
         };
     }
+
     let used_issuers = issuers
         .iter()
         .filter(|trusted| trusted.shown.contains_key(profile));

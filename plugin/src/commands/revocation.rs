@@ -135,6 +135,7 @@ pub fn revoke(
     if let Some(why) = typed::refusal(command, &targets) {
         return Err(RevocationError::Refused(why).into());
     }
+
     let revocations = targets
         .iter()
         .map(|target| build_revocation(command, target, clock.now()))
@@ -149,13 +150,27 @@ pub fn revoke(
     if command.dry_run {
         return Ok(());
     }
+
+    confirm(command, &targets, &revocations, is_own_session, ui, out)
+}
+
+/// Waits for the issuer's verdict on the new revocations, and reports it.
+fn confirm(
+    command: &RevokeArgs,
+    targets: &[Target],
+    revocations: &[Revocation],
+    is_own_session: bool,
+    ui: &dyn Ui,
+    out: &mut impl Write,
+) -> Result<(), Error> {
     let names: Vec<_> = revocations
         .iter()
         .map(|revocation| revocation.metadata.name.as_str())
         .collect();
     let statuses = settled_statuses(&command.connection, &names);
     let names = names.join(" ");
-    let report = Report::new(&revocations, &statuses, &command.accounts, command.exact);
+    let report = Report::new(revocations, &statuses, &command.accounts, command.exact);
+
     let not_seen = match report.verdict {
         Verdict::Revoked => None,
         Verdict::NotSeen(note) => Some(RevocationError::NotSeen {
@@ -182,9 +197,10 @@ pub fn revoke(
         Some(warning) => ui.say(&format!("WARNING: {}", with_hint(&warning, warning.hint()))),
         None => {}
     }
+
     let mut lines = vec![
         format!("The revocation is in effect. To undo it: kubectl gatepass unrevoke {names}"),
-        report::new_logins_note(&targets, command.block).into(),
+        report::new_logins_note(targets, command.block).into(),
     ];
     match report.account_report {
         AccountReport::Notes(notes) => {
@@ -197,6 +213,7 @@ pub fn revoke(
             .open_streams
             .map(|message| Escaped(message).to_string()),
     );
+
     if command.output.is_none() {
         writeln!(out, "{}", lines.join("\n")).map_err(Error::Output)?;
     }
@@ -208,11 +225,13 @@ fn create(command: &RevokeArgs, revocations: &[Revocation]) -> Result<(), Revoca
         .iter()
         .map(|revocation| to_object(revocation, &command.accounts));
     let items: Value = items.collect();
+
     // Pass a file instead of standard input, because kubectl needs the terminal if the operator
     // must log in first.
     let file = write_temp_file(&json!({"apiVersion": "v1", "kind": "List", "items": items}))?;
     let mut create = kubectl(&command.connection, &["create", "--validate=strict", "-f"]);
     create.arg(file.path());
+
     let mut output = command.output.as_deref();
     if command.dry_run {
         create.arg("--dry-run=server");
@@ -232,11 +251,13 @@ fn settled_statuses(connection: &ConnectionArgs, names: &[&str]) -> Vec<Status> 
     );
     // This also fails if the issuer ignores a revocation. The status then says why.
     drop(run_kubectl(wait.args(names).stdout(Stdio::null())));
+
     #[expect(
         clippy::disallowed_methods,
         reason = "a replica with nothing to add gives no sign"
     )]
     std::thread::sleep(SETTLE_TIME);
+
     let read_status = |name: &&str| {
         let mut get = kubectl(connection, &["get", RESOURCE, name, "--output=json"]);
         let object = run_kubectl(get.stdout(Stdio::piped())).unwrap_or_default();
@@ -261,6 +282,7 @@ pub fn unrevoke(command: &UnrevokeArgs) -> Result<(), Error> {
             names.to_vec()
         }
     };
+
     let mut delete = kubectl(&command.connection, &["delete", RESOURCE, "--"]);
     run_kubectl(delete.args(names))?;
     Ok(())
@@ -273,6 +295,7 @@ fn find_revocation_names(
     let mut list = kubectl(connection, &["get", RESOURCE, "--output=json"]);
     let list = run_kubectl(list.stdout(Stdio::piped()))?;
     let list: Value = serde_json::from_slice(&list).unwrap_or_default();
+
     let wanted: Vec<_> = targets.iter().map(|target| json!(target)).collect();
     let items = list["items"].as_array().into_iter().flatten();
     let names: Vec<_> = items
@@ -343,6 +366,7 @@ pub fn build_revocation(
         }
     };
     let expiry = lifetime.map(|lifetime| now.saturating_add(lifetime).truncate_to_second());
+
     let spec = RevocationSpec {
         target: target.clone(),
         // Leave this unset, so that the issuer uses the object's creation time, which comes from
@@ -352,6 +376,7 @@ pub fn build_revocation(
         reason: command.reason.clone(),
         expires_at: expiry.and_then(|expiry| expiry.format(&Rfc3339).ok()),
     };
+
     let random: [u8; 5] = random(&SystemRandom::new())?;
     let name = format!("{}-{}", target.kind(), BASE32_NOPAD.encode(&random)).to_lowercase();
     Ok(Revocation::new(name, spec))
@@ -408,10 +433,11 @@ fn run_kubectl(kubectl: &mut Command) -> Result<Vec<u8>, RevocationError> {
     let output = child
         .wait_with_output()
         .map_err(RevocationError::NoKubectl)?;
-    match output.status.success() {
-        true => Ok(output.stdout),
-        false => Err(RevocationError::Kubectl),
+
+    if !output.status.success() {
+        return Err(RevocationError::Kubectl);
     }
+    Ok(output.stdout)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use gatepass_client::text::hints::SETUP_HINT;
 use serde_json::Value;
 
 use super::{CheckResult, CheckStatus, MAX_HEAVY_CHECKS, NETWORK_HINT};
-use crate::clients::kubeconfig::{Cluster, Config, KubeconfigError, User};
+use crate::clients::kubeconfig::{ClusterEntry, Config, KubeconfigError, User};
 use crate::clients::kubectl::{self, KubectlError};
 use crate::parallel::for_each_cluster_up_to;
 
@@ -118,7 +118,7 @@ fn fallback_note(context: &str) -> CheckResult {
 async fn check_context(
     name: &str,
     user: &User,
-    cluster: &Cluster,
+    cluster: &ClusterEntry,
     local_state: &LocalState<'_>,
 ) -> CheckResult {
     let issuer = user.issuer(cluster).or(local_state.default_issuer);
@@ -189,7 +189,7 @@ async fn lacks_permissions(context: &str) -> bool {
 
 /// Warns if only the cluster entry names the profile, because most client libraries do not pass
 /// that entry to the plugin.
-fn check_profile(name: &str, user: &User, cluster: &Cluster) -> Option<CheckResult> {
+fn check_profile(name: &str, user: &User, cluster: &ClusterEntry) -> Option<CheckResult> {
     let profile = user.profile(cluster).filter(|_| !user.names_profile())?;
     let message = format!(
         "context {}: kubectl uses the profile {}, but most client libraries would use the default \
@@ -210,7 +210,7 @@ fn check_profile(name: &str, user: &User, cluster: &Cluster) -> Option<CheckResu
 fn suggest_upgrade(
     line: CheckResult,
     user: &User,
-    cluster: &Cluster,
+    cluster: &ClusterEntry,
     certificate_gateways: &[String],
 ) -> CheckResult {
     let Some(issuer) = user

@@ -57,6 +57,7 @@ impl Invocation {
             info.cluster.config.as_ref(),
             file,
         )?;
+
         let declares_gateway = command.gateway || env.var(GATEWAY_VARIABLE) == Some("true");
         // Use `--gateway` only if the client does not report its server, because
         // `kubectl --cluster` can combine a user entry with any server.
@@ -64,6 +65,12 @@ impl Invocation {
             None if declares_gateway => ServerKind::Gateway,
             _ => info.server_kind(&settings),
         };
+        let route = if server == ServerKind::Gateway {
+            info.route()
+        } else {
+            None
+        };
+
         Ok(Self {
             recipient: Recipient {
                 server,
@@ -71,7 +78,7 @@ impl Invocation {
                 declares_gateway,
                 requested: command.credential,
             },
-            route: info.route().filter(|_| server == ServerKind::Gateway),
+            route,
             ca_digest: info.ca_digest(),
             settings,
             info,
@@ -95,10 +102,12 @@ impl Invocation {
             name: "exec.args of the context's user in the kubeconfig".into(),
             problem: "these are not valid arguments for get-credential".into(),
         })?;
+
         let variables = exec_array("env")
             .filter_map(|entry| entry["name"].as_str().zip(entry["value"].as_str()));
         let variables = variables
             .filter(|(name, _)| name.starts_with("GATEPASS_") || *name == GATEWAY_VARIABLE);
+
         let mut cluster = cluster.clone();
         let provides_info = exec["provideClusterInfo"] == true;
         cluster["config"] = json!(provides_info.then(|| extension(&cluster, EXTENSION)));
@@ -107,6 +116,7 @@ impl Invocation {
         let mut info = ExecInfo::parse(&request.to_string())?;
         // Like client-go, the caller sends both a certificate and a token.
         info.is_client_go = true;
+
         Ok(Self::new(&command, &env.with(variables), info, file)?)
     }
 
@@ -176,9 +186,11 @@ impl Invocation {
             Cached::Fresh(credential) => return self.select(credential),
             cached => cached.valid(),
         };
+
         if let Some(credential) = refresh::without_session(&ctx, fallback.as_ref()).await? {
             return self.select(credential);
         }
+
         match batch.credential(&ctx).await {
             Ok(Some(credential)) => self.select(credential),
             Ok(None) => self.select(self.refresh_or_log_in(services).await?),

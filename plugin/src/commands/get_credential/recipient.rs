@@ -78,13 +78,13 @@ impl Recipient {
     }
 
     fn default_form(self, credential: &Credential) -> CredentialForm {
-        let Some(gateway) = credential
-            .gateway
-            .as_ref()
-            .filter(|_| self.declares_gateway)
-        else {
+        if !self.declares_gateway {
+            return CredentialForm::Both;
+        }
+        let Some(gateway) = &credential.gateway else {
             return CredentialForm::Both;
         };
+
         let needs_token = !self.is_client_go || gateway.bearer_tokens == BearerTokens::Always;
         if needs_token && credential.bearer_token.is_some() && self.server == ServerKind::Gateway {
             CredentialForm::Token

@@ -109,13 +109,16 @@ fn is_repeated(ctx: &AuthContext<'_>, delivery: &str) -> bool {
         create_private_dir(dir).map_err(io::Error::other)?;
         let path = dir.join("deliveries");
         let mut file = open_regular(&path, File::options().read(true).write(true).create(true))?;
+
         let mut previous = [0; 32];
         let slot = SeekFrom::Start(u64::from(digest[0]) * 32);
         file.seek(slot)?;
         let is_repeated = file.read_exact(&mut previous).is_ok() && previous == digest;
+
         file.seek(slot)?;
         file.write_all(digest).map(|()| is_repeated)
     };
+
     let dir = ctx.paths.state_dir();
     let recorded =
         record_in(dir).or_else(|error| record_in(&fallback_for(dir, true).ok_or(error)?));

@@ -50,6 +50,7 @@ async fn try_renew<'a>(
         if let Some(cached) = fallback {
             return Ok(Refreshed::Credential(cached));
         }
+
         // Wait for that process before reading the session, because a desktop keyring fails when
         // hundreds of processes query it at once.
         drop(ctx.lock_credential().await?);
@@ -114,8 +115,10 @@ fn fall_back_to_cached(ctx: &TrustedContext<'_>, error: &Error) -> Option<Creden
     if let Some(fresh) = cache::load(ctx).fresh() {
         return Some(fresh);
     }
+
     let is_valid = |cached: &Credential| cached.freshness(ctx.clock.now()) != Freshness::Expired;
     let cached = ctx.credential().filter(is_valid)?;
+
     // Postpone the next renewal attempt. Otherwise, an outage would delay every command until the
     // credential expires. Write only while holding both locks: a renewal holds the `Issue` lock,
     // and a logout or login holds the `Refresh` lock while it deletes the credential.
@@ -129,6 +132,7 @@ fn fall_back_to_cached(ctx: &TrustedContext<'_>, error: &Error) -> Option<Creden
         let postponed = cached.clone().postpone_renewal(ctx.clock.now());
         ctx.save_credential(&postponed.with_cluster_ca(ctx.cluster_ca, None));
     }
+
     ctx.say(&format!(
         "the credential could not be renewed and expires in {} s: {}",
         cached.remaining(ctx.clock.now()).whole_seconds(),

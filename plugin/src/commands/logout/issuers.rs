@@ -40,6 +40,7 @@ pub(super) async fn revoke_everywhere(
         ui: ctx.ui,
     };
     let request_timeout = REQUEST_TIMEOUT + extra_timeout(ctx.settings);
+
     let calls = for_each_cluster(&session_uses, async |usage| {
         let mut outcome = Ok(());
         for session in &usage.sessions {
@@ -55,6 +56,7 @@ pub(super) async fn revoke_everywhere(
         Ok::<_, Elapsed>(outcome)
     });
     let results = with_signing_queue(calls).await;
+
     let mut revoked_clusters = Vec::new();
     for (usage, result) in session_uses.iter().zip(results) {
         let trusted = &usage.trusted;
@@ -75,16 +77,19 @@ pub(super) async fn revoke_everywhere(
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("it did not respond within {} s", request_timeout.as_secs()),
         };
+
         let credential = usage.credential.as_ref();
         let remaining_seconds =
             credential.map(|cached| cached.remaining(ctx.clock.now()).whole_seconds());
         let minutes =
             remaining_seconds.map_or(MAX_LIFETIME_MINUTES, |seconds| (seconds.max(0) + 59) / 60);
+
         let session_id = credential.map(|cached| &cached.session);
         let target_flag = match session_id.filter(|session_id| is_session_id(session_id)) {
             Some(session_id) => format!("--session {session_id}"),
             None => "--user NAME".into(),
         };
+
         ctx.failures.add(
             format!(
                 "the session was not revoked at the issuer {}: {reason}; its credentials remain \
@@ -97,6 +102,7 @@ pub(super) async fn revoke_everywhere(
             ),
         );
     }
+
     if !revoked_clusters.is_empty() {
         ctx.ui.say(&format!(
             "kubectl-gatepass: the session is revoked in these clusters: {}",
@@ -129,30 +135,41 @@ fn session_uses<'s>(
         .issuers_file
         .all()
         .unwrap_or_else(|_| ctx.issuers.to_vec());
+
     let uses = issuers.into_iter().filter_map(|trusted| {
         let cached = ctx.store.load(&trusted.credential_entry(profile));
         let credential = cached
             .ok()
             .flatten()
             .and_then(|bytes| Credential::read(&bytes));
+
         let is_matching = matching_issuers
             .iter()
             .any(|issuer| issuer.url == trusted.url);
         let was_used =
             trusted.has_seen(profile, &fingerprint) || credential.is_some() && is_matching;
+
         let replaced = session
             .replaced
             .iter()
             .rev()
             .filter(|old| trusted.may_accept(old, now));
         let replaced: Vec<_> = replaced.map(|old| &old.session).collect();
-        let credential = credential.filter(|_| replaced.is_empty());
-        let sessions: Vec<_> = was_used
-            .then_some(session)
-            .into_iter()
-            .chain(replaced)
-            .collect();
-        (!sessions.is_empty()).then_some(SessionUse {
+        let credential = if replaced.is_empty() {
+            credential
+        } else {
+            None
+        };
+
+        let mut sessions = replaced;
+        if was_used {
+            sessions.insert(0, session);
+        }
+        if sessions.is_empty() {
+            return None;
+        }
+
+        Some(SessionUse {
             trusted,
             sessions,
             credential,
@@ -176,6 +193,7 @@ pub(crate) async fn revoke_at(
         .settings
         .trust(trusted.certificate_authority.as_deref());
     let client = IssuerClient::new(&url, trust, route, clock)?;
+
     // Send the session's first ID token, because refreshed ID tokens may lack the nonce that binds
     // them to the session key.
     let request = LogoutRequest {
