@@ -234,6 +234,7 @@ impl Store {
             label: entry.label(),
             expires_in,
         };
+
         let (mut backends, mut previous_error) = (self.backends(entry), None);
         while let Some((backend, falls_back)) = backends.next() {
             match backend.set(&key, secret, &attributes) {
@@ -279,6 +280,7 @@ impl Store {
                 Ok(deleted) => outcome.map(|deleted_earlier| deleted_earlier || deleted),
             };
         }
+
         match (outcome, skipped_error, entry) {
             (Ok(false), Some(skipped_error), Entry::Session { .. }) => Err(skipped_error),
             (outcome, ..) => outcome,
@@ -355,6 +357,7 @@ impl Store {
                 self.persistent.is_some(),
             ),
         };
+
         let last_index = backends.len() - 1;
         let backends = backends.into_iter().enumerate();
         backends.map(move |(index, backend)| {

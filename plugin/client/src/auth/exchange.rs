@@ -64,6 +64,7 @@ pub(super) async fn send(
     if purpose.is_some() {
         require_scope(ctx, "read").await?;
     }
+
     let request = &CertificateRequest {
         id_token: session.id_token().clone(),
         login_token: session.login_token_to_send().cloned(),
@@ -79,6 +80,7 @@ pub(super) async fn send(
     };
     tracing::trace!(login_token = request.login_token.is_some(), offset = %ctx.pins.clock_offset(), "requesting a certificate");
     let (issued, offset) = ctx.client()?.request_certificate(&call).await?;
+
     ctx.save_clock_offset(offset);
     ctx.attempts().record_success();
     Ok(issued)
@@ -124,6 +126,7 @@ pub fn accept(
     let offset = clock_offset(ctx.issuer, ctx.clock, &issued.response.server_time)?;
     let not_after = check(&issued.response, key)
         .map_err(|problem| IssuerError::InvalidResponse(ctx.issuer.clone(), problem.to_string()))?;
+
     let jitter = u16::from_be_bytes(random(&SystemRandom::new())?);
     let now = ctx.clock.now();
     let mut credential =

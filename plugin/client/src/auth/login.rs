@@ -218,11 +218,13 @@ pub async fn log_in<'a>(
         let credential = workload_credential(ctx, source).await?;
         return Ok(LoggedIn::Credential(credential.into()));
     }
+
     // Record each failure for the processes that are waiting, and so that kubectl's next attempt
     // does not prompt the user again.
     let refreshed = trust::refresh_pins(ctx, args).await;
     let (ctx, idp, flow) = refreshed.inspect_err(|error| ctx.attempts().record_failure(error))?;
     background::warn_before_login(&ctx).await;
+
     let stage = Cell::new(Stage::BeforePrompt);
     let pending = PendingLogin::new(&ctx);
     let authenticate = async {
@@ -244,6 +246,7 @@ pub async fn log_in<'a>(
     pending.clear();
     let ((tokens, browser), commitment) = authenticated
         .inspect_err(|error| ctx.session_attempts().record_failure_at(stage.get(), error))?;
+
     let account = tokens.id_token.display_name.clone();
     match start_session(&ctx, &commitment, tokens, reason).await {
         Ok((session, credential_lock)) => Ok(LoggedIn::Session(Box::new(Login {
@@ -266,6 +269,7 @@ impl Login<'_> {
         let result = result.map_err(|error| self.record_rejection(error));
         drop(self.credential_lock);
         let credential = report(ctx, self.browser, &self.account, result).await?;
+
         ctx.advise(&self.session);
         for warning in &credential.warnings {
             ctx.say(&format!(
@@ -351,6 +355,7 @@ fn check_clocks(
     if is_plausible(iat_delay) {
         return Ok(());
     }
+
     let issuer = format!("the issuer {}", pins.url);
     let (server, skew, reference_clocks) = if offset.abs() <= LEEWAY {
         let idp = format!("the identity provider {}", pins.identity_provider.issuer);
@@ -395,10 +400,12 @@ async fn start_session(
         }
         return Err(error);
     }
+
     let account = tokens.id_token.display_name.clone();
     let mut session = Session::new(commitment, tokens);
     let ca = ctx.pins.identity_provider.ca(ctx.settings)?;
     session.idp_ca = Some(ca.map_or(LoginCa::System, LoginCa::Pem));
+
     if reason.is_some() && would_replace_other_account(ctx, &session)? {
         return Err(Error::AccountMismatch {
             account_name: account,
@@ -406,8 +413,10 @@ async fn start_session(
             profile: ctx.settings.profile.clone(),
         });
     }
+
     let credential_lock = ctx.lock_credential().await?;
     replace_session(ctx, &mut session).await?;
+
     if let Some(other_profile) = profile_of_same_account(ctx, &session) {
         ctx.say(&format!(
             "the profiles {} and {} now use the same account, {}: your browser was already logged \
@@ -419,6 +428,7 @@ async fn start_session(
             login_command(ctx.issuer.as_str(), &ctx.settings.profile),
         ));
     }
+
     ctx.record_session_use(&session);
     Ok((session, credential_lock))
 }
@@ -438,6 +448,7 @@ async fn warn_about_header_limit(ctx: &TrustedContext<'_>, credential: &Credenti
     let Some(gateway) = credential.gateway.as_ref().filter(|_| is_large) else {
         return;
     };
+
     let target = proxy::Target {
         issuer: &ctx.pins,
         bearer_tokens: gateway.bearer_tokens,

@@ -31,6 +31,7 @@ pub async fn renew(
     if ctx.session()?.is_none() {
         return Err(ctx.login_required(NO_SESSION.into()));
     }
+
     let lock = match held_lock {
         Some(held_lock) => held_lock,
         None => ctx.lock_credential().await?,
@@ -38,6 +39,7 @@ pub async fn renew(
     if let Some(outcome) = concurrent_result(ctx, started) {
         return outcome;
     }
+
     replace(ctx, started, lock).await
 }
 
@@ -97,10 +99,12 @@ async fn request_and_save<T>(
             result => refreshed = Some(result),
         }
     }
+
     loop {
         if let Some(refusal) = session.refusal() {
             return Err(login_needed(ctx, &session, refusal.into()));
         }
+
         ctx.record_session_use(&session);
         match request(&session).await {
             Ok(response) => {
@@ -126,10 +130,12 @@ fn suitable_session(ctx: &TrustedContext<'_>) -> Result<Session, Error> {
     let Some(session) = ctx.session()? else {
         return Err(ctx.login_required(NO_SESSION.into()));
     };
+
     if session.key()?.agent_fingerprint() != ctx.settings.file.session_key {
         let reason = "`sessionKey` in the configuration file has changed since the last login";
         return Err(ctx.login_required(reason.into()));
     }
+
     // The session may come from a login for another cluster that requested fewer scopes. Its ID
     // token could then lack groups that this cluster needs.
     if let Some(scopes) = session.missing_scopes(&ctx.pins.identity_provider.scopes) {
@@ -156,6 +162,7 @@ fn handle_rejection(ctx: &TrustedContext<'_>, session: &Session, error: IssuerEr
             .login_after()
             .is_some_and(|at| since_login.contains(&at));
     }
+
     if !login_may_help {
         error.into()
     } else if ctx

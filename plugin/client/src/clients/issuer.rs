@@ -354,14 +354,17 @@ impl<'a> IssuerClient<'a> {
             // Request a bearer token with every certificate. All clients share the cached
             // credential, and some of them may need the token.
             let claims = IssuanceClaims::new(claims, path == path::CERTIFICATES);
+
             // Sign once for all retries, because each signature may require touching a hardware
             // token.
             let proof = call.sign_proof(&claims).await?;
             turn.succeed();
+
             let post = self.json_post_request(path, body.clone());
             self.send_with_retries(post.header(PROOF_HEADER, proof), expected_status)
                 .await
         };
+
         match sign_and_send(call.issuer.clock_offset()).await {
             Err(error) if error.code() == Some(&Code::ProofNotFresh) => {
                 sign_and_send(error.offset().ok_or(error)?).await
@@ -414,10 +417,12 @@ impl<'a> IssuerClient<'a> {
             .map_err(|error| unreachable(error.into()))?;
         let status = response.status();
         tracing::debug!(issuer = %self.url, path = response.url().path(), %status, "received a response from the issuer");
+
         let body = http::read(response).await.map_err(unreachable)?;
         if status == expected_status {
             return Ok(body);
         }
+
         Err(match serde_json::from_slice::<Problem>(&body) {
             Ok(problem) => {
                 let offset = clock_offset(self.url, self.clock, &problem.server_time).ok();

@@ -211,8 +211,10 @@ impl Redirect {
                 _ => None,
             }
         };
+
         constant_time::verify_slices_are_equal(parameter("state")??.as_bytes(), state.as_bytes())
             .ok()?;
+
         let description = parameter("error_description")?;
         let outcome = match (parameter("code")?, parameter("error")?) {
             (Some(code), None) => Ok(code),
@@ -234,9 +236,11 @@ impl Provider {
             .header(ACCEPT, "application/json")
             .body(Vec::new())
             .map_err(|error| metadata_error(&error.to_string()))?;
+
         let http = http::client(trust).map_err(|error| unreachable_error(idp, &error))?;
         let response = http::send(&http, request).await;
         let response = response.map_err(|error| unreachable_error(idp, &error))?;
+
         let status_problem = |status| format!("returned {status} for its discovery document");
         let metadata = match response.status().as_u16() {
             200..300 => serde_json::from_slice(response.body())
@@ -267,6 +271,7 @@ impl Provider {
                 "its discovery document has an unexpected issuer URL: {found}"
             )));
         }
+
         let token_endpoint = metadata.token_endpoint.clone();
         let token_endpoint =
             token_endpoint.ok_or_else(|| metadata_error("it has no token endpoint"))?;
@@ -277,6 +282,7 @@ impl Provider {
                 ));
             }
         }
+
         Ok(Self {
             idp: idp.clone(),
             http,
@@ -303,6 +309,7 @@ impl Provider {
             .set_pkce_challenge(challenge)
             .add_scopes(oauth::scopes(&requested.scopes))
             .add_extra_param("nonce", nonce);
+
         // A malicious Gatepass issuer must not be able to override `nonce`, `redirect_uri` or other
         // parameters that protect the login.
         for (name, value) in &requested.parameters {
@@ -310,6 +317,7 @@ impl Provider {
                 request = request.add_extra_param(name.clone(), value.clone());
             }
         }
+
         let (url, state) = request.url();
         Authorization {
             url,
@@ -342,11 +350,13 @@ impl Provider {
             }
             _ => {}
         }
+
         let for_login =
             |error: OidcError| error.for_login(&authorization.scopes, ErrorKind::Refused);
         let code = redirect
             .outcome
             .map_err(|error| for_login(OidcError::refused(&self.idp, &error)))?;
+
         let transport = Transport::new(&self.idp, &self.http, TOKEN_RESPONSE);
         let response = self
             .client
@@ -356,6 +366,7 @@ impl Provider {
             .request_async(&|request| transport.send(request))
             .await
             .map_err(|error| for_login(transport.classify_error(error)))?;
+
         self.validate_tokens(
             &response,
             &authorization.nonce,
@@ -386,6 +397,7 @@ impl Provider {
                 bound to this machine's session key";
             return Err(error(missing_nonce_kind, problem));
         }
+
         Ok(Tokens {
             id_token,
             refresh_token: checked.refresh_token,

@@ -144,6 +144,7 @@ impl IssuerUrl {
             Ok(url) => url,
             Err(error) => return invalid(format!("is not a URL: {error}")),
         };
+
         let has_userinfo = !url.username().is_empty() || url.password().is_some();
         if has_userinfo || url.query().is_some() || url.fragment().is_some() {
             return invalid("must not contain a username, a query or a fragment".into());
@@ -155,6 +156,7 @@ impl IssuerUrl {
         {
             return invalid("may contain only letters, digits and -._~:/%[]".into());
         }
+
         let canonical = url.as_str().trim_end_matches('/');
         if canonical != text.trim_end_matches('/') {
             return invalid(format!("must be written as {canonical:?}"));
@@ -260,6 +262,7 @@ impl Settings {
                 name: name.clone(),
             });
         }
+
         let extension = extension
             .map(Extension::read)
             .transpose()?
@@ -287,6 +290,7 @@ impl Settings {
             .or(extension.issuer.as_deref())
             .or(file.issuer.as_deref());
         let issuer = issuer.map(IssuerUrl::parse).transpose()?;
+
         let ca_variable = env.var("GATEPASS_ISSUER_CA").map(PathBuf::from);
         let file_entry = issuer
             .as_ref()
@@ -304,18 +308,21 @@ impl Settings {
                 .map(read_pem)
                 .transpose()?,
         };
+
         let profile = target.profile.as_deref().or(env.var("GATEPASS_PROFILE"));
         let profile = parse_profile(
             profile
                 .or(extension.profile.as_deref())
                 .unwrap_or(DEFAULT_PROFILE),
         )?;
+
         let workload = TokenSource::find(env, &file)?;
         // Most CI systems set this variable.
         let in_ci = env.var("CI").is_some();
         let may_cache = file.keep_job_credential && !in_ci;
         let cached_workload = workload.as_ref().filter(|_| may_cache);
         let job_profile = cached_workload.and_then(TokenSource::job_profile);
+
         let default_agent = if cfg!(windows) {
             Some(r"\\.\pipe\openssh-ssh-agent")
         } else {
@@ -323,6 +330,7 @@ impl Settings {
         };
         let ssh_agent = file.ssh_agent.as_deref().map(expand_tilde);
         let proxy_ca = file.proxy_certificate_authority.clone();
+
         Ok(Self {
             ssh_agent: ssh_agent.or(default_agent.map(PathBuf::from)),
             issuer,

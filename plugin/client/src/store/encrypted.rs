@@ -99,6 +99,7 @@ impl<B: Backend> Encrypted<B> {
         {
             return Ok(key);
         }
+
         let mut key = Zeroizing::new(vec![0; AES_256_GCM.key_len()]);
         rand::fill(&mut key).map_err(|error| self.store_error(error))?;
         backend.set(KEY_ENTRY, &key, &Attributes::default())?;
@@ -116,6 +117,7 @@ impl<B: Backend> Encrypted<B> {
                 .map_err(|error| self.store_error(error))?,
         };
         let key = cached_key.insert(key);
+
         // Reserve space for the tag and nonce, because a growing vector leaves a copy of the secret
         // in memory.
         let mut ciphertext = Vec::with_capacity(secret.len() + AES_256_GCM.tag_len() + NONCE_LEN);
@@ -136,6 +138,7 @@ impl<B: Backend> Encrypted<B> {
         {
             return Ok(Some(secret));
         }
+
         // Read the key again if there is a cached one, because another process may have replaced
         // it.
         *cached_key = None;

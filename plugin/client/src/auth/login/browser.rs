@@ -32,6 +32,7 @@ pub(super) async fn get_tokens(
         let port = port.map(|port| format!(":{port}"));
         Error::Listen(port.unwrap_or_default(), error)
     };
+
     let can_paste = input.context.ui.interactive();
     let (port, listener) = match (Loopback::bind(port).await, port) {
         (Ok(listener), _) => (listener.port(), Some(listener)),
@@ -39,11 +40,13 @@ pub(super) async fn get_tokens(
         (Err(_), Some(port)) if can_paste => (port, None),
         (Err(error), _) => return Err(listen_error(error)),
     };
+
     let redirect_uri = loopback::redirect_uri(port);
     let authorization = input
         .provider
         .authorize(&redirect_uri, input.nonce, input.idp);
     let (title, url) = (input.title(), &authorization.url);
+
     // Record the browser launch first, so that the next process does not open another browser.
     // Without a terminal, open a browser only if that record was written, or a background process
     // could open one on every run.
@@ -62,10 +65,12 @@ pub(super) async fn get_tokens(
                 .login_required("no browser could be opened".into()));
         }
     };
+
     // Do not count a page that confirms an action, because completing it does not record a login.
     if !input.context.ui.interactive() && input.pending.is_some() {
         input.context.session_attempts().record_unanswered_page();
     }
+
     // Let the user paste the redirect URL even if a browser opened, because the browser may be on
     // an unattended desktop, such as the one where tmux was started. In that case, read standard
     // input only if it is a terminal, so as not to consume a script's input.
@@ -85,6 +90,7 @@ pub(super) async fn get_tokens(
     if let Some(pending) = input.pending.filter(|_| listener.is_some()) {
         pending.publish(url);
     }
+
     let timeout = settings.login_timeout();
     let response = async {
         let callback = listener.map(|listener| listener.wait_for_redirect(&authorization.state));
@@ -104,11 +110,13 @@ pub(super) async fn get_tokens(
             }
         }
     };
+
     let timed_out = |_| Error::LoginTimeout(timeout.as_secs());
     let response = tokio::time::timeout(timeout, response).await;
     // Restore the terminal now, so that Ctrl-C works while the provider is slow.
     drop(lines);
     let (response, browser) = response.map_err(timed_out)?.map_err(listen_error)?;
+
     match input.provider.redeem(authorization, response).await {
         Ok(tokens) => Ok((tokens, browser)),
         Err(error) => {

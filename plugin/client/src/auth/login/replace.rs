@@ -47,12 +47,14 @@ pub(super) async fn replace_session(
     let old = ctx.session().ok().flatten();
     let issuers = ctx.issuers_sharing_session()?;
     session.replaced = unexpired_sessions(ctx, &issuers);
+
     // Record the login before storing the session. A locked keyring keeps the old session, which
     // may belong to another account. The record stops later commands from using that account.
     ctx.session_attempts().record_login(session);
     if !ctx.save_session(session, "session") {
         let _ = ctx.store.delete(&ctx.session_entry());
     }
+
     // Delete the old session's credentials at every cluster that shares the session.
     for issuer in &issuers {
         let entry = issuer.credential_entry(&ctx.settings.profile);
@@ -62,6 +64,7 @@ pub(super) async fn replace_session(
             tracing::info!(%error, issuer = issuer.url, "cannot delete an old credential");
         }
     }
+
     if let Some(old) = old {
         // The new session shows this problem only at its first refresh, which the background
         // process may make.
@@ -92,6 +95,7 @@ fn unexpired_sessions(ctx: &TrustedContext<'_>, issuers: &[TrustedIssuer]) -> Ve
         replaced
             .extend(old.into_replaced(clusters.map(|issuer| issuer.cluster_id.clone()).collect()));
     }
+
     let now = ctx.clock.now();
     replaced.retain(|old| issuers.iter().any(|issuer| issuer.may_accept(old, now)));
     replaced.split_off(replaced.len().saturating_sub(MAX_REPLACED))

@@ -36,6 +36,7 @@ pub async fn once(need: LoginNeed<'_>) -> Result<LoggedIn<'_>, Error> {
             renewed => return Ok(LoggedIn::Credential(renewed?.into())),
         }
     }
+
     let logins = ctx.session_attempts();
     let requests = ctx.attempts();
     let concurrent_failure = || {
@@ -46,6 +47,7 @@ pub async fn once(need: LoginNeed<'_>) -> Result<LoggedIn<'_>, Error> {
     if let Some(error) = logins.recent_login_failure().or_else(concurrent_failure) {
         return Err(error);
     }
+
     // The user may be busy with something else, so a background process must not keep opening
     // browsers.
     let would_disturb =
@@ -53,6 +55,7 @@ pub async fn once(need: LoginNeed<'_>) -> Result<LoggedIn<'_>, Error> {
     if would_disturb || would_undo_logout(ctx) {
         return Err(ctx.login_required(need.reason));
     }
+
     log_in(ctx, lock, &LoginOptions::default(), Some(&need.reason)).await
 }
 
@@ -67,6 +70,7 @@ pub async fn retry_after_login<T>(
         Err(Error::LoginRequired { why, .. }) => why,
         result => return result,
     };
+
     announce().await?;
     let need = LoginNeed {
         ctx: ctx.clone(),

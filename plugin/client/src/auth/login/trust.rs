@@ -21,12 +21,14 @@ pub async fn ensure_trusted<'a>(ctx: &AuthContext<'a>) -> Result<TrustedContext<
         check_settings(ctx, &pinned)?;
         return Ok(ctx.with_pins(pinned));
     }
+
     let configured = ctx.settings.file.issuer_settings(ctx.issuer);
     let ca = match configured {
         Some(configured) => configured_ca(ctx, configured)?,
         None if ctx.ui.interactive() => ctx.settings.issuer_ca.clone(),
         None => return Err(TrustError::NotTrusted(ctx.issuer.clone()).into()),
     };
+
     let (proposed, _) = propose_pins(ctx, ca, &LoginOptions::default(), None).await?;
     show_pins(ctx, "new issuer", &proposed);
     // Repeat the URL: the issuer controls the names shown above, and long ones could push the URL
@@ -38,6 +40,7 @@ pub async fn ensure_trusted<'a>(ctx: &AuthContext<'a>) -> Result<TrustedContext<
     if configured.is_none() && !ctx.ui.confirm(&question) {
         return Err(TrustError::Declined(ctx.issuer.clone()).into());
     }
+
     ctx.trusted_issuers()
         .save(proposed.clone(), ctx.issuer, None)?;
     Ok(ctx.with_pins(proposed))
@@ -58,6 +61,7 @@ pub(super) async fn trust_for_workload<'a>(
         (None, Some(configured)) => configured_ca(ctx, configured)?,
         (None, None) => return Err(TrustError::NotTrusted(ctx.issuer.clone()).into()),
     };
+
     let (current, _) = propose_pins(ctx, ca, &LoginOptions::default(), None).await?;
     match pinned {
         Some(pinned) if pinned.cluster_id != current.cluster_id => Err(pin_changed(
@@ -83,6 +87,7 @@ pub async fn trust_for_login(
     if args.issuer.is_none() && ctx.settings.file.issuer_settings(ctx.issuer).is_none() {
         return Err(TrustError::NotTrusted(ctx.issuer.clone()).into());
     }
+
     let (proposed, _) = propose_pins(ctx, ctx.settings.issuer_ca.clone(), args, None).await?;
     show_pins(ctx, "new issuer", &proposed);
     ctx.trusted_issuers()
@@ -122,6 +127,7 @@ pub(super) async fn refresh_pins<'a>(
     let offered = trusted_issuers::check_pins(&ctx.pins, ctx.issuer, &discovery.cluster)?;
     let chosen = choose_flow(ctx, args, &offered.flows);
     let flow = chosen.ok_or_else(|| TrustError::NoFlow(ctx.issuer.clone()))?;
+
     ctx.save_clock_offset(offset);
     let mut updated = ctx.pins.clone();
     updated.measured_offset = offset;
@@ -136,12 +142,14 @@ pub(super) async fn refresh_pins<'a>(
     idp.scopes = offered.scopes.clone();
     idp.client_secret = offered.client_secret.clone();
     idp.max_token_age_seconds = offered.max_token_age_seconds;
+
     ctx.update_issuer(|stored| {
         // Skip the update if the user trusted a different identity provider during the request.
         if stored.identity_provider.shares_session_with(idp) {
             stored.identity_provider = idp.clone();
         }
     });
+
     // The new session replaces the one that other clusters share, so also request the scopes that
     // they need. Include only scopes that the old session had, because the provider might reject
     // others and fail this login. A cluster that needs more starts its own login.
@@ -173,6 +181,7 @@ pub async fn propose_pins(
             .identity_provider
             .correct_guessed_scopes(&mut discovery);
     }
+
     let info = &discovery.cluster;
     let configured = ctx.settings.file.issuer_settings(ctx.issuer);
     let configured_idp = configured.and_then(|configured| configured.identity_provider.as_ref());
@@ -184,6 +193,7 @@ pub async fn propose_pins(
     };
     let pinned_idp = existing.map(|existing| &existing.identity_provider.issuer);
     let idp = requested_idp.or(pinned_idp.filter(is_offered));
+
     let mut proposed = match &ctx.settings.workload {
         Some(source) => TrustedIssuer {
             measured_offset: offset,
@@ -196,6 +206,7 @@ pub async fn propose_pins(
         None => pins_from_discovery(ctx.issuer, info, idp.map(String::as_str))?,
     };
     proposed.certificate_authority = ca;
+
     if let Some(existing) = existing {
         proposed.shown = existing.shown.clone();
         proposed.logins = existing.logins.clone();
@@ -210,6 +221,7 @@ pub async fn propose_pins(
     if let Some(path) = args.idp_ca.clone() {
         proposed.identity_provider.certificate_authority = Some(read_pem(path)?);
     }
+
     check_config_file(ctx, &proposed)?;
     Ok((proposed, discovery))
 }
@@ -236,6 +248,7 @@ fn pins_from_discovery(
             |_| "the issuer does not accept the identity provider that you chose",
         )));
     }
+
     usable.retain(|offered| {
         let has_supported_flow = SupportedFlow::ALL
             .iter()
@@ -245,6 +258,7 @@ fn pins_from_discovery(
     // If one provider has several clients, take the first: the issuer lists the preferred one
     // first.
     usable.dedup_by(|later, first| later.issuer == first.issuer);
+
     let chosen = match usable.as_slice() {
         [] => {
             return Err(no_idp(
@@ -284,6 +298,7 @@ fn pins_for_idp(
                 .into(),
         });
     }
+
     Ok(TrustedIssuer {
         url: url.as_str().into(),
         certificate_authority: None,

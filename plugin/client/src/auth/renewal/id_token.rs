@@ -27,6 +27,7 @@ pub(super) async fn refresh(
     if has_changed {
         return Ok(());
     }
+
     if let Some(reason) = &session.cannot_refresh {
         return Err(login_needed(ctx, session, reason.to_string()));
     }
@@ -37,11 +38,13 @@ pub(super) async fn refresh(
         let reason = "the identity provider returned no refresh token";
         return Err(login_needed(ctx, session, reason.into()));
     };
+
     let idp = &ctx.pins.identity_provider;
     let ca = idp.ca_for_session(session.idp_ca.as_ref(), ctx.settings)?;
     let trust = ctx.settings.trust(ca.as_deref());
     let nonce = session.nonce()?;
     let endpoint = &session.token_endpoint;
+
     let is_first_refresh = !session.was_refreshed();
     let failure = match oidc::refresh(
         idp,
@@ -67,6 +70,7 @@ pub(super) async fn refresh(
             return Err(error);
         }
     };
+
     // Store a rotated refresh token even if the ID token is invalid, because the session cannot be
     // refreshed again without it.
     let was_rotated =
@@ -114,6 +118,7 @@ fn apply_response(
             Err(CannotRefresh::NoIdToken.to_string())
         }
     };
+
     tracing::debug!(
         rotated = refreshed.refresh_token.is_some(),
         id_token = id_token.is_ok(),

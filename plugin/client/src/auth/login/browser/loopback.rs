@@ -76,6 +76,7 @@ impl Loopback {
             host: self.address.to_string(),
             redirect_sender: Mutex::new(Some(sender)),
         });
+
         let mut abort_handles: VecDeque<AbortHandle> = VecDeque::new();
         let mut connections = JoinSet::new();
         loop {
@@ -98,6 +99,7 @@ impl Loopback {
                     continue;
                 }
             };
+
             abort_handles.retain(|connection| !connection.is_finished());
             if abort_handles.len() >= MAX_CONNECTIONS
                 && let Some(oldest) = abort_handles.pop_front()
@@ -105,6 +107,7 @@ impl Loopback {
                 oldest.abort();
             }
             abort_handles.push_back(connections.spawn(serve(stream, Arc::clone(&expected))));
+
             // Let the open connections make progress before the next one is accepted.
             tokio::task::yield_now().await;
         }
@@ -122,7 +125,12 @@ impl PendingResponse {
     pub(super) async fn respond(mut self, page: String) {
         if self.page_sender.send(page).is_ok() {
             let delivery = async {
-                while let Some(Ok(false) | Err(_)) = self.connections.join_next().await {}
+                while let Some(closed) = self.connections.join_next().await {
+                    let has_delivered_page = closed.unwrap_or(false);
+                    if has_delivered_page {
+                        break;
+                    }
+                }
             };
             let _ = tokio::time::timeout(RESPONSE_TIMEOUT, delivery).await;
         }
@@ -151,6 +159,7 @@ async fn serve(stream: TcpStream, expected: Arc<ExpectedRequest>) -> Delivered {
             Ok::<_, Infallible>(page.map_or_else(not_found, html_response))
         }
     });
+
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
@@ -169,7 +178,11 @@ impl ExpectedRequest {
         let host = request.headers().get(header::HOST)?.to_str().ok()?;
         let is_callback =
             request.method() == Method::GET && request.uri().path() == PATH && host == self.host;
-        is_callback.then(|| Redirect::parse(request.uri().query()?, &self.state))?
+        if !is_callback {
+            return None;
+        }
+
+        Redirect::parse(request.uri().query()?, &self.state)
     }
 
     /// Passes the first redirect to the login and waits for the result page. Returns `None` for any
