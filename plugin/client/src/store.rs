@@ -80,6 +80,9 @@ trait Backend: Debug + Send + Sync {
 
 type Secret = Zeroizing<Vec<u8>>;
 
+/// Decides whether to try the next backend after an error.
+type FallbackRule = fn(&StoreError) -> bool;
+
 /// Metadata that only some backends can store with a secret.
 #[derive(Default)]
 struct Attributes {
@@ -124,12 +127,13 @@ impl Store {
                 Ok(Self::with_backends(state_dir, Some(desktop), volatile))
             }
             StoreKind::Kernel => {
-                match keyrings(state_dir, kernel_allowed.or(Some(true)), timeout)?.1 {
-                    volatile if volatile.is_empty() => Err(StoreError::Unsupported {
+                let (_, volatile) = keyrings(state_dir, kernel_allowed.or(Some(true)), timeout)?;
+                if volatile.is_empty() {
+                    return Err(StoreError::Unsupported {
                         store: "kernel keyring",
-                    }),
-                    volatile => Ok(Self::with_backends(state_dir, None, volatile)),
+                    });
                 }
+                Ok(Self::with_backends(state_dir, None, volatile))
             }
             StoreKind::File => Ok(Self::files(state_dir)),
         }
@@ -158,11 +162,15 @@ impl Store {
     /// stored in memory, this directory is in memory too and is separate for each login UID.
     /// Administrators who share the root account then do not share locks or login records.
     pub fn metadata_dir(&self) -> PathBuf {
-        let is_in_memory = (self.volatile.first()).is_some_and(|backend| backend.name() == MEMORY);
-        let tmpfs_dir = is_in_memory.then(|| fallback_for(&self.state_dir, true));
-        tmpfs_dir
-            .flatten()
-            .unwrap_or_else(|| self.state_dir.clone())
+        let is_in_memory = self
+            .volatile
+            .first()
+            .is_some_and(|backend| backend.name() == MEMORY);
+        if is_in_memory && let Some(tmpfs_dir) = fallback_for(&self.state_dir, true) {
+            return tmpfs_dir;
+        }
+
+        self.state_dir.clone()
     }
 
     /// Returns whether this error's hint was the last one shown, and records it as shown.
@@ -171,6 +179,7 @@ impl Store {
             .last_hint
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
+
         let hint = error.hint();
         last_hint.replace(hint.clone()) == Some(hint)
     }
@@ -199,6 +208,7 @@ impl Store {
                 }
             }
         }
+
         Ok(secrets)
     }
 
@@ -207,6 +217,7 @@ impl Store {
         entry: &Entry<'_>,
     ) -> impl Iterator<Item = Result<StoredSecret, StoreError>> {
         let key = entry.key(&self.state_dir);
+
         self.backends(entry)
             .filter_map(move |(backend, falls_back)| match backend.get(&key) {
                 Ok(secret) => Some(Ok(StoredSecret {
@@ -235,9 +246,11 @@ impl Store {
             expires_in,
         };
 
-        let (mut backends, mut previous_error) = (self.backends(entry), None);
-        while let Some((backend, falls_back)) = backends.next() {
+        let mut backends = self.backends(entry);
+        let mut previous_error = None;
+        for (backend, falls_back) in backends.by_ref() {
             match backend.set(&key, secret, &attributes) {
+                Ok(()) => break,
                 Err(error) if falls_back(&error) => {
                     // Delete any stale secret in this backend, because it would shadow the new
                     // secret in the fallback.
@@ -248,15 +261,15 @@ impl Store {
                 // If this backend is unavailable, report the previous backend's error instead,
                 // because its hint is more useful.
                 Err(error) if error.is_unavailable() => return Err(previous_error.unwrap_or(error)),
-                result => {
-                    // Delete the session from the fallback backends. A shell without a desktop
-                    // would otherwise find an older session there, whose refresh token may already
-                    // have been used.
-                    if result.is_ok() && matches!(entry, Entry::Session { .. }) {
-                        backends.for_each(|(backend, _)| drop(backend.delete(&key)));
-                    }
-                    return result;
-                }
+                Err(error) => return Err(error),
+            }
+        }
+
+        // Delete the session from the remaining backends. A shell without a desktop would otherwise
+        // find an older session there, whose refresh token may already have been used.
+        if matches!(entry, Entry::Session { .. }) {
+            for (backend, _) in backends {
+                let _ = backend.delete(&key);
             }
         }
         Ok(())
@@ -266,24 +279,31 @@ impl Store {
     /// found and the desktop keyring, which may hold it, is unreachable.
     pub fn delete(&self, entry: &Entry<'_>) -> Result<bool, StoreError> {
         let key = entry.key(&self.state_dir);
-        let (mut outcome, mut skipped_error) = (Ok(false), None);
+        let has_volatile_backend = !self.volatile.is_empty();
+
+        let mut was_deleted = false;
+        let mut skipped_error = None;
+        let mut failure = None;
         for (backend, falls_back) in self.backends(entry) {
-            outcome = match backend.delete(&key) {
+            match backend.delete(&key) {
+                Ok(existed) => was_deleted |= existed,
                 Err(error)
-                    if falls_back(&error)
-                        || error.is_unavailable() && !self.volatile.is_empty() =>
+                    if falls_back(&error) || (error.is_unavailable() && has_volatile_backend) =>
                 {
-                    skipped_error = Some(error);
-                    outcome
+                    skipped_error = Some(error)
                 }
-                Err(error) => Err(error),
-                Ok(deleted) => outcome.map(|deleted_earlier| deleted_earlier || deleted),
-            };
+                Err(error) => failure = Some(error),
+            }
+        }
+        if let Some(error) = failure {
+            return Err(error);
         }
 
-        match (outcome, skipped_error, entry) {
-            (Ok(false), Some(skipped_error), Entry::Session { .. }) => Err(skipped_error),
-            (outcome, ..) => outcome,
+        // The session may still be in a backend that was skipped.
+        let is_session = matches!(entry, Entry::Session { .. });
+        match skipped_error {
+            Some(error) if is_session && !was_deleted => Err(error),
+            _ => Ok(was_deleted),
         }
     }
 
@@ -308,6 +328,7 @@ impl Store {
             profile,
             host: "",
         };
+
         for key in self.keys_beside(&any_lease)? {
             if let Some([issuer, _, host]) = &entry::parse_parts(&key, entry::HOST_LEASE)
                 && issuers.contains(&issuer.as_str())
@@ -319,6 +340,7 @@ impl Store {
                 })?;
             }
         }
+
         Ok(())
     }
 
@@ -331,46 +353,41 @@ impl Store {
                 keys => all.extend(keys?),
             }
         }
+
         Ok(all)
     }
 
     /// The backends for an entry, in order of preference. Each comes with a predicate for the
     /// errors that allow falling back to the next.
-    fn backends(
-        &self,
-        entry: &Entry<'_>,
-    ) -> impl Iterator<Item = (&dyn Backend, impl Fn(&StoreError) -> bool)> {
-        let (persistent, volatile) = (self.persistent.iter(), self.volatile.iter());
-        let (backends, starts_persistent): (Vec<_>, _) = match entry {
+    fn backends(&self, entry: &Entry<'_>) -> impl Iterator<Item = (&dyn Backend, FallbackRule)> {
+        // Do not fall back from a desktop keyring that is unresponsive or has the session locked
+        // away: it is usable again once it recovers.
+        let persistent = self
+            .persistent
+            .iter()
+            .map(|backend| (&**backend, StoreError::is_unavailable as FallbackRule));
+        let volatile = self
+            .volatile
+            .iter()
+            .map(|backend| (&**backend, StoreError::allows_fallback as FallbackRule));
+
+        let mut backends: Vec<_> = match entry {
             // Keep credentials out of the desktop keyring. Every kubectl process reads one, and
             // hundreds at once would overload it.
             Entry::Credential { .. } | Entry::HostLease { .. } if !self.volatile.is_empty() => {
-                (volatile.collect(), false)
+                volatile.collect()
             }
             // Prefer the volatile backends, because break-glass keys expire within an hour.
             // Credentials get here only if there are none.
             Entry::Credential { .. } | Entry::HostLease { .. } | Entry::BreakGlass { .. } => {
-                (volatile.chain(persistent).collect(), false)
+                volatile.chain(persistent).collect()
             }
-            Entry::Session { .. } | Entry::Probe => (
-                persistent.chain(volatile).collect(),
-                self.persistent.is_some(),
-            ),
+            Entry::Session { .. } | Entry::Probe => persistent.chain(volatile).collect(),
         };
 
-        let last_index = backends.len() - 1;
-        let backends = backends.into_iter().enumerate();
-        backends.map(move |(index, backend)| {
-            let falls_back = match index {
-                // Do not fall back from a desktop keyring that is unresponsive or has the session
-                // locked away: it is usable again once it recovers.
-                0 if starts_persistent => StoreError::is_unavailable,
-                _ => StoreError::allows_fallback,
-            };
-            (&**backend, move |error: &StoreError| {
-                index < last_index && falls_back(error)
-            })
-        })
+        let (_, last_falls_back) = backends.last_mut().expect("a store has a backend");
+        *last_falls_back = |_| false;
+        backends.into_iter()
     }
 }
 
@@ -384,6 +401,7 @@ fn keyrings(
 ) -> Result<Keyrings, StoreError> {
     let desktop = secret_service::DesktopKeyring::new(timeout);
     let is_root = rustix::process::getuid().is_root();
+
     let mut volatile: Vec<Arc<dyn Backend>> = Vec::new();
     if kernel_allowed.unwrap_or(!is_root) && kernel::is_usable() {
         let keyring = encrypted::Encrypted::new(dir, kernel::UserKeyring, encrypted::is_session);
@@ -394,6 +412,7 @@ fn keyrings(
         memory::InMemory,
         |_| true,
     )));
+
     Ok((Arc::new(desktop), volatile))
 }
 #[cfg(not(target_os = "linux"))]

@@ -70,6 +70,7 @@ impl<B: Backend> Encrypted<B> {
         // Lock, because if two processes each created a key, one of their sessions could not be
         // decrypted. If locking is unavailable, accept that risk.
         let _guard = self.lock_key();
+
         let mut keys = self
             .key_backends
             .iter()
@@ -132,9 +133,8 @@ impl<B: Backend> Encrypted<B> {
             .cached_key
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if let Some(secret) = cached_key
-            .as_ref()
-            .and_then(|key| decrypt_with(key, name, ciphertext.clone()))
+        if let Some(key) = cached_key.as_ref()
+            && let Some(secret) = decrypt_with(key, name, ciphertext.clone())
         {
             return Ok(Some(secret));
         }
@@ -144,17 +144,23 @@ impl<B: Backend> Encrypted<B> {
         *cached_key = None;
         let mut outcome = Ok(None);
         for backend in &self.key_backends {
-            let key = backend.get(KEY_ENTRY).unwrap_or_else(|error| {
-                outcome = Err(error);
-                None
-            });
-            if let Some(key) = key.and_then(|key| RandomizedNonceKey::new(&AES_256_GCM, &key).ok())
+            let key = match backend.get(KEY_ENTRY) {
+                Ok(Some(key)) => key,
+                Ok(None) => continue,
+                Err(error) => {
+                    outcome = Err(error);
+                    continue;
+                }
+            };
+
+            if let Ok(key) = RandomizedNonceKey::new(&AES_256_GCM, &key)
                 && let Some(secret) = decrypt_with(&key, name, ciphertext.clone())
             {
                 *cached_key = Some(key);
                 return Ok(Some(secret));
             }
         }
+
         outcome
     }
 
@@ -178,6 +184,7 @@ fn decrypt_with(key: &RandomizedNonceKey, name: &str, mut ciphertext: Secret) ->
     let nonce_start = ciphertext.len().checked_sub(NONCE_LEN)?;
     let nonce = ciphertext.split_off(nonce_start);
     let nonce = Nonce::try_assume_unique_for_key(&nonce).ok()?;
+
     let length = key
         .open_in_place(nonce, Aad::from(name), &mut ciphertext)
         .ok()?
@@ -202,6 +209,7 @@ impl<B: Backend> Backend for Encrypted<B> {
         if !(self.should_encrypt)(name) {
             return self.backend.set(name, secret, attributes);
         }
+
         self.backend
             .set(name, &self.encrypt(name, secret)?, attributes)
     }

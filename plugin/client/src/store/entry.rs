@@ -88,6 +88,7 @@ impl Entry<'_> {
             } => (HOST_LEASE, &[issuer, profile, host]),
             Self::Probe => ("trial", &[]),
         };
+
         let mut key = kind.to_owned();
         let parts = parts.iter().map(|part| part.as_bytes());
         for part in parts.chain([state_dir.as_os_str().as_encoded_bytes()]) {
@@ -107,6 +108,7 @@ pub(crate) fn parse_session_name(key: &str, state_dir: &Path) -> Option<SessionN
         client_id,
         profile,
     };
+
     // Re-encode and compare. This checks the home directory, and rejects extra parts and
     // non-canonical encodings.
     (name.entry().key(state_dir) == key).then_some(name)
@@ -120,12 +122,8 @@ pub(super) fn parse_parts(key: &str, kind: &str) -> Option<[String; 3]> {
     }
 
     let mut next_part = || {
-        Some(
-            percent_decode_str(parts.next()?)
-                .decode_utf8()
-                .ok()?
-                .into_owned(),
-        )
+        let part = percent_decode_str(parts.next()?).decode_utf8().ok()?;
+        Some(part.into_owned())
     };
     Some([next_part()?, next_part()?, next_part()?])
 }

@@ -46,10 +46,14 @@ impl Backend for Files {
         let Some(content) = read_private(&path)? else {
             return Ok(None);
         };
+
         match parse(&content) {
             Some((name, secret)) if name == key => Ok(Some(Zeroizing::new(secret.to_vec()))),
             _ => {
-                tracing::warn!(path = %path.display(), "deleted a corrupted file from the secret store");
+                tracing::warn!(
+                    path = %path.display(),
+                    "deleted a corrupted file from the secret store"
+                );
                 fs::remove_file(&path).map_err(|error| io_error(&path, &error))?;
                 Ok(None)
             }
@@ -65,6 +69,7 @@ impl Backend for Files {
                 store: "home directory",
             },
         })?;
+
         let path = self.path(key);
         let write = || {
             let mut file = tempfile::Builder::new()
@@ -73,6 +78,7 @@ impl Backend for Files {
             write!(file, "{MAGIC}{key}\n{}\n", secret.len())?;
             file.write_all(secret)?;
             file.as_file().sync_all()?;
+
             delete_stale_temp_files(&self.dir, file.as_file());
             persist(file, &path)
         };
@@ -93,6 +99,7 @@ impl Backend for Files {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             files => files.map_err(|error| io_error(&self.dir, &error))?,
         };
+
         let read_key = |path: &Path| {
             let content = read_private(path).ok()??;
             let (key, _) = parse(&content)?;
@@ -118,6 +125,7 @@ fn parse(content: &[u8]) -> Option<(&str, &[u8])> {
     let key = str::from_utf8(lines.next()?).ok()?;
     let length: usize = str::from_utf8(lines.next()?).ok()?.parse().ok()?;
     let secret = lines.next()?;
+
     (secret.len() == length).then_some((key, secret))
 }
 
@@ -130,12 +138,14 @@ fn read_private(path: &Path) -> Result<Option<Secret>, StoreError> {
             fault,
         })
     };
+
     // An attacker could use a symlink to redirect the read, or a pipe to block it.
     let file = match open_file(path, OpenOptions::new().read(true), false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(_) if path.is_symlink() => return untrusted("it is a symbolic link"),
         file => file.map_err(|error| io_error(path, &error))?,
     };
+
     let metadata = file.metadata().map_err(|error| io_error(path, &error))?;
     if !metadata.is_file() {
         return untrusted("it is not a regular file");
@@ -143,6 +153,7 @@ fn read_private(path: &Path) -> Result<Option<Secret>, StoreError> {
     if let Some(fault) = insecure_permissions(&metadata, 0o077) {
         return untrusted(fault);
     }
+
     let mut content = Zeroizing::new(Vec::with_capacity(16 * 1024));
     file.take(MAX_FILE_BYTES)
         .read_to_end(&mut content)
@@ -158,6 +169,7 @@ fn delete_stale_temp_files(dir: &Path, just_written: &File) {
     let modified_at =
         |metadata: io::Result<fs::Metadata>| metadata.and_then(|metadata| metadata.modified()).ok();
     let now = modified_at(just_written.metadata());
+
     for file in fs::read_dir(dir).into_iter().flatten().flatten() {
         let is_temporary = file.file_name().to_string_lossy().starts_with(TEMP_PREFIX);
         let age = || now?.duration_since(modified_at(file.metadata())?).ok();

@@ -42,16 +42,15 @@ impl Backend for UserKeyring {
                 bytes: secret.len(),
             });
         }
-        let add_and_link = || {
-            let user_ring = user_keyring()?;
-            let thread_ring = KeyRing::from_special_id(KeyRingIdentifier::Thread, true)?;
-            let key = thread_ring.add_key(&description(key), secret)?;
-            let linked = set_timeout_and_permissions(key, attributes.expires_in)
-                .and_then(|()| user_ring.link_key(key));
-            let unlinked = thread_ring.unlink_key(key);
-            linked.and(unlinked)
-        };
-        add_and_link().map_err(StoreError::from)
+
+        let user_ring = user_keyring()?;
+        let thread_ring = KeyRing::from_special_id(KeyRingIdentifier::Thread, true)?;
+        let key = thread_ring.add_key(&description(key), secret)?;
+
+        let linked = set_timeout_and_permissions(key, attributes.expires_in)
+            .and_then(|()| user_ring.link_key(key));
+        let unlinked = thread_ring.unlink_key(key);
+        Ok(linked.and(unlinked)?)
     }
 
     fn delete(&self, key: &str) -> Result<bool, StoreError> {
@@ -64,6 +63,7 @@ impl Backend for UserKeyring {
     fn keys(&self) -> Result<Vec<String>, StoreError> {
         let text = fs::read_to_string("/proc/keys").unwrap_or_default();
         let keys: BTreeSet<_> = text.lines().filter_map(parse_entry_name).collect();
+
         // Deleted, replaced and expired keys stay listed until the kernel garbage-collects them.
         let live_keys = keys.into_iter().filter(|key| find(key).is_ok());
         Ok(live_keys.map(str::to_owned).collect())
@@ -77,6 +77,7 @@ fn parse_entry_name(line: &str) -> Option<&str> {
     if columns.next() != Some("user") {
         return None;
     }
+
     let description = columns.next()?.strip_suffix(':')?;
     description.strip_prefix(SERVICE)?.strip_prefix(':')
 }
@@ -108,6 +109,7 @@ fn set_timeout_and_permissions(key: Key, expires_in: Option<Duration>) -> Result
             .max(1);
         key.set_timeout(usize::try_from(seconds).unwrap_or(usize::MAX))?;
     }
+
     // Let every process of this user read the key, even if its session keyring lacks `@u`, as under
     // cron, su or in a container. This exposes nothing, because any of these processes could link
     // `@u` and read the key anyway.

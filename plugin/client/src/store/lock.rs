@@ -91,6 +91,7 @@ impl Locks {
             Ok(guard) => return Ok(guard),
             Err(busy_lock) => busy_lock,
         };
+
         let (sender, receiver) = oneshot::channel();
         // The blocking call returns as soon as the lock is free, but cannot be cancelled. It runs
         // on a detached thread, so that it never delays the runtime's shutdown. If it returns after
@@ -104,6 +105,7 @@ impl Locks {
             .name("lock".into())
             .spawn(wait)
             .map_err(unusable)?;
+
         match tokio::time::timeout(timeout, receiver).await {
             Ok(Ok(guard)) => guard.map_err(unusable),
             Ok(Err(_)) => Err(unusable(io::Error::other(
@@ -133,6 +135,7 @@ impl Locks {
         };
         // Hash the entry name, because it contains URLs and can exceed the file name limit.
         let name = sha256_hex(entry.key(&self.dir).as_bytes());
+
         let try_lock_in = |dir: &Path| {
             create_private_dir(dir).map_err(io::Error::other)?;
             let path = dir.join(format!("{name}.{kind}"));
@@ -143,6 +146,7 @@ impl Locks {
                 Err(TryLockError::Error(error)) => Err(error),
             }
         };
+
         let attempt = try_lock_in(&self.dir)
             .or_else(|error| try_lock_in(&fallback_for(&self.dir, true).ok_or(error)?));
         attempt.unwrap_or_else(|error| {

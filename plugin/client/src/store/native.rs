@@ -50,6 +50,7 @@ pub(super) fn keyrings(
 ) -> Result<Keyrings, StoreError> {
     /// One process may open several stores, which all have the same key.
     static KEY: LazyLock<CachedKey> = LazyLock::new(CachedKey::default);
+
     let encrypted = Encrypted {
         name: NAME,
         backend: Files::new(dir.join("sealed")),
@@ -85,6 +86,7 @@ impl Keyring {
         operation: impl FnOnce(&Entry) -> Result<T, Error> + Send + 'static,
     ) -> Result<Option<T>, StoreError> {
         let (store, key) = (Arc::clone(&self.store), key.to_owned());
+
         self.timeout.run(move || {
             // These stores support neither an expiry nor a label, and refuse unknown modifiers.
             let entry = store.build(SERVICE, &key, Some(&HashMap::from(platform::MODIFIERS)));
@@ -139,6 +141,7 @@ fn store_error(error: &Error) -> StoreError {
     {
         return StoreError::KeychainLocked;
     }
+
     StoreError::Failed {
         store: NAME,
         reason: error.to_string(),

@@ -74,6 +74,7 @@ impl Backend for DesktopKeyring {
     fn set(&self, key: &str, secret: &[u8], metadata: &Attributes) -> Result<(), StoreError> {
         let secret = encode(secret);
         let label = metadata.label.clone();
+
         self.run(key, move |keyring, attributes| {
             let collection = keyring.get_default_collection()?;
             if collection.is_locked()? && collection.unlock().is_err() {
@@ -87,8 +88,10 @@ impl Backend for DesktopKeyring {
                     ServiceError::Locked
                 });
             }
+
             let created =
                 collection.create_item(&label, attributes.clone(), &secret, true, "text/plain")?;
+
             // Delete duplicates of the item in any collection. `get` returns the most recently
             // modified item, so it could otherwise return a stale duplicate later.
             let found = keyring.search_items(attributes)?.unlocked;
@@ -107,6 +110,7 @@ impl Backend for DesktopKeyring {
             if !found.locked.is_empty() {
                 return Err(ServiceError::Locked);
             }
+
             found.unlocked.iter().try_for_each(Item::delete)?;
             Ok(!found.unlocked.is_empty())
         })
@@ -148,6 +152,7 @@ fn encode(secret: &[u8]) -> Secret {
     if secret.iter().all(is_safe) && !secret.starts_with(BASE64_PREFIX) {
         return Zeroizing::new(secret.to_vec());
     }
+
     let encoded = Zeroizing::new(BASE64.encode(secret));
     Zeroizing::new([BASE64_PREFIX, encoded.as_bytes()].concat())
 }
@@ -178,6 +183,7 @@ fn newest<'a, 'b>(items: &'a [Item<'b>]) -> Result<Option<&'a Item<'b>>, Service
         };
         items_by_date.push((Reverse(modified), item));
     }
+
     items_by_date.sort_by_key(|(modified, _)| *modified);
     Ok(items_by_date.first().map(|(_, item)| *item))
 }
@@ -195,10 +201,12 @@ fn run_with_retry<T>(
         let keyring = SecretService::connect_with_max_prompt_timeout(EncryptionType::Plain, 0)?;
         operation(&keyring)
     };
+
     let result = try_once().map_err(|error| StoreError::from(&error));
     if !matches!(result, Err(StoreError::Disconnected)) {
         return result;
     }
+
     #[expect(
         clippy::disallowed_methods,
         reason = "nothing announces that the restarted keyring is ready"

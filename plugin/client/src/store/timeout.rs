@@ -34,12 +34,12 @@ impl Timeout {
             .last_failure
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, error)) = last_failure
-            .as_ref()
-            .filter(|(failed_at, _)| failed_at.elapsed() < FAIL_FAST_PERIOD)
+        if let Some((failed_at, error)) = last_failure.as_ref()
+            && failed_at.elapsed() < FAIL_FAST_PERIOD
         {
             return Err(error.clone());
         }
+
         let (sender, receiver) = mpsc::sync_channel(1);
         let worker = move || {
             // After the timeout the result has no receiver and is dropped, which zeroizes any
@@ -54,6 +54,7 @@ impl Timeout {
             .name("keyring".into())
             .spawn(worker)
             .map_err(|error| store_error(error.to_string()))?;
+
         let result = match receiver.recv_timeout(self.limit) {
             Ok(result) => result,
             Err(mpsc::RecvTimeoutError::Timeout) => Err(StoreError::Timeout { after: self.limit }),
@@ -61,6 +62,7 @@ impl Timeout {
                 Err(store_error("the worker thread exited unexpectedly".into()))
             }
         };
+
         *last_failure = match &result {
             Err(error @ (StoreError::Timeout { .. } | StoreError::KeychainLocked)) => {
                 Some((Instant::now(), error.clone()))
