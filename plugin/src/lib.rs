@@ -50,23 +50,23 @@ use std::process::ExitCode;
 use gatepass_client::auth::context::AuthContext;
 use gatepass_client::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
 use gatepass_client::error::{Error, with_hint};
+use gatepass_client::http::Route;
 use gatepass_client::os::clock::SystemClock;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::os::platform::{HOME, detach, reexec_as_home_owner};
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::{self, Terminal};
 
-use crate::cli::{Command, ContextArgs, SetupArgs};
+use crate::cli::{Command, ContextArgs, LoginArgs, LogoutArgs, SetupArgs, StatusArgs};
 // A parser of untrusted input, exported for `tests/fuzz`.
 pub use crate::clients::kubeconfig::Config as Kubeconfig;
 use crate::commands::error::UsageError;
 use crate::commands::fleet::{self, Fleet};
 use crate::commands::scoped::gateway::Gateway;
 use crate::commands::setup::fleet::FleetSetup;
-use crate::commands::setup::{self};
 use crate::commands::{
     completion, context, doctor, get_credential, lend, login, logout, renew_streams, revocation,
-    status, sudo, who,
+    setup, status, sudo, who,
 };
 
 /// Parses the command line, runs the command and returns the exit code.
@@ -107,18 +107,6 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
 
     let clock = &SystemClock;
     let ui = &Terminal::INTERACTIVE;
-    let fleet = || {
-        paths(env).map(|paths| Fleet {
-            env,
-            paths,
-            clock,
-            ui,
-        })
-    };
-    let select = |context: &Option<String>, default: TargetOptions| match context {
-        Some(name) => context::resolve(name, env, &paths(env)?),
-        None => Ok((default, None)),
-    };
 
     match command {
         Command::GetCredential(args) => {
@@ -129,26 +117,16 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
             renew_streams::renew_streams(&target.options(), env, &paths(env)?, clock)
         }
         Command::Setup(args) => run_setup(&args, env, out),
-        Command::Login(args) => {
-            let (target, route) = select(&args.context, args.target())?;
-            let (paths, settings) = paths_and_settings(&target, env)?;
-            let options = args.options();
-            login::login(&options, route.as_ref(), &settings, &paths, clock, ui)
+        Command::Login(args) => run_login(&args, env),
+        Command::Logout { args, context } => run_logout(&args, context.as_deref(), env),
+        Command::Status(args) => run_status(&args, env, out),
+        Command::Doctor(args) => {
+            let (paths, settings) = paths_and_settings(&TargetOptions::default(), env)?;
+            block_on(doctor::doctor(&args, &settings, env, &paths, clock, out))?
         }
-        Command::Logout { args, context } => {
-            let (target, _) = select(&context, args.target())?;
-            let (paths, settings) = paths_and_settings(&target, env)?;
-            block_on(logout::logout(&args, &settings, &paths, clock, ui))?
-        }
-        // Logging stays off, because log lines would corrupt the display of the interactive ssh
-        // session.
+
         #[cfg(unix)]
-        Command::Ssh { mut args, context } => {
-            let (target, _) = select(&context, TargetOptions::default())?;
-            args.issuer.extend(target.issuer);
-            args.profile = target.profile.or(args.profile);
-            commands::ssh::ssh(&args, env, &paths(env)?, clock)
-        }
+        Command::Ssh { args, context } => run_ssh(args, context.as_deref(), env),
         #[cfg(not(unix))]
         Command::Ssh { .. } => Err(commands::error::NeedsUnix.into()),
         Command::Lend(args) => at_gateway(&args.cluster, env, async |at| {
@@ -163,43 +141,36 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
             Gateway::run_command(&sudo::approval_context(&args)?, env, &paths, clock, approve)
         }
         Command::Requests(args) if args.selection.is_set() => {
-            fleet::requests(&args, &fleet()?, out)
+            fleet::requests(&args, &fleet(env)?, out)
         }
         Command::Requests(args) => at_gateway(&args.cluster, env, async |at| {
             sudo::list(args.output, at, out).await
         }),
-        Command::Status(args) => {
-            let (paths, settings) = paths_and_settings(&TargetOptions::default(), env)?;
-            let (selected, _) = select(&args.context, TargetOptions::default())?;
-            status::status(args.format.output, &selected, &settings, &paths, clock, out)
-        }
-        Command::Doctor(args) => {
-            let (paths, settings) = paths_and_settings(&TargetOptions::default(), env)?;
-            block_on(doctor::doctor(&args, &settings, env, &paths, clock, out))?
-        }
-        Command::Revoke(args) if args.selection.is_set() => fleet::revoke(&args, &fleet()?, out),
-        Command::Who(args) if args.selection.is_set() => fleet::who(&args, &fleet()?, out),
+
+        Command::Revoke(args) if args.selection.is_set() => fleet::revoke(&args, &fleet(env)?, out),
+        Command::Who(args) if args.selection.is_set() => fleet::who(&args, &fleet(env)?, out),
         Command::Unrevoke(args) if args.selection.is_set() => {
-            fleet::unrevoke(&args, &fleet()?, out)
+            fleet::unrevoke(&args, &fleet(env)?, out)
         }
         Command::Revocations(args) if args.selection.is_set() => {
-            fleet::revocations(&args, &fleet()?, out)
+            fleet::revocations(&args, &fleet(env)?, out)
         }
+
         // With a single context, these commands read neither the settings nor the keyring, so that
         // a problem with either cannot block an urgent revocation.
         Command::Revoke(args) => revocation::revoke(&args, env, clock, ui, out),
         Command::Who(args) => who::who(&args, ui, out),
         Command::Unrevoke(args) => revocation::unrevoke(&args),
         Command::Revocations(args) => revocation::revocations(&args),
+
         Command::BreakGlass { command } => {
             let paths = paths(env)?;
             let settings = settings(&TargetOptions::default(), env, &paths);
             commands::break_glass::run(command, settings, env, &paths, clock, out)
         }
         Command::Version { path: true } => {
-            let printed =
-                std::env::current_exe().and_then(|path| writeln!(out, "{}", path.display()));
-            printed.map_err(Error::Output)
+            let program = std::env::current_exe().map_err(Error::Output)?;
+            writeln!(out, "{}", program.display()).map_err(Error::Output)
         }
         Command::Version { path: false } => {
             writeln!(out, "kubectl-gatepass {}", env!("CARGO_PKG_VERSION")).map_err(Error::Output)
@@ -230,6 +201,67 @@ fn run_setup(command: &SetupArgs, env: &Environment, out: &mut impl Write) -> Re
     let store = settings.store(paths)?;
     let ctx = AuthContext::new(settings.issuer()?, settings, paths, &store, clock, ui);
     block_on(setup::setup(command, &ctx, env, out))?
+}
+
+fn run_login(args: &LoginArgs, env: &Environment) -> Result<(), Error> {
+    let (target, route) = select_target(args.context.as_deref(), args.target(), env)?;
+    let (paths, settings) = paths_and_settings(&target, env)?;
+
+    login::login(
+        &args.options(),
+        route.as_ref(),
+        &settings,
+        &paths,
+        &SystemClock,
+        &Terminal::INTERACTIVE,
+    )
+}
+
+fn run_logout(args: &LogoutArgs, context: Option<&str>, env: &Environment) -> Result<(), Error> {
+    let (target, _) = select_target(context, args.target(), env)?;
+    let (paths, settings) = paths_and_settings(&target, env)?;
+
+    let ui = &Terminal::INTERACTIVE;
+    block_on(logout::logout(args, &settings, &paths, &SystemClock, ui))?
+}
+
+fn run_status(args: &StatusArgs, env: &Environment, out: &mut impl Write) -> Result<(), Error> {
+    let (paths, settings) = paths_and_settings(&TargetOptions::default(), env)?;
+    let (selected, _) = select_target(args.context.as_deref(), TargetOptions::default(), env)?;
+
+    let output = args.format.output;
+    status::status(output, &selected, &settings, &paths, &SystemClock, out)
+}
+
+/// Logging stays off, because log lines would corrupt the display of the interactive ssh session.
+#[cfg(unix)]
+fn run_ssh(mut args: cli::SshArgs, context: Option<&str>, env: &Environment) -> Result<(), Error> {
+    let (target, _) = select_target(context, TargetOptions::default(), env)?;
+    args.issuer.extend(target.issuer);
+    args.profile = target.profile.or(args.profile);
+
+    commands::ssh::ssh(&args, env, &paths(env)?, &SystemClock)
+}
+
+/// Returns the target and route of the context that `--context` names, or else `default`.
+fn select_target(
+    context: Option<&str>,
+    default: TargetOptions,
+    env: &Environment,
+) -> Result<(TargetOptions, Option<Route>), Error> {
+    match context {
+        Some(name) => context::resolve(name, env, &paths(env)?),
+        None => Ok((default, None)),
+    }
+}
+
+fn fleet(env: &Environment) -> Result<Fleet<'_>, Error> {
+    Ok(Fleet {
+        env,
+        paths: paths(env)?,
+        clock: &SystemClock,
+        ui: &Terminal::INTERACTIVE,
+    })
 }
 
 fn at_gateway(
@@ -264,5 +296,6 @@ fn paths_and_settings(
     env: &Environment,
 ) -> Result<(Paths, Settings), Error> {
     let paths = paths(env)?;
-    settings(target, env, &paths).map(|settings| (paths, settings))
+    let settings = settings(target, env, &paths)?;
+    Ok((paths, settings))
 }

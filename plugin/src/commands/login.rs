@@ -1,6 +1,7 @@
 //! `login`: trusts an issuer and starts a new session.
 
 use gatepass_client::auth::context::{AuthContext, stored_session};
+use gatepass_client::auth::credential::Credential;
 use gatepass_client::auth::login::{self, LoginOptions, lock_login, log_in, stored_fingerprint};
 use gatepass_client::auth::renewal::renew;
 use gatepass_client::config::settings::{IssuerUrl, Settings, SettingsError};
@@ -38,68 +39,89 @@ pub fn login(
         ..AuthContext::new(&issuer, settings, paths, &store, clock, ui)
     };
 
-    let (credential, can_renew, backend) = block_on(async {
-        let ctx = ctx.with_pins(login::trust_for_login(&ctx, args).await?);
-        let load_session = || stored_session(ctx.store, &ctx.session_entry(), clock.now());
-        let old_session = load_session().map(|(session, _)| session);
-        let login_lock = lock_login(&ctx, Some(args)).await?;
+    let session = block_on(start_session(ctx, args))??;
+    ctx.say(&describe_session(&session, settings, clock));
+    Ok(())
+}
 
-        // If another command logged in while this one waited for the lock, reuse that session
-        // instead of prompting again.
-        let has_concurrent_login = old_session.as_ref().is_ok_and(|old_session| {
-            old_session.as_ref().map(Session::fingerprint) != stored_fingerprint(&ctx)
-        });
-        let credential = if has_concurrent_login
-            && args.idp_ca.is_none()
-            && let Ok(credential) = renew(&ctx, None).await
-        {
-            credential
-        } else {
-            log_in(&ctx, login_lock, args, None)
-                .await?
-                .credential()
-                .await?
-        };
+/// What the user is told about a new session.
+struct NewSession {
+    credential: Credential,
+    can_renew: bool,
+    /// The name of the keyring backend that holds the session.
+    backend: Option<&'static str>,
+}
 
-        // If the identity provider returned no ID token when the old session was refreshed, expect
-        // the same for the new session.
-        let omits_id_token = match &old_session {
-            Ok(Some(old)) => old.cannot_refresh == Some(CannotRefresh::NoIdToken),
-            Ok(None) | Err(_) => false,
-        };
-        let (session, backend) = load_session().unwrap_or_default();
-        let can_renew = !omits_id_token && session.is_some_and(|session| session.can_refresh());
-        Ok::<_, Error>((credential, can_renew, backend))
-    })??;
+async fn start_session(ctx: AuthContext<'_>, args: &LoginOptions) -> Result<NewSession, Error> {
+    let ctx = ctx.with_pins(login::trust_for_login(&ctx, args).await?);
 
+    let load_session = || stored_session(ctx.store, &ctx.session_entry(), ctx.clock.now());
+    let old_session = load_session().map(|(session, _)| session);
+    let login_lock = lock_login(&ctx, Some(args)).await?;
+
+    // If another command logged in while this one waited for the lock, reuse that session
+    // instead of prompting again.
+    let has_concurrent_login = old_session.as_ref().is_ok_and(|old_session| {
+        old_session.as_ref().map(Session::fingerprint) != stored_fingerprint(&ctx)
+    });
+    let credential = if has_concurrent_login
+        && args.idp_ca.is_none()
+        && let Ok(credential) = renew(&ctx, None).await
+    {
+        credential
+    } else {
+        let logged_in = log_in(&ctx, login_lock, args, None).await?;
+        logged_in.credential().await?
+    };
+
+    // If the identity provider returned no ID token when the old session was refreshed, expect
+    // the same for the new session.
+    let omits_id_token = match &old_session {
+        Ok(Some(old)) => old.cannot_refresh == Some(CannotRefresh::NoIdToken),
+        Ok(None) | Err(_) => false,
+    };
+    let (session, backend) = load_session().unwrap_or_default();
+    let can_renew = !omits_id_token && session.is_some_and(|session| session.can_refresh());
+
+    Ok(NewSession {
+        credential,
+        can_renew,
+        backend,
+    })
+}
+
+fn describe_session(session: &NewSession, settings: &Settings, clock: &dyn Clock) -> String {
+    let credential = &session.credential;
     let groups = match credential.groups.as_slice() {
         [] => "no groups".to_owned(),
         groups => format!("groups: {}", groups.join(", ")),
     };
-    let validity = if settings.workload.is_some() || can_renew {
+
+    let validity = if settings.workload.is_some() || session.can_renew {
         format!("renews automatically until {}", credential.session_end)
     } else {
         let remaining = in_words(credential.remaining(clock.now()));
         format!("is valid for at least {remaining}, after which you must log in again")
     };
-    let storage_note = match backend {
+
+    let storage_note = match session.backend {
         Some(backend @ (store::KERNEL | store::MEMORY)) => {
             format!("\n  the session is stored in {backend} and is lost on restart")
         }
         _ => String::new(),
     };
 
-    ctx.say(&format!(
+    format!(
         "logged in as {} ({groups})\n  your access {validity}{storage_note}",
         credential.username,
-    ));
-    Ok(())
+    )
 }
 
 /// The default issuer: the only trusted one, or else the one in kubectl's current context.
 fn default_issuer(paths: &Paths) -> Result<IssuerUrl, Error> {
     let issuers = TrustedIssuersFile::new(paths.state_dir()).all()?;
     let urls: Vec<_> = issuers.into_iter().map(|trusted| trusted.url).collect();
+
     let url = match urls.as_slice() {
         [] => return Err(SettingsError::NoIssuer.into()),
         [only] => only,
@@ -110,5 +132,6 @@ fn default_issuer(paths: &Paths) -> Result<IssuerUrl, Error> {
             found.ok_or_else(|| UsageError::AmbiguousIssuer(urls.clone()))?
         }
     };
+
     IssuerUrl::parse(url).map_err(|_| SettingsError::NoIssuer.into())
 }

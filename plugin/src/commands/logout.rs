@@ -16,7 +16,7 @@ use gatepass_client::os::paths::Paths;
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::session::Session;
 use gatepass_client::store::lock::{LockKind, Locks};
-use gatepass_client::store::{SessionName, Store};
+use gatepass_client::store::{SessionName, Store, StoreError};
 use gatepass_client::text::escape::Escaped;
 
 use crate::cli::LogoutArgs;
@@ -130,6 +130,7 @@ struct LogoutContext<'a> {
 impl LogoutContext<'_> {
     async fn end_session(&mut self, name: &SessionName) -> Result<(), Error> {
         let entry = name.entry();
+
         // Without these locks, a concurrent login or renewal could write the session back after it
         // is deleted, or rotate the refresh token while it is being revoked.
         let login_lock = self
@@ -149,70 +150,115 @@ impl LogoutContext<'_> {
             .acquire(&entry, LockKind::Refresh, LOCK_TIMEOUT)
             .await?;
 
-        let matching_issuers = self.issuers.iter().filter(|trusted| {
-            let idp = &trusted.identity_provider;
-            idp.issuer == name.idp && idp.client_id == name.client_id
-        });
-        let matching_issuers: Vec<_> = matching_issuers.collect();
+        let matching_issuers: Vec<_> = self
+            .issuers
+            .iter()
+            .filter(|trusted| {
+                let idp = &trusted.identity_provider;
+                idp.issuer == name.idp && idp.client_id == name.client_id
+            })
+            .collect();
         Attempts::new(&self.store.metadata_dir(), &entry, self.clock.now()).record_session_ended();
 
         // Revoke at the issuers first, which cuts off cluster access for a stolen copy of the
         // session, and then at the identity provider. Delete local state last, because both steps
         // need the stored key and token.
         let stored_items = self.store.all(&entry);
-        let sessions = stored_items.iter().flatten();
-        let sessions: Vec<_> = sessions
+        let sessions: Vec<_> = stored_items
+            .iter()
+            .flatten()
             .filter_map(|item| Session::read_ignoring_age(&item.secret))
             .collect();
-        let mut message_suffix = " on this machine only; the stored session was unreadable, so no \
-            cluster was notified and its refresh token was not revoked";
-        for session in &sessions {
-            issuers::revoke_everywhere(self, session, &matching_issuers, &name.profile).await;
-            message_suffix = self
-                .revoke_refresh_token(name, &matching_issuers, session)
-                .await;
-        }
+        let message_suffix = self
+            .revoke_sessions(name, &matching_issuers, &sessions)
+            .await;
 
         // Delete the credentials before the session, so that the user can log out again if the
         // keyring fails in between.
-        let deletions = matching_issuers
-            .iter()
-            .map(|trusted| self.store.delete(&trusted.credential_entry(&name.profile)));
-        let mut errors: Vec<_> = deletions.filter_map(Result::err).collect();
+        let credential_deletion = self.delete_credentials(name, &matching_issuers);
+        // Keep a session that the keyring cannot read right now, so that the next logout can still
+        // revoke its token.
+        let session_deletion = stored_items.and_then(|_| self.store.delete(&entry));
+
+        let deleted = match credential_deletion.and(session_deletion) {
+            Ok(deleted) => deleted,
+            // An unavailable keyring is a failure only if a recorded login suggests that it holds a
+            // session.
+            Err(error)
+                if error.is_unavailable() && !has_recorded_login(name, &matching_issuers) =>
+            {
+                false
+            }
+            Err(error) => {
+                self.record_failed_deletion(name, &error);
+                return Ok(());
+            }
+        };
+
+        self.forget_logins(name, &matching_issuers, &sessions);
+        self.report_logout(name, &matching_issuers, deleted, message_suffix);
+        Ok(())
+    }
+
+    /// Revokes each stored copy of a session. Returns the rest of the "logged out at …" message.
+    async fn revoke_sessions(
+        &mut self,
+        name: &SessionName,
+        matching_issuers: &[&TrustedIssuer],
+        sessions: &[Session],
+    ) -> &'static str {
+        let mut message_suffix = " on this machine only; the stored session was unreadable, so no \
+            cluster was notified and its refresh token was not revoked";
+
+        for session in sessions {
+            issuers::revoke_everywhere(self, session, matching_issuers, &name.profile).await;
+            message_suffix = self
+                .revoke_refresh_token(name, matching_issuers, session)
+                .await;
+        }
+        message_suffix
+    }
+
+    /// Deletes the credentials and host leases. Continues after an error, and returns the first.
+    fn delete_credentials(
+        &self,
+        name: &SessionName,
+        matching_issuers: &[&TrustedIssuer],
+    ) -> Result<(), StoreError> {
+        let mut result = Ok(());
+        for trusted in matching_issuers {
+            let deletion = self.store.delete(&trusted.credential_entry(&name.profile));
+            result = result.and(deletion.map(drop));
+        }
+
         let urls: Vec<_> = matching_issuers
             .iter()
             .map(|trusted| trusted.url.as_str())
             .collect();
-        errors.extend(self.store.delete_host_leases(&urls, &name.profile).err());
+        let lease_deletion = self.store.delete_host_leases(&urls, &name.profile);
+        result.and(lease_deletion)
+    }
 
-        // Keep a session that the keyring cannot read right now, so that the next logout can still
-        // revoke its token.
-        let deleted = stored_items.and_then(|_| self.store.delete(&entry));
-        let has_recorded_login = matching_issuers.iter().any(|trusted| {
-            let fingerprint = trusted.shown.get(&name.profile);
-            fingerprint.is_some_and(|fingerprint| !fingerprint.is_empty())
-        });
-        // An unavailable keyring is a failure only if a recorded login suggests that it holds a
-        // session.
-        let deleted = match errors.into_iter().next().map_or(deleted, Err) {
-            Err(error) if error.is_unavailable() && !has_recorded_login => Ok(false),
-            deleted => deleted,
-        };
+    fn forget_logins(
+        &self,
+        name: &SessionName,
+        matching_issuers: &[&TrustedIssuer],
+        sessions: &[Session],
+    ) {
+        let fingerprints: Vec<_> = sessions.iter().map(Session::fingerprint).collect();
 
-        match deleted {
-            Ok(deleted) => {
-                let fingerprints: Vec<_> = sessions.iter().map(Session::fingerprint).collect();
-                // Ignore a failure. Its only effect is that a later logout may wrongly report a
-                // session in the desktop keyring.
-                let _ = self.issuers_file.forget_logins(
-                    matching_issuers.iter().copied(),
-                    &name.profile,
-                    &fingerprints,
-                );
+        // Ignore a failure. Its only effect is that a later logout may wrongly report a
+        // session in the desktop keyring.
+        let _ = self.issuers_file.forget_logins(
+            matching_issuers.iter().copied(),
+            &name.profile,
+            &fingerprints,
+        );
+    }
 
-                self.report_logout(name, &matching_issuers, deleted, message_suffix);
-            }
-            Err(error) if error.is_unavailable() => self.failures.add(
+    fn record_failed_deletion(&mut self, name: &SessionName, error: &StoreError) {
+        if error.is_unavailable() {
+            self.failures.add(
                 format!(
                     "failed to log out of the session at {}, which may be in the desktop's \
                      keyring: {error}",
@@ -220,17 +266,17 @@ impl LogoutContext<'_> {
                 ),
                 "run the logout again in a terminal on the desktop; if this machine has no \
                  desktop, you can ignore this error",
-            ),
-            Err(error) => self.failures.add(
+            );
+        } else {
+            self.failures.add(
                 format!(
                     "some keys or tokens for {} could not be deleted and are still on this \
                      machine: {error}",
                     describe_session(name)
                 ),
                 format!("{}; then log out again", error.hint()),
-            ),
+            );
         }
-        Ok(())
     }
 
     fn report_logout(
@@ -249,6 +295,7 @@ impl LogoutContext<'_> {
             .iter()
             .map(|trusted| trusted.cluster_name.as_str())
             .collect();
+
         self.ui.say(&format!(
             "kubectl-gatepass: {message_prefix} {}{message_suffix}; clusters: {}",
             describe_session(name),
@@ -283,9 +330,8 @@ impl LogoutContext<'_> {
 
         let revocation = async {
             let ca = idp.ca_for_session(session.idp_ca.as_ref(), self.settings)?;
-            Ok::<_, Error>(
-                oidc::revoke(&idp, self.settings.trust(ca.as_deref()), endpoint, token).await?,
-            )
+            oidc::revoke(&idp, self.settings.trust(ca.as_deref()), endpoint, token).await?;
+            Ok::<_, Error>(())
         };
         match revocation.await {
             Ok(()) => "; its refresh token was revoked",
@@ -305,6 +351,13 @@ impl LogoutContext<'_> {
     }
 }
 
+fn has_recorded_login(name: &SessionName, matching_issuers: &[&TrustedIssuer]) -> bool {
+    matching_issuers.iter().any(|trusted| {
+        let fingerprint = trusted.shown.get(&name.profile);
+        fingerprint.is_some_and(|fingerprint| !fingerprint.is_empty())
+    })
+}
+
 fn choose_sessions(
     command: &LogoutArgs,
     settings: &Settings,
@@ -315,6 +368,7 @@ fn choose_sessions(
         client_id: trusted.identity_provider.client_id.clone(),
         profile: profile.into(),
     };
+
     if command.all {
         let all = issuers.iter().flat_map(|trusted| {
             let profiles = trusted.profiles();
@@ -339,10 +393,8 @@ fn choose_sessions(
         .map(|trusted| session_name(trusted, profile))
         .collect();
     if sessions.len() > 1 {
-        return Err(UsageError::AmbiguousSession(
-            used_issuers.map(|trusted| trusted.url.clone()).collect(),
-        )
-        .into());
+        let urls = used_issuers.map(|trusted| trusted.url.clone()).collect();
+        return Err(UsageError::AmbiguousSession(urls).into());
     }
     Ok(sessions)
 }

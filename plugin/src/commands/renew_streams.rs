@@ -29,6 +29,7 @@ pub fn renew_streams(
     let load_settings =
         || Settings::for_user(target, &env, ConfigFile::read(&paths.config_file())?);
     let settings = load_settings()?;
+
     let store = settings.store(paths)?;
     let ui = &Terminal::NON_INTERACTIVE;
     let context = AuthContext {
@@ -53,6 +54,7 @@ pub fn renew_streams(
     else {
         return Ok(());
     };
+
     // Tell `doctor`, as when the macOS keychain does not know this version of the plugin.
     if let Err(error) = store.load(&context.credential_entry()) {
         let failure = Some((&Error::from(error)).into());
@@ -94,11 +96,12 @@ pub fn renew_streams(
         last_read.replace(Some(renewed?));
         Ok(())
     };
+    let report = |progress: &Progress| member.borrow_mut().report(progress);
     let should_exit = || is_logged_out(&trusted) || member.borrow().is_surplus();
 
     Ok(block_on(async {
         tokio::select! {
-            () = keep_open(&context, latest, take_turn, |progress| member.borrow_mut().report(progress)) => {}
+            () = keep_open(&context, latest, take_turn, report) => {}
             () = until_exit(clock, &renewing, should_exit) => {}
         }
     })?)

@@ -130,13 +130,15 @@ fn session_uses<'s>(
     matching_issuers: &[&TrustedIssuer],
     profile: &str,
 ) -> Vec<SessionUse<'s>> {
-    let (fingerprint, now) = (session.fingerprint(), ctx.clock.now());
+    let fingerprint = session.fingerprint();
+    let now = ctx.clock.now();
     let issuers = ctx
         .issuers_file
         .all()
         .unwrap_or_else(|_| ctx.issuers.to_vec());
 
-    let uses = issuers.into_iter().filter_map(|trusted| {
+    let mut uses = Vec::new();
+    for trusted in issuers {
         let cached = ctx.store.load(&trusted.credential_entry(profile));
         let credential = cached
             .ok()
@@ -149,12 +151,13 @@ fn session_uses<'s>(
         let was_used =
             trusted.has_seen(profile, &fingerprint) || credential.is_some() && is_matching;
 
-        let replaced = session
+        let replaced: Vec<_> = session
             .replaced
             .iter()
             .rev()
-            .filter(|old| trusted.may_accept(old, now));
-        let replaced: Vec<_> = replaced.map(|old| &old.session).collect();
+            .filter(|old| trusted.may_accept(old, now))
+            .map(|old| &old.session)
+            .collect();
         let credential = if replaced.is_empty() {
             credential
         } else {
@@ -166,16 +169,16 @@ fn session_uses<'s>(
             sessions.insert(0, session);
         }
         if sessions.is_empty() {
-            return None;
+            continue;
         }
 
-        Some(SessionUse {
+        uses.push(SessionUse {
             trusted,
             sessions,
             credential,
-        })
-    });
-    uses.collect()
+        });
+    }
+    uses
 }
 
 /// Revokes the session at one issuer. If `scoped_session_id` is set, revokes only the scoped
