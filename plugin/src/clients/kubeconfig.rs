@@ -14,6 +14,9 @@ use serde_json::Value;
 
 use crate::clients::kubectl::{self, KubectlError};
 
+/// The subcommand that a user entry runs.
+pub(crate) const GET_CREDENTIAL: &str = "get-credential";
+
 /// The parts of a kubeconfig that this program reads. kubectl prints an empty list as `null`.
 #[derive(Deserialize)]
 pub struct Config {
@@ -190,6 +193,7 @@ pub(crate) async fn context_entries(context: Option<&str>) -> Result<Value, Kube
         "json",
     ];
     args.extend(context.as_deref());
+
     Ok(serde_json::from_slice(&kubectl::run(&args).await?)?)
 }
 
@@ -238,13 +242,17 @@ pub(crate) fn is_this_program(path: &Path) -> bool {
 }
 
 impl User {
+    /// Whether the entry runs the plugin directly, so that its arguments and environment are the
+    /// plugin's own. A wrapper such as `env` or `sh -c` does not qualify. Commands that must not
+    /// overlook a cluster use the lenient `may_use_plugin` in `fleet/recognition.rs` instead.
     pub(crate) fn uses_plugin(&self) -> bool {
         let Some(exec) = &self.exec else { return false };
         let program = Path::new(&exec.command).file_stem();
         let args: Vec<_> = exec.args.iter().map(String::as_str).collect();
+
         match program.and_then(|name| name.to_str()) {
-            Some("kubectl-gatepass") => args.starts_with(&["get-credential"]),
-            Some("kubectl") => args.starts_with(&["gatepass", "get-credential"]),
+            Some("kubectl-gatepass") => args.starts_with(&[GET_CREDENTIAL]),
+            Some("kubectl") => args.starts_with(&["gatepass", GET_CREDENTIAL]),
             _ => false,
         }
     }
@@ -258,6 +266,7 @@ impl User {
         let is_installed = || {
             is_this_program(path) || split_paths(search_path).any(|dir| path.parent() == Some(&dir))
         };
+
         exec.command == "kubectl-gatepass"
             || path.is_absolute() && !is_remote(path) && is_installed()
     }
@@ -320,6 +329,7 @@ impl Exec {
             let found = self.env.iter().find(|variable| variable.name == name);
             found.map(|variable| &*variable.value)
         };
+
         from_flag_pair.or_else(from_joined_flag).or_else(from_env)
     }
 }
@@ -332,8 +342,14 @@ mod tests {
 
     fn config(exec: Value, extension: Value) -> Config {
         let config = json!({
-            "users": [{"name": "g", "user": {"exec": exec}}, {"name": "other", "user": {"token": "REDACTED"}}],
-            "clusters": [{"name": "prod", "cluster": {"server": "https://api.example.com:6443", "extensions": extension}}],
+            "users": [
+                {"name": "g", "user": {"exec": exec}},
+                {"name": "other", "user": {"token": "REDACTED"}},
+            ],
+            "clusters": [{
+                "name": "prod",
+                "cluster": {"server": "https://api.example.com:6443", "extensions": extension},
+            }],
             "contexts": [{"name": "x", "context": {"cluster": "gone", "user": "g"}},
                          {"name": "prod", "context": {"cluster": "prod", "user": "g"}}],
         });
@@ -349,7 +365,11 @@ mod tests {
             config.only_issuer()
         };
         let exec = |key: &str, value: Value| {
-            let mut exec = json!({"command": "/usr/bin/kubectl-gatepass", "args": ["get-credential"], "provideClusterInfo": true});
+            let mut exec = json!({
+                "command": "/usr/bin/kubectl-gatepass",
+                "args": ["get-credential"],
+                "provideClusterInfo": true,
+            });
             exec[key] = value;
             exec
         };

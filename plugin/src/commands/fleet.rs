@@ -75,9 +75,6 @@ impl Fleet<'_> {
     }
 
     /// Runs `task` in each selected context, and returns one row for each.
-    ///
-    /// The first pass never starts a login. If any contexts need one, the user logs in once, and
-    /// `task` runs again in those contexts.
     fn run_task<T>(
         &self,
         selection: &SelectionArgs,
@@ -85,9 +82,11 @@ impl Fleet<'_> {
         task: impl ContextTask<T>,
     ) -> Result<Results<T>, Error> {
         ancestor::refuse_descendant()?;
+
         let config_file = ConfigFile::read(&self.paths.config_file())?;
         let settings = Settings::for_user(&TargetOptions::default(), self.env, config_file)?;
         logging::start(settings.log_level());
+
         let store = settings.store(&self.paths)?;
         let services = Services {
             paths: &self.paths,
@@ -95,6 +94,7 @@ impl Fleet<'_> {
             clock: self.clock,
             ui: &Terminal::NON_INTERACTIVE,
         };
+
         let trusted = TrustedIssuersFile::new(self.paths.state_dir()).all()?;
         let issuers: Vec<_> = trusted.into_iter().map(|issuer| issuer.url).collect();
         let (contexts, skipped) = contexts::select(
@@ -111,38 +111,56 @@ impl Fleet<'_> {
             settings.opens_browser_without_terminal(),
         );
         block_on(with_signing_queue(async {
-            let all_contexts: Vec<_> = contexts.iter().collect();
-            let mut rows = self.run_in_contexts(&all_contexts, services, &task).await?;
-            let retry_indexes = (0..rows.len())
-                .filter(|&index| rows[index].reply.outcome == Outcome::LoginRequired);
-            let retry_indexes: Vec<_> = retry_indexes.collect();
-            if retry_indexes.is_empty() || !terminal.can_log_in() {
-                return Ok(Results { rows, skipped });
-            }
-            let retry_contexts: Vec<_> = retry_indexes
-                .iter()
-                .map(|&index| all_contexts[index])
-                .collect();
-            let interactive_services = Services {
-                ui: &terminal,
-                ..services
-            };
-            // Retry the contexts even after an error: the login may have stored a session before
-            // the issuer refused to issue a certificate.
-            if let Err(error) = log_in(&retry_contexts, interactive_services).await {
-                self.ui.say(&format!(
-                    "kubectl-gatepass: {}",
-                    with_hint(&error, error.hint())
-                ));
-            }
-            for (index, row) in retry_indexes.into_iter().zip(
-                self.run_in_contexts(&retry_contexts, services, &task)
-                    .await?,
-            ) {
-                rows[index] = row;
-            }
+            let rows = self
+                .run_with_login(&contexts, services, &terminal, &task)
+                .await?;
             Ok(Results { rows, skipped })
         }))?
+    }
+
+    /// The first pass never starts a login. If any contexts need one, the user logs in once, and
+    /// `task` runs again in those contexts.
+    async fn run_with_login<T>(
+        &self,
+        contexts: &[Context],
+        services: Services<'_>,
+        terminal: &Terminal,
+        task: &impl ContextTask<T>,
+    ) -> Result<Vec<Row<T>>, Error> {
+        let all_contexts: Vec<_> = contexts.iter().collect();
+        let mut rows = self.run_in_contexts(&all_contexts, services, task).await?;
+
+        let retry_indexes: Vec<_> = (0..rows.len())
+            .filter(|&index| rows[index].reply.outcome == Outcome::LoginRequired)
+            .collect();
+        if retry_indexes.is_empty() || !terminal.can_log_in() {
+            return Ok(rows);
+        }
+
+        let retry_contexts: Vec<_> = retry_indexes
+            .iter()
+            .map(|&index| all_contexts[index])
+            .collect();
+        let interactive_services = Services {
+            ui: terminal,
+            ..services
+        };
+        // Retry the contexts even after an error: the login may have stored a session before
+        // the issuer refused to issue a certificate.
+        if let Err(error) = log_in(&retry_contexts, interactive_services).await {
+            self.ui.say(&format!(
+                "kubectl-gatepass: {}",
+                with_hint(&error, error.hint())
+            ));
+        }
+
+        let new_rows = self
+            .run_in_contexts(&retry_contexts, services, task)
+            .await?;
+        for (index, row) in retry_indexes.into_iter().zip(new_rows) {
+            rows[index] = row;
+        }
+        Ok(rows)
     }
 
     async fn run_in_contexts<T>(
@@ -156,11 +174,13 @@ impl Fleet<'_> {
             .filter_map(|context| context.issuer())
             .collect();
         let batch = Batch::new(TrustedIssuersFile::new(self.paths.state_dir()), &urls)?;
+
         let rows = for_each_cluster(contexts, async |context| {
             let reply = task(context, services, &batch).await;
             Row::new(&context.name, context.issuer(), reply, self.clock.now())
         })
         .await;
+
         batch.finish();
         Ok(rows)
     }
@@ -181,9 +201,11 @@ async fn log_in(contexts: &[&Context], services: Services<'_>) -> Result<(), Err
             .await?;
         Ok::<_, Error>(())
     };
+
     let invocations = contexts.iter().filter_map(|context| context.invocation());
     let probes = invocations.map(async |invocation| probe(invocation).await.map(|()| invocation));
     let mut probes = stream::iter(probes).buffer_unordered(MAX_CONCURRENCY);
+
     let mut result = Ok(());
     while let Some(probed) = probes.next().await {
         match probed {

@@ -221,10 +221,10 @@ fn confirm(
 }
 
 fn create(command: &RevokeArgs, revocations: &[Revocation]) -> Result<(), RevocationError> {
-    let items = revocations
+    let items: Value = revocations
         .iter()
-        .map(|revocation| to_object(revocation, &command.accounts));
-    let items: Value = items.collect();
+        .map(|revocation| to_object(revocation, &command.accounts))
+        .collect();
 
     // Pass a file instead of standard input, because kubectl needs the terminal if the operator
     // must log in first.
@@ -260,8 +260,8 @@ fn settled_statuses(connection: &ConnectionArgs, names: &[&str]) -> Vec<Status> 
 
     let read_status = |name: &&str| {
         let mut get = kubectl(connection, &["get", RESOURCE, name, "--output=json"]);
-        let object = run_kubectl(get.stdout(Stdio::piped())).unwrap_or_default();
-        let object: Value = serde_json::from_slice(&object).unwrap_or_default();
+        let stdout = run_kubectl(get.stdout(Stdio::piped())).unwrap_or_default();
+        let object: Value = serde_json::from_slice(&stdout).unwrap_or_default();
         Status::deserialize(&object["status"]).unwrap_or_default()
     };
     names.iter().map(read_status).collect()
@@ -292,9 +292,9 @@ fn find_revocation_names(
     targets: &[Target],
     connection: &ConnectionArgs,
 ) -> Result<Vec<String>, RevocationError> {
-    let mut list = kubectl(connection, &["get", RESOURCE, "--output=json"]);
-    let list = run_kubectl(list.stdout(Stdio::piped()))?;
-    let list: Value = serde_json::from_slice(&list).unwrap_or_default();
+    let mut get = kubectl(connection, &["get", RESOURCE, "--output=json"]);
+    let stdout = run_kubectl(get.stdout(Stdio::piped()))?;
+    let list: Value = serde_json::from_slice(&stdout).unwrap_or_default();
 
     let wanted: Vec<_> = targets.iter().map(|target| json!(target)).collect();
     let items = list["items"].as_array().into_iter().flatten();
@@ -312,10 +312,8 @@ fn find_revocation_names(
 
 pub fn revocations(command: &RevocationsArgs) -> Result<(), Error> {
     let output = format!("--output={}", command.output);
-    run_kubectl(&mut kubectl(
-        &command.connection,
-        &["get", RESOURCE, &output],
-    ))?;
+    let mut get = kubectl(&command.connection, &["get", RESOURCE, &output]);
+    run_kubectl(&mut get)?;
     Ok(())
 }
 
@@ -412,17 +410,17 @@ impl ConnectionArgs {
             ("kubeconfig", &self.kubeconfig),
             ("as", &self.impersonate),
         ];
-        let options = options
-            .into_iter()
-            .filter_map(|(name, value)| Some((name, value.as_ref()?)));
-        let groups = self
-            .impersonate_groups
-            .iter()
-            .map(|group| ("as-group", group));
-        let flags = options.chain(groups);
+
+        let mut flags = Vec::new();
+        for (name, value) in options {
+            if let Some(value) = value {
+                flags.push(format!("--{name}={value}"));
+            }
+        }
+        for group in &self.impersonate_groups {
+            flags.push(format!("--as-group={group}"));
+        }
         flags
-            .map(|(name, value)| format!("--{name}={value}"))
-            .collect()
     }
 }
 

@@ -101,6 +101,7 @@ pub fn who(command: &WhoArgs, ui: &dyn Ui, out: &mut impl Write) -> Result<(), E
         if users.refused.is_empty() {
             return Ok(());
         }
+
         writeln!(out)?;
         let refusals = users
             .refused

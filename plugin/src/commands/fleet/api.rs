@@ -91,11 +91,13 @@ impl Api {
         is_direct: bool,
     ) -> Result<Self, ApiError> {
         let Endpoint { url, ca, route } = server.endpoint();
-        let identity = credential.identity.as_ref();
-        let identity =
-            identity.map(|identity| (identity.certificate.as_str(), identity.key.as_str()));
+        let identity = credential
+            .identity
+            .as_ref()
+            .map(|identity| (identity.certificate.as_str(), identity.key.as_str()));
         let trust = Trust::only(ca.as_deref());
         let (client, base) = http::client_with_identity(&url, route.as_ref(), trust, identity)?;
+
         Ok(Self {
             client,
             base,
@@ -106,9 +108,8 @@ impl Api {
     }
 
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {
-        Ok(serde_json::from_slice(
-            &self.send(Method::GET, path, None).await?,
-        )?)
+        let body = self.send(Method::GET, path, None).await?;
+        Ok(serde_json::from_slice(&body)?)
     }
 
     /// Returns the response body. The request must be safe to repeat, because it is retried after a
@@ -134,8 +135,9 @@ impl Api {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Vec<u8>, ApiError> {
-        let mut request = self.client.request(method, format!("{}{path}", self.base));
-        request = request
+        let mut request = self
+            .client
+            .request(method, format!("{}{path}", self.base))
             .headers(self.headers.clone())
             .header(ACCEPT, "application/json");
         if let Some(token) = &self.token {
@@ -146,12 +148,15 @@ impl Api {
                 .header(CONTENT_TYPE, "application/json")
                 .body(body.to_string());
         }
+
         let response = request.send().await.map_err(HttpError::from)?;
-        let (code, sudo_roles) = (response.status(), parse_sudo_roles(response.headers()));
+        let code = response.status();
+        let sudo_roles = parse_sudo_roles(response.headers());
         let body = http::read_at_most(response, MAX_RESPONSE_BYTES).await?;
         if code.is_success() {
             return Ok(body);
         }
+
         let status: Value = serde_json::from_slice(&body).unwrap_or_default();
         let message = status["message"].as_str();
         Err(ApiError::Status {
@@ -170,6 +175,7 @@ fn parse_sudo_roles(headers: &HeaderMap) -> Option<Vec<String>> {
         .iter()
         .filter_map(|value| value.to_str().ok());
     let (_, flags) = warnings.find_map(|warning| warning.split_once(SUDO_COMMAND))?;
+
     let Some(arguments) = flags.strip_prefix("--role ") else {
         return Some(Vec::new());
     };

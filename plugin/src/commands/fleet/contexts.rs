@@ -21,7 +21,7 @@ use serde_json::Value;
 use super::Task;
 use super::api::{Api, Server};
 use super::receipt::{Outcome, Reply};
-use super::recognition::{is_gatepass, unwrapped_exec};
+use super::recognition::{is_gatepass, may_use_plugin, unwrapped_exec};
 use crate::break_glass::probe::Endpoint;
 use crate::cli::{ConnectionArgs, SelectionArgs};
 use crate::commands::get_credential::invocation::{Invocation, Services};
@@ -104,31 +104,19 @@ pub fn select(
     let kubeconfig = Kubeconfig::read(connection.kubeconfig.as_ref().map(Path::new), env)?;
     let users: HashMap<_, _> = kubeconfig.entries(List::Users).into_iter().collect();
     let clusters: HashMap<_, _> = kubeconfig.entries(List::Clusters).into_iter().collect();
-    let contexts = kubeconfig
-        .entries(List::Contexts)
-        .into_iter()
-        .filter_map(|(name, context)| {
-            let user = entry(&users, &context["user"]);
-            is_gatepass(entry(&clusters, &context["cluster"]), user, issuers)
-                .then_some((name, context, user))
-        });
-    let mut contexts: Vec<_> = contexts.collect();
+
+    let mut contexts = Vec::new();
+    for (name, context) in kubeconfig.entries(List::Contexts) {
+        let user = entry(&users, &context["user"]);
+        if is_gatepass(entry(&clusters, &context["cluster"]), user, issuers) {
+            contexts.push((name, context, user));
+        }
+    }
     contexts.sort_by_key(|(name, ..)| *name);
 
-    let exists = |context_name: &str| contexts.iter().any(|(name, ..)| *name == context_name);
-    // Split a value at commas unless it is the name of a context, because a name may contain a
-    // comma.
-    let requested_names = selection
-        .contexts
-        .iter()
-        .flat_map(|value| match exists(value) {
-            true => vec![value.as_str()],
-            false => value.split(',').collect(),
-        });
-    let requested_names: Vec<_> = requested_names.collect();
-    if let Some(unknown) = requested_names.iter().find(|name| !exists(name)) {
-        return Err(SelectionError::UnknownContext((*unknown).into()).into());
-    }
+    let names: Vec<_> = contexts.iter().map(|(name, ..)| *name).collect();
+    let requested_names = requested_names(selection, &names)?;
+
     let mut selected = Vec::new();
     let mut unlabelled = Vec::new();
     let mut opaque = Vec::new();
@@ -136,15 +124,17 @@ pub fn select(
         if !requested_names.is_empty() && !requested_names.contains(&name) {
             continue;
         }
+
         let labels = labels(context);
-        if selection
-            .selector
-            .as_ref()
-            .is_some_and(|selector| !selector.matches(&labels))
+        if let Some(selector) = &selection.selector
+            && !selector.matches(&labels)
         {
-            unlabelled.extend(labels.is_empty().then_some(name));
+            if labels.is_empty() {
+                unlabelled.push(name);
+            }
             continue;
         }
+
         let Some(exec) = unwrapped_exec(user) else {
             opaque.push((name, &entry(&clusters, &context["cluster"])["server"]));
             continue;
@@ -157,11 +147,12 @@ pub fn select(
             connection,
             env,
             config_file,
-        );
-        let target = target.map(|target| Target {
+        )
+        .map(|target| Target {
             emergency_credential: emergency_credential(&target.invocation),
             ..target
         });
+
         match target {
             // Skip a break-glass-only context unless the user named it, because it has no
             // credential without an emergency session.
@@ -176,24 +167,12 @@ pub fn select(
             }),
         }
     }
+
     for (name, server) in opaque {
-        // Another context may cover the same cluster, as when an administrator's context shares its
-        // cluster entry.
-        let server = server.as_str().unwrap_or_default();
-        let mut targets = selected
-            .iter()
-            .filter_map(|context| context.target.as_ref().ok());
-        if !targets.any(|target| same_url(target.server.url.as_str(), server)) {
-            selected.push(Context {
-                name: name.into(),
-                target: Err(OpaqueUser {
-                    context: name.into(),
-                }
-                .into()),
-            });
-        }
+        add_opaque_context(&mut selected, name, server.as_str().unwrap_or_default());
     }
     selected.sort_by(|a, b| a.name.cmp(&b.name));
+
     if !unlabelled.is_empty() {
         let names = Escaped(unlabelled.join(", "));
         Terminal::NON_INTERACTIVE.say(&format!(
@@ -201,14 +180,57 @@ pub fn select(
              {names}"
         ));
     }
-    let names = contexts.iter().map(|(name, ..)| (*name).to_owned());
-    let skipped = names
-        .filter(|name| selected.iter().all(|context| context.name != *name))
-        .collect();
-    match selected.is_empty() {
-        true => Err(SelectionError::NoMatch.into()),
-        false => Ok((selected, skipped)),
+    if selected.is_empty() {
+        return Err(SelectionError::NoMatch.into());
     }
+
+    let skipped = names
+        .into_iter()
+        .filter(|name| selected.iter().all(|context| context.name != *name))
+        .map(str::to_owned)
+        .collect();
+    Ok((selected, skipped))
+}
+
+/// The names given with `--contexts`. Fails if one of them is not among `known`.
+fn requested_names<'a>(
+    selection: &'a SelectionArgs,
+    known: &[&str],
+) -> Result<Vec<&'a str>, SelectionError> {
+    let mut names = Vec::new();
+    for value in &selection.contexts {
+        // The name of a context may itself contain a comma.
+        if known.contains(&value.as_str()) {
+            names.push(value.as_str());
+        } else {
+            names.extend(value.split(','));
+        }
+    }
+
+    if let Some(&unknown) = names.iter().find(|name| !known.contains(name)) {
+        return Err(SelectionError::UnknownContext(unknown.into()));
+    }
+    Ok(names)
+}
+
+/// Adds a context that fails with [`OpaqueUser`], unless a selected context covers the same server,
+/// as when an administrator's context shares its cluster entry.
+fn add_opaque_context(selected: &mut Vec<Context>, name: &str, server: &str) {
+    let is_covered = selected
+        .iter()
+        .filter_map(|context| context.target.as_ref().ok())
+        .any(|target| same_url(target.server.url.as_str(), server));
+    if is_covered {
+        return;
+    }
+
+    let error = OpaqueUser {
+        context: name.into(),
+    };
+    selected.push(Context {
+        name: name.into(),
+        target: Err(error.into()),
+    });
 }
 
 /// Returns every context that runs this plugin, including those that are only for break-glass.
@@ -219,7 +241,7 @@ pub fn all(kubeconfig: &Kubeconfig, env: &Environment, config_file: &ConfigFile)
     let mut contexts = Vec::new();
     for (name, context) in kubeconfig.entries(List::Contexts) {
         let user = entry(&users, &context["user"]);
-        if is_gatepass(&Value::Null, user, &[])
+        if may_use_plugin(user)
             && let Some(exec) = unwrapped_exec(user)
         {
             contexts.push(Context {
@@ -283,25 +305,25 @@ fn read_server(
             .filter(|text| !text.is_empty())
             .map(str::to_owned)
     };
-    let url = string_field(cluster, "server").and_then(|url| server_url(&url));
-    let url = url.ok_or_else(|| invalid("server"))?;
-    let ca = match (
-        string_field(cluster, "certificate-authority-data"),
-        string_field(cluster, "certificate-authority"),
-    ) {
-        (Some(data), _) => {
-            let data: String = data.split_whitespace().collect();
-            let pem = BASE64.decode(data.as_bytes());
-            Some(
-                String::from_utf8_lossy(&pem.map_err(|_| invalid("certificate-authority-data"))?)
-                    .into_owned(),
-            )
-        }
-        (None, Some(path)) => Some(read_text(Path::new(&path))?),
-        (None, None) => None,
+
+    let url = string_field(cluster, "server")
+        .and_then(|url| server_url(&url))
+        .ok_or_else(|| invalid("server"))?;
+
+    let ca = if let Some(data) = string_field(cluster, "certificate-authority-data") {
+        let data: String = data.split_whitespace().collect();
+        let pem = BASE64
+            .decode(data.as_bytes())
+            .map_err(|_| invalid("certificate-authority-data"))?;
+        Some(String::from_utf8_lossy(&pem).into_owned())
+    } else if let Some(path) = string_field(cluster, "certificate-authority") {
+        Some(read_text(Path::new(&path))?)
+    } else {
+        None
     };
     cluster["certificate-authority-data"] =
         ca.as_ref().map(|ca| BASE64.encode(ca.as_bytes())).into();
+
     Ok(Server {
         url,
         ca,
@@ -329,6 +351,7 @@ fn impersonation_headers(user: &Value, connection: &ConnectionArgs) -> Option<He
     let groups = groups
         .iter()
         .map(|group: &String| ("impersonate-group", Some(group.as_str())));
+
     let mut headers = HeaderMap::new();
     for (name, value) in user_headers.into_iter().chain(groups) {
         if let Some(value) = value.filter(|value| !value.is_empty()) {
@@ -373,12 +396,8 @@ impl Context {
         let target = self.target.as_ref()?;
         let invocation = &target.invocation;
         let run_with = async |credential: &ExecCredential| {
-            task(&Api::new(
-                &target.server,
-                credential,
-                invocation.is_direct(),
-            )?)
-            .await
+            let api = Api::new(&target.server, credential, invocation.is_direct())?;
+            task(&api).await
         };
 
         // The login's credential never replaces an emergency session.
@@ -386,8 +405,10 @@ impl Context {
             return Ok(run_with(emergency).await?);
         }
 
-        let credential = invocation.credential(services, batch).await;
-        let credential = credential.map_err(|error| Reply::from(&error))?;
+        let credential = invocation
+            .credential(services, batch)
+            .await
+            .map_err(|error| Reply::from(&error))?;
         let rejection = match run_with(&credential).await {
             Err(error) if error.has_status(StatusCode::UNAUTHORIZED) => error,
             result => return Ok(result?),

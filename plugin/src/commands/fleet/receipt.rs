@@ -127,6 +127,7 @@ impl<T> From<&Error> for Reply<T> {
             }
             _ => Outcome::Failed,
         };
+
         // The error's own hint would suggest a separate login for each issuer, but one login covers
         // all clusters that share a session.
         let next = match outcome {
@@ -228,12 +229,11 @@ pub(super) fn print_outcomes<'a, T: 'a>(
     out: &mut impl Write,
 ) -> io::Result<()> {
     let rows = rows.into_iter().map(|row| {
-        let (outcome, message) = (<&str>::from(row.reply.outcome), row.reply.message.clone());
         [
             row.cluster.clone(),
-            outcome.into(),
+            <&str>::from(row.reply.outcome).into(),
             row.time.clone(),
-            message.unwrap_or_default(),
+            row.reply.message.clone().unwrap_or_default(),
         ]
     });
     table(["CLUSTER", "OUTCOME", "TIME", "MESSAGE"], rows, out)
@@ -246,10 +246,12 @@ pub(super) fn print_failures<T>(rows: &[Row<T>], out: &mut impl Write) -> io::Re
         .iter()
         .filter(|row| !row.reply.outcome.is_success())
         .peekable();
-    match failed.peek() {
-        Some(_) => writeln!(out).and_then(|()| print_outcomes(failed, out)),
-        None => Ok(()),
+    if failed.peek().is_none() {
+        return Ok(());
     }
+
+    writeln!(out)?;
+    print_outcomes(failed, out)
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -314,23 +316,30 @@ impl<T: Serialize> Receipt<T> {
         output: OutputFormat,
         results: Results<T>,
     ) -> Self {
-        let (mut clusters, skipped) = (results.rows, results.skipped);
+        let Results {
+            rows: mut clusters,
+            skipped,
+        } = results;
         for Row { cluster, reply, .. } in &mut clusters {
             if reply.outcome == Outcome::NeedsSudo {
                 reply.next = Some(command.with_sudo(cluster, &reply.sudo_roles, connection));
             }
         }
-        let failed = clusters
+
+        let complete = clusters.iter().all(|row| row.reply.outcome.is_success());
+        let retryable: Vec<_> = clusters
             .iter()
-            .filter(|row| !row.reply.outcome.is_success());
-        let complete = failed.clone().next().is_none();
-        let retryable = failed.filter(|row| row.reply.outcome != Outcome::Refused);
-        let retryable: Vec<_> = retryable.map(|row| row.cluster.as_str()).collect();
-        let format = output
-            .to_possible_value()
-            .filter(|_| output != OutputFormat::Text);
-        let retry = command.for_contexts(&retryable, connection);
-        let retry = retry.option("output", format.as_ref().map(|format| format.get_name()));
+            .filter(|row| !row.reply.outcome.is_success() && row.reply.outcome != Outcome::Refused)
+            .map(|row| row.cluster.as_str())
+            .collect();
+
+        let mut retry = command.for_contexts(&retryable, connection);
+        if output != OutputFormat::Text
+            && let Some(format) = output.to_possible_value()
+        {
+            retry = retry.option("output", Some(format.get_name()));
+        }
+
         Self {
             command: command.to_string(),
             complete,
@@ -358,9 +367,11 @@ impl<T: Serialize> Receipt<T> {
                 Escaped(clusters.join(", "))
             ));
         }
+
         if self.complete {
             return Ok(());
         }
+
         let failed = self
             .clusters
             .iter()
@@ -424,17 +435,19 @@ mod tests {
             r#"kubectl gatepass revoke --user="-a b" --block"#,
             "1970-01-01T00:00:00Z",
         );
+        let sudo = "KUBECONFIG=file kubectl gatepass sudo --context=b --reason WHY";
+        let retry_flags = r#"--kubeconfig=file --as=admin --contexts="b,c" --output=json"#;
         let expected = json!({
             "command": command,
             "complete": false,
             "clusters": [
                 {"cluster": "a", "issuer": null, "outcome": "revoked", "time": time},
-                {"cluster": "b", "issuer": null, "outcome": "needs-sudo", "time": time, "message": "denied",
-                 "next": format!("KUBECONFIG=file kubectl gatepass sudo --context=b --reason WHY -- {command}")},
+                {"cluster": "b", "issuer": null, "outcome": "needs-sudo", "time": time,
+                 "message": "denied", "next": format!("{sudo} -- {command}")},
                 {"cluster": "c", "issuer": null, "outcome": "unconfirmed", "time": time},
             ],
             "skipped": ["d"],
-            "retry": format!(r#"{command} --kubeconfig=file --as=admin --contexts="b,c" --output=json"#),
+            "retry": format!("{command} {retry_flags}"),
         });
         assert_eq!(
             serde_json::from_slice::<serde_json::Value>(&out).unwrap(),

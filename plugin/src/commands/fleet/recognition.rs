@@ -4,24 +4,32 @@ use gatepass_api::kubeconfig::EXTENSION;
 use gatepass_client::text::server::same_url;
 use serde_json::{Value, json};
 
-use crate::clients::kubeconfig::extension;
+use crate::clients::kubeconfig::{GET_CREDENTIAL, extension};
 use crate::commands::setup::fleet::ownership::is_from_fleet;
-
-const SUBCOMMAND: &str = "get-credential";
 
 /// Whether a context with these entries connects to a cluster of a Gatepass issuer. `issuers` are
 /// the URLs of the trusted issuers.
 pub(super) fn is_gatepass(cluster: &Value, user: &Value, issuers: &[String]) -> bool {
-    let exec = &user["exec"];
-    let command = json!([exec["command"], exec["args"], exec["env"]]).to_string();
-    let command = command.to_lowercase();
-    let runs_plugin = command.contains(SUBCOMMAND)
-        && (command.contains("gatepass") || command.contains("--issuer"));
     let server = cluster["server"].as_str().unwrap_or_default();
-    runs_plugin
+
+    may_use_plugin(user)
         || extension(cluster, EXTENSION)["issuer"].is_string()
         || is_from_fleet(cluster)
         || issuers.iter().any(|issuer| same_url(issuer, server))
+}
+
+/// Whether the user entry appears to run the plugin, even through a wrapper or under another name.
+/// This is more lenient than [`uses_plugin`], because `revoke` must not overlook a cluster.
+///
+/// [`uses_plugin`]: crate::clients::kubeconfig::User::uses_plugin
+pub(super) fn may_use_plugin(user: &Value) -> bool {
+    let exec = &user["exec"];
+    let command = json!([exec["command"], exec["args"], exec["env"]])
+        .to_string()
+        .to_lowercase();
+
+    let suggests_gatepass = command.contains("gatepass") || command.contains("--issuer");
+    command.contains(GET_CREDENTIAL) && suggests_gatepass
 }
 
 /// Returns the user's `exec` section as if it ran this plugin directly. The arguments before
@@ -30,12 +38,15 @@ pub(super) fn is_gatepass(cluster: &Value, user: &Value, issuers: &[String]) -> 
 pub(super) fn unwrapped_exec(user: &Value) -> Option<Value> {
     let mut exec = user["exec"].clone();
     let args = user["exec"]["args"].as_array()?;
-    let (wrapper, own) = args.split_at(args.iter().position(|arg| arg == SUBCOMMAND)?);
+    let subcommand_index = args.iter().position(|arg| arg == GET_CREDENTIAL)?;
+    let (wrapper, own) = args.split_at(subcommand_index);
+
     let assignments = wrapper
         .iter()
         .filter_map(|arg| arg.as_str()?.split_once('='));
     let mut variables = exec["env"].as_array().cloned().unwrap_or_default();
     variables.extend(assignments.map(|(name, value)| json!({"name": name, "value": value})));
+
     exec["args"] = own.into();
     exec["env"] = variables.into();
     Some(exec)

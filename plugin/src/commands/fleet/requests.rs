@@ -1,6 +1,7 @@
 //! `requests` in many contexts.
 
 use std::io::Write;
+use std::{array, iter};
 
 use gatepass_api::sudo::SudoRequest;
 use gatepass_client::auth::batch::Batch;
@@ -17,6 +18,9 @@ use crate::commands::get_credential::invocation::Services;
 use crate::commands::sudo::list;
 use crate::output::table;
 
+/// The number of columns in the table for a single context.
+const COLUMNS: usize = list::HEADER.len();
+
 #[derive(Serialize)]
 struct Requests {
     requests: Vec<SudoRequest>,
@@ -29,6 +33,7 @@ pub fn requests(
 ) -> Result<(), Error> {
     let connection = ConnectionArgs::default();
     let results = fleet.run_task(&command.selection, &connection, list_in_context)?;
+
     let receipt = Receipt::new(
         CommandLine::new("requests"),
         &connection,
@@ -39,6 +44,7 @@ pub fn requests(
         let mut requests: Vec<_> = items_by_cluster(rows, |listed| &listed.requests).collect();
         // Print the newest request last, next to the prompt.
         requests.sort_by_key(|(_, request)| &request.asked);
+
         let lines = requests
             .into_iter()
             .map(|(cluster, request)| prepend(cluster, list::cells(request)));
@@ -64,6 +70,7 @@ async fn list_in_context(
     }
 }
 
-fn prepend<T>(cluster: T, [a, b, c, d, e, f, g, h]: [T; 8]) -> [T; 9] {
-    [cluster, a, b, c, d, e, f, g, h]
+fn prepend<T>(cluster: T, cells: [T; COLUMNS]) -> [T; COLUMNS + 1] {
+    let mut row = iter::once(cluster).chain(cells);
+    array::from_fn(|_| row.next().expect("the row has a cell for each column"))
 }

@@ -71,60 +71,21 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
     let targets = targets(&command.target)?;
     let revocations = targets
         .iter()
-        .map(|target| build_revocation(command, target, fleet.clock.now()));
-    let revocations: Vec<_> = revocations.collect::<Result<_, _>>()?;
+        .map(|target| build_revocation(command, target, fleet.clock.now()))
+        .collect::<Result<Vec<_>, _>>()?;
     let is_own_session = own_session::is_target(&targets, fleet.env, fleet.clock.now());
-    let mut results = fleet.run(
-        &command.selection,
-        &command.connection,
-        async |api: &Api| {
-            if let Some(why) = typed::refusal(command, &targets) {
-                return Ok(Reply::failure(Outcome::Refused, why, None));
-            }
-            let creation = create(api, &revocations, &[], command.dry_run);
-            if !is_own_session || command.dry_run {
-                creation.await?;
-            } else if !self_revocation::create(api, creation).await? {
-                return Ok(Reply::failure(
-                    Outcome::Forbidden,
-                    own_session::ALREADY_REFUSED.into(),
-                    None,
-                ));
-            }
-            if command.dry_run {
-                return Ok(Reply::new(Outcome::Validated, affected(&revocations)));
-            }
-            let report = confirm(api, &revocations, &[], command.exact, CONFIRMATION_TIMEOUT).await;
-            Ok(reply(&revocations, report))
-        },
-    )?;
+
+    let task = async |api: &Api| {
+        revoke_in_cluster(api, command, &targets, &revocations, is_own_session).await
+    };
+    let mut results = fleet.run(&command.selection, &command.connection, task)?;
     let accounts = accounts::spread(command, &revocations[0], fleet, &mut results.rows)?;
+
     let is_unknown = is_unknown_everywhere(&results.rows);
-    for Row { cluster, reply, .. } in &mut results.rows {
-        if is_own_session
-            && reply.outcome == Outcome::Unconfirmed
-            && reply
-                .message
-                .as_deref()
-                .is_some_and(own_session::says_revoked)
-        {
-            reply.outcome = Outcome::Revoked;
-            reply.message = Some("the cluster now refuses this emergency session".into());
-        }
-        if is_unknown && command.require_known && reply.outcome == Outcome::Revoked {
-            reply.outcome = Outcome::NotSeen;
-        }
-        if let (Outcome::ProbablyMissed, Some(details)) = (reply.outcome, &reply.details) {
-            let select_context =
-                |line: CommandLine| line.for_contexts(&[cluster], &command.connection);
-            reply.next = Some(report::missed_hint(
-                command,
-                &[&*details.other_spellings, &details.own_ids].concat(),
-                details.has_skipped_account(),
-                select_context,
-            ));
-        }
+    for row in &mut results.rows {
+        finish_row(row, command, is_own_session, is_unknown);
     }
+
     let command_line = report::command_line(command, &command.target)
         .flag("exact", command.exact)
         .flag("dry-run", command.dry_run);
@@ -148,6 +109,7 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
         let clusters = Escaped(clusters.join(", "));
         fleet.ui.say(&format!("WARNING, for {clusters}: {warning}"));
     }
+
     let is_partial = result.is_err()
         && receipt
             .clusters
@@ -159,6 +121,7 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
                   clusters.",
         );
     }
+
     if result.is_ok() && !command.dry_run && output == OutputFormat::Text {
         let login_note = report::new_logins_note(&targets, command.block);
         fleet.ui.say(&format!(
@@ -166,6 +129,74 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
         ));
     }
     result
+}
+
+async fn revoke_in_cluster(
+    api: &Api,
+    command: &RevokeArgs,
+    targets: &[Target],
+    revocations: &[Revocation],
+    is_own_session: bool,
+) -> Result<Reply<AffectedRevocations>, ApiError> {
+    if let Some(why) = typed::refusal(command, targets) {
+        return Ok(Reply::failure(Outcome::Refused, why, None));
+    }
+
+    let creation = create(api, revocations, &[], command.dry_run);
+    if command.dry_run {
+        creation.await?;
+        return Ok(Reply::new(Outcome::Validated, affected(revocations)));
+    }
+
+    if is_own_session {
+        let was_accepted = self_revocation::create(api, creation).await?;
+        if !was_accepted {
+            let message = own_session::ALREADY_REFUSED.into();
+            return Ok(Reply::failure(Outcome::Forbidden, message, None));
+        }
+    } else {
+        creation.await?;
+    }
+
+    let report = confirm(api, revocations, &[], command.exact, CONFIRMATION_TIMEOUT).await;
+    Ok(reply(revocations, report))
+}
+
+/// Sets a cluster's final outcome and next step, once all clusters have responded.
+fn finish_row(
+    row: &mut Row<AffectedRevocations>,
+    command: &RevokeArgs,
+    is_own_session: bool,
+    is_unknown: bool,
+) {
+    let Row { cluster, reply, .. } = row;
+
+    if is_own_session
+        && reply.outcome == Outcome::Unconfirmed
+        && reply
+            .message
+            .as_deref()
+            .is_some_and(own_session::says_revoked)
+    {
+        reply.outcome = Outcome::Revoked;
+        reply.message = Some("the cluster now refuses this emergency session".into());
+    }
+
+    if is_unknown && command.require_known && reply.outcome == Outcome::Revoked {
+        reply.outcome = Outcome::NotSeen;
+    }
+
+    if reply.outcome == Outcome::ProbablyMissed
+        && let Some(details) = &reply.details
+    {
+        let select_context = |line: CommandLine| line.for_contexts(&[cluster], &command.connection);
+        reply.next = Some(report::missed_hint(
+            command,
+            &[&*details.other_spellings, &details.own_ids].concat(),
+            details.has_skipped_account(),
+            select_context,
+        ));
+    }
 }
 
 /// Whether the revocation is in effect somewhere, but no cluster has seen its target in any
@@ -202,15 +233,15 @@ async fn create(
 ) -> Result<(), ApiError> {
     let dry_run = if is_dry_run { "&dryRun=All" } else { "" };
     let path = revocations_path(&format!("?fieldValidation=Strict{dry_run}"));
+
     for revocation in revocations {
-        match api
-            .send(Method::POST, &path, Some(&to_object(revocation, accounts)))
-            .await
-        {
+        let object = to_object(revocation, accounts);
+        match api.send(Method::POST, &path, Some(&object)).await {
+            Ok(_) => {}
             // The name is random, so a conflict means that this command already created the object,
             // either in an earlier attempt or through another context for the same cluster.
             Err(error) if error.has_status(StatusCode::CONFLICT) => {}
-            created => drop(created?),
+            Err(error) => return Err(error),
         }
     }
     Ok(())
@@ -245,6 +276,7 @@ fn reply(revocations: &[Revocation], report: Report) -> Reply<AffectedRevocation
         report: Some(report.clone()),
         ..affected(revocations)
     };
+
     let mut notes = Vec::new();
     match report.account_report {
         AccountReport::Notes(lines) => notes = lines,
@@ -254,6 +286,7 @@ fn reply(revocations: &[Revocation], report: Report) -> Reply<AffectedRevocation
         AccountReport::Warning(_) => {}
     }
     notes.extend(report.open_streams);
+
     let (outcome, notes) = match report.verdict {
         Verdict::Revoked => (Outcome::Revoked, notes),
         Verdict::NotSeen(note) => {
@@ -271,8 +304,11 @@ fn reply(revocations: &[Revocation], report: Report) -> Reply<AffectedRevocation
         ),
         Verdict::Refused(why) => (Outcome::Refused, vec![why]),
     };
+
     let mut reply = Reply::new(outcome, details);
-    reply.message = (!notes.is_empty()).then(|| notes.join(" "));
+    if !notes.is_empty() {
+        reply.message = Some(notes.join(" "));
+    }
     reply
 }
 
@@ -297,6 +333,7 @@ async fn settled_statuses(
         if Instant::now() >= deadline {
             return Ok(statuses);
         }
+
         sleep(interval).await;
         interval = MAX_POLL_INTERVAL.min(interval * 2);
     }
@@ -307,6 +344,7 @@ async fn read_statuses(api: &Api, revocations: &[Revocation]) -> Result<Vec<Stat
     for Revocation { metadata, spec, .. } in revocations {
         let path = revocations_path(&format!("/{}", metadata.name));
         let stored: Value = api.get(&path).await.map_err(|error| error.to_string())?;
+
         let blocks_issuance = stored["spec"]["blockIssuance"] == true;
         if stored["spec"]["target"] != json!(spec.target) || blocks_issuance != spec.block_issuance
         {
@@ -330,29 +368,29 @@ pub fn unrevoke(
         let is_named = |given: &String| given == name || companion_name(given) == *name;
         command.names.iter().any(is_named) || wanted.contains(&item["spec"]["target"])
     };
+
     let results = fleet.run(
         &command.selection,
         &command.connection,
         async |api: &Api| delete(api, matches).await,
     )?;
-    if results
+
+    let found_nothing = results
         .rows
         .iter()
-        .all(|row| row.reply.outcome == Outcome::NotFound)
-    {
+        .all(|row| row.reply.outcome == Outcome::NotFound);
+    if found_nothing {
         typed::check_targets(&targets).map_err(RevocationError::MistypedTarget)?;
         fleet
             .ui
             .say("WARNING: nothing was deleted, because no cluster has a matching revocation");
     }
+
     let command_line =
         with_target_flags(CommandLine::new("unrevoke"), &command.target).arguments(&command.names);
     let output = command.output.unwrap_or(OutputFormat::Text);
-    Receipt::new(command_line, &command.connection, output, results).print(
-        fleet.ui,
-        out,
-        |rows, out| print_outcomes(rows, out),
-    )
+    let receipt = Receipt::new(command_line, &command.connection, output, results);
+    receipt.print(fleet.ui, out, |rows, out| print_outcomes(rows, out))
 }
 
 async fn delete(
@@ -360,21 +398,23 @@ async fn delete(
     matches: impl Fn(&String, &Value) -> bool,
 ) -> Result<Reply<AffectedRevocations>, ApiError> {
     let List { items } = api.get(&revocations_path("")).await?;
+
     let mut revocations = Vec::new();
     for item in &items {
         let name = item["metadata"]["name"].as_str().map(str::to_owned);
         let Some(name) = name.filter(|name| matches(name, item)) else {
             continue;
         };
-        match api
-            .send(Method::DELETE, &revocations_path(&format!("/{name}")), None)
-            .await
-        {
+
+        let path = revocations_path(&format!("/{name}"));
+        match api.send(Method::DELETE, &path, None).await {
+            Ok(_) => {}
             Err(error) if error.has_status(StatusCode::NOT_FOUND) => {}
-            deleted => drop(deleted?),
+            Err(error) => return Err(error),
         }
         revocations.push(name);
     }
+
     let outcome = if revocations.is_empty() {
         Outcome::NotFound
     } else {
@@ -397,7 +437,8 @@ mod tests {
     /// A stored revocation with these conditions, each a type and a reason.
     fn stored(user: &str, conditions: &[(&str, &str)]) -> (u16, Value) {
         let conditions = conditions.iter().map(|(kind, reason)| {
-            json!({"type": kind, "status": "True", "reason": reason, "message": r#"[{"user": "Alice"}]"#})
+            let message = r#"[{"user": "Alice"}]"#;
+            json!({"type": kind, "status": "True", "reason": reason, "message": message})
         });
         let status = json!({"conditions": conditions.collect::<Value>()});
         (
@@ -458,7 +499,10 @@ mod tests {
     #[test]
     fn receipt_says_that_direct_mode_leaves_streams_open() {
         for reason in ["Checked", "UnknownName"] {
-            let conditions = json!([{"type": "Accepted", "reason": reason}, {"type": "StreamsClosed", "message": "not closed"}]);
+            let conditions = json!([
+                {"type": "Accepted", "reason": reason},
+                {"type": "StreamsClosed", "message": "not closed"},
+            ]);
             let status = serde_json::from_value(json!({"conditions": conditions})).unwrap();
             let reply = reply(
                 &revocations(),

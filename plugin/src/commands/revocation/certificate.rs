@@ -70,13 +70,15 @@ fn session_of_token(token: &str, certificate: &X509Certificate<'_>) -> Option<Ta
         let claims: Value = serde_json::from_slice(&decode(bearer.split('.').next()?)?).ok()?;
         return session_target(claims["marker"].as_str()?);
     }
+
     // A gateway token is itself an X.509 certificate, with the session marker among its groups.
     let der = decode(token)?;
     let (_, token) = parse_x509_certificate(&der).ok()?;
-    let has_same_key = token.public_key() == certificate.public_key();
-    groups(&token)
-        .find_map(session_target)
-        .filter(|_| has_same_key)
+    if token.public_key() != certificate.public_key() {
+        return None;
+    }
+
+    groups(&token).find_map(session_target)
 }
 
 fn groups<'a>(certificate: &'a X509Certificate<'_>) -> impl Iterator<Item = &'a str> {
@@ -85,9 +87,8 @@ fn groups<'a>(certificate: &'a X509Certificate<'_>) -> impl Iterator<Item = &'a 
 }
 
 fn session_target(session_marker: &str) -> Option<Target> {
-    Some(Target::Session(
-        Marker::parse(session_marker)?.session.into(),
-    ))
+    let marker = Marker::parse(session_marker)?;
+    Some(Target::Session(marker.session.into()))
 }
 
 #[cfg(test)]

@@ -20,12 +20,13 @@ pub const ALREADY_REFUSED: &str = "the cluster already refuses this context's cr
 
 /// Whether the only target is the certificate of an emergency session that is open on this machine.
 pub fn is_target(targets: &[Target], env: &Environment, now: OffsetDateTime) -> bool {
-    let ([Target::CredentialId(id)], Ok(paths)) = (
-        targets,
-        Paths::from_env(|name| env.var(name).map(PathBuf::from)),
-    ) else {
+    let [Target::CredentialId(id)] = targets else {
         return false;
     };
+    let Ok(paths) = Paths::from_env(|name| env.var(name).map(PathBuf::from)) else {
+        return false;
+    };
+
     let sessions = EmergencySessionStore::new(&paths).list(now);
     sessions
         .open

@@ -21,6 +21,7 @@ pub fn missed_message(others: &[Target], has_skipped_account: bool) -> String {
     } else {
         ""
     };
+
     format!(
         "the user may still have access: {cause}the issuer has also seen {}, which is not revoked \
          as strictly",
@@ -109,8 +110,11 @@ fn target_args(target: &Target) -> RevocationTargetArgs {
 /// Tells the operator whether the target can still log in or get a certificate, and how to prevent
 /// that.
 pub fn new_logins_note(targets: &[Target], block: bool) -> &'static str {
+    if block {
+        return "New logins are blocked.";
+    }
+
     match targets.last() {
-        _ if block => "New logins are blocked.",
         Some(Target::Session(_)) => {
             "New logins still work. To block them: kubectl gatepass revoke --user NAME --block"
         }
@@ -118,7 +122,7 @@ pub fn new_logins_note(targets: &[Target], block: bool) -> &'static str {
             "The certificate's session can still get a new certificate. To prevent that: kubectl \
              gatepass revoke --session ID"
         }
-        _ => {
+        Some(Target::User(_) | Target::Subject(_) | Target::Uid(_) | Target::Group(_)) | None => {
             "New logins (kubectl gatepass login) are allowed again after one minute. To block \
              them, repeat the command with --block"
         }

@@ -65,6 +65,7 @@ pub(super) fn spread(
     if receivers.is_empty() {
         return Ok(accounts);
     }
+
     for (source, account) in &spread.reports {
         let line = format!("Account from {source}: {}", account.account());
         fleet.ui.say(&Escaped(line).to_string());
@@ -78,6 +79,7 @@ pub(super) fn spread(
         let results = fleet.run(&selection, &command.connection, async |api: &Api| {
             block_accounts(api, block, &accounts, own_provider, command.exact).await
         })?;
+
         // Both lists are sorted by the name of the context.
         for (row, mut new_row) in receivers.into_iter().zip(results.rows) {
             new_row.reply.details = new_row.reply.details.or(row.reply.details.take());
@@ -100,7 +102,9 @@ async fn block_accounts(
     is_exact: bool,
 ) -> Result<Reply<AffectedRevocations>, ApiError> {
     let own_ids = own_ids(api).await?;
-    let (mut skipped, mut others) = (Vec::new(), Vec::new());
+
+    let mut skipped = Vec::new();
+    let mut others = Vec::new();
     for reported in accounts {
         let account = reported.account();
         let is_other_provider = own_provider.is_some_and(|own| own != account.provider);
@@ -143,9 +147,10 @@ async fn block_accounts(
 async fn own_ids(api: &Api) -> Result<Vec<String>, ApiError> {
     let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
     let path = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
-    let review: Value =
-        serde_json::from_slice(&api.send(Method::POST, path, Some(&review)).await?)?;
-    let user = &review["status"]["userInfo"];
+    let body = api.send(Method::POST, path, Some(&review)).await?;
+    let response: Value = serde_json::from_slice(&body)?;
+    let user = &response["status"]["userInfo"];
+
     // The session marker is a group in direct mode, and an extra attribute behind the gateway.
     let lists = [&user["groups"], &user["extra"]["gatepass.dev/session"]];
     let values = lists.into_iter().filter_map(Value::as_array).flatten();
