@@ -125,11 +125,13 @@ pub async fn doctor(
     if let (Some(context), Ok(config), Ok(trusted)) = (&command.context, &config, &mut trusted) {
         retain_issuer_of(context, config, settings, trusted);
     }
+
     let mut results = vec![check_keyring(
         settings.store(paths),
         trusted.as_deref().unwrap_or_default(),
     )];
     results.extend(agent::check(settings).await);
+
     let store = settings.store(paths).ok();
     let mut gateways = Vec::new();
     match &trusted {
@@ -141,6 +143,7 @@ pub async fn doctor(
         }
         Err(error) => results.push(CheckResult::error("issuer", error)),
     }
+
     let trusted = trusted.as_deref().unwrap_or_default();
     if let Some(store) = &store {
         let is_off = |trusted| {
@@ -151,24 +154,27 @@ pub async fn doctor(
         let renewing = trusted.iter().filter(|trusted| !is_off(*trusted));
         results.extend(renewing.flat_map(|trusted| renewal::check(trusted, store, now)));
     }
+
     // The kubeconfig check skips issuers without a session, because running kubectl for them would
     // open a browser.
-    let logged_in_issuers = trusted
+    let logged_in_issuers: Vec<_> = trusted
         .iter()
-        .filter(|trusted| !sessions_by_profile(trusted, store.as_ref(), now).is_empty());
-    let logged_in_issuers: Vec<_> = logged_in_issuers
+        .filter(|trusted| !sessions_by_profile(trusted, store.as_ref(), now).is_empty())
         .map(|trusted| trusted.url.as_str())
         .collect();
+
     let kit_statuses = check_online(settings, env, paths).await;
-    let kits = (kit_statuses.iter().flatten()).filter_map(|health| health.kit.as_ref().ok());
-    let break_glass_servers: Vec<_> = kits
+    let break_glass_servers: Vec<_> = kit_statuses
+        .iter()
+        .flatten()
+        .filter_map(|health| health.kit.as_ref().ok())
         .filter_map(|kit| kit.server().filter(|server| server.issuer.is_none()))
         .map(|server| server.url.as_str())
         .collect();
-    let certificate_gateways = gateways
+
+    let certificate_gateways: Vec<_> = gateways
         .iter()
-        .filter(|(_, gateway)| gateway.certificate_alone);
-    let certificate_gateways: Vec<_> = certificate_gateways
+        .filter(|(_, gateway)| gateway.certificate_alone)
         .map(|(issuer, _)| issuer.url.clone())
         .collect();
     let local_state = kubeconfig::LocalState {
@@ -179,6 +185,7 @@ pub async fn doctor(
         certificate_gateways: &certificate_gateways,
         search_path: env.var("PATH").unwrap_or_default(),
     };
+
     // Check the kubeconfig first. That check runs kubectl, which obtains a token, and the gateway
     // check needs the token's size.
     let kubeconfig_results = kubeconfig::check(&config, &local_state).await;
@@ -195,6 +202,7 @@ pub async fn doctor(
         });
     results.extend(gateway_checks.await.into_iter().flatten());
     results.extend(kubeconfig_results);
+
     let emergency_sessions = EmergencySessionStore::new(paths).list(now);
     results.extend(match &kit_statuses {
         Ok(kit_statuses) => break_glass::check(kit_statuses, &emergency_sessions, now),
@@ -204,15 +212,17 @@ pub async fn doctor(
             "make sure that this path exists and that you can read it",
         )],
     });
+
     print(&results, command.format.output, out)?;
-    match results
+
+    let failed = results
         .iter()
         .filter(|result| result.state == CheckStatus::Failed)
-        .count()
-    {
-        0 => Ok(()),
-        failed => Err(ChecksFailed(failed).into()),
+        .count();
+    if failed > 0 {
+        return Err(ChecksFailed(failed).into());
     }
+    Ok(())
 }
 
 /// Leaves only the issuer that a context uses, if that is among `trusted`.
@@ -222,12 +232,10 @@ fn retain_issuer_of(
     settings: &Settings,
     trusted: &mut Vec<TrustedIssuer>,
 ) {
-    let entry = config.contexts.iter().find(|entry| entry.name == context);
-    let entries = entry.and_then(|entry| config.user_and_cluster(&entry.context));
-    let url = entries
-        .and_then(|(user, cluster)| user.issuer(cluster).or(settings.file.issuer.as_deref()));
-    if let Some(issuer) =
-        url.and_then(|url| trusted.iter().find(|issuer| same_url(&issuer.url, url)))
+    if let Some(entry) = config.contexts.iter().find(|entry| entry.name == context)
+        && let Some((user, cluster)) = config.user_and_cluster(&entry.context)
+        && let Some(url) = user.issuer(cluster).or(settings.file.issuer.as_deref())
+        && let Some(issuer) = trusted.iter().find(|issuer| same_url(&issuer.url, url))
     {
         *trusted = vec![issuer.clone()];
     }
@@ -244,21 +252,23 @@ fn check_keyring(store: Result<Store, StoreError>, issuers: &[TrustedIssuer]) ->
                 store.find(&issuer.identity_provider.session_entry(profile))?;
             }
         }
+
         let entry = Entry::Probe;
         store.save(&entry, b"trial", None)?;
         let found = store.find(&entry)?;
         store.delete(&entry)?;
-        Ok(found.map(|found| (found.secret.as_slice() == b"trial", found.backend)))
+
+        let intact = found.filter(|found| found.secret.as_slice() == b"trial");
+        Ok(intact.map(|found| found.backend))
     });
+
     match result {
-        Ok(Some((true, backend @ (store::KERNEL | store::MEMORY)))) => CheckResult::ok(
+        Ok(Some(backend @ (store::KERNEL | store::MEMORY))) => CheckResult::ok(
             CHECK,
             format!("sessions are stored in {backend} and are lost on restart"),
         ),
-        Ok(Some((true, backend))) => {
-            CheckResult::ok(CHECK, format!("sessions are stored in {backend}"))
-        }
-        Ok(_) => CheckResult::failed(
+        Ok(Some(backend)) => CheckResult::ok(CHECK, format!("sessions are stored in {backend}")),
+        Ok(None) => CheckResult::failed(
             CHECK,
             "a test entry was written to the keyring, but could not be read back",
             "choose a different keyring with `store:` in ~/.config/gatepass/config.yaml",
@@ -275,10 +285,8 @@ fn sessions_by_profile<'a>(
 ) -> BTreeMap<&'a str, Session> {
     let session = |profile: &'a String| {
         let entry = trusted.identity_provider.session_entry(profile);
-        Some((
-            profile.as_str(),
-            stored_session(store?, &entry, now).ok()?.0?,
-        ))
+        let (session, _) = stored_session(store?, &entry, now).ok()?;
+        Some((profile.as_str(), session?))
     };
     trusted.profiles().filter_map(session).collect()
 }
@@ -292,8 +300,11 @@ fn print(results: &[CheckResult], output: OutputFormat, out: &mut impl Write) ->
                 CheckStatus::Failed => "FAILED",
                 CheckStatus::Unknown => "unknown",
             };
-            let hint = result.hint.as_ref().map(|hint| format!("; next: {hint}"));
-            let hint = hint.unwrap_or_default();
+            let hint = result
+                .hint
+                .as_ref()
+                .map(|hint| format!("; next: {hint}"))
+                .unwrap_or_default();
             writeln!(
                 out,
                 "{state:<9}{:<13}{}{hint}",

@@ -27,9 +27,11 @@ pub(super) async fn check(settings: &Settings) -> Vec<CheckResult> {
             )),
         ),
     };
+
     let Some(fingerprint) = &settings.file.session_key else {
         return keys.iter().map(describe_key).collect();
     };
+
     if let Some(key) = keys
         .iter()
         .find(|key| key.fingerprint == *fingerprint && key.point.is_some())
@@ -43,6 +45,7 @@ pub(super) async fn check(settings: &Settings) -> Vec<CheckResult> {
             ),
         )];
     }
+
     let failure = failure.unwrap_or_else(|| to_failure(AgentError::NoKey(fingerprint.clone())));
     [failure]
         .into_iter()
@@ -55,31 +58,30 @@ pub(super) async fn check(settings: &Settings) -> Vec<CheckResult> {
 /// the key's comment, so this matches the labels that OpenSC and YKCS11 use for that slot.
 fn piv_slot_warning(key: &Key) -> &'static str {
     let labels = ["SIGN pubkey", "for Digital Signature"];
-    match labels.iter().any(|label| key.comment.contains(label)) {
-        true => {
-            " (but OpenSSH's agent cannot sign with PIV slot 9c, which needs the PIN every time: \
-             use slot 9a)"
-        }
-        false => "",
+    if labels.iter().any(|label| key.comment.contains(label)) {
+        " (but OpenSSH's agent cannot sign with PIV slot 9c, which needs the PIN every time: \
+         use slot 9a)"
+    } else {
+        ""
     }
 }
 
 fn describe_key(key: &Key) -> CheckResult {
-    let verdict = match &key.kind {
-        _ if key.point.is_some() => format!(
+    let verdict = if key.point.is_some() {
+        format!(
             "is supported{}; to use it, add this to ~/.config/gatepass/config.yaml: sessionKey: {}",
             piv_slot_warning(key),
             key.fingerprint
-        ),
-        kind if kind.starts_with("sk-") => {
-            "is not supported: FIDO keys can sign only for SSH. Use the device's PIV application"
-                .into()
-        }
-        kind => format!(
+        )
+    } else if key.kind.starts_with("sk-") {
+        "is not supported: FIDO keys can sign only for SSH. Use the device's PIV application".into()
+    } else {
+        format!(
             "is not supported: its type is {}, but ECDSA P-256 is required",
-            Escaped(kind)
-        ),
+            Escaped(&key.kind)
+        )
     };
+
     CheckResult::ok(
         CHECK,
         format!(

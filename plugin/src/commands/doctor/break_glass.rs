@@ -23,6 +23,7 @@ pub(super) fn check(
             "kubectl gatepass break-glass status",
         ));
     }
+
     for session in &sessions.open {
         results.push(CheckResult::warning(
             CHECK,
@@ -30,6 +31,7 @@ pub(super) fn check(
             "when you no longer need it, run: kubectl gatepass break-glass close",
         ));
     }
+
     for health in kit_statuses {
         let findings = health.findings(now);
         if let Ok(kit) = &health.kit {
@@ -49,6 +51,7 @@ pub(super) fn check(
                 None => {}
             }
         }
+
         results.extend(findings.into_iter().map(|finding| match finding.severity {
             Severity::Failed => CheckResult::failed(CHECK, finding.message, finding.remedy),
             Severity::Warning => CheckResult::warning(CHECK, finding.message, finding.remedy),
@@ -57,5 +60,6 @@ pub(super) fn check(
             }
         }));
     }
+
     results
 }

@@ -37,11 +37,13 @@ pub(super) async fn check(
         token_bytes: store.and_then(|store| largest_token_size(issuer, store)),
         route: route.as_ref(),
     };
+
     let unknown = |cause: &str, hint| {
         let message =
             format!("cannot check whether a proxy interferes with requests to {url}: {cause}");
         CheckResult::unknown(CHECK, message, hint)
     };
+
     let result = match tokio::time::timeout(PROBE_TIMEOUT, target.diagnose(settings)).await {
         Ok(Ok(Some(Diagnosis::Passthrough))) => {
             CheckResult::ok(CHECK, format!("{url}: no proxy terminates or inspects TLS"))
@@ -57,11 +59,13 @@ pub(super) async fn check(
             )
         }
         Ok(Ok(Some(Diagnosis::Terminated { problems, .. }))) => {
-            let to_result = |problem| match (problem, target.explain(problem)) {
-                (&Problem::WebSocketDropped, (message, hint)) => {
+            let to_result = |problem: &Problem| {
+                let (message, hint) = target.explain(problem);
+                if matches!(problem, Problem::WebSocketDropped) {
                     CheckResult::warning(CHECK, message, hint)
+                } else {
+                    CheckResult::failed(CHECK, message, hint)
                 }
-                (_, (message, hint)) => CheckResult::failed(CHECK, message, hint),
             };
             return problems.iter().map(to_result).collect();
         }

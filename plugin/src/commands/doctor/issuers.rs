@@ -54,21 +54,47 @@ pub(super) async fn check<'a>(
             gateways: Vec::new(),
         };
     }
+
     let issuers = for_each_cluster(trusted, async |trusted| {
         let (result, response) = check_issuer(trusted, settings, store, clock).await;
         (unused.downgrade(result, [trusted]), response)
     })
     .await;
-    // One line for each identity provider, even if several clusters share it.
-    let idps: BTreeMap<_, _> = trusted
+
+    let (mut results, responses): (Vec<_>, Vec<_>) = issuers.into_iter().unzip();
+    let offsets = responses
         .iter()
-        // Skip this check for a workload, whose identity provider has no login page.
-        .filter(|_| settings.workload.is_none())
+        .flatten()
+        .map(|response| (response.issuer.url.as_str(), response.offset));
+    results.push(check_clock(&offsets.collect::<Vec<_>>()));
+
+    // A workload's identity provider has no login page.
+    if settings.workload.is_none() {
+        results.extend(check_identity_providers(trusted, unused, settings).await);
+    }
+
+    let gateways = responses
+        .into_iter()
+        .flatten()
+        .filter_map(|response| Some((response.issuer, response.gateway?)))
+        .collect();
+    Report { results, gateways }
+}
+
+/// Returns one result for each identity provider, even if several clusters share it.
+async fn check_identity_providers(
+    trusted: &[TrustedIssuer],
+    unused: &UnusedIssuers,
+    settings: &Settings,
+) -> Vec<CheckResult> {
+    let by_client: BTreeMap<_, _> = trusted
+        .iter()
         .map(|trusted| &trusted.identity_provider)
         .map(|idp| ((&idp.issuer, &idp.client_id), idp))
         .collect();
-    let idps: Vec<_> = idps.into_values().collect();
-    let idps = for_each_cluster(&idps, async |idp| {
+    let idps: Vec<_> = by_client.into_values().collect();
+
+    for_each_cluster(&idps, async |idp| {
         let discover = async {
             let ca = idp.ca(settings)?;
             Provider::discover(idp, settings.trust(ca.as_deref())).await?;
@@ -78,23 +104,11 @@ pub(super) async fn check<'a>(
             ))
         };
         let result = run_probe("idp", &idp.issuer, discover).await;
+
         let uses_idp = |issuer: &&TrustedIssuer| issuer.identity_provider.shares_session_with(idp);
         unused.downgrade(result, trusted.iter().filter(uses_idp))
     })
-    .await;
-    let (mut results, responses): (Vec<_>, Vec<_>) = issuers.into_iter().unzip();
-    let offsets = responses
-        .iter()
-        .flatten()
-        .map(|response| (response.issuer.url.as_str(), response.offset));
-    results.push(check_clock(&offsets.collect::<Vec<_>>()));
-    results.extend(idps);
-    let gateways = responses.into_iter().flatten();
-    let gateways = gateways.filter_map(|response| Some((response.issuer, response.gateway?)));
-    Report {
-        results,
-        gateways: gateways.collect(),
-    }
+    .await
 }
 
 async fn check_issuer<'a>(
@@ -109,10 +123,10 @@ async fn check_issuer<'a>(
         let parsed = IssuerUrl::parse(url)?;
         let ca = trusted.certificate_authority.as_deref();
         let client = IssuerClient::new(&parsed, settings.trust(ca), None, clock)?;
+
         let discovered = client.discovery().await;
-        if discovered
-            .as_ref()
-            .is_err_and(|error| error.is_unknown_ca())
+        if let Err(error) = &discovered
+            && error.is_unknown_ca()
             && let Some(interception) = Interception::detect(url, ca).await
         {
             return Ok(CheckResult::failed(
@@ -121,12 +135,14 @@ async fn check_issuer<'a>(
                 interception.hint(),
             ));
         }
+
         let (discovery, offset) = discovered?;
         response = Some(IssuerResponse {
             issuer: trusted,
             offset,
             gateway: discovery.gateway,
         });
+
         let scopes = &trusted_issuers::check_pins(trusted, &parsed, &discovery.cluster)?.scopes;
         let sessions = sessions_by_profile(trusted, store, clock.now());
         let outdated_session = sessions
@@ -149,6 +165,7 @@ async fn check_issuer<'a>(
             }
         })
     };
+
     let line = run_probe("issuer", url, probe).await;
     (line, response)
 }
@@ -185,9 +202,11 @@ fn check_clock(offsets: &[(&str, Duration)]) -> CheckResult {
             None,
         );
     };
+
     if offset.abs() <= MAX_CLOCK_SKEW {
         return CheckResult::ok(CHECK, format!("in sync with {url}"));
     }
+
     CheckResult::warning(
         CHECK,
         format!(

@@ -51,12 +51,16 @@ pub(super) async fn check(
             return vec![CheckResult::unknown(CHECK, error.to_string(), None)];
         }
     };
-    let plugin_contexts = config.contexts.iter().filter_map(|entry| {
-        let (user, cluster) = config.user_and_cluster(&entry.context)?;
-        user.uses_plugin()
-            .then_some((entry.name.as_str(), user, cluster))
-    });
-    let mut plugin_contexts: Vec<_> = plugin_contexts.collect();
+
+    let mut plugin_contexts = Vec::new();
+    for entry in &config.contexts {
+        if let Some((user, cluster)) = config.user_and_cluster(&entry.context)
+            && user.uses_plugin()
+        {
+            plugin_contexts.push((entry.name.as_str(), user, cluster));
+        }
+    }
+
     if let Some(context) = local_state.context {
         plugin_contexts.retain(|(name, ..)| *name == context);
         if plugin_contexts.is_empty() {
@@ -71,6 +75,7 @@ pub(super) async fn check(
             )];
         }
     }
+
     if plugin_contexts.is_empty() {
         return vec![CheckResult::warning(
             CHECK,
@@ -78,19 +83,20 @@ pub(super) async fn check(
             SETUP_HINT,
         )];
     }
-    let tested_contexts = plugin_contexts.into_iter().filter(|(_, user, cluster)| {
+
+    plugin_contexts.retain(|(_, user, cluster)| {
         let uses_gateway = user
             .issuer(cluster)
             .is_some_and(|issuer| cluster.is_behind(issuer));
-        uses_gateway
-            || !local_state
-                .break_glass_servers
-                .contains(&cluster.server.as_str())
+        let is_break_glass_server = local_state
+            .break_glass_servers
+            .contains(&cluster.server.as_str());
+        uses_gateway || !is_break_glass_server
     });
-    let tested_contexts: Vec<_> = tested_contexts.collect();
+
     let results = for_each_cluster_up_to(
         MAX_HEAVY_CHECKS,
-        &tested_contexts,
+        &plugin_contexts,
         async |&(name, user, cluster)| {
             let line = check_context(name, user, cluster, local_state).await;
             let line = suggest_upgrade(line, user, cluster, local_state.certificate_gateways);
@@ -128,49 +134,55 @@ async fn check_context(
             .contains(&issuer.trim_end_matches('/'))
     };
     let escaped_name = Escaped(name);
+
     if let Some(credential) = other_credential(user) {
         let message = format!(
             "context {escaped_name}: its user also has {credential}, and kubectl uses that instead \
              of kubectl-gatepass"
         );
-        CheckResult::failed(
+        return CheckResult::failed(
             CHECK,
             message,
             "remove it from the context's user entry in the kubeconfig",
-        )
-    } else if !user.runs_this_program(local_state.search_path) {
+        );
+    }
+
+    if !user.runs_this_program(local_state.search_path) {
         let message = format!(
             "context {escaped_name} was not tested, because its exec command is a different \
              executable"
         );
-        CheckResult::warning(
+        return CheckResult::warning(
             CHECK,
             message,
             "configure its kubeconfig user to run `kubectl-gatepass get-credential`",
-        )
-    } else if issuer.is_none_or(has_session) {
-        let uses_gateway = issuer.is_some_and(|issuer| cluster.is_behind(issuer));
-        let line = interpret_whoami(name, uses_gateway, whoami(name).await);
-        if line.state == CheckStatus::Failed || !lacks_permissions(name).await {
-            return line;
-        }
-        let message = format!(
-            "{}, but RBAC grants you no permissions in the context's namespace",
-            line.message
         );
-        let hint = "if kubectl reports Forbidden, use another namespace, or ask your platform team \
-                    for a RoleBinding for your username or one of your groups";
-        CheckResult::warning(CHECK, message, hint)
-    } else {
+    }
+
+    if issuer.is_some_and(|issuer| !has_session(issuer)) {
         let message =
             format!("context {escaped_name} was not tested, because you are not logged in");
         let context = argument(name, "CONTEXT");
-        CheckResult::warning(
+        return CheckResult::warning(
             CHECK,
             message,
             format!("to log in, run: kubectl --context {context} auth whoami"),
-        )
+        );
     }
+
+    let uses_gateway = issuer.is_some_and(|issuer| cluster.is_behind(issuer));
+    let line = interpret_whoami(name, uses_gateway, whoami(name).await);
+    if line.state == CheckStatus::Failed || !lacks_permissions(name).await {
+        return line;
+    }
+
+    let message = format!(
+        "{}, but RBAC grants you no permissions in the context's namespace",
+        line.message
+    );
+    let hint = "if kubectl reports Forbidden, use another namespace, or ask your platform team \
+                for a RoleBinding for your username or one of your groups";
+    CheckResult::warning(CHECK, message, hint)
 }
 
 /// Whether the user may access no resource other than the self-reviews that Kubernetes allows every
@@ -190,7 +202,11 @@ async fn lacks_permissions(context: &str) -> bool {
 /// Warns if only the cluster entry names the profile, because most client libraries do not pass
 /// that entry to the plugin.
 fn check_profile(name: &str, user: &User, cluster: &ClusterEntry) -> Option<CheckResult> {
-    let profile = user.profile(cluster).filter(|_| !user.names_profile())?;
+    let profile = user.profile(cluster)?;
+    if user.names_profile() {
+        return None;
+    }
+
     let message = format!(
         "context {}: kubectl uses the profile {}, but most client libraries would use the default \
          profile",
@@ -213,12 +229,13 @@ fn suggest_upgrade(
     cluster: &ClusterEntry,
     certificate_gateways: &[String],
 ) -> CheckResult {
-    let Some(issuer) = user
-        .issuer(cluster)
-        .filter(|_| line.state != CheckStatus::Failed)
-    else {
+    let Some(issuer) = user.issuer(cluster) else {
         return line;
     };
+    if line.state == CheckStatus::Failed {
+        return line;
+    }
+
     let lacks_gateway_flag = certificate_gateways
         .iter()
         .any(|gateway| cluster.is_behind(gateway))
@@ -226,6 +243,7 @@ fn suggest_upgrade(
     if user.names_issuer() && !lacks_gateway_flag {
         return line;
     }
+
     let message = format!(
         "{}; most Kubernetes client libraries other than client-go cannot use this kubeconfig \
          entry",
@@ -235,11 +253,10 @@ fn suggest_upgrade(
         "to upgrade the entry: kubectl gatepass setup {}",
         argument(issuer, "URL")
     );
-    let hint = line
-        .hint
-        .map(|hint| format!("{hint}; "))
-        .unwrap_or_default()
-        + &upgrade_hint;
+    let hint = match line.hint {
+        Some(hint) => format!("{hint}; {upgrade_hint}"),
+        None => upgrade_hint,
+    };
     CheckResult::new(CHECK, line.state, message, Some(hint))
 }
 
@@ -275,54 +292,59 @@ fn interpret_whoami(
     uses_gateway: bool,
     output: Result<Vec<u8>, KubectlError>,
 ) -> CheckResult {
-    let setup_hint = match uses_gateway {
-        true => {
-            "fix any failed check above, or run `kubectl gatepass setup` again to repair the \
-             kubeconfig entry; if that does not help, ask your platform team"
-        }
-        false => {
-            "run `kubectl gatepass setup` again to repair the kubeconfig entry; if that does not \
-             help, ask your platform team whether the API server trusts the issuer's CA \
-             (docs/direct-mode.md#trust-a-ca)"
-        }
-    };
+    match output {
+        Ok(review) => describe_identity(context, &review),
+        Err(KubectlError::Failed(stderr)) => describe_failure(context, uses_gateway, &stderr),
+        Err(error) => describe_failure(context, uses_gateway, &error.to_string()),
+    }
+}
+
+fn describe_identity(context: &str, review: &[u8]) -> CheckResult {
+    let review: Value = serde_json::from_slice(review).unwrap_or_default();
+    let user = &review["status"]["userInfo"];
+    let groups: Vec<_> = user["groups"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .filter(|group| !group.starts_with("system:") && !group.starts_with("gatepass:"))
+        .collect();
+
     let context = Escaped(context);
-    let stderr = match output {
-        Ok(output) => {
-            let output: Value = serde_json::from_slice(&output).unwrap_or_default();
-            let user = &output["status"]["userInfo"];
-            let groups = user["groups"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(Value::as_str);
-            let groups: Vec<_> = groups
-                .filter(|group| !group.starts_with("system:") && !group.starts_with("gatepass:"))
-                .collect();
-            let name = Escaped(user["username"].as_str().unwrap_or_default());
-            let message = format!("context {context}: the API server authenticates you as {name}");
-            if groups.is_empty() {
-                let hint = "if kubectl reports Forbidden, ask your platform team which groups you \
-                            should have";
-                return CheckResult::warning(CHECK, format!("{message}, without groups"), hint);
-            }
-            return CheckResult::ok(
-                CHECK,
-                format!("{message} (groups: {})", Escaped(groups.join(", "))),
-            );
-        }
-        Err(KubectlError::Failed(stderr)) => stderr,
-        Err(error) => error.to_string(),
+    let name = Escaped(user["username"].as_str().unwrap_or_default());
+    let message = format!("context {context}: the API server authenticates you as {name}");
+    if groups.is_empty() {
+        let hint = "if kubectl reports Forbidden, ask your platform team which groups you \
+                    should have";
+        return CheckResult::warning(CHECK, format!("{message}, without groups"), hint);
+    }
+
+    CheckResult::ok(
+        CHECK,
+        format!("{message} (groups: {})", Escaped(groups.join(", "))),
+    )
+}
+
+fn describe_failure(context: &str, uses_gateway: bool, stderr: &str) -> CheckResult {
+    let context = Escaped(context);
+    let setup_hint = if uses_gateway {
+        "fix any failed check above, or run `kubectl gatepass setup` again to repair the \
+         kubeconfig entry; if that does not help, ask your platform team"
+    } else {
+        "run `kubectl gatepass setup` again to repair the kubeconfig entry; if that does not \
+         help, ask your platform team whether the API server trusts the issuer's CA \
+         (docs/direct-mode.md#trust-a-ca)"
     };
+
     // Only markers and kubectl's own words decide here, so that our sentences can be reworded.
     let (message, hint) = match stderr.split_once(HINT_MARKER) {
         // Show the plugin's own hint. Require its name, because an error message from the API
         // server could imitate a hint.
         Some(report) if stderr.starts_with("kubectl-gatepass: ") => report,
-        _ if stderr.contains("x509: ") => (&*stderr, setup_hint),
-        _ if stderr.contains(MESSAGE_PREFIX) => (&*stderr, REFUSAL_HINT),
-        _ if stderr.starts_with("Unable to connect") => (&*stderr, NETWORK_HINT),
-        _ => (&*stderr, setup_hint),
+        _ if stderr.contains("x509: ") => (stderr, setup_hint),
+        _ if stderr.contains(MESSAGE_PREFIX) => (stderr, REFUSAL_HINT),
+        _ if stderr.starts_with("Unable to connect") => (stderr, NETWORK_HINT),
+        _ => (stderr, setup_hint),
     };
     let hint = hint.lines().next().unwrap_or(setup_hint);
     CheckResult::failed(CHECK, format!("context {context}: {message}"), hint)

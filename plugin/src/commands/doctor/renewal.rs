@@ -17,55 +17,64 @@ pub(super) fn check(
     store: &Store,
     now: OffsetDateTime,
 ) -> Vec<CheckResult> {
-    let url = &trusted.url;
-    let check_profile = |(profile, session): (&&str, &Session)| {
-        let entry = trusted.credential_entry(profile);
-        let Record { pid, progress } = background::state(store, &entry)?;
-        if let Some(failure) = progress.failure {
-            let message = format!(
-                "shells and watches at {url} cannot be kept open: {}",
-                failure.message
-            );
-            return Some(CheckResult::new(
-                CHECK,
-                CheckStatus::Warning,
-                message,
-                failure.hint,
-            ));
-        }
-        if !session.can_refresh() {
-            return None;
-        }
-        if let Some(pid) = pid {
-            return Some(CheckResult::ok(
-                CHECK,
-                format!("process {pid} keeps shells and watches at {url} open"),
-            ));
-        }
-        let credential = Credential::read(&store.load(&entry).ok()??)?;
-        (credential.requires_renewal() && credential.freshness(now) != Freshness::Expired).then(
-            || {
-                CheckResult::warning(
-                    CHECK,
-                    format!(
-                        "the process that keeps shells and watches at {url} open is not running"
-                    ),
-                    "run any kubectl command in that cluster, which starts it",
-                )
-            },
-        )
-    };
-    let advise = |session| {
-        let (problem, hint) = advice::for_session(session, &trusted.identity_provider)?;
-        Some(CheckResult::warning(
-            CHECK,
-            format!("{url}: {problem}"),
-            hint,
-        ))
-    };
     let sessions = sessions_by_profile(trusted, Some(store), now);
-    let advice = sessions.values().filter_map(advise);
-    advice
-        .chain(sessions.iter().filter_map(check_profile))
-        .collect()
+    let mut results = Vec::new();
+
+    for session in sessions.values() {
+        if let Some((problem, hint)) = advice::for_session(session, &trusted.identity_provider) {
+            let message = format!("{}: {problem}", trusted.url);
+            results.push(CheckResult::warning(CHECK, message, hint));
+        }
+    }
+
+    for (profile, session) in &sessions {
+        results.extend(check_process(trusted, profile, session, store, now));
+    }
+    results
+}
+
+fn check_process(
+    trusted: &TrustedIssuer,
+    profile: &str,
+    session: &Session,
+    store: &Store,
+    now: OffsetDateTime,
+) -> Option<CheckResult> {
+    let url = &trusted.url;
+    let entry = trusted.credential_entry(profile);
+    let Record { pid, progress } = background::state(store, &entry)?;
+
+    if let Some(failure) = progress.failure {
+        let message = format!(
+            "shells and watches at {url} cannot be kept open: {}",
+            failure.message
+        );
+        return Some(CheckResult::new(
+            CHECK,
+            CheckStatus::Warning,
+            message,
+            failure.hint,
+        ));
+    }
+
+    if !session.can_refresh() {
+        return None;
+    }
+    if let Some(pid) = pid {
+        return Some(CheckResult::ok(
+            CHECK,
+            format!("process {pid} keeps shells and watches at {url} open"),
+        ));
+    }
+
+    let credential = Credential::read(&store.load(&entry).ok()??)?;
+    if !credential.requires_renewal() || credential.freshness(now) == Freshness::Expired {
+        return None;
+    }
+
+    Some(CheckResult::warning(
+        CHECK,
+        format!("the process that keeps shells and watches at {url} open is not running"),
+        "run any kubectl command in that cluster, which starts it",
+    ))
 }

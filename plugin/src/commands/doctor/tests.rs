@@ -15,7 +15,11 @@ use crate::break_glass::session::tests::paths_and_stores;
 fn discovery_response() -> (u16, Value) {
     let now = SystemClock.now().format(&Rfc3339).unwrap();
     let body = json!({
-        "clusterId": "c", "name": "prod", "url": OWN_URL, "serverTime": now, "identityProviders": [],
+        "clusterId": "c",
+        "name": "prod",
+        "url": OWN_URL,
+        "serverTime": now,
+        "identityProviders": [],
         "certificate": {"maxTtlSeconds": 600}, "session": {"maxSeconds": 43200},
     });
     (200, body)
@@ -25,9 +29,16 @@ fn discovery_response() -> (u16, Value) {
 fn trust_issuer(paths: &Paths, issuer: &FakeServer, idp: &FakeServer) -> Settings {
     let settings = settings_for(&issuer.url);
     let trusted = json!({
-        "url": issuer.url, "certificateAuthority": issuer.ca, "clusterId": "c", "clusterName": "prod",
+        "url": issuer.url,
+        "certificateAuthority": issuer.ca,
+        "clusterId": "c",
+        "clusterName": "prod",
         "identityProvider": {
-            "issuer": idp.url, "clientId": "k", "scopes": [], "certificateAuthority": idp.ca, "maxTokenAgeSeconds": 600,
+            "issuer": idp.url,
+            "clientId": "k",
+            "scopes": [],
+            "certificateAuthority": idp.ca,
+            "maxTokenAgeSeconds": 600,
         },
     });
     let trusted = serde_json::from_value(trusted).unwrap();
