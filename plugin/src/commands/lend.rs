@@ -69,6 +69,7 @@ impl DelegationArgs {
     ) -> Delegation {
         /// The issuer rejects longer names.
         const MAX_NAME_BYTES: usize = 64;
+
         Delegation {
             by: recipient[..recipient.floor_char_boundary(MAX_NAME_BYTES)].to_owned(),
             until: until
@@ -101,11 +102,12 @@ pub async fn lend(
     }
     command.delegation.check()?;
 
-    let program = command.program.split_first();
-    let program = program
-        .map(|(program, arguments)| Program::find(program, arguments, env))
-        .transpose()?;
+    let program = match command.program.split_first() {
+        Some((program, arguments)) => Some(Program::find(program, arguments, env)?),
+        None => None,
+    };
     let recipient = program.as_ref().map_or("a folder".into(), Program::name);
+
     let ctx = &gateway.context;
     let until = ctx.clock.now().saturating_add(command.delegation.time);
     let request = command.delegation.to_request(&recipient, until, &ctx.pins);
@@ -124,6 +126,7 @@ pub async fn lend(
         is_for_container: program.is_none(),
     };
     credential_dir.write_all(&kubeconfig, &key, &issued)?;
+
     let delegation = ActiveDelegation {
         gateway,
         request,
@@ -132,6 +135,7 @@ pub async fn lend(
         until,
     };
     delegation.announce(program.is_some());
+
     let session_id = issued.session.clone();
     let renewal_loop = async {
         tokio::select! {
@@ -141,6 +145,7 @@ pub async fn lend(
             never = gateway.lease.keep_open(ctx, async || Ok(())) => match never {},
         }
     };
+
     let outcome = match program {
         Some(program) => {
             let _lend_lock = ancestor::register(ctx.paths);
@@ -160,6 +165,7 @@ pub async fn lend(
             _ = signals.next() => Ok(()),
         },
     };
+
     gateway.revoke(&session_id).await;
     outcome
 }
@@ -174,18 +180,21 @@ impl ActiveDelegation<'_> {
         let (recipient, end_time) = (&self.request.by, time_of_day(self.until));
         let cluster = Escaped(&self.gateway.context.pins.cluster_name);
         let credential_dir = self.credential_dir.path().display();
-        self.gateway.context.say(&match has_program {
-            true => format!(
+
+        let message = if has_program {
+            format!(
                 "{recipient} has read-only access as you{scope} on cluster {cluster} until \
                  {end_time}, or until it exits. It cannot read Secrets or open shells"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "anyone who can read {credential_dir} has read-only access as you{scope} on \
                  cluster {cluster} until {end_time}, or until you press Ctrl-C. They cannot read \
                  Secrets or open shells. To use it in a container:\n  docker run --user $(id -u) \
                  -v {credential_dir}:/k8s:ro -w /k8s -e KUBECONFIG=/k8s/config …"
-            ),
-        });
+            )
+        };
+        self.gateway.context.say(&message);
     }
 
     /// Renews the token until the delegation expires. Retries during outages, and fails once the
@@ -193,6 +202,7 @@ impl ActiveDelegation<'_> {
     async fn renew_until_expiry(&self, mut current: CertificateResponse) -> Result<(), Error> {
         let ctx = &self.gateway.context;
         let time_until = |expiry: OffsetDateTime| expiry - ctx.clock.now();
+
         let mut is_failing = false;
         while let Ok(expiry) = self.gateway.local_time(&current.not_after)
             && expiry < self.until.truncate_to_second()
@@ -202,8 +212,12 @@ impl ActiveDelegation<'_> {
             if !time_until(self.until).is_positive() {
                 return Ok(());
             }
+
             match self.renew(&current).await {
-                Ok(renewed) => (current, is_failing) = (renewed, false),
+                Ok(renewed) => {
+                    current = renewed;
+                    is_failing = false;
+                }
                 Err(error) if needs_user(&error) => return Err(error),
                 Err(_) if is_failing => {}
                 Err(error) => {
@@ -214,6 +228,7 @@ impl ActiveDelegation<'_> {
                 }
             }
         }
+
         sleep(ctx.clock, time_until(self.until)).await;
         Ok(())
     }

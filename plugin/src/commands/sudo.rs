@@ -50,6 +50,7 @@ pub async fn sudo(
         None => Program::shell(env)?,
     };
     require_scope(&gateway.context, "sudo").await?;
+
     let key = CredentialKey::generate()?;
     let action = Action::Ask(Wish {
         role: command.role.clone(),
@@ -63,15 +64,17 @@ pub async fn sudo(
             .map(|time| time.whole_seconds().try_into().unwrap_or(u32::MAX)),
         key: sha256_base64url(key.public_point()),
     });
+
     let draft: SudoRequest = call(gateway, &action).await?;
     let login_reason = format!("again, to request the role {}", Escaped(&draft.terms.role));
     let mut request = call_with_confirmation(gateway, &action, &draft, &login_reason).await?;
 
     let mut signals = Signals::listen().map_err(ProgramError::from)?;
-    let outcome = async {
+    let run_elevated = async {
         let credential_dir = CredentialDir::new(env)?;
         let issued =
             unless_interrupted(&mut signals, wait_for_token(gateway, &mut request, &key)).await?;
+
         let context_name = gateway.entries["contexts"][0]["name"]
             .as_str()
             .unwrap_or_default();
@@ -83,6 +86,7 @@ pub async fn sudo(
             is_for_container: false,
         };
         credential_dir.write_all(&kubeconfig, &key, &issued)?;
+
         let expiry = gateway.local_time(&issued.not_after)?;
         let approved_by = match request.approved_by.as_slice() {
             [] => String::new(),
@@ -96,6 +100,7 @@ pub async fn sudo(
              {program_name} exits",
             time_of_day(expiry)
         ));
+
         let announce_expiry = async {
             sleep(ctx.clock, expiry - ctx.clock.now()).await;
             ctx.say(&format!(
@@ -107,19 +112,20 @@ pub async fn sudo(
             .run(&credential_dir, &mut signals, announce_expiry)
             .await
     };
-    let outcome = outcome.await;
+    let outcome = run_elevated.await;
+
     match request.state {
         // Ignore a failure to withdraw the request: it expires on its own, and cannot be used after
         // this command discards its key.
-        State::Waiting => drop(
-            timeout(
+        State::Waiting => {
+            let _ = timeout(
                 gateway.cleanup_timeout(),
                 call::withdraw(gateway, &request.id),
             )
-            .await,
-        ),
+            .await;
+        }
         State::Granted => gateway.revoke(&request.terms.session).await,
-        _ => {}
+        State::Denied | State::Expired | State::Ended | State::Withdrawn | State::Unknown => {}
     }
     outcome
 }
@@ -132,36 +138,26 @@ async fn wait_for_token(
     key: &CredentialKey,
 ) -> Result<CertificateResponse, Error> {
     if request.state == State::Waiting {
-        let issuer = gateway.context.issuer;
-        let id = Escaped(&request.id);
-        let link = format!("\nor this link:\n  {issuer}{}{id}", path::APPROVE);
-        let approval_count = match request.needed {
-            1 => "1 approval".into(),
-            count => format!("{count} approvals"),
-        };
-        // The flag has its own line, because scripts read the ID from the end of the command, and
-        // plugins before cfa0cf69 reject the flag.
-        gateway.context.say(&format!(
-            "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send \
-             the approvers this command:\n  kubectl gatepass approve {id}\n\
-             with this flag, unless their current context is this cluster:\n  --issuer {}{}",
-            Escaped(request.approvers.join(" or ")),
-            argument(issuer.as_str(), "URL"),
-            if request.has_page { &link } else { "" },
-        ));
+        announce_request(gateway, request);
     }
+
     let issuer = gateway.context.client()?;
-    let (ticket, mut last_response) = (request.ticket.clone(), Instant::now());
+    let ticket = request.ticket.clone();
+    let mut last_response = Instant::now();
     let mut next_poll = last_response;
     while request.state == State::Waiting {
         sleep_until(next_poll).await;
         next_poll = Instant::now() + POLL_INTERVAL;
         match issuer.wait_for_sudo_decision(&ticket).await {
-            Ok(updated_request) => (*request, last_response) = (updated_request, Instant::now()),
+            Ok(updated_request) => {
+                *request = updated_request;
+                last_response = Instant::now();
+            }
             Err(error) if !error.is_permanent() && last_response.elapsed() < OUTAGE_TIMEOUT => {}
             Err(error) => return Err(without_generic_hint(error.into())),
         }
     }
+
     let error = match request.state {
         State::Granted => {
             return gateway
@@ -175,4 +171,26 @@ async fn wait_for_token(
         State::Waiting | State::Ended | State::Withdrawn => SudoError::Withdrawn,
     };
     Err(error.into())
+}
+
+/// Tells the user what to send to the approvers.
+fn announce_request(gateway: &Gateway<'_>, request: &SudoRequest) {
+    let issuer = gateway.context.issuer;
+    let id = Escaped(&request.id);
+    let link = format!("\nor this link:\n  {issuer}{}{id}", path::APPROVE);
+    let approval_count = match request.needed {
+        1 => "1 approval".into(),
+        count => format!("{count} approvals"),
+    };
+
+    // The flag has its own line, because scripts read the ID from the end of the command, and
+    // plugins before cfa0cf69 reject the flag.
+    gateway.context.say(&format!(
+        "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send \
+         the approvers this command:\n  kubectl gatepass approve {id}\n\
+         with this flag, unless their current context is this cluster:\n  --issuer {}{}",
+        Escaped(request.approvers.join(" or ")),
+        argument(issuer.as_str(), "URL"),
+        if request.has_page { &link } else { "" },
+    ));
 }

@@ -38,13 +38,11 @@ pub(super) fn register(paths: &Paths) -> LockGuard {
         File::options().read(true).append(true).create(true),
     );
     let locked = file.and_then(|file| file.lock_shared().map(|()| file));
-    LockGuard(
-        locked
-            .inspect_err(
-                |error| tracing::info!(%error, "cannot lock lend.lock in the state directory"),
-            )
-            .ok(),
-    )
+    if let Err(error) = &locked {
+        tracing::info!(%error, "cannot lock lend.lock in the state directory");
+    }
+
+    LockGuard(locked.ok())
 }
 
 /// Fails if an ancestor of this process is `lend`.
@@ -65,10 +63,11 @@ pub fn refuse_descendant_fast(paths: &Paths) -> Result<(), InsideLendError> {
         // nothing there.
         Err(_) => is_read_only(paths.state_dir()),
     };
-    match may_be_running {
-        true => refuse_descendant(),
-        false => Ok(()),
+
+    if !may_be_running {
+        return Ok(());
     }
+    refuse_descendant()
 }
 
 fn lock_path(paths: &Paths) -> PathBuf {
@@ -78,7 +77,10 @@ fn lock_path(paths: &Paths) -> PathBuf {
 /// Recognizes `lend` by its arguments alone, because links and version managers change the
 /// executable's name.
 fn is_lend(command_line: &[OsString]) -> bool {
-    matches!(command_line, [_, command, options @ ..] if command == "lend" && options.contains(&"--read".into()))
+    let [_, command, options @ ..] = command_line else {
+        return false;
+    };
+    command == "lend" && options.contains(&"--read".into())
 }
 
 #[cfg(test)]

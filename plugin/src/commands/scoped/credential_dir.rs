@@ -53,17 +53,17 @@ impl CredentialDir {
         builder.prefix("gatepass-");
         #[cfg(unix)]
         builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+
         // Fall back to another location on failure: after `su`, `XDG_RUNTIME_DIR` points to another
         // user's directory.
-        let runtime_subdir = env
-            .var("XDG_RUNTIME_DIR")
-            .and_then(|parent| builder.tempdir_in(parent).ok());
-        match runtime_subdir {
-            Some(runtime_subdir) => Ok(Self(runtime_subdir)),
-            None => Ok(Self(
-                builder.tempdir_in(memory_dir::dir(true).unwrap_or_else(temp_dir))?,
-            )),
+        if let Some(parent) = env.var("XDG_RUNTIME_DIR")
+            && let Ok(dir) = builder.tempdir_in(parent)
+        {
+            return Ok(Self(dir));
         }
+
+        let parent = memory_dir::dir(true).unwrap_or_else(temp_dir);
+        Ok(Self(builder.tempdir_in(parent)?))
     }
 
     pub fn path(&self) -> &Path {
@@ -81,39 +81,8 @@ impl CredentialDir {
         key: &CredentialKey,
         response: &CertificateResponse,
     ) -> Result<(), CredentialDirError> {
-        let mut cluster = spec.source_entries["clusters"][0]["cluster"].clone();
-        if let Some(cluster) = cluster.as_object_mut() {
-            cluster.remove("extensions");
-        }
-        let namespace = spec
-            .namespace
-            .or(spec.source_entries["contexts"][0]["context"]["namespace"].as_str());
-        let base_dir = if spec.is_for_container {
-            Path::new("")
-        } else {
-            self.path()
-        };
-        let path = |name: &str| base_dir.join(name).to_string_lossy().into_owned();
-        let name = spec.name;
-        let original_name = spec.source_entries["contexts"][0]["name"]
-            .as_str()
-            .filter(|original| *original != name);
-        let context = json!({"cluster": name, "user": name, "namespace": namespace});
-        let contexts = [name]
-            .into_iter()
-            .chain(original_name)
-            .map(|name| json!({"name": name, "context": context}));
-        let config = json!({
-            "apiVersion": "v1", "kind": "Config", "current-context": name,
-            "clusters": [{"name": name, "cluster": cluster}],
-            "users": [{"name": name, "user": {
-                "client-certificate": path("tls.crt"), "client-key": path("tls.key"),
-                // Set both fields: client-go rereads `tokenFile`, but the Node.js client and kr8s
-                // read only the inline token.
-                "tokenFile": path(TOKEN_FILE), "token": token(response),
-            }}],
-            "contexts": contexts.collect::<Value>(),
-        });
+        let config = self.build_kubeconfig(spec, token(response));
+
         self.write("tls.crt", &response.certificate)?;
         self.write(
             "tls.key",
@@ -121,6 +90,49 @@ impl CredentialDir {
         )?;
         self.write(TOKEN_FILE, token(response))?;
         self.write("config", &config.to_string())
+    }
+
+    fn build_kubeconfig(&self, spec: &KubeconfigSpec<'_>, token: &str) -> Value {
+        let mut cluster = spec.source_entries["clusters"][0]["cluster"].clone();
+        if let Some(cluster) = cluster.as_object_mut() {
+            cluster.remove("extensions");
+        }
+
+        let base_dir = if spec.is_for_container {
+            Path::new("")
+        } else {
+            self.path()
+        };
+        let path = |name: &str| base_dir.join(name).to_string_lossy().into_owned();
+
+        let name = spec.name;
+        let original_name = spec.source_entries["contexts"][0]["name"]
+            .as_str()
+            .filter(|original| *original != name);
+        let namespace = spec
+            .namespace
+            .or(spec.source_entries["contexts"][0]["context"]["namespace"].as_str());
+        let context = json!({"cluster": name, "user": name, "namespace": namespace});
+        let contexts = [name]
+            .into_iter()
+            .chain(original_name)
+            .map(|name| json!({"name": name, "context": context}));
+
+        json!({
+            "apiVersion": "v1",
+            "kind": "Config",
+            "current-context": name,
+            "clusters": [{"name": name, "cluster": cluster}],
+            "users": [{"name": name, "user": {
+                "client-certificate": path("tls.crt"),
+                "client-key": path("tls.key"),
+                // Set both fields: client-go rereads `tokenFile`, but the Node.js client and kr8s
+                // read only the inline token.
+                "tokenFile": path(TOKEN_FILE),
+                "token": token,
+            }}],
+            "contexts": contexts.collect::<Value>(),
+        })
     }
 
     /// Replaces the token, in its file and in the kubeconfig. client-go rereads the file every
@@ -142,6 +154,7 @@ impl CredentialDir {
         {
             self.write("config", &config.replace(token(old), token(new)))?;
         }
+
         self.write(TOKEN_FILE, token(new))
     }
 

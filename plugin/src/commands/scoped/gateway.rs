@@ -93,12 +93,14 @@ impl Gateway<'_> {
         command: impl AsyncFnOnce(&Gateway<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         block_on(async {
-            let entries = kubeconfig::context_entries(context_args.context.as_deref()).await;
-            let entries = entries.map_err(ContextError::from)?;
+            let entries = kubeconfig::context_entries(context_args.context.as_deref())
+                .await
+                .map_err(ContextError::from)?;
             let (target, route) = issuer_and_route(&entries)?;
             let settings =
                 Settings::for_user(&target, env, ConfigFile::read(&paths.config_file())?)?;
             let store = settings.store(paths)?;
+
             // Do not prompt on Windows, where a login that waits for a pasted URL would consume the
             // next input line meant for the program.
             let ui = Terminal {
@@ -142,6 +144,7 @@ impl Gateway<'_> {
         };
         let mut issued = self.with_session(request).await?;
         self.lease.set(&self.context, &issued);
+
         if let Some(bearer) = issued.bearer_token {
             issued.response.pass = Some(bearer.expose().to_owned());
         }
@@ -150,8 +153,7 @@ impl Gateway<'_> {
 
     /// Parses a timestamp from the issuer and converts it to the local clock.
     pub fn local_time(&self, text: &str) -> Result<OffsetDateTime, Error> {
-        let time = OffsetDateTime::parse(text, &Rfc3339);
-        let time = time.map_err(|error| {
+        let time = OffsetDateTime::parse(text, &Rfc3339).map_err(|error| {
             IssuerError::InvalidResponse(self.context.issuer.clone(), error.to_string())
         })?;
         Ok(time.saturating_sub(self.context.pins.clock_offset()))
@@ -171,6 +173,7 @@ impl Gateway<'_> {
         let Some(session) = self.session.get() else {
             return;
         };
+
         let agent = ctx.agent();
         let session_id = Some(session_id.to_owned());
         let revocation = revoke_at(session, &ctx.pins, ctx.route, ctx.clock, &agent, session_id);
@@ -179,6 +182,7 @@ impl Gateway<'_> {
             Ok(Err(error)) => error.to_string(),
             Err(_) => "the issuer did not respond".into(),
         };
+
         ctx.say(&format!(
             "failed to revoke the program's token, so a copy of its credential directory would \
              work until the token expires: {reason}"

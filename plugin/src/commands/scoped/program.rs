@@ -56,17 +56,19 @@ impl<'a> Program<'a> {
             }
             _ => exists(path),
         };
+
         let program = Self { path, arguments };
-        match is_found {
-            true => Ok(program),
-            false => Err(ProgramError::Missing(program.name())),
+        if !is_found {
+            return Err(ProgramError::Missing(program.name()));
         }
+        Ok(program)
     }
 
     pub fn shell(env: &'a Environment) -> Result<Self, ProgramError> {
-        let shell = match cfg!(windows) {
-            true => "powershell",
-            false => env.var("SHELL").unwrap_or("/bin/sh"),
+        let shell = if cfg!(windows) {
+            "powershell"
+        } else {
+            env.var("SHELL").unwrap_or("/bin/sh")
         };
         Self::find(shell.as_ref(), &[], env)
     }
@@ -90,6 +92,7 @@ impl<'a> Program<'a> {
             .args(self.arguments)
             .env("KUBECONFIG", credential_dir.kubeconfig());
         let mut child = command.spawn().map_err(ProgramError::from)?;
+
         let mut background = pin!(background.fuse());
         let status = loop {
             tokio::select! {
@@ -98,6 +101,7 @@ impl<'a> Program<'a> {
                 signal = signals.next() => signal.forward(&mut child),
             }
         };
+
         propagate_exit(status)
     }
 }
@@ -118,6 +122,7 @@ pub async fn unless_interrupted<T>(
 ) -> Result<T, Error> {
     /// The exit code that a shell reports after Ctrl-C.
     const SIGINT_EXIT_CODE: u8 = 130;
+
     tokio::select! {
         result = work => result,
         _ = signals.next() => Err(Error::ChildExited(SIGINT_EXIT_CODE)),

@@ -124,13 +124,15 @@ pub fn ssh(
         interactive: io::stdin().is_terminal(),
         ..Terminal::INTERACTIVE
     };
+
     block_on(async {
         let host = resolve_host(&command.arguments).await?;
-        let askpass = match env.var("SSH_ASKPASS") {
-            _ if !command.confirm => None,
-            None if !Path::new(DEFAULT_ASKPASS).exists() => return Err(SshError::NoAskpass.into()),
-            program => Some(program.unwrap_or(DEFAULT_ASKPASS).into()),
+        let askpass = if command.confirm {
+            Some(find_askpass(env)?)
+        } else {
+            None
         };
+
         let load_settings = |issuer: Option<String>| {
             let target = TargetOptions {
                 issuer,
@@ -139,15 +141,17 @@ pub fn ssh(
             };
             Settings::for_user(&target, env, ConfigFile::read(&paths.config_file())?)
         };
+
         let base_settings = load_settings(None)?;
         let trusted = TrustedIssuersFile::new(paths.state_dir());
-        let allowed = allowed_issuers(command, &base_settings.profile, &host, &trusted, &ui)?;
-        let allowed = allowed.into_iter().map(|url| {
+        let allowed_urls = allowed_issuers(command, &base_settings.profile, &host, &trusted, &ui)?;
+        let allowed = allowed_urls.into_iter().map(|url| {
             Ok::<_, Error>(AllowedIssuer {
                 settings: load_settings(Some(url))?,
                 ..AllowedIssuer::default()
             })
         });
+
         command.delegation.check()?;
         let mut namespaces = command.delegation.namespace.clone();
         namespaces.sort();
@@ -172,6 +176,7 @@ pub fn ssh(
             issued_counts: RefCell::default(),
             renewals: RwLock::default(),
         };
+
         // Prefer a private directory, because /tmp is shared on Linux. With connection sharing
         // (ControlMaster), ssh keeps forwarding to the socket's path after the socket is deleted,
         // and another user could create a new socket there.
@@ -179,19 +184,18 @@ pub fn ssh(
             .var("XDG_RUNTIME_DIR")
             .map_or_else(temp_dir, PathBuf::from);
         let status = forwarder.serve(&runtime_dir, &command.arguments).await?;
-        let counts = forwarder.issued_counts.take().into_iter();
-        let counts: Vec<_> = counts
-            .map(|(cluster, count)| format!("{count} in cluster {cluster}"))
-            .collect();
-        if !counts.is_empty() {
-            let (host, log) = (Escaped(&forwarder.host), escape::path(&paths.ssh_log()));
-            ui.say(&format!(
-                "kubectl-gatepass: certificates issued to {host}: {}; see {log}",
-                counts.join(", ")
-            ));
-        }
+
+        forwarder.report_issued(&ui);
         propagate_exit(status)
     })?
+}
+
+fn find_askpass(env: &Environment) -> Result<OsString, SshError> {
+    match env.var("SSH_ASKPASS") {
+        Some(program) => Ok(program.into()),
+        None if Path::new(DEFAULT_ASKPASS).exists() => Ok(DEFAULT_ASKPASS.into()),
+        None => Err(SshError::NoAskpass),
+    }
 }
 
 /// The account and host that ssh would connect to, given its arguments and configuration files.
@@ -200,16 +204,19 @@ async fn resolve_host(arguments: &[OsString]) -> Result<String, Error> {
     ssh.arg("-G").args(arguments).stderr(Stdio::inherit());
     let output = ssh.output().await.map_err(SshError::NoSsh)?;
     propagate_exit(output.status)?;
+
     let text = String::from_utf8_lossy(&output.stdout);
     let value = |name| text.lines().find_map(|line| line.strip_prefix(name));
     let (Some(user), Some(host), Some(port)) = (value("user "), value("hostname "), value("port "))
     else {
         return Err(SshError::NoHost.into());
     };
+
     let address = match port {
         "22" => format!("{user}@{host}"),
         port => format!("{user}@{host}:{port}"),
     };
+
     // Include the alias, because different tunnels and virtual machines reuse addresses such as
     // 127.0.0.1:2222. OpenSSH before 9.2 does not report it.
     Ok(match value("host ").filter(|alias| *alias != host) {
@@ -228,22 +235,29 @@ pub(super) fn allowed_issuers(
     ui: &dyn Ui,
 ) -> Result<Vec<String>, Error> {
     let mut issuers = file.all()?;
-    let requested_urls = command.issuer.iter().map(|url| IssuerUrl::parse(url));
-    let requested_urls = requested_urls.collect::<Result<Vec<_>, _>>()?;
+    let requested_urls = command
+        .issuer
+        .iter()
+        .map(|url| IssuerUrl::parse(url))
+        .collect::<Result<Vec<_>, _>>()?;
+
     // Fail now. Otherwise the mistake would only show up on the host, as a denied request.
     let is_unknown = |url: &&IssuerUrl| issuers.iter().all(|issuer| issuer.url != url.as_str());
     if let Some(unknown) = requested_urls.iter().find(is_unknown) {
         return Err(TrustError::NotTrusted(unknown.clone()).into());
     }
+
     issuers.retain(|issuer| {
         requested_urls.is_empty() || requested_urls.iter().any(|url| url.as_str() == issuer.url)
     });
+
     let mut allowed = Vec::new();
     let decision_key = format!("{host} {profile}");
     let profile_note = match profile {
         "default" => String::new(),
         _ => format!(" with your profile {profile}"),
     };
+
     for issuer in issuers {
         // Release 2d50dcc stored one decision for all profiles. Such a denial always applies. An
         // approval applies only if this is the user's only profile, because it may have been meant
@@ -274,44 +288,34 @@ pub(super) fn allowed_issuers(
             allowed.push(issuer.url);
         }
     }
+
     Ok(allowed)
 }
 
 impl Forwarder<'_> {
     /// Runs ssh and serves the host's requests until ssh exits.
     async fn serve(&self, runtime_dir: &Path, arguments: &[OsString]) -> Result<ExitStatus, Error> {
-        let mut dir = tempfile::Builder::new();
-        dir.prefix("gatepass-")
-            .permissions(Permissions::from_mode(0o700));
-        let dir = dir.tempdir_in(runtime_dir).map_err(SshError::Socket)?;
+        let dir = tempfile::Builder::new()
+            .prefix("gatepass-")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(runtime_dir)
+            .map_err(SshError::Socket)?;
         let socket_path = dir.path().join("socket");
         let listener = UnixListener::bind(&socket_path).map_err(SshError::Socket)?;
-        let random_id = || Ok::<_, Error>(HEXLOWER.encode(&random::<16>(&SystemRandom::new())?));
-        let (new_client_id, connection_id) = (random_id()?, random_id()?);
-        // The SSH client ID is part of the socket's name, so that the host can recognize
-        // connections from the same machine.
-        let client_id = StateFile::<String>::new(self.paths.state_dir().join("laptop.json"))
-            .update(|stored_id| {
-                if stored_id.is_empty() {
-                    stored_id.clone_from(&new_client_id);
-                }
-                stored_id.clone()
-            });
-        let mut client_id = client_id.unwrap_or(new_client_id);
-        // Use a separate ID for `--read`, because the host caches credentials by this ID and must
-        // not mix up read-only and full credentials.
-        if self.read_scope.is_some() {
-            client_id.push_str("reads");
-        }
-        let mut forward_spec = OsString::from(format!(
-            "{SOCKET_DIR}/gatepass-{client_id}-{connection_id}.sock:"
-        ));
+
+        let mut forward_spec = OsString::from(self.remote_socket_path()?);
+        forward_spec.push(":");
         forward_spec.push(&socket_path);
+
         // Forward signals to ssh, and exit only after it does.
         let mut signals = Signals::listen().map_err(SshError::NoSsh)?;
-        let mut ssh = Command::new("ssh");
-        ssh.arg("-R").arg(forward_spec).args(arguments);
-        let mut ssh = ssh.spawn().map_err(SshError::NoSsh)?;
+        let mut ssh = Command::new("ssh")
+            .arg("-R")
+            .arg(forward_spec)
+            .args(arguments)
+            .spawn()
+            .map_err(SshError::NoSsh)?;
+
         let mut in_flight = FuturesUnordered::new();
         let mut stream_renewals: FuturesUnordered<_> = self
             .allowed_issuers
@@ -319,9 +323,10 @@ impl Forwarder<'_> {
             .map(|allowed| self.keep_streams_open(allowed))
             .collect();
         let status = loop {
+            let has_capacity = in_flight.len() < MAX_CONCURRENT_REQUESTS;
             tokio::select! {
                 status = ssh.wait() => break status,
-                Ok((stream, _)) = listener.accept(), if in_flight.len() < MAX_CONCURRENT_REQUESTS => {
+                Ok((stream, _)) = listener.accept(), if has_capacity => {
                     in_flight.push(self.handle_connection(stream));
                 }
                 Some(()) = in_flight.next() => {}
@@ -329,6 +334,7 @@ impl Forwarder<'_> {
                 signal = signals.next() => signal.forward(&mut ssh),
             }
         };
+
         let drain = async { tokio::join!(in_flight.count(), self.renewals.write()) };
         // Keep polling the renewals, which otherwise would never release the lock.
         let stream_renewals = stream_renewals.count().then(|_| pending::<()>());
@@ -337,7 +343,35 @@ impl Forwarder<'_> {
             future::select(pin!(drain), pin!(stream_renewals)),
         )
         .await;
+
         Ok(status.map_err(SshError::NoSsh)?)
+    }
+
+    /// Chooses the path of this connection's socket on the host.
+    fn remote_socket_path(&self) -> Result<String, Error> {
+        let random_id = || Ok::<_, Error>(HEXLOWER.encode(&random::<16>(&SystemRandom::new())?));
+        let (new_client_id, connection_id) = (random_id()?, random_id()?);
+
+        // The SSH client ID is part of the socket's name, so that the host can recognize
+        // connections from the same machine.
+        let mut client_id = StateFile::<String>::new(self.paths.state_dir().join("laptop.json"))
+            .update(|stored_id| {
+                if stored_id.is_empty() {
+                    stored_id.clone_from(&new_client_id);
+                }
+                stored_id.clone()
+            })
+            .unwrap_or(new_client_id);
+
+        // Use a separate ID for `--read`, because the host caches credentials by this ID and must
+        // not mix up read-only and full credentials.
+        if self.read_scope.is_some() {
+            client_id.push_str("reads");
+        }
+
+        Ok(format!(
+            "{SOCKET_DIR}/gatepass-{client_id}-{connection_id}.sock"
+        ))
     }
 
     /// Serves one connection. The input is untrusted: root on the host can send anything, or
@@ -348,10 +382,12 @@ impl Forwarder<'_> {
             return;
         };
         let _ = send(&mut stream, &Reply::Wait(None)).await;
+
         let issued = match request {
             Ok(request) if request.version == VERSION => self.issue(request, &mut stream).await,
             _ => Err(SshError::VersionMismatch.into()),
         };
+
         let reply = match issued {
             Ok(issued) => Reply::Issued(issued),
             Err(error) => {
@@ -361,6 +397,7 @@ impl Forwarder<'_> {
                 Reply::Refused(format!("{error}{}", hint_line.unwrap_or_default()))
             }
         };
+
         // Ignore a send error: if the host has disconnected, it gets a new certificate with its
         // next request.
         let _ = send(&mut stream, &reply).await;
@@ -378,8 +415,10 @@ impl Forwarder<'_> {
         let Some(allowed) = self.allowed_issuers.iter().find(matches_request) else {
             return Err(SshError::NotAllowed(request.issuer, request.profile).into());
         };
+
         let ctx = &login::ensure_trusted(&self.auth_context(allowed)?).await?;
         let cluster = Escaped(&ctx.pins.cluster_name).to_string();
+
         let mut send_wait =
             async |instruction: &str| send(stream, &Reply::Wait(Some(instruction.into()))).await;
         if let Some(askpass) = &self.askpass {
@@ -394,6 +433,7 @@ impl Forwarder<'_> {
                 return Err(SshError::Declined.into());
             }
         }
+
         let renew = async || self.renew(allowed, ctx, &request.csr).await;
         let announce = async || {
             let sent =
@@ -405,6 +445,7 @@ impl Forwarder<'_> {
         } else {
             login::retry_after_login(ctx, renew, announce).await?
         };
+
         self.log_certificate(&cluster, &issued.response)?;
         *self.issued_counts.borrow_mut().entry(cluster).or_default() += 1;
         Ok(Box::new(issued))
@@ -435,12 +476,14 @@ impl Forwarder<'_> {
         let scope = delegation_request
             .as_ref()
             .map_or(Scope::Standard, Scope::Delegated);
+
         let request =
             async |session: &Session| certificate(ctx, session, csr.to_owned(), scope).await;
         let issued = match delegation_request {
             Some(_) => allowed.pinned_session.with_session(ctx, request).await?,
             None => with_session(ctx, request).await?,
         };
+
         allowed.csr.replace(csr.to_owned());
         if let Some(lease) = allowed.lease.set(ctx, &issued)
             && let Ok(json) = serde_json::to_vec(&(csr, lease))
@@ -457,12 +500,14 @@ impl Forwarder<'_> {
     /// session, so it cannot do so itself.
     async fn keep_streams_open(&self, allowed: &AllowedIssuer) -> Result<(), Error> {
         let ctx = self.auth_context(allowed)?;
+
         let renew = async || {
             let _in_flight = self.renewals.read().await;
             let csr = allowed.csr.borrow().clone();
             let trusted = login::ensure_trusted(&ctx).await?;
             self.renew(allowed, &trusted, &csr).await.map(drop)
         };
+
         // The host caches its credential, so it may never ask this connection for the one that its
         // streams use.
         let adopt_leases = async {
@@ -476,6 +521,7 @@ impl Forwarder<'_> {
                 tokio::time::sleep(LEASE_POLL_INTERVAL).await;
             }
         };
+
         tokio::select! {
             never = allowed.lease.keep_open(&ctx, renew) => match never {},
             never = adopt_leases => never,
@@ -503,19 +549,44 @@ impl Forwarder<'_> {
             .truncate_to_second()
             .format(&Rfc3339)
             .unwrap_or_default();
+
         // With `--read`, the revocable credential is the token. The certificate only proves
         // possession of a key.
-        let token = response.pass.as_ref().filter(|_| self.read_scope.is_some());
-        let token = token.and_then(|token| BASE64URL_NOPAD.decode(token.as_bytes()).ok());
+        let token = match &response.pass {
+            Some(token) if self.read_scope.is_some() => {
+                BASE64URL_NOPAD.decode(token.as_bytes()).ok()
+            }
+            _ => None,
+        };
         let host = Escaped(&self.host);
         let user = Escaped(&response.username);
         let id = Escaped(
             token.map_or_else(|| response.credential_id.clone(), |der| credential_id(&der)),
         );
+
         let file = open_regular(&path, File::options().append(true).create(true));
         let line = format!("{time} {host} {cluster} {user} {id}\n");
         let written = file.and_then(|mut file| file.write_all(line.as_bytes()));
         written.map_err(|source| SshError::Log { path, source })
+    }
+
+    fn report_issued(&self, ui: &dyn Ui) {
+        let counts: Vec<_> = self
+            .issued_counts
+            .take()
+            .into_iter()
+            .map(|(cluster, count)| format!("{count} in cluster {cluster}"))
+            .collect();
+        if counts.is_empty() {
+            return;
+        }
+
+        let host = Escaped(&self.host);
+        let log = escape::path(&self.paths.ssh_log());
+        ui.say(&format!(
+            "kubectl-gatepass: certificates issued to {host}: {}; see {log}",
+            counts.join(", ")
+        ));
     }
 }
 
@@ -527,6 +598,7 @@ pub(super) async fn confirm_with_askpass(askpass: &OsStr, question: &str) -> boo
         .stdin(Stdio::null())
         .stderr(Stdio::null())
         .kill_on_drop(true);
+
     // Askpass programs that do not support confirmation prompts show a text field instead. Its
     // content must be empty or `yes`.
     prompt.output().await.is_ok_and(|output| {

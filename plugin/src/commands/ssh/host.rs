@@ -53,16 +53,19 @@ pub(super) async fn request_credential_in(
     if sockets.is_empty() {
         return Ok(fallback);
     }
+
     let wait_timeout = login::total_timeout(ctx.settings);
     let entry = ctx.credential_entry();
     let _issue_lock = ctx
         .locks()
         .acquire(&entry, LockKind::Issue, wait_timeout)
         .await?;
+
     // Another process may have obtained a credential while this one waited for the lock.
     if let Some(credential) = cache::load(ctx).fresh() {
         return Ok(Some(credential));
     }
+
     let (key, previous) = exchange::choose_key(ctx, Credential::is_forwarded)?;
     let request = Request {
         version: VERSION,
@@ -71,6 +74,7 @@ pub(super) async fn request_credential_in(
         csr: key.csr()?,
         without_login: login::is_unwanted(ctx.settings),
     };
+
     let mut last_refusal = None;
     for client in connect(sockets).await? {
         match send_request(client.connection, &request, ctx, wait_timeout).await {
@@ -80,6 +84,7 @@ pub(super) async fn request_credential_in(
                 let origin = Origin::SshClient(&client_id(&client.socket));
                 let credential = exchange::accept(ctx, issued, &key)?.with_origin(origin, previous);
                 ctx.save_credential(&credential);
+
                 // Record the profile so that `status` and `logout` find it. The login fingerprint
                 // stays empty, because the user has not logged in on this host.
                 let profile = ctx.settings.profile.clone();
@@ -107,12 +112,16 @@ pub(super) async fn request_credential_in(
             Err(_) => drop(fs::remove_file(client.socket)),
         }
     }
-    match last_refusal.filter(|_| fallback.is_none() && !has_session(ctx)) {
-        // The user may have declined because they do not trust this host. Fail instead of starting
-        // a login, which would give the host even more access.
-        Some(reason) => Err(SshError::Refused(reason).into()),
-        None => Ok(fallback),
+
+    // The user may have declined because they do not trust this host. Fail instead of starting
+    // a login, which would give the host even more access.
+    if let Some(reason) = last_refusal
+        && fallback.is_none()
+        && !has_session(ctx)
+    {
+        return Err(SshError::Refused(reason).into());
     }
+    Ok(fallback)
 }
 
 /// Whether the user has also logged in on this host.
@@ -130,6 +139,7 @@ fn sockets(dir: &Path, ctx: &AuthContext<'_>) -> Vec<PathBuf> {
             sockets.push((metadata.ctime(), path));
             continue;
         }
+
         let removed = fs::remove_file(&path);
         ctx.say(&format!(
             "other users of this host could use your forwarded session, because sshd lets them \
@@ -139,6 +149,7 @@ fn sockets(dir: &Path, ctx: &AuthContext<'_>) -> Vec<PathBuf> {
             removed.map_or("", |()| ", and was deleted"),
         ));
     }
+
     sockets.sort_by(|one, other| other.cmp(one));
     sockets.into_iter().map(|(_, path)| path).collect()
 }
@@ -170,6 +181,7 @@ async fn connect(sockets: Vec<PathBuf>) -> Result<Vec<ClientConnection>, SshErro
             _ => drop(fs::remove_file(socket)),
         }
     }
+
     let ids: BTreeSet<_> = clients
         .iter()
         .map(|client| client_id(&client.socket))
@@ -180,12 +192,15 @@ async fn connect(sockets: Vec<PathBuf>) -> Result<Vec<ClientConnection>, SshErro
         let ancestry = process_ancestry();
         let ancestors: Vec<_> = ancestry.iter().skip(1).map(|(pid, _)| *pid).collect();
         let is_ancestor = |pid: i32| u32::try_from(pid).is_ok_and(|pid| ancestors.contains(&pid));
-        let is_own_connection =
-            |client: &ClientConnection| client.listener_pid.is_some_and(is_ancestor);
-        let own_client = clients.iter().find(|client| is_own_connection(client));
-        let own_id = client_id(&own_client.ok_or(SshError::AmbiguousClient)?.socket);
+        let own_client = clients
+            .iter()
+            .find(|client| client.listener_pid.is_some_and(is_ancestor))
+            .ok_or(SshError::AmbiguousClient)?;
+
+        let own_id = client_id(&own_client.socket);
         clients.retain(|client| client_id(&client.socket) == own_id);
     }
+
     Ok(clients)
 }
 
@@ -203,6 +218,7 @@ async fn send_request(
         Ok::<_, io::Error>((client, reply))
     };
     let (mut client, mut reply) = timeout(FIRST_REPLY_TIMEOUT, first_exchange).await??;
+
     loop {
         match reply {
             Reply::Issued(issued) => return Ok(Ok(*issued)),

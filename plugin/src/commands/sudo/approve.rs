@@ -14,11 +14,14 @@ use crate::commands::scoped::gateway::Gateway;
 
 /// Shows the request, prompts the approver, and sends the decision to the issuer.
 pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {
-    let (ctx, id) = (&gateway.context, id.trim().to_lowercase());
+    let ctx = &gateway.context;
+    let id = id.trim().to_lowercase();
     ancestor::refuse_descendant()?;
     require_scope(ctx, "sudo").await?;
+
     let approve = Action::Approve(id.clone());
     let request: SudoRequest = call(gateway, &approve).await?;
+
     let terms = &request.terms;
     let (user, role, duration) = (Escaped(&terms.user), Escaped(&terms.role), terms.duration());
     let cluster = Escaped(&gateway.context.pins.cluster_name);
@@ -27,15 +30,17 @@ pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {
         Escaped(&request.asked),
         Escaped(&terms.reason)
     ));
+
     // Print the user, role, cluster and duration last, because the requester could write a reason
     // that imitates them.
-    if !prompt_approval(&format!(
-        "{user} requests the role {role} in cluster {cluster} for {duration}. Approve?"
-    ))? {
+    let question =
+        format!("{user} requests the role {role} in cluster {cluster} for {duration}. Approve?");
+    if !prompt_approval(&question)? {
         call::<SudoRequest>(gateway, &Action::Deny(id)).await?;
         ctx.say(&format!("you denied the request from {user}"));
         return Ok(());
     }
+
     let response =
         call_with_confirmation(gateway, &approve, &request, "again, to approve the request")
             .await?;
@@ -54,9 +59,11 @@ fn prompt_approval(question: &str) -> Result<bool, SudoError> {
     // could add `yes` on the next line.
     let mut lines = stdin_lines();
     drain_input(&mut *lines);
+
     let _ = write!(io::stderr(), "{question} [yes/no] ");
     let mut response = String::new();
     let _ = lines.input().read_line(&mut response);
+
     match response.trim().to_lowercase().as_str() {
         "yes" | "y" => Ok(true),
         "no" | "n" => Ok(false),

@@ -59,6 +59,7 @@ pub async fn call_with_confirmation(
         nonce: &sha256_base64url(terms.as_bytes()),
         parameters: &request.login,
     };
+
     let send_with_token = async |token| call_with(gateway, action, Some(&token)).await;
     confirm(&gateway.context, confirmation, send_with_token).await
 }
@@ -101,6 +102,7 @@ pub async fn send<T: DeserializeOwned>(
             confirmation: confirmation.cloned(),
         },
     };
+
     let response = ctx.client()?.sudo(&issuer_request).await;
     response.map_err(|error| match error.code() {
         // The issuer advertises `sudo`, but during an upgrade this call can reach a replica that

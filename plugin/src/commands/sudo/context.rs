@@ -13,11 +13,18 @@ pub fn approval_context(command: &ApproveArgs) -> Result<ContextArgs, Error> {
     let Some(issuer) = &command.issuer else {
         return Ok(command.cluster.clone());
     };
+
     let (config, current) = block_on(async { tokio::join!(Config::read(), Config::current()) })?;
     let config = config.map_err(ContextError::from)?;
     let current = current.ok().and_then(|mut current| current.contexts.pop());
-    let current = current.as_ref().map(|entry| entry.name.as_str());
-    let name = select(&config, issuer, command.cluster.context.as_deref(), current)?;
+    let current_name = current.as_ref().map(|entry| entry.name.as_str());
+
+    let name = select(
+        &config,
+        issuer,
+        command.cluster.context.as_deref(),
+        current_name,
+    )?;
     Ok(ContextArgs {
         context: Some(name.into()),
     })
@@ -31,15 +38,19 @@ fn select<'a>(
     requested: Option<&str>,
     current: Option<&str>,
 ) -> Result<&'a str, ContextError> {
-    let candidates = config.contexts.iter().filter_map(|entry| {
-        let (user, cluster) = config.user_and_cluster(&entry.context)?;
+    let mut candidates = Vec::new();
+    for entry in &config.contexts {
+        let Some((user, cluster)) = config.user_and_cluster(&entry.context) else {
+            continue;
+        };
         let has_issuer = user
             .issuer(cluster)
             .is_some_and(|url| same_url(url, issuer));
-        (has_issuer && cluster.reaches_gateway(issuer))
-            .then(|| (entry.name.as_str(), user.profile(cluster)))
-    });
-    let candidates: Vec<_> = candidates.collect();
+        if has_issuer && cluster.reaches_gateway(issuer) {
+            candidates.push((entry.name.as_str(), user.profile(cluster)));
+        }
+    }
+
     if let Some((name, _)) = candidates
         .iter()
         .find(|(name, _)| Some(*name) == requested.or(current))
@@ -49,6 +60,7 @@ fn select<'a>(
     if let Some(requested) = requested {
         return Err(ContextError::OtherIssuer(requested.into(), issuer.into()));
     }
+
     let (name, profile) = candidates
         .first()
         .ok_or_else(|| ContextError::NoContext(issuer.into()))?;
@@ -75,11 +87,21 @@ mod tests {
             ("b-admin", "https://b", "https://b", "admin"),
         ];
         let config = json!({
-            "contexts": entries.map(|(name, ..)| json!({"name": name, "context": {"cluster": name, "user": name}})),
-            "clusters": entries.map(|(name, server, ..)| json!({"name": name, "cluster": {"server": server}})),
-            "users": entries.map(|(name, _, issuer, profile)| json!({"name": name, "user": {"exec": {
-                "command": "kubectl-gatepass", "args": ["get-credential", "--issuer", issuer, "--profile", profile],
-            }}})),
+            "contexts": entries.map(|(name, ..)| json!({
+                "name": name,
+                "context": {"cluster": name, "user": name},
+            })),
+            "clusters": entries.map(|(name, server, ..)| json!({
+                "name": name,
+                "cluster": {"server": server},
+            })),
+            "users": entries.map(|(name, _, issuer, profile)| json!({
+                "name": name,
+                "user": {"exec": {
+                    "command": "kubectl-gatepass",
+                    "args": ["get-credential", "--issuer", issuer, "--profile", profile],
+                }},
+            })),
         });
         let config = serde_json::from_value(config).unwrap();
         let choose = |issuer, requested, current| select(&config, issuer, requested, Some(current));

@@ -42,6 +42,7 @@ pub async fn list(
             .say("you have no requests, and there are none for you to approve");
         return Ok(());
     }
+
     // Print the newest request last, next to the prompt.
     let rows = requests.iter().rev().map(cells);
     print(output, &requests, out, |out| table(HEADER, rows, out))
@@ -81,10 +82,12 @@ async fn try_fetch(ctx: &AuthContext<'_>, batch: &Batch) -> Result<Vec<SudoReque
         Some((ctx, session)) => (ctx, Some(session)),
         None => (ensure_trusted(ctx).await?, None),
     };
+
     let (info, _) = ctx.client()?.cluster().await?;
     if !info.purposes.iter().any(|scope| scope == "sudo") {
         return Ok(Vec::new());
     }
+
     let request = async |session: &Session| send(ctx, session, &Action::List, None).await;
     if let Some(session) = &shared_session {
         match request(session).await {

@@ -13,7 +13,10 @@ fn response(token: &str) -> CertificateResponse {
 
 fn populated_dir(original_context: &str, response: &CertificateResponse) -> CredentialDir {
     let spec = KubeconfigSpec {
-        source_entries: &json!({"clusters": [{"cluster": {"server": "https://gateway"}}], "contexts": [{"name": original_context}]}),
+        source_entries: &json!({
+            "clusters": [{"cluster": {"server": "https://gateway"}}],
+            "contexts": [{"name": original_context}],
+        }),
         name: "lent",
         namespace: None,
         is_for_container: false,
