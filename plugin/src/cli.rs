@@ -22,7 +22,13 @@ pub use setup::{FleetArgs, SetupArgs, parse_ca_hash};
 
 /// Log in to Kubernetes with OpenID Connect and short-lived client certificates.
 #[derive(Debug, Parser)]
-#[command(name = "kubectl-gatepass", bin_name = "kubectl gatepass", version, max_term_width = 100, after_help = help::EXAMPLES)]
+#[command(
+    name = "kubectl-gatepass",
+    bin_name = "kubectl gatepass",
+    version,
+    max_term_width = 100,
+    after_help = help::EXAMPLES
+)]
 pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
@@ -58,6 +64,7 @@ pub fn parse_get_credential(arguments: &[OsString]) -> Option<GetCredentialArgs>
     if arguments.first()? != "get-credential" {
         return None;
     }
+
     let command = GetCredentialArgs::augment_args(clap::Command::new("get-credential"));
     GetCredentialArgs::from_arg_matches(&command.try_get_matches_from(arguments).ok()?).ok()
 }
@@ -259,7 +266,11 @@ pub struct LoginArgs {
     #[arg(value_name = "URL")]
     pub issuer: Option<String>,
     /// Log in to the cluster of this kubeconfig context, with its profile
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["issuer", "issuer_ca", "profile", "replaces"])]
+    #[arg(
+        long,
+        value_name = "NAME",
+        conflicts_with_all = ["issuer", "issuer_ca", "profile", "replaces"]
+    )]
     pub context: Option<String>,
     /// PEM file with the CA that signed the issuer's serving certificate [default: the system's
     /// CAs]

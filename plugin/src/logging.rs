@@ -37,6 +37,7 @@ where
             .any(|name| record.target().starts_with(name));
         is_own && *record.level() <= level
     });
+
     tracing_subscriber::fmt::layer()
         .with_writer(writer)
         .with_target(false)

@@ -41,6 +41,7 @@ pub fn table<const N: usize>(
             }
         })
     });
+
     write!(out, "{}", gatepass_escape::align_columns(header, rows, 3))
 }
 
@@ -52,11 +53,11 @@ pub fn in_words(duration: Duration) -> String {
     };
 
     let duration = duration.max(Duration::ZERO);
-    match (
-        duration.whole_days(),
-        duration.whole_hours() % 24,
-        duration.whole_minutes() % 60,
-    ) {
+    let days = duration.whole_days();
+    let hours = duration.whole_hours() % 24;
+    let minutes = duration.whole_minutes() % 60;
+
+    match (days, hours, minutes) {
         (0, 0, 0) => count(duration.whole_seconds(), "second"),
         (0, 0, minutes) => count(minutes, "minute"),
         (0, hours, 0) => count(hours, "hour"),

@@ -21,15 +21,21 @@ pub async fn for_each_cluster_up_to<'a, C, T>(
     task: impl AsyncFn(&'a C) -> T,
 ) -> Vec<T> {
     let task = &task;
-    let tasks = clusters.iter().enumerate();
-    let tasks = tasks.map(|(index, cluster)| async move { (index, task(cluster).await) });
+    let tasks = clusters
+        .iter()
+        .enumerate()
+        .map(|(index, cluster)| async move { (index, task(cluster).await) });
     let mut running = stream::iter(tasks).buffer_unordered(limit);
     let mut results = Vec::with_capacity(clusters.len());
+
     let has_progress = clusters.len() > 1 && io::stderr().is_terminal();
     // The cursor returns to the start of the line, so that any other message overwrites this one.
     let show_progress = |text: &str| {
-        has_progress.then(|| io::stderr().write_all(format!("{text:<40}\r").as_bytes()))
+        if has_progress {
+            let _ = io::stderr().write_all(format!("{text:<40}\r").as_bytes());
+        }
     };
+
     loop {
         show_progress(&format!(
             "Contacting clusters: {} of {}",
@@ -42,6 +48,7 @@ pub async fn for_each_cluster_up_to<'a, C, T>(
         results.push(result);
     }
     show_progress("");
+
     results.sort_by_key(|(index, _)| *index);
     results.into_iter().map(|(_, result)| result).collect()
 }

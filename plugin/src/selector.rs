@@ -22,11 +22,7 @@ struct Requirement {
 impl Selector {
     /// As in Kubernetes, `!=` and `notin` also match if the label is absent.
     pub fn matches(&self, labels: &Labels) -> bool {
-        self.0.iter().all(|requirement| {
-            let is_accepted =
-                |value| (requirement.values.as_ref()).is_none_or(|values| values.contains(value));
-            labels.get(&requirement.key).is_some_and(is_accepted) != requirement.is_negated
-        })
+        self.0.iter().all(|requirement| requirement.matches(labels))
     }
 }
 
@@ -38,15 +34,35 @@ impl FromStr for Selector {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut is_in_set = false;
         let parts = text.split(|c| {
-            is_in_set = c == '(' || is_in_set && c != ')';
+            match c {
+                '(' => is_in_set = true,
+                ')' => is_in_set = false,
+                _ => {}
+            }
             c == ',' && !is_in_set
         });
+
         let requirements = parts.map(|part| Requirement::parse(part.trim()));
         requirements.collect::<Result<_, _>>().map(Self)
     }
 }
 
 impl Requirement {
+    fn matches(&self, labels: &Labels) -> bool {
+        let is_accepted = |value| {
+            self.values
+                .as_ref()
+                .is_none_or(|values| values.contains(value))
+        };
+        let has_label = labels.get(&self.key).is_some_and(is_accepted);
+
+        if self.is_negated {
+            !has_label
+        } else {
+            has_label
+        }
+    }
+
     fn parse(text: &str) -> Result<Self, String> {
         let malformed = || {
             format!(
@@ -54,6 +70,7 @@ impl Requirement {
                  KEY notin (A,B), KEY or !KEY"
             )
         };
+
         let (key, values, is_negated) = if let Some((key_and_operator, set)) = text.split_once('(')
         {
             let set = set.strip_suffix(')').filter(|set| !set.trim().is_empty());
@@ -72,11 +89,13 @@ impl Requirement {
         } else {
             (text, None, false)
         };
+
         let key = key.trim();
         if key.is_empty() {
             return Err(malformed());
         }
         check_label_key(key).map_err(|error| format!("the label key {key:?} {error}"))?;
+
         let parse_value = |value: &str| match check_label_value(value.trim()) {
             Ok(()) => Ok(value.trim().to_owned()),
             Err(error) => Err(format!("the label value {value:?} {error}")),

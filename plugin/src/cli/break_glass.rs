@@ -109,7 +109,12 @@ pub struct OpenArgs {
     #[arg(long, value_name = "TEXT")]
     pub reason: String,
     /// Certificate lifetime, from 10m to 1h, counted from five minutes before the request
-    #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse, default_value = "1h")]
+    #[arg(
+        long = "for",
+        value_name = "DURATION",
+        value_parser = duration::parse,
+        default_value = "1h"
+    )]
     pub duration: Duration,
     /// The contexts to use.
     #[command(flatten)]
@@ -165,7 +170,11 @@ pub struct InitArgs {
     pub threshold: u16,
     /// Create a kit with this display name for a fleet; each gateway opts in to it, and each
     /// certificate lists the gateways that it is for
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["cluster", "server", "server_ca", "issuer"])]
+    #[arg(
+        long,
+        value_name = "NAME",
+        conflicts_with_all = ["cluster", "server", "server_ca", "issuer"]
+    )]
     pub fleet: Option<String>,
     /// Kubeconfig context to read the server, its CA and the issuer from [default: the current
     /// context]

@@ -32,7 +32,12 @@ pub struct RevokeArgs {
     pub block: bool,
     /// With --user and --block, also block this account from another cluster; the commands that
     /// retry failed clusters include it
-    #[arg(long = "account", value_name = "SUBJECT_ID,PROVIDER,UID", requires = "block", conflicts_with_all = ["subject", "uid", "group", "session", "credential_id", "certificate"])]
+    #[arg(
+        long = "account",
+        value_name = "SUBJECT_ID,PROVIDER,UID",
+        requires = "block",
+        conflicts_with_all = ["subject", "uid", "group", "session", "credential_id", "certificate"]
+    )]
     pub accounts: Vec<ReportedAccount>,
     /// How long the revocation lasts, such as 12h, 7d or 1d12h [default: 30d; for a session, until
     /// it expires; for a certificate, until undone]
@@ -85,7 +90,9 @@ mode, watches continue for up to an hour, and exec and port-forward until they a
 To undo a revocation: kubectl gatepass unrevoke NAME";
 
 #[derive(Clone, Debug, Args)]
-#[command(group = ArgGroup::new("target").args(TARGET_ARGS).arg("names").required(true).multiple(false))]
+#[command(
+    group = ArgGroup::new("target").args(TARGET_ARGS).arg("names").required(true).multiple(false)
+)]
 pub struct UnrevokeArgs {
     /// Names of the revocations to delete, as listed by `kubectl gatepass revocations`
     #[arg(value_name = "NAME")]
@@ -144,7 +151,12 @@ pub struct RevocationTargetArgs {
     /// OIDC issuer URL of the identity provider for --subject
     // clap does not enforce `requires` when the required argument conflicts with one that was
     // given, so repeat the conflicts here.
-    #[arg(long, value_name = "URL", requires = "subject", conflicts_with_all = ["user", "uid", "group", "session", "credential_id", "certificate"])]
+    #[arg(
+        long,
+        value_name = "URL",
+        requires = "subject",
+        conflicts_with_all = ["user", "uid", "group", "session", "credential_id", "certificate"]
+    )]
     pub subject_issuer: Option<String>,
     /// User UID, as the API server sees it
     #[arg(long, value_name = "UID")]

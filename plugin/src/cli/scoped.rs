@@ -25,15 +25,28 @@ pub struct DelegationArgs {
     pub read: bool,
     /// Restrict access to these namespaces, separated by commas; can be repeated [default: all
     /// namespaces and cluster-scoped resources]
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = parse_namespace, requires = "read")]
+    #[arg(
+        long,
+        value_name = "NAME",
+        value_delimiter = ',',
+        value_parser = parse_namespace,
+        requires = "read"
+    )]
     pub namespace: Vec<String>,
     /// How long access lasts, such as 30m or 2h; it never outlives your session
-    #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse, default_value = "1h", requires = "read")]
+    #[arg(
+        long = "for",
+        value_name = "DURATION",
+        value_parser = duration::parse,
+        default_value = "1h",
+        requires = "read"
+    )]
     pub time: time::Duration,
 }
 
 #[derive(Clone, Debug, Args)]
-#[command(mut_arg("namespace", |namespace| namespace.short('n')))] // Only `lend` has -n, because ssh has its own -n option.
+// Only `lend` has -n, because ssh has its own -n option.
+#[command(mut_arg("namespace", |namespace| namespace.short('n')))]
 pub struct LendArgs {
     #[command(flatten)]
     pub delegation: DelegationArgs,

@@ -50,7 +50,9 @@ pub struct SetupArgs {
 /// The options of `setup --fleet`.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Fleets")]
-#[group(conflicts_with_all = ["issuer", "ca_hash", "system_ca", "from_kubelogin", "cluster", "switch"])]
+#[group(
+    conflicts_with_all = ["issuer", "ca_hash", "system_ca", "from_kubelogin", "cluster", "switch"]
+)]
 pub struct FleetArgs {
     /// Set up the clusters of this fleet file, given as an HTTPS URL or a path
     #[arg(long = "fleet", value_name = "SOURCE")]

@@ -71,6 +71,7 @@ impl CommandLine {
         let sudo = Self::new("sudo")
             .option("context", Some(context))
             .option("role", needs_role.then_some("ROLE"));
+
         let mut prefix = String::new();
         if needs_role {
             prefix += &format!(
@@ -78,11 +79,13 @@ impl CommandLine {
                 Escaped(roles.join(", "))
             );
         }
+
         // Set `KUBECONFIG`, because `sudo` has no `--kubeconfig` flag, and the same context name
         // may refer to a different cluster in the default kubeconfig.
         if let Some(path) = &connection.kubeconfig {
             prefix += &format!("KUBECONFIG={} ", argument(path, "<FILE>"));
         }
+
         format!("{prefix}{} --reason WHY -- {}", sudo.0, self.0)
     }
 }

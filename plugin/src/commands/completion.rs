@@ -23,6 +23,7 @@ pub fn is_completer(program: &OsStr) -> bool {
 pub fn print_candidates(args: Vec<OsString>, out: &mut impl Write) -> io::Result<()> {
     let last_index = args.len() - 1;
     let is_option = args[last_index].to_string_lossy().starts_with('-');
+
     for candidate in complete(&mut with_candidates(Cli::command()), args, last_index, None)? {
         let value = candidate.get_value().to_string_lossy();
         if is_option || !value.starts_with('-') {
@@ -38,14 +39,17 @@ pub fn print_candidates(args: Vec<OsString>, out: &mut impl Write) -> io::Result
 /// Adds completion of context names to the options that take a context, and turns off completion of
 /// paths, which the shell provides.
 fn with_candidates(command: Command) -> Command {
-    // If values may start with a hyphen, clap_complete panics on `ssh --profile -x`.
-    let command = command.mut_args(|arg| arg.allow_hyphen_values(false));
-    let command = command.mut_args(|arg| match arg.get_long() {
-        Some("context" | "from-kubelogin") => arg.add(ArgValueCandidates::new(context_candidates)),
-        _ if arg.get_value_hint() == ValueHint::AnyPath => arg.value_hint(ValueHint::Other),
-        _ => arg,
-    });
-    command.mut_subcommands(with_candidates)
+    command
+        // If values may start with a hyphen, clap_complete panics on `ssh --profile -x`.
+        .mut_args(|arg| arg.allow_hyphen_values(false))
+        .mut_args(|arg| match arg.get_long() {
+            Some("context" | "from-kubelogin") => {
+                arg.add(ArgValueCandidates::new(context_candidates))
+            }
+            _ if arg.get_value_hint() == ValueHint::AnyPath => arg.value_hint(ValueHint::Other),
+            _ => arg,
+        })
+        .mut_subcommands(with_candidates)
 }
 
 /// The kubeconfig's context names. A kubeconfig may be untrusted, so names that a shell or terminal
@@ -54,6 +58,7 @@ fn context_candidates() -> Vec<CompletionCandidate> {
     let Ok(Ok(config)) = block_on(Config::read()) else {
         return Vec::new();
     };
+
     let is_safe = |name: &String| {
         name.chars()
             .all(|c| c.is_alphanumeric() || "/._-+:@".contains(c))

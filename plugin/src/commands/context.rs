@@ -78,5 +78,6 @@ pub fn route(cluster: &ClusterEntry, issuer: &str) -> Option<Route> {
     if !is_proxied && !cluster.is_tunnel_to(issuer) {
         return None;
     }
+
     server_url(&cluster.server).map(|server| Route { server, proxy })
 }

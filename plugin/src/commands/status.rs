@@ -190,8 +190,9 @@ fn build_row(
         .zip(stored)
         .and_then(|(cached, stored)| credential_row(cached, stored.backend, now));
     let background_renewal = background::state(store, &entry).filter(|record| {
-        record.pid.is_some()
-            || record.progress.failure.is_some() && session.state == SessionState::Present
+        let has_failed =
+            record.progress.failure.is_some() && session.state == SessionState::Present;
+        record.pid.is_some() || has_failed
     });
 
     Row {

@@ -39,6 +39,7 @@ pub(super) fn print_rows(
             .any(|name| Some(name) == current_context)
     };
     let (current, others): (Vec<_>, Vec<_>) = rows.iter().partition(is_current);
+
     for row in current.into_iter().chain(others) {
         writeln!(out, "{}", escape::message(&headline(row)))?;
         for (name, value) in details(row, emergencies, current_context) {
@@ -228,6 +229,7 @@ fn describe_renewal(background::Record { pid, progress }: &background::Record) -
         ),
         None => "stopped".to_owned(),
     };
+
     if let Some(failure) = &progress.failure {
         renewal += &format!("; the last attempt failed: {}", failure.message);
     }
