@@ -129,6 +129,7 @@ impl<'a> UserInfo<'a> {
         let Some(parsed_marker) = Marker::parse(marker) else {
             return Origin::Forged;
         };
+
         // The API server adds `system:authenticated` once. A second occurrence came from the
         // certificate, so the marker's MAC must cover it.
         let authenticated_index = self
@@ -141,6 +142,7 @@ impl<'a> UserInfo<'a> {
             .enumerate()
             .filter(|(index, group)| Some(*index) != authenticated_index && **group != marker)
             .map(|(_, group)| *group);
+
         if keys.verify(cluster_id, self.user, groups, &parsed_marker) {
             Origin::Gatepass(parsed_marker)
         } else {

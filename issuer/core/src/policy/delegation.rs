@@ -51,7 +51,9 @@ pub fn allows(delegation: &Delegation, method: &str, path: &str) -> bool {
     let Some(path) = path.strip_prefix('/') else {
         return false;
     };
+
     let mut segments: Vec<&str> = path.split('/').collect();
+
     // Clients generated from the OpenAPI description add a trailing slash to these discovery paths
     // only.
     if let ["version" | "api" | "apis", ""] | ["api" | "apis", _, ""] | ["apis", _, _, ""] =
@@ -59,9 +61,11 @@ pub fn allows(delegation: &Delegation, method: &str, path: &str) -> bool {
     {
         segments.pop();
     }
+
     if !segments.iter().all(|segment| is_one_segment(segment)) {
         return false;
     }
+
     match (method, &segments[..]) {
         (
             "GET" | "HEAD",
@@ -124,6 +128,7 @@ fn is_readable_path(delegation: &Delegation, group: &str, segments: &[&str]) -> 
         [resource, _, subresource] => ("", *resource, *subresource),
         _ => return false,
     };
+
     [group, namespace, resource, subresource]
         .into_iter()
         .all(is_literal)
@@ -139,21 +144,24 @@ fn is_readable(
 ) -> bool {
     let is_in_scope = delegation.namespaces.is_empty()
         || delegation.namespaces.iter().any(|name| name == namespace);
+    let is_ordinary_resource = !["watch", "proxy", "*"].contains(&resource);
+    let is_readable_subresource = ["", "log", "status", "scale"].contains(&subresource);
+
     is_in_scope
+        && is_ordinary_resource
+        && is_readable_subresource
         && !holds_credentials(group, resource)
-        && !["watch", "proxy", "*"].contains(&resource)
-        && ["", "log", "status", "scale"].contains(&subresource)
 }
 
 /// Whether this resource contains credentials, which would give a program more access than was
 /// delegated.
 fn holds_credentials(group: &str, resource: &str) -> bool {
-    resource == "secrets"
-        // Rancher's API, SAML and cluster registration tokens.
-        || group.ends_with(".cattle.io") && resource.ends_with("tokens")
-        // Dex's signing keys, refresh tokens and client secrets; OpenShift's tokens and client
-        // secrets.
-        || ["dex.coreos.com", "oauth.openshift.io"].contains(&group)
+    // Rancher's API, SAML and cluster registration tokens.
+    let is_rancher_token = group.ends_with(".cattle.io") && resource.ends_with("tokens");
+    // Dex's signing keys, refresh tokens and client secrets; OpenShift's tokens and client secrets.
+    let is_oauth_storage = ["dex.coreos.com", "oauth.openshift.io"].contains(&group);
+
+    resource == "secrets" || is_rancher_token || is_oauth_storage
 }
 
 /// Whether the delegation allows the request that `kubectl auth can-i` checks. `spec` is the spec
@@ -161,6 +169,7 @@ fn holds_credentials(group: &str, resource: &str) -> bool {
 pub fn allows_review(delegation: &Delegation, spec: &Value) -> bool {
     let field =
         |attributes: &Value, key: &str| attributes[key].as_str().unwrap_or_default().to_owned();
+
     let attributes = &spec["resourceAttributes"];
     if attributes.is_object() {
         let is_read_verb = ["get", "list", "watch"].contains(&&*field(attributes, "verb"));
@@ -173,6 +182,7 @@ pub fn allows_review(delegation: &Delegation, spec: &Value) -> bool {
                 &field(attributes, "subresource"),
             );
     }
+
     let attributes = &spec["nonResourceAttributes"];
     field(attributes, "verb") == "get" && allows(delegation, "GET", &field(attributes, "path"))
 }

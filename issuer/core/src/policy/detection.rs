@@ -88,6 +88,7 @@ pub fn analyze<'a>(
     let credential_id = user_info.credential_ids.first().copied()?;
     let groups = &user_info.groups;
     let origin = user_info.origin(context.cluster_id, context.hmac_keys);
+
     let (mut findings, mut session) = (Vec::new(), None);
     match origin {
         Origin::BreakGlass => check_break_glass(&user.username, groups, &mut findings),
@@ -106,21 +107,24 @@ pub fn analyze<'a>(
             // The API server accepted this certificate at the event's timestamp, so it had not
             // expired. If the marker had already expired, it was created for another certificate,
             // and an attacker copied it into this one.
-            if event.received_at().unwrap_or(now) > Timestamp::from_unix(marker.not_after) + LEEWAY
-            {
+            let accepted_at = event.received_at().unwrap_or(now);
+            if accepted_at > Timestamp::from_unix(marker.not_after) + LEEWAY {
                 findings.push(Finding::ForeignCertificate);
             }
+
             check_mapped_user(context.rules, &user.username, groups, &mut findings);
             session = Some(marker.session.to_owned());
         }
     }
-    if user_info
+
+    let is_revoked = user_info
         .credential_ids
         .iter()
-        .any(|id| context.revocations.is_credential_revoked(id, now))
-    {
+        .any(|id| context.revocations.is_credential_revoked(id, now));
+    if is_revoked {
         findings.push(Finding::KnownBadCredential);
     }
+
     Some(Analysis {
         credential_id,
         session,
@@ -145,12 +149,12 @@ fn check_allowed_user(allowed_groups: &[&Patterns], groups: &[&str], findings: &
 /// break-glass group.
 fn check_break_glass(username: &str, groups: &[&str], findings: &mut Vec<Finding>) {
     findings.push(Finding::BreakGlassUsed);
-    if username
-        .strip_prefix(BREAK_GLASS_USER_PREFIX)
-        .is_none_or(str::is_empty)
-    {
+
+    let requester = username.strip_prefix(BREAK_GLASS_USER_PREFIX);
+    if requester.is_none_or(str::is_empty) {
         findings.push(Finding::UnexpectedUsername);
     }
+
     if certificate_groups(groups).any(|group| group != BREAK_GLASS_GROUP) {
         findings.push(Finding::UnexpectedGroup);
     }
@@ -166,6 +170,7 @@ fn check_mapped_user(
     if reserved_prefix(username).is_some() || !rules.expects_username(username) {
         findings.push(Finding::UnexpectedUsername);
     }
+
     let is_expected = |group: &str| reserved_prefix(group).is_none() && rules.expects_group(group);
     // A certificate may have one session marker, which is not one of the user's groups. The caller
     // reports an invalid marker.

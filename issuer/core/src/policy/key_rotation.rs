@@ -175,13 +175,17 @@ impl Rotation {
 
     pub fn next_action(&self, timing: Timing, now: Timestamp) -> Option<Action> {
         let has_passed = |time: Option<Timestamp>| time.is_some_and(|time| now >= time);
+
         match &self.step {
             step if step.waits_for_replicas() => Some(Action::AwaitReplicas),
             Step::Idle if self.retired.iter().any(|retired| now >= retired.until) => {
                 Some(Action::Advance)
             }
             Step::Idle => has_passed(timing.due_at).then_some(Action::Start),
-            step => has_passed(step.overlap_end(timing.session_max_age)).then_some(Action::Advance),
+            step => {
+                let end = step.overlap_end(timing.session_max_age);
+                has_passed(end).then_some(Action::Advance)
+            }
         }
     }
 
@@ -194,6 +198,7 @@ impl Rotation {
                 until: now + REQUEST_RETENTION,
             });
         }
+
         self.step = Step::Idle;
     }
 }
@@ -216,10 +221,12 @@ impl Keys {
     /// Begins a rotation to `new`. Returns `None` if one is in progress, because replicas may rely
     /// on its other keys.
     pub fn start(mut self, new: KeySet) -> Option<Self> {
-        (self.rotation.step == Step::Idle).then(|| {
-            self.rotation.step = Step::Trust { new };
-            self
-        })
+        if self.rotation.step != Step::Idle {
+            return None;
+        }
+
+        self.rotation.step = Step::Trust { new };
+        Some(self)
     }
 
     /// An emergency rotation. It keeps no earlier key, not even a retired one, because all were
@@ -249,6 +256,7 @@ impl Keys {
             }
             Step::Remove => self.rotation.step = Step::Idle,
         }
+
         self
     }
 

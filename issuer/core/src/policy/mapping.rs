@@ -181,6 +181,7 @@ impl Mapping {
             self.groups.as_ref(),
             self.uid.as_ref(),
         ];
+
         let rule_expressions = self.rules.iter().filter_map(|rule| match rule {
             Rule::Expression(condition) => Some(&condition.expression),
             Rule::Claim(_) => None,
@@ -188,6 +189,7 @@ impl Mapping {
         let expressions =
             rule_expressions.chain(self.extra.iter().map(|(_, expression)| expression));
         let expression_claims = expressions.flat_map(Expression::claims);
+
         sources
             .into_iter()
             .flatten()
@@ -206,9 +208,11 @@ impl Mapping {
         let token = TokenClaims::new(claims, requested_scopes);
         self.check_claim_rules(&token)
             .try_for_each(|rule| rule.result)?;
+
         let identity = self.map_claims(&token, subject_id)?;
         self.check_user_rules(&identity)
             .try_for_each(|rule| rule.result)?;
+
         Ok(identity)
     }
 
@@ -258,6 +262,7 @@ impl Mapping {
             "extra": identity.extra,
         });
         let user = Variable::new("user", user.as_object().expect("an object"));
+
         self.user_rules
             .iter()
             .enumerate()
@@ -273,82 +278,41 @@ impl Mapping {
     }
 
     fn map_claims(&self, token: &TokenClaims<'_>, subject_id: &str) -> Result<Identity, Error> {
-        // Like the API server (KEP-3331), reject an unverified `email` claim, because anyone could
-        // claim that address. If the username comes from an expression, that expression is
-        // responsible for checking `email_verified`.
-        let username_is_email_claim = matches!(&self.username, NameSource::Claim(PrefixedClaim { claim, .. }) if claim == "email");
-        let is_unverified = username_is_email_claim
-            && token
-                .get("email_verified")
-                .is_some_and(|verified| *verified != true);
-        // For a provider that never verifies addresses, a missing `email_verified` is also
-        // rejected, even with an expression.
-        if is_unverified
-            || self.uses_unverified_email()
-                && token.get("email_verified") != Some(&Value::Bool(true))
-        {
-            return Err(Error::EmailNotVerified);
-        }
-        let (prefix, username) = token.string(NameKind::Username, &self.username)?;
+        self.check_email_verified(token)?;
+
+        let (prefix, value) = token.string(NameKind::Username, &self.username)?;
         let username = names::validate_name(
             NameKind::Username,
             prefix,
-            &username,
+            &value,
             &self.other_username_prefixes,
         )?;
-        let (mut groups, mut warnings) = (Vec::new(), Vec::new());
-        let mut missing_groups_claim = None;
-        if let Some(source) = &self.groups {
-            let (prefix, values) = token.strings(NameKind::Group, source)?;
-            let mut seen = HashSet::new();
-            for value in &values {
-                if !seen.insert(value) {
-                    continue;
-                }
-                match names::validate_name(
-                    NameKind::Group,
-                    prefix,
-                    value,
-                    &self.other_group_prefixes,
-                ) {
-                    Ok(group) => groups.push(group),
-                    Err(forbidden) if forbidden.violation.is_forbidden_prefix() => {
-                        return Err(forbidden.into());
-                    }
-                    // Omit only this group, so that the user can still log in. Passing it on is
-                    // unsafe: the gateway's impersonation header cannot carry some of these names,
-                    // and turns others into a different group.
-                    Err(ForbiddenName { violation, .. }) => warnings.push(format!(
-                        "your group \"{}\" is ignored, because its name {violation}: correct the \
-                         name at the identity provider",
-                        sanitize(value, MAX_QUOTED_GROUP_BYTES)
-                    )),
-                }
-            }
-            if let NameSource::Claim(PrefixedClaim { claim, .. }) = source
-                && token.get(claim).is_none()
-            {
-                missing_groups_claim = Some(claim.clone());
-                warnings.push(format!(
-                    "you have no groups, because the ID token has no claim `{claim}`: {}{}",
-                    token.missing_claim_hint(claim),
-                    token.suggest_groups_claims()
-                ));
-            }
+
+        let mut warnings = Vec::new();
+        let groups = self.map_groups(token, &mut warnings)?;
+        let missing_groups_claim = self.missing_groups_claim(token);
+        if let Some(claim) = &missing_groups_claim {
+            warnings.push(format!(
+                "you have no groups, because the ID token has no claim `{claim}`: {}{}",
+                token.missing_claim_hint(claim),
+                token.suggest_groups_claims()
+            ));
         }
+
         let uid = match &self.uid {
             Some(source) => token.string(NameKind::Uid, source)?.1,
             None => subject_id.to_owned(),
         };
+
         let extra = self.map_extra(token, &mut warnings)?;
         // If the groups alone exceed the limit, a separate error reports that.
-        let remaining_bytes = limit::NAMES.checked_sub(groups_size(&groups));
         if !extra.is_empty()
-            && remaining_bytes
-                .is_some_and(|remaining_bytes| json!(extra).to_string().len() > remaining_bytes)
+            && let Some(remaining_bytes) = limit::NAMES.checked_sub(groups_size(&groups))
+            && json!(extra).to_string().len() > remaining_bytes
         {
             return Err(Error::ExtraTooLarge);
         }
+
         Ok(Identity {
             username,
             groups,
@@ -357,6 +321,72 @@ impl Mapping {
             uid: names::validate_name(NameKind::Uid, "", &uid, &[])?,
             extra,
         })
+    }
+
+    fn check_email_verified(&self, token: &TokenClaims<'_>) -> Result<(), Error> {
+        let email_verified = token.get("email_verified");
+        if email_verified == Some(&Value::Bool(true)) {
+            return Ok(());
+        }
+
+        // Like the API server (KEP-3331), reject an unverified `email` claim, because anyone could
+        // claim that address. If the username comes from an expression, that expression is
+        // responsible for checking `email_verified`.
+        let username_is_email_claim =
+            matches!(&self.username, NameSource::Claim(source) if source.claim == "email");
+        if username_is_email_claim && email_verified.is_some() {
+            return Err(Error::EmailNotVerified);
+        }
+
+        // For a provider that never verifies addresses, a missing `email_verified` is also
+        // rejected, even with an expression.
+        if self.uses_unverified_email() {
+            return Err(Error::EmailNotVerified);
+        }
+        Ok(())
+    }
+
+    fn map_groups(
+        &self,
+        token: &TokenClaims<'_>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<String>, Error> {
+        let Some(source) = &self.groups else {
+            return Ok(Vec::new());
+        };
+        let (prefix, values) = token.strings(NameKind::Group, source)?;
+
+        let mut groups = Vec::new();
+        let mut seen = HashSet::new();
+        for value in &values {
+            if !seen.insert(value) {
+                continue;
+            }
+
+            match names::validate_name(NameKind::Group, prefix, value, &self.other_group_prefixes) {
+                Ok(group) => groups.push(group),
+                Err(forbidden) if forbidden.violation.is_forbidden_prefix() => {
+                    return Err(forbidden.into());
+                }
+                // Omit only this group, so that the user can still log in. Passing it on is
+                // unsafe: the gateway's impersonation header cannot carry some of these names,
+                // and turns others into a different group.
+                Err(ForbiddenName { violation, .. }) => warnings.push(format!(
+                    "your group \"{}\" is ignored, because its name {violation}: correct the \
+                     name at the identity provider",
+                    sanitize(value, MAX_QUOTED_GROUP_BYTES)
+                )),
+            }
+        }
+
+        Ok(groups)
+    }
+
+    fn missing_groups_claim(&self, token: &TokenClaims<'_>) -> Option<String> {
+        let Some(NameSource::Claim(PrefixedClaim { claim, .. })) = &self.groups else {
+            return None;
+        };
+        token.get(claim).is_none().then(|| claim.clone())
     }
 
     fn map_extra(
@@ -376,6 +406,7 @@ impl Mapping {
                     "it must return a string or a list of strings".into(),
                 ))
             })?;
+
             if !values.iter().all(|value| is_header_safe(value)) {
                 values.retain(|value| is_header_safe(value));
                 warnings.push(format!(
@@ -384,10 +415,12 @@ impl Mapping {
                      correct it at the identity provider"
                 ));
             }
+
             if !values.is_empty() {
                 attributes.insert(key.clone(), values);
             }
         }
+
         Ok(attributes)
     }
 }

@@ -57,8 +57,10 @@ impl<'a> RequestInfo<'a> {
     pub fn impersonation_review(&self, mode: &str) -> Value {
         let verb = |verb: &str| format!("impersonate-on:{mode}:{verb}");
         let Some(resource) = &self.resource else {
-            return json!({"nonResourceAttributes": {"path": self.path, "verb": verb(&self.method.to_lowercase())}});
+            let verb = verb(&self.method.to_lowercase());
+            return json!({"nonResourceAttributes": {"path": self.path, "verb": verb}});
         };
+
         let mut review = json!({"resourceAttributes": resource});
         review["resourceAttributes"]["verb"] = verb(resource.verb).into();
         review
@@ -110,9 +112,14 @@ impl<'a> RequestInfo<'a> {
     /// Whether this is a watch or a followed log, including one that the API server passes on to a
     /// kubelet or another server.
     pub fn is_stream(&self) -> bool {
-        self.is_watch()
-            || !self.returns_one_document()
-                && (flag(self.query, "watch") || flag(self.query, "follow"))
+        if self.is_watch() {
+            return true;
+        }
+        if self.returns_one_document() {
+            return false;
+        }
+
+        flag(self.query, "watch") || flag(self.query, "follow")
     }
 }
 
@@ -124,10 +131,12 @@ impl<'a> ResourceAttributes<'a> {
             ["apis", group, version, parts @ ..] => (*group, *version, parts),
             _ => return None,
         };
+
         let is_legacy_watch = *parts.first()? == "watch";
         if is_legacy_watch {
             parts = &parts[1..];
         }
+
         let mut namespace = "";
         if let ["namespaces", name, rest @ ..] = parts {
             namespace = name;
@@ -136,6 +145,7 @@ impl<'a> ResourceAttributes<'a> {
                 parts = rest;
             }
         }
+
         let [resource, name, subresource] =
             [0, 1, 2].map(|index| parts.get(index).copied().unwrap_or_default());
         let verb = match (method, name) {
@@ -149,6 +159,7 @@ impl<'a> ResourceAttributes<'a> {
             (_, "") => "list",
             _ => "get",
         };
+
         Some(Self {
             verb,
             group,
@@ -168,6 +179,7 @@ pub(crate) fn query_pairs(query: &str) -> impl Iterator<Item = (Cow<'_, str>, Co
         let is_hex = |escape: &[u8]| escape.iter().all(u8::is_ascii_hexdigit);
         pair.contains(';') || !escapes.all(|escape| escape.is_some_and(is_hex))
     };
+
     let pairs = query.split('&').filter(move |pair| !is_malformed(pair));
     pairs.flat_map(|pair| form_urlencoded::parse(pair.as_bytes()))
 }

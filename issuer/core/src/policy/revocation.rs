@@ -76,16 +76,15 @@ impl<'a> ValidRevocation<'a> {
     /// Validates a `spec`. `created` is the object's creation time by the API server's clock.
     pub fn new(spec: &'a RevocationSpec, created: Option<Timestamp>) -> Result<Self, SpecError> {
         spec.target.check()?;
-        if spec
-            .reason
-            .as_ref()
-            .is_some_and(|reason| reason.len() > MAX_REASON)
+        if let Some(reason) = &spec.reason
+            && reason.len() > MAX_REASON
         {
             return Err(SpecError::Reason);
         }
         if spec.block_issuance && matches!(spec.target, Target::CredentialId(_)) {
             return Err(SpecError::BlockWithCredentialId);
         }
+
         let parse_time = |text: &Option<String>, name| {
             text.as_deref()
                 .map(|text| Timestamp::parse_rfc3339(text).ok_or(SpecError::Time(name)))
@@ -93,12 +92,14 @@ impl<'a> ValidRevocation<'a> {
         };
         let logged_in_before = parse_time(&spec.logged_in_before, "loggedInBefore")?;
         let expires_at = parse_time(&spec.expires_at, "expiresAt")?;
+
         // By default, a session's revocation expires after the longest possible session, regardless
         // of `session.maxAge`.
-        let session_end = matches!(spec.target, Target::Session(_))
-            .then_some(created)
-            .flatten()
-            .map(|created| created + MAX_SESSION_AGE);
+        let session_end = match (&spec.target, created) {
+            (Target::Session(_), Some(created)) => Some(created + MAX_SESSION_AGE),
+            _ => None,
+        };
+
         Ok(Self {
             spec,
             logged_in_before: logged_in_before
@@ -196,6 +197,7 @@ impl RevocationCache {
         if self.mode == Mode::Strict && age > MAX_VIEW_AGE {
             return Err(StaleView::TooOld(age));
         }
+
         Ok(read(&state.view))
     }
 
@@ -255,7 +257,8 @@ impl RevocationCache {
     /// Records that the view was up to date at `now`.
     pub fn mark_synced(&self, now: Timestamp) {
         let mut state = self.state_mut();
-        (state.synced_at, state.disconnect_reason) = (Some(now), None);
+        state.synced_at = Some(now);
+        state.disconnect_reason = None;
     }
 
     /// Records why the watch is disconnected. The next sync clears the reason.
@@ -267,9 +270,12 @@ impl RevocationCache {
     /// stale view alone is not reported, because a connected watch still delivers new revocations.
     pub fn disconnect_reason(&self, now: Timestamp) -> Option<&'static str> {
         let state = self.state();
-        state
-            .disconnect_reason
-            .filter(|_| state.age(now).is_none_or(|age| age > MAX_VIEW_AGE))
+        let is_fresh = state.age(now).is_some_and(|age| age <= MAX_VIEW_AGE);
+        if is_fresh {
+            return None;
+        }
+
+        state.disconnect_reason
     }
 
     fn state(&self) -> RwLockReadGuard<'_, CacheState> {

@@ -58,14 +58,14 @@ impl Scope {
     pub(crate) fn delegation(&self) -> Option<&Delegation> {
         match &self.kind {
             ScopeKind::Delegation(delegation) => Some(delegation),
-            _ => None,
+            ScopeKind::Sudo(_) | ScopeKind::Browser { .. } => None,
         }
     }
 
     pub(crate) fn elevation(&self) -> Option<&Elevation> {
         match &self.kind {
             ScopeKind::Sudo(elevation) => Some(elevation),
-            _ => None,
+            ScopeKind::Delegation(_) | ScopeKind::Browser { .. } => None,
         }
     }
 }

@@ -78,22 +78,22 @@ impl UserSession {
         now: Timestamp,
     ) -> Option<IssuanceDenial> {
         let groups: Vec<&str> = self.groups.iter().map(String::as_str).collect();
-        [self.session.as_str(), session]
-            .into_iter()
-            .find_map(|session| {
-                let login = LoginSession {
-                    provider: self.provider.as_deref(),
-                    session,
-                    subject_id: self.subject_id(),
-                    time: self.login_time,
-                };
-                let principal = Principal {
-                    user: &self.user,
-                    uid: &self.uid,
-                    groups: &groups,
-                    login: Some(login),
-                };
-                view.denies_issuance(&principal, now)
-            })
+        let denial_of = |session: &str| {
+            let login = LoginSession {
+                provider: self.provider.as_deref(),
+                session,
+                subject_id: self.subject_id(),
+                time: self.login_time,
+            };
+            let principal = Principal {
+                user: &self.user,
+                uid: &self.uid,
+                groups: &groups,
+                login: Some(login),
+            };
+            view.denies_issuance(&principal, now)
+        };
+
+        denial_of(&self.session).or_else(|| denial_of(session))
     }
 }

@@ -53,6 +53,7 @@ impl<'a> SubjectAccessReview<'a> {
         if review.api_version != API_VERSION || review.kind != KIND {
             return Err(ReviewError::Kind);
         }
+
         Ok(review)
     }
 
@@ -66,13 +67,16 @@ impl<'a> SubjectAccessReview<'a> {
                 .and_then(|extra| extra.get(key)?.as_ref());
             values.into_iter().flatten().map(|value| &**value)
         };
+
         let groups = spec.groups.iter().flatten().map(|group| &**group);
+
         // Ignore sudo role groups in requests from the gateway: it adds them itself, so the session
         // marker's MAC does not cover them. In other requests they are kept, so that a certificate
         // with such a group is denied as forged.
         let is_from_gateway = extra_values(EXTRA_SESSION).next().is_some();
         let groups =
             groups.filter(|group| !(is_from_gateway && group.starts_with(ROLE_GROUP_PREFIX)));
+
         UserInfo {
             user: &spec.user,
             uid: &spec.uid,
@@ -106,6 +110,7 @@ impl From<&Decision> for ReviewResponse {
             Decision::NoOpinion => None,
             Decision::Deny(reason) => Some(reason.to_string()),
         };
+
         Self {
             api_version: API_VERSION,
             kind: KIND,

@@ -96,8 +96,15 @@ pub struct EventListParser {
     envelope: Vec<u8>,
     /// The part of the current event that has arrived.
     event: Vec<u8>,
-    is_in_items: bool,
+    position: Position,
     event_count: usize,
+}
+
+#[derive(Debug, Default)]
+enum Position {
+    #[default]
+    InEnvelope,
+    InItems,
 }
 
 #[derive(Deserialize)]
@@ -115,51 +122,68 @@ impl EventListParser {
     /// complete. A malformed event is passed as `None` and parsing continues, so that it cannot
     /// hide other users' events.
     pub fn feed(&mut self, chunk: &[u8], on_event: &mut dyn FnMut(Option<Event<'_>>)) {
-        for byte in chunk {
-            if self.event.len().max(self.envelope.len()) > MAX_EVENT_BYTES {
+        for &byte in chunk {
+            if self.is_too_long() {
                 return;
             }
-            let delimiter = self.scanner.step(*byte);
-            let ends_event = self.is_in_items
-                && match delimiter {
-                    Some(b',') => self.scanner.depth == ITEMS_DEPTH,
-                    Some(b']') => self.scanner.depth < ITEMS_DEPTH,
-                    _ => false,
-                };
-            if ends_event && !self.event.trim_ascii().is_empty() {
-                self.event_count += 1;
-                on_event(serde_json::from_slice(&self.event).ok());
-                self.event.clear();
-                self.envelope.push(b'0');
-            }
-            if self.is_in_items && !ends_event {
-                self.event.push(*byte);
-            } else {
-                self.envelope.push(*byte);
-            }
-            match delimiter {
-                Some(b'[')
-                    if self.scanner.depth == ITEMS_DEPTH
-                        && self.scanner.last_string == b"items" =>
-                {
-                    self.is_in_items = true
-                }
-                Some(b']') if ends_event => self.is_in_items = false,
-                _ => {}
+
+            match self.position {
+                Position::InEnvelope => self.read_envelope(byte),
+                Position::InItems => self.read_items(byte, on_event),
             }
         }
     }
 
+    fn read_envelope(&mut self, byte: u8) {
+        let delimiter = self.scanner.step(byte);
+        self.envelope.push(byte);
+
+        let opens_items = delimiter == Some(b'[')
+            && self.scanner.depth == ITEMS_DEPTH
+            && self.scanner.last_string == b"items";
+        if opens_items {
+            self.position = Position::InItems;
+        }
+    }
+
+    fn read_items(&mut self, byte: u8, on_event: &mut dyn FnMut(Option<Event<'_>>)) {
+        let delimiter = self.scanner.step(byte);
+        let separates_events = delimiter == Some(b',') && self.scanner.depth == ITEMS_DEPTH;
+        let closes_items = delimiter == Some(b']') && self.scanner.depth < ITEMS_DEPTH;
+        if !separates_events && !closes_items {
+            self.event.push(byte);
+            return;
+        }
+
+        if !self.event.trim_ascii().is_empty() {
+            self.event_count += 1;
+            on_event(serde_json::from_slice(&self.event).ok());
+            self.event.clear();
+            self.envelope.push(b'0');
+        }
+
+        self.envelope.push(byte);
+        if closes_items {
+            self.position = Position::InEnvelope;
+        }
+    }
+
+    fn is_too_long(&self) -> bool {
+        self.event.len().max(self.envelope.len()) > MAX_EVENT_BYTES
+    }
+
     /// Checks that the body was a complete list. Returns the number of events.
     pub fn finish(self) -> Result<usize, EventListError> {
-        if self.event.len().max(self.envelope.len()) > MAX_EVENT_BYTES {
+        if self.is_too_long() {
             return Err(EventListError::TooLong);
         }
+
         let envelope: Envelope =
             serde_json::from_slice(&self.envelope).map_err(|_| EventListError::Malformed)?;
         if envelope.kind != "EventList" || envelope.api_version != "audit.k8s.io/v1" {
             return Err(EventListError::Kind);
         }
+
         Ok(self.event_count)
     }
 }

@@ -54,6 +54,7 @@ impl DetectionRules {
             })
             .collect();
         all_users.extend(allowed_users);
+
         Self {
             allowed_users: all_users,
             expected_usernames: usernames,

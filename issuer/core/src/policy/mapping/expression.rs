@@ -52,6 +52,7 @@ impl Expression {
         if text.len() > MAX_SOURCE_LEN {
             return Err(CompileError::TooLong);
         }
+
         // Parsing needs more stack than most threads have.
         let compiled = thread::scope(|scope| {
             let builder = thread::Builder::new().stack_size(PARSER_STACK_SIZE);
@@ -61,6 +62,7 @@ impl Expression {
                 .join();
             result.unwrap_or(Err(CompileError::Panicked))
         })?;
+
         Ok(Self {
             source: text.to_owned(),
             compiled: Arc::new(compiled),
@@ -137,12 +139,14 @@ fn to_cel_map(members: &Map<String, Json>) -> Value {
 static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| {
     let mut env = Env::stdlib();
     env.set_error_on_duplicate_map_keys(false);
+
     let result = env.add_extension(cel::extensions::strings);
     result
         .and_then(|()| env.add_extension(cel::extensions::lists))
         .and_then(|()| lists::register(&mut env))
         .and_then(|()| functions::register(&mut env))
         .expect("the function names are unique");
+
     Arc::new(env)
 });
 

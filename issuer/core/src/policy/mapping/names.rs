@@ -144,6 +144,7 @@ pub(super) fn validate_name(
         MAX_GROUP_OR_UID_LEN
     };
     let name = format!("{prefix}{value}");
+
     // Check the value itself: with a prefix, an empty value would map to the bare prefix.
     let violation = if value.is_empty() {
         Violation::Empty
@@ -162,6 +163,7 @@ pub(super) fn validate_name(
     } else {
         return Ok(name);
     };
+
     Err(ForbiddenName { kind, violation })
 }
 

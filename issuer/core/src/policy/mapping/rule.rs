@@ -40,9 +40,11 @@ impl RequiredClaim {
             Some(Value::Null) => self.value.is_empty(),
             _ => false,
         };
-        is_match
-            .then_some(())
-            .ok_or_else(|| Error::Rule(self.claim.clone()))
+
+        if !is_match {
+            return Err(Error::Rule(self.claim.clone()));
+        }
+        Ok(())
     }
 }
 

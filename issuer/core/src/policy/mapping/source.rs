@@ -107,6 +107,7 @@ impl<'a> TokenClaims<'a> {
                 return Ok(("", values));
             }
         };
+
         let type_error = |value| wrong_type_error(kind, claim, value);
         let values = match self.get(claim) {
             None | Some(Value::Null) => Vec::new(),
@@ -122,6 +123,7 @@ impl<'a> TokenClaims<'a> {
             }
             Some(other) => return Err(type_error(other)),
         };
+
         Ok((prefix, values))
     }
 
@@ -144,6 +146,7 @@ impl<'a> TokenClaims<'a> {
         let variable = self
             .variable
             .get_or_init(|| Variable::new("claims", self.claims));
+
         expression.evaluate(variable).map_err(|fault| match fault {
             EvalError::NoKey(claim)
                 if expression.claims().any(|name| name == claim)
@@ -161,6 +164,7 @@ impl<'a> TokenClaims<'a> {
     pub(super) fn suggest_groups_claims(&self) -> String {
         const MAX_CLAIMS: usize = 5;
         const OTHER_LISTS: [&str; 4] = ["aud", "amr", "acrs", "allowed-origins"];
+
         let candidates = self.claims.iter().filter(|(name, value)| match value {
             Value::Array(_) => !OTHER_LISTS.contains(&name.as_str()),
             // Some providers send a single group as a string.
@@ -169,11 +173,13 @@ impl<'a> TokenClaims<'a> {
                 .any(|word| name.to_lowercase().contains(word)),
             _ => false,
         });
+
         let names = candidates.map(|(name, _)| format!("`{}`", sanitize(name, MAX_NAME_BYTES)));
         let names: Vec<_> = names.take(MAX_CLAIMS).collect();
         if names.is_empty() {
             return String::new();
         }
+
         format!(
             ". If the groups are in {}, which the token has, set `claimMappings.groups` to that \
              claim",
@@ -185,35 +191,39 @@ impl<'a> TokenClaims<'a> {
     pub(super) fn missing_claim_hint(&self, claim: &str) -> String {
         // The token has a reference to the claim instead of its values (a distributed claim, OpenID
         // Connect Core section 5.6.2). Entra ID does this for users with more than 200 groups.
-        if self
+        let is_distributed = self
             .get("_claim_names")
-            .is_some_and(|names| names.get(claim).is_some())
-        {
+            .is_some_and(|names| names.get(claim).is_some());
+        if is_distributed {
             return "it has too many values, so the identity provider omits it. In Entra ID, choose \
                     \"Groups assigned to the application\" for this claim"
                 .into();
         }
+
         if let Some((outer, _)) = claim.split_once('.')
             && self.get(outer).is_some_and(Value::is_object)
         {
             return format!("`{outer}` {NESTED_CLAIMS_HINT}");
         }
+
         if let Some(similar) = self.claims.keys().find(|name| is_misspelling(claim, name)) {
             return format!(
                 "the token has `{}`, so check the claim's name in the issuer's configuration",
                 sanitize(similar, MAX_NAME_BYTES)
             );
         }
+
         let scope = standard_scope(claim);
-        if self
+        let is_requested = self
             .requested_scopes
             .iter()
-            .any(|requested| requested == scope.unwrap_or(claim))
-        {
+            .any(|requested| requested == scope.unwrap_or(claim));
+        if is_requested {
             return "configure the identity provider to include it in ID tokens, or use another \
                     claim in `authentication.jwt[].claimMappings` in the issuer's configuration"
                 .into();
         }
+
         format!(
             "add {} to `authentication.jwt[].clients[].scopes` in the issuer's configuration, or \
              add a mapper for ID tokens at the identity provider",
@@ -231,7 +241,9 @@ fn is_misspelling(configured: &str, actual: &str) -> bool {
     let tolerance = (configured.len() / 4).min(2);
     let is_similar = actual.len() <= MAX_NAME_BYTES
         && osa_distance(&configured.to_lowercase(), &actual.to_lowercase()) <= tolerance;
-    configured != actual && is_similar || (configured, actual) == ("username", "preferred_username")
+    let is_common_mistake = configured == "username" && actual == "preferred_username";
+
+    (is_similar && configured != actual) || is_common_mistake
 }
 
 /// Converts an expression's result to strings; `None` unless it is a string, a list of strings or
@@ -249,6 +261,7 @@ pub(super) fn to_strings(result: CelValue) -> Option<Vec<String>> {
         }
         _ => return None,
     };
+
     Some(values.into_iter().filter(|text| !text.is_empty()).collect())
 }
 

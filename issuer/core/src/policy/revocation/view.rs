@@ -94,10 +94,10 @@ impl Rule {
 
     /// If the principal's provider is not known, it may be the rule's.
     fn applies_at(&self, provider: Option<&str>) -> bool {
-        self.provider
-            .as_deref()
-            .zip(provider)
-            .is_none_or(|(own, other)| own == other)
+        match (self.provider.as_deref(), provider) {
+            (Some(own), Some(other)) => own == other,
+            (None, _) | (_, None) => true,
+        }
     }
 
     /// `login_time` is `None` if the credential's login time is not known.
@@ -135,6 +135,7 @@ impl<'a> Principal<'a> {
             // A principal can have many credentials: see `RevocationView::denies_credential`.
             Kind::CredentialId => ([None, None], &[]),
         };
+
         ids.into_iter().flatten().chain(groups.iter().copied())
     }
 }
@@ -177,9 +178,11 @@ impl RevocationView {
     pub fn insert(&mut self, name: &str, revocation: &ValidRevocation<'_>) {
         let target = &revocation.spec.target;
         self.remove(name, target);
+
         let (kind, key) = index_key(target);
         self.add_rule(kind, key, Rule::new(name, revocation));
         self.count += 1;
+
         for account in revocation.accounts {
             // A subject ID includes its provider, so it applies even if another cluster has
             // reported a wrong provider with it.
@@ -188,6 +191,7 @@ impl RevocationView {
                 account.subject_id.as_str().into(),
                 Rule::new(name, revocation),
             );
+
             // An empty UID would match every user who has none.
             for id in ids_of(account).filter(|id| Target::Uid((*id).into()).check().is_ok()) {
                 let rule = Rule {
@@ -197,6 +201,7 @@ impl RevocationView {
                 self.add_rule(Kind::Uid, id.into(), rule);
             }
         }
+
         if !revocation.accounts.is_empty() {
             self.accounts.insert(
                 name.into(),
@@ -210,6 +215,7 @@ impl RevocationView {
         if self.remove_rules(kind, &key, name) {
             self.count -= 1;
         }
+
         let (_, accounts) = self.accounts.remove(name).unwrap_or_default();
         for id in accounts.iter().flat_map(ids_of) {
             self.remove_rules(Kind::Uid, id, name);
@@ -232,9 +238,11 @@ impl RevocationView {
         let Some(rules) = by_key.get_mut(key) else {
             return false;
         };
+
         let count_before = rules.len();
         rules.retain(|rule| *rule.name != *name);
         let was_removed = rules.len() < count_before;
+
         if rules.is_empty() {
             by_key.remove(key);
         }
@@ -285,6 +293,7 @@ impl RevocationView {
         let min_expiry = other.expires_at.map_or(Timestamp::MAX, |expiry| {
             expiry - MIN_EXPIRY_TOLERANCE.max(expiry.since(now) / 10)
         });
+
         let (kind, key) = index_key(target);
         self.unexpired_rules(kind, &key, now)
             .filter(|rule| matches!(rule.denied_logins, Logins::All) || !other.spec.block_issuance)
@@ -359,6 +368,7 @@ impl RevocationView {
     ) -> impl Iterator<Item = (Kind, &'a Rule)> {
         let principal = *principal;
         let provider = principal.login.and_then(|login| login.provider);
+
         self.rules.keys().flat_map(move |&kind| {
             let keys = principal.keys(kind);
             let rules = keys.flat_map(move |key| self.unexpired_rules(kind, key, now));

@@ -31,6 +31,7 @@ pub(crate) struct AuthnContext {
 impl AuthnContext {
     pub(crate) fn from_token(token: &Claims, now: Timestamp) -> Self {
         let claims = token.all();
+
         // Entra ID reports authentication contexts in the list `acrs`. authentik, Authelia and
         // Zitadel report only methods, such as `mfa`, in `amr`.
         let list_values = ["acrs", "amr"]
@@ -39,6 +40,7 @@ impl AuthnContext {
             .flatten();
         let values = claims.get("acr").into_iter().chain(list_values);
         let auth_time = numeric_date(claims, "auth_time", f64::floor).ok().flatten();
+
         Self {
             provider: token.issuer().to_owned(),
             acr: values
@@ -63,7 +65,10 @@ impl AuthnContext {
 
     /// The context in a stored user record; `None` if it was stored before 723c59ff.
     pub(super) fn stored_in(user: &UserSession) -> Option<Self> {
-        let mut groups = user.groups.iter();
-        serde_json::from_str(groups.find_map(|group| group.strip_prefix(GROUP_PREFIX))?).ok()
+        let json = user
+            .groups
+            .iter()
+            .find_map(|group| group.strip_prefix(GROUP_PREFIX))?;
+        serde_json::from_str(json).ok()
     }
 }

@@ -62,6 +62,7 @@ impl RoleRequest {
         now: Timestamp,
     ) -> Result<Self, Error> {
         role.check_terms(&terms)?;
+
         Ok(Self(Spec {
             cluster: cluster_id.to_owned(),
             asker: with_authn(
@@ -80,7 +81,8 @@ impl RoleRequest {
     /// objects, but cannot forge a request, because only an issuer can compute the MAC in the
     /// `seal` field.
     pub fn to_object(&self, keys: &MarkerKeys) -> Value {
-        json!({"spec": self.0, "seal": keys.mac(MacDomain::SudoRequest, &self.0.cluster, &self.spec_json())})
+        let seal = keys.mac(MacDomain::SudoRequest, &self.0.cluster, &self.spec_json());
+        json!({"spec": self.0, "seal": seal})
     }
 
     /// Reads the object named `id`; `None` unless an issuer of this cluster wrote it with this name
@@ -95,15 +97,21 @@ impl RoleRequest {
         for user in request.0.approvals.iter_mut().chain([&mut request.0.asker]) {
             user.provider = AuthnContext::stored_in(user).map(|authn| authn.provider);
         }
+
+        let seal = object["seal"].as_str()?;
         let is_authentic = keys
             .verify_mac(
                 MacDomain::SudoRequest,
                 cluster_id,
                 &request.spec_json(),
-                object["seal"].as_str()?,
+                seal,
             )
             .is_some();
-        (is_authentic && request.id() == id).then_some(request)
+        if !is_authentic || request.id() != id {
+            return None;
+        }
+
+        Some(request)
     }
 
     fn spec_json(&self) -> String {
@@ -138,20 +146,27 @@ impl RoleRequest {
     }
 
     fn state(&self, view: &RevocationView, now: Timestamp) -> State {
-        let (requester, terms) = (self.requester(), self.terms());
-        match (&self.0.denied_by, self.0.until) {
-            (Some(user), _) if user.is_same_user(requester) => State::Withdrawn,
-            (Some(_), _) => State::Denied,
-            (None, None) if now >= self.0.asked + PENDING_TIMEOUT => State::Expired,
-            _ if requester
-                .issuance_denial(&terms.session, view, now)
-                .is_some() =>
-            {
-                State::Ended
-            }
-            (None, None) => State::Waiting,
-            (None, Some(until)) if now < until => State::Granted,
-            (None, Some(_)) => State::Ended,
+        let requester = self.requester();
+        match &self.0.denied_by {
+            Some(user) if user.is_same_user(requester) => return State::Withdrawn,
+            Some(_) => return State::Denied,
+            None => {}
+        }
+
+        let is_pending = self.0.until.is_none();
+        if is_pending && now >= self.0.asked + PENDING_TIMEOUT {
+            return State::Expired;
+        }
+
+        let revocation = requester.issuance_denial(&self.terms().session, view, now);
+        if revocation.is_some() {
+            return State::Ended;
+        }
+
+        match self.0.until {
+            None => State::Waiting,
+            Some(until) if now < until => State::Granted,
+            Some(_) => State::Ended,
         }
     }
 
@@ -162,9 +177,10 @@ impl RoleRequest {
         now: Timestamp,
     ) -> Result<(), Error> {
         let state = self.state(view, now);
-        (state == expected)
-            .then_some(())
-            .ok_or(Error::WrongState(state))
+        if state != expected {
+            return Err(Error::WrongState(state));
+        }
+        Ok(())
     }
 
     /// The requested role, if this user may approve the request.
@@ -176,6 +192,7 @@ impl RoleRequest {
         if user.is_same_user(&self.0.asker) {
             return Err(Error::SelfApproval);
         }
+
         let role = roles.get(&self.0.terms.role);
         role.filter(|role| user.is_in_any(&role.approval.by))
             .ok_or(Error::NotAnApprover)
@@ -195,15 +212,17 @@ impl RoleRequest {
         view: &RevocationView,
         now: Timestamp,
     ) -> impl Iterator<Item = &UserSession> {
-        let approvals = self.0.approvals.iter();
         let rule = role.step_up.for_approver();
-        approvals.filter(move |approver| {
-            approver.is_in_any(&role.approval.by)
-                && rule.was_met_by(approver)
-                && AuthnContext::stored_in(approver).is_none_or(|login| login.is_trusted_by(policy))
-                && approver
-                    .issuance_denial(&approver.session, view, now)
-                    .is_none()
+
+        self.0.approvals.iter().filter(move |approver| {
+            let is_eligible = approver.is_in_any(&role.approval.by);
+            let has_trusted_provider =
+                AuthnContext::stored_in(approver).is_none_or(|login| login.is_trusted_by(policy));
+            let is_revoked = approver
+                .issuance_denial(&approver.session, view, now)
+                .is_some();
+
+            is_eligible && has_trusted_provider && !is_revoked && rule.was_met_by(approver)
         })
     }
 
@@ -223,10 +242,12 @@ impl RoleRequest {
         now: Timestamp,
     ) -> Result<(), Error> {
         self.require_state(State::Waiting, view, now)?;
+
         self.0
             .approvals
             .retain(|earlier| !earlier.is_same_user(user));
         self.0.approvals.push(with_authn(user.clone(), authn));
+
         let valid: Vec<_> = self
             .valid_approvals(role, policy, view, now)
             .cloned()
@@ -250,6 +271,7 @@ impl RoleRequest {
             return Err(Error::NotAnApprover);
         }
         self.require_state(State::Waiting, view, now)?;
+
         self.0.denied_by = Some(user.with_groups_limited_to(&[]));
         Ok(())
     }
@@ -269,11 +291,13 @@ impl RoleRequest {
             return Err(Error::OtherSession);
         }
         self.require_state(State::Granted, view, now)?;
+
         let role = policy.roles.select(Some(&terms.role), user)?;
         role.check_terms(terms)?;
         if !role.step_up.was_met_by(&self.0.asker) {
             return Err(Error::LoginRuleChanged);
         }
+
         let approved_by: Vec<_> = self
             .valid_approvals(role, policy, view, now)
             .map(|user| user.user.clone())
@@ -281,6 +305,7 @@ impl RoleRequest {
         if approved_by.len() < role.approval.count {
             return Err(Error::ApprovalInvalidated);
         }
+
         Ok(Elevation {
             role: terms.role.clone(),
             reason: terms.reason.clone(),
@@ -297,8 +322,10 @@ impl RoleRequest {
         view: &RevocationView,
         now: Timestamp,
     ) -> SudoRequest {
-        let (role, state) = (policy.roles.get(&self.0.terms.role), self.state(view, now));
+        let state = self.state(view, now);
+        let role = policy.roles.get(&self.0.terms.role);
         let approval = role.map(|role| &role.approval);
+
         // A pending request lists only the approvals that are still valid. In any other state, all
         // recorded approvals are listed.
         let approvals: Vec<_> = match role {
@@ -307,6 +334,7 @@ impl RoleRequest {
             }
             _ => self.0.approvals.iter().collect(),
         };
+
         SudoRequest {
             id: self.id(),
             terms: self.0.terms.clone(),

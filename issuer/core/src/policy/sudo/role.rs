@@ -60,6 +60,7 @@ impl Roles {
             (None, [only]) => Some(only),
             _ => available.iter().find(|role| Some(&*role.name) == name),
         };
+
         let names = || available.iter().map(|role| role.name.clone()).collect();
         chosen
             .copied()
@@ -72,11 +73,13 @@ impl Role {
         if terms.seconds > self.max_seconds {
             return Err(Error::TooLong(self.max_seconds));
         }
+
         // Approvers read the reason in a terminal, so it must be short and must not contain control
         // characters.
         if terms.reason.len() > MAX_REASON_LEN || !is_one_line(&terms.reason) {
             return Err(Error::InvalidReason);
         }
+
         match &self.reason_pattern {
             Some(pattern) if !pattern.matches(&terms.reason) => {
                 Err(Error::ReasonMismatch(pattern.to_string()))

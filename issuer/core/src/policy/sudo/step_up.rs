@@ -83,25 +83,26 @@ impl StepUpRule {
     /// The parameters of the authentication request to this provider (OpenID Connect Core, section
     /// 3.1.2.1).
     pub fn parameters(&self, provider: &str) -> BTreeMap<String, String> {
-        let acr = self.acr.first().map(|acr| match is_entra(provider) {
-            true => (
-                "claims",
-                json!({"id_token": {"acrs": {"essential": true, "value": acr}}}).to_string(),
-            ),
-            false => ("acr_values", acr.clone()),
-        });
-        let max_age = self
-            .max_age
-            .map(|age| ("max_age", age.max(MIN_REQUESTED_AGE).to_string()));
-        // A limit below `MIN_REQUESTED_AGE` cannot be requested, so ask for a new login instead.
-        let prompt = self
-            .max_age
-            .filter(|age| *age < MIN_REQUESTED_AGE)
-            .map(|_| ("prompt", "login".to_owned()));
-        let pairs = [acr, max_age, prompt].into_iter().flatten();
-        pairs
-            .map(|(name, value)| (name.to_owned(), value))
-            .collect()
+        let mut parameters = BTreeMap::new();
+
+        if let Some(acr) = self.acr.first() {
+            if is_entra(provider) {
+                let claims = json!({"id_token": {"acrs": {"essential": true, "value": acr}}});
+                parameters.insert("claims".into(), claims.to_string());
+            } else {
+                parameters.insert("acr_values".into(), acr.clone());
+            }
+        }
+
+        if let Some(age) = self.max_age {
+            parameters.insert("max_age".into(), age.max(MIN_REQUESTED_AGE).to_string());
+            // A lower limit cannot be requested, so ask for a new login instead.
+            if age < MIN_REQUESTED_AGE {
+                parameters.insert("prompt".into(), "login".into());
+            }
+        }
+
+        parameters
     }
 
     /// The rule for an approver. If the role limits the age of a login, the approver must
@@ -116,12 +117,14 @@ impl StepUpRule {
 
     /// Checks that a login is strong and recent enough.
     pub(crate) fn check(&self, login: &AuthnContext) -> Result<(), StepUpError> {
-        if !self.acr.is_empty() && !self.acr.iter().any(|acr| login.acr.contains(acr)) {
+        let meets_acr = self.acr.is_empty() || self.acr.iter().any(|acr| login.acr.contains(acr));
+        if !meets_acr {
             return Err(StepUpError::InsufficientAcr {
                 required: self.acr.clone(),
                 reported: login.acr.clone(),
             });
         }
+
         if let Some(max_age) = self.max_age {
             let age = login.age.ok_or(StepUpError::MissingAuthTime)?;
             let age = Duration::from_secs(age.max(0).unsigned_abs());
@@ -129,6 +132,7 @@ impl StepUpRule {
                 return Err(StepUpError::TooOld(age));
             }
         }
+
         Ok(())
     }
 

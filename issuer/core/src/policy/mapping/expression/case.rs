@@ -24,9 +24,11 @@ pub(super) fn fold_like_go<'a>(
     text: &'a str,
 ) -> Option<(Cow<'a, str>, Cow<'a, str>)> {
     let unchanged = Some((pattern.into(), text.into()));
-    if !IGNORE_CASE_FLAG.is_match(pattern) || pattern.is_ascii() && text.is_ascii() {
+    let is_all_ascii = pattern.is_ascii() && text.is_ascii();
+    if is_all_ascii || !IGNORE_CASE_FLAG.is_match(pattern) {
         return unchanged;
     }
+
     if CODE_POINT_ESCAPE.is_match(pattern)
         || pattern.contains(FOLDS_TO_ASCII)
         || text.contains(FOLDS_TO_ASCII)
@@ -36,14 +38,17 @@ pub(super) fn fold_like_go<'a>(
     if pattern.is_ascii() {
         return unchanged;
     }
+
     let is_foldable =
         pattern.trim_start_matches('^').starts_with("(?i)") && !UNFOLDABLE.is_match(pattern);
-    is_foldable.then(|| {
-        (
-            pattern.chars().map(fold_char).collect(),
-            text.chars().map(fold_char).collect(),
-        )
-    })
+    if !is_foldable {
+        return None;
+    }
+
+    Some((
+        pattern.chars().map(fold_char).collect(),
+        text.chars().map(fold_char).collect(),
+    ))
 }
 
 /// Maps the uppercase and lowercase forms of a non-ASCII letter to the same character.
@@ -54,6 +59,7 @@ fn fold_char(letter: char) -> char {
             .next()
             .filter(|letter| is_single && !letter.is_ascii())
     }
+
     let upper = single_non_ascii(letter.to_uppercase()).unwrap_or(letter);
     single_non_ascii(upper.to_lowercase()).unwrap_or(upper)
 }

@@ -161,6 +161,7 @@ pub(super) fn compile(text: &str, variable: &'static str) -> Result<Compiled, Co
             }
             _ => CompileError::TooDeep,
         })?;
+
     let mut rewriter = Rewriter {
         variable,
         locals: Vec::new(),
@@ -168,6 +169,7 @@ pub(super) fn compile(text: &str, variable: &'static str) -> Result<Compiled, Co
         depth: 0,
     };
     let static_prefix = static_prefix(&tree);
+
     Ok(Compiled {
         tree: rewriter.rewrite(tree)?,
         claims: rewriter.claims,
@@ -189,6 +191,7 @@ impl Rewriter {
         if self.depth > MAX_DEPTH {
             return Err(CompileError::TooDeep);
         }
+
         let expr = match node.expr {
             Expr::Literal(LiteralValue::Bytes(_) | LiteralValue::UInt(_))
             | Expr::Struct(_)
@@ -227,6 +230,7 @@ impl Rewriter {
             Expr::Comprehension(mut comprehension) => {
                 comprehension.iter_range =
                     charge_to_budget(self.rewrite(comprehension.iter_range)?);
+
                 let outer_locals_len = self.locals.len();
                 self.locals.extend([
                     comprehension.accu_var.clone(),
@@ -239,6 +243,7 @@ impl Rewriter {
                 Expr::Comprehension(comprehension)
             }
         };
+
         self.depth -= 1;
         Ok(IdedExpr { id: node.id, expr })
     }
@@ -266,6 +271,7 @@ impl Rewriter {
         } else {
             self.rewrite(operand)?
         };
+
         let function = match function {
             op::OPT_INDEX | op::OPT_SELECT | op::INDEX
                 if name.is_some() && (function != op::INDEX || is_optional(&operand)) =>
@@ -299,11 +305,8 @@ impl Rewriter {
 
     fn rewrite_call(&mut self, mut call: CallExpr) -> Result<Expr, CompileError> {
         // The parser reads `sets.contains(a, b)` as a method of a variable.
-        if call
-            .target
-            .take_if(|target| self.is_global(target, "sets"))
-            .is_some()
-        {
+        let namespace = call.target.take_if(|target| self.is_global(target, "sets"));
+        if namespace.is_some() {
             call.func_name.insert_str(0, "sets.");
         }
 
@@ -334,6 +337,7 @@ impl Rewriter {
                 charge_to_budget(node)
             }
         };
+
         call.args = self
             .rewrite_all(call.args)?
             .into_iter()
@@ -343,9 +347,8 @@ impl Rewriter {
             call.target = Some(Box::new(charge_unless_free(self.rewrite(*target)?)));
         }
 
-        if ["hasValue", "or", "orValue", "value"].contains(&name)
-            && !call.target.as_deref().is_some_and(is_optional)
-        {
+        let needs_optional = ["hasValue", "or", "orValue", "value"].contains(&name);
+        if needs_optional && !call.target.as_deref().is_some_and(is_optional) {
             return Err(CompileError::NotOptional {
                 name: name.to_owned(),
                 variable: self.variable,
@@ -505,6 +508,7 @@ fn appended_element(step: &IdedExpr) -> Option<&IdedExpr> {
     let Expr::Call(call) = &step.expr else {
         return None;
     };
+
     match (call.func_name.as_str(), call.args.as_slice()) {
         (op::CONDITIONAL, [_, step, _]) => appended_element(step),
         (

@@ -97,6 +97,7 @@ fn spend<'b, 'v>(mut args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
 
 fn charge_value(value: &dyn Val) -> Result<()> {
     charge(VALUE_COST)?;
+
     match value.as_builtin() {
         BuiltinRef::String(text) => charge(text.len()),
         BuiltinRef::List(list) => list
@@ -172,12 +173,14 @@ fn optional<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
 /// `x + y`. The crate's version would also append a map's keys to a list.
 fn sum<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
     let (left, right) = (args[0].as_ref(), args[1].as_ref());
-    let adder = left
-        .as_adder()
-        .filter(|_| left.get_type() == right.get_type());
-    let adder =
-        adder.ok_or_else(|| error("only two strings, two lists or two numbers can be added"))?;
-    Ok(CowVal::Owned(adder.add(right)?.into_owned()))
+    match left.as_adder() {
+        Some(adder) if left.get_type() == right.get_type() => {
+            Ok(CowVal::Owned(adder.add(right)?.into_owned()))
+        }
+        _ => Err(error(
+            "only two strings, two lists or two numbers can be added",
+        )),
+    }
 }
 
 /// `x in y`. The crate's version fails if `y` is a map and `x` cannot be a key.
@@ -190,6 +193,7 @@ fn is_in<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
     if matches!(container.as_builtin(), BuiltinRef::Map(_)) && !can_be_key {
         return Ok(CowVal::owned(CelBool::from(false)));
     }
+
     let container = container
         .as_container()
         .ok_or_else(|| error("`in` needs a list or a map"))?;
@@ -218,6 +222,7 @@ fn string<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
 fn format_like_go(number: f64) -> String {
     let scientific = format!("{number:e}");
     let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
+
     match exponent.parse::<i32>() {
         Ok(exponent) if !(-4..6).contains(&exponent) => {
             let sign = if exponent < 0 { '-' } else { '+' };
