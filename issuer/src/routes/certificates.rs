@@ -1,12 +1,15 @@
+//! The exchange of an ID token for a certificate: verify, decide, sign, audit.
+
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use gatepass_api::CertificateResponse;
 use gatepass_api::gateway::{Authentication, Issued};
+use gatepass_api::{CertificateResponse, Token};
 use gatepass_core::audit_context::AuditContext;
 use gatepass_core::cluster::Cluster;
-use gatepass_core::flows::exchange::ApprovedCertificate;
+use gatepass_core::flows::exchange::{ApprovedCertificate, VerifiedRequest};
 use gatepass_core::policy::mapping::{self, NameKind};
+use gatepass_core::policy::sudo::RoleRequest;
 use gatepass_core::refusal::Refusal;
 use gatepass_core::timestamp::Timestamp;
 
@@ -22,15 +25,22 @@ pub(super) async fn issue(
     State(app): State<App>,
     request: Request,
 ) -> Result<(StatusCode, Json<Issued>), Problem> {
-    let issued = try_issue(&app, request).await;
-    let issued = issued.inspect_err(|problem| app.metrics.certificate_refused(&problem.code))?;
-    app.metrics.certificate_issued();
-    Ok((StatusCode::CREATED, Json(issued)))
+    match try_issue(&app, request).await {
+        Ok(issued) => {
+            app.metrics.certificate_issued();
+            Ok((StatusCode::CREATED, Json(issued)))
+        }
+        Err(problem) => {
+            app.metrics.certificate_refused(&problem.code);
+            Err(problem)
+        }
+    }
 }
 
 async fn try_issue(app: &App, request: Request) -> Result<Issued, Problem> {
     let context = RequestContext::read(app, request, "application/json").await?;
     let mut audit_context = AuditContext::default();
+
     exchange(app, &context, &mut audit_context)
         .await
         .map_err(|refusal| context.refuse(app, Event::CertificateRefused, &audit_context, refusal))
@@ -41,68 +51,71 @@ async fn exchange(
     context: &RequestContext,
     audit_context: &mut AuditContext,
 ) -> Result<Issued, Refusal> {
-    let (cluster, signer) = (&context.config.cluster, &context.config.signer);
+    let cluster = &context.config.cluster;
+
     let verified = context
         .verify_with_proof(app, audit_context, Cluster::verify)
         .await?;
-    let role_request = match verified.sudo_request_id() {
-        Some(id) => Some(app.store.sudo_requests.get(id, cluster).await?.request),
-        None => None,
-    };
+
+    let (approved, now) = decide(app, context, verified, audit_context).await?;
+
+    let signed = sign(context, &approved).await?;
+
+    let audited = record_issuance(app, context, &approved, &signed.leaf, audit_context).await?;
+
+    Ok(build_response(cluster, &approved, signed, audited, now))
+}
+
+/// Returns the certificate that may be signed, and the time of the decision.
+async fn decide(
+    app: &App,
+    context: &RequestContext,
+    verified: VerifiedRequest<'_>,
+    audit_context: &AuditContext,
+) -> Result<(ApprovedCertificate, Timestamp), Refusal> {
+    let config = &context.config;
+    let role_request = load_role_request(app, &config.cluster, &verified).await?;
     let now = (app.clock)();
     let supported_scopes = audit_context
         .idp
-        .and_then(|idp| context.config.jwks.supported_scopes(idp));
-    let approved = cluster
-        .decide(
-            verified,
-            role_request.as_ref(),
-            supported_scopes.as_deref(),
-            &app.revocations,
-            signer.ca().validity(),
-            now,
-        )
-        .inspect_err(|refusal| {
-            if let Refusal::Mapping(mapping::Error::Missing { kind, .. }) = refusal {
-                app.metrics.missing_claim(*kind);
-            }
-        })?;
-    if approved.identity().missing_groups_claim().is_some() {
-        app.metrics.missing_claim(NameKind::Group);
-    }
-    // TLS verifiers reject a scoped certificate's critical extension, so the client gets a
-    // placeholder to present in the handshake.
-    let placeholder = approved
-        .is_scoped()
-        .then(|| signer.ca().placeholder_certificate(&approved))
-        .transpose()?;
-    let leaf = signer.sign(&approved).await?;
-    let bearer_token = match cluster.draft_bearer_token(&approved, &leaf.ids) {
-        Some(draft) => {
-            let signature = signer.sign_message(draft.message()).await?;
-            Some(draft.finish(&signature))
-        }
-        None => None,
-    };
-    let audited = record_issuance(app, context, &approved, &leaf, audit_context).await?;
-    let gateway_token = cluster
-        .has_gateway
-        .then(|| match approved.is_gateway_token() {
-            true => leaf.to_token(&audited),
-            false => cluster.issue_token(&approved, &leaf.ids),
-        });
-    let tls_certificate = placeholder.unwrap_or(leaf);
-    let gateway_auth = cluster.has_gateway.then(|| {
-        let mut gateway = Authentication::new(!approved.is_scoped(), cluster.bearer_tokens);
-        gateway.requires_renewal = cluster.renewal_grace.is_some()
-            && !approved.is_workload()
-            && approved.elevation().is_none();
-        gateway
-    });
-    let response = build_response(&approved, tls_certificate, audited, gateway_token, now);
-    Ok(Issued::new(response, gateway_auth, bearer_token))
+        .and_then(|idp| config.jwks.supported_scopes(idp));
+
+    let decision = config.cluster.decide(
+        verified,
+        role_request.as_ref(),
+        supported_scopes.as_deref(),
+        &app.revocations,
+        config.signer.ca().validity(),
+        now,
+    );
+    count_missing_claim(app, &decision);
+    let approved = decision?;
+
+    Ok((approved, now))
 }
 
+struct SignedCredentials {
+    leaf: SignedCertificate,
+    placeholder: Option<SignedCertificate>,
+    bearer_token: Option<Token>,
+}
+
+async fn sign(
+    context: &RequestContext,
+    approved: &ApprovedCertificate,
+) -> Result<SignedCredentials, Refusal> {
+    let placeholder = sign_placeholder(context, approved)?;
+    let leaf = context.config.signer.sign(approved).await?;
+    let bearer_token = sign_bearer_token(context, approved, &leaf).await?;
+
+    Ok(SignedCredentials {
+        leaf,
+        placeholder,
+        bearer_token,
+    })
+}
+
+/// Writes the audit record, without which the certificate must not leave the issuer.
 pub(super) async fn record_issuance(
     app: &App,
     context: &RequestContext,
@@ -119,6 +132,7 @@ pub(super) async fn record_issuance(
         .record(&record)
         .await
         .map_err(|Unavailable| Refusal::Audit)?;
+
     let identity = approved.identity();
     let sighting = Sighting {
         provider: approved.provider(),
@@ -133,18 +147,24 @@ pub(super) async fn record_issuance(
     };
     app.store
         .record_issuance(&leaf.ids.id, &sighting, &context.config.cluster);
+
     Ok(audited)
 }
 
 fn build_response(
+    cluster: &Cluster,
     approved: &ApprovedCertificate,
-    tls_certificate: SignedCertificate,
+    signed: SignedCredentials,
     audited: Audited,
-    gateway_token: Option<String>,
     now: Timestamp,
-) -> CertificateResponse {
-    let (identity, validity) = (approved.identity(), approved.validity());
-    CertificateResponse {
+) -> Issued {
+    let gateway_token = issue_gateway_token(cluster, approved, &signed.leaf, &audited);
+    let tls_certificate = signed.placeholder.unwrap_or(signed.leaf);
+    let gateway_auth = gateway_authentication(cluster, approved);
+
+    let identity = approved.identity();
+    let validity = approved.validity();
+    let response = CertificateResponse {
         not_before: validity.not_before.to_rfc3339(),
         not_after: validity.not_after.to_rfc3339(),
         credential_id: tls_certificate.ids.id.clone(),
@@ -159,5 +179,95 @@ fn build_response(
         session_end: approved.session_end().to_rfc3339(),
         bound: approved.is_bound(),
         server_time: now.to_rfc3339(),
+    };
+
+    Issued::new(response, gateway_auth, signed.bearer_token)
+}
+
+/// Returns `None` unless the client asks for a `sudo` token.
+async fn load_role_request(
+    app: &App,
+    cluster: &Cluster,
+    verified: &VerifiedRequest<'_>,
+) -> Result<Option<RoleRequest>, Refusal> {
+    let Some(id) = verified.sudo_request_id() else {
+        return Ok(None);
+    };
+
+    let stored = app.store.sudo_requests.get(id, cluster).await?;
+    Ok(Some(stored.request))
+}
+
+fn count_missing_claim(app: &App, decision: &Result<ApprovedCertificate, Refusal>) {
+    match decision {
+        Ok(approved) if approved.identity().missing_groups_claim().is_some() => {
+            app.metrics.missing_claim(NameKind::Group);
+        }
+        Err(Refusal::Mapping(mapping::Error::Missing { kind, .. })) => {
+            app.metrics.missing_claim(*kind);
+        }
+        Ok(_) | Err(_) => {}
     }
+}
+
+/// TLS verifiers reject a scoped certificate's critical extension, so the client gets a placeholder
+/// to present in the handshake.
+fn sign_placeholder(
+    context: &RequestContext,
+    approved: &ApprovedCertificate,
+) -> Result<Option<SignedCertificate>, Refusal> {
+    if !approved.is_scoped() {
+        return Ok(None);
+    }
+
+    let ca = context.config.signer.ca();
+    Ok(Some(ca.placeholder_certificate(approved)?))
+}
+
+/// Returns `None` unless a bearer token was requested and is allowed.
+async fn sign_bearer_token(
+    context: &RequestContext,
+    approved: &ApprovedCertificate,
+    leaf: &SignedCertificate,
+) -> Result<Option<Token>, Refusal> {
+    let config = &context.config;
+    let Some(draft) = config.cluster.draft_bearer_token(approved, &leaf.ids) else {
+        return Ok(None);
+    };
+
+    let signature = config.signer.sign_message(draft.message()).await?;
+    Ok(Some(draft.finish(&signature)))
+}
+
+fn issue_gateway_token(
+    cluster: &Cluster,
+    approved: &ApprovedCertificate,
+    leaf: &SignedCertificate,
+    audited: &Audited,
+) -> Option<String> {
+    if !cluster.has_gateway {
+        return None;
+    }
+
+    if approved.is_gateway_token() {
+        Some(leaf.to_token(audited))
+    } else {
+        Some(cluster.issue_token(approved, &leaf.ids))
+    }
+}
+
+fn gateway_authentication(
+    cluster: &Cluster,
+    approved: &ApprovedCertificate,
+) -> Option<Authentication> {
+    if !cluster.has_gateway {
+        return None;
+    }
+
+    let certificate_alone = !approved.is_scoped();
+    let is_exempt_from_renewal = approved.is_workload() || approved.elevation().is_some();
+
+    let mut authentication = Authentication::new(certificate_alone, cluster.bearer_tokens);
+    authentication.requires_renewal = cluster.renewal_grace.is_some() && !is_exempt_from_renewal;
+    Some(authentication)
 }
