@@ -44,35 +44,41 @@ impl Pipeline<'_> {
         request: Request,
         open_request: OpenRequest,
     ) -> Result<Response, Rejection> {
-        let Self {
-            gateway,
-            credential,
-            ..
-        } = *self;
+        let gateway = self.gateway;
+        let credential = self.credential;
         let api_server = &gateway.api_server;
+
         if let Some(delegation) = credential.delegation() {
-            delegation::authorize(delegation, &request).inspect_err(|rejection| {
-                gateway.record_denial(credential, self.remote, rejection)
-            })?;
+            if let Err(rejection) = delegation::authorize(delegation, &request) {
+                gateway.record_denial(credential, self.remote, &rejection);
+                return Err(rejection);
+            }
+
             if delegation::is_access_review(&self.info) {
                 let review = delegation::review_access(delegation, api_server, credential, request);
                 return self.answer(review).await;
             }
         }
+
         headers::check_upgrade(request.headers())?;
+
         let Some(impersonation) = Impersonation::from_headers(request.headers())? else {
             let identity = open_request.registration().identity_headers()?;
             return self.forward(request, open_request, identity, None).await;
         };
+
         let identity = impersonation.identity(credential, &self.info)?;
         with_review_timeout(impersonation.authorize(api_server, credential, &self.info)).await?;
+
         // The access reviews, one for each impersonated name, take time. Authenticate again in case
         // the user was revoked during them.
         gateway.authenticate(request.headers(), request.extensions(), self.source)?;
+
         if impersonation.is_service_account_review(&self.info)? {
             let review = impersonation.review_service_account(api_server, credential, request);
             return self.answer(review).await;
         }
+
         self.forward(request, open_request, identity, Some(impersonation.user))
             .await
     }
@@ -102,32 +108,36 @@ impl Pipeline<'_> {
         };
         let recording =
             recording::start(self.gateway, caller, &mut open_request, &mut request).await?;
+
         let acts_as_self = acting_as.is_none();
         open_request.mark_forwarded(acting_as);
         self.rewrite_headers(request.headers_mut(), identity);
         open_request.set_audit_id(request.headers_mut());
+
         let permit = self.choose_connection(&mut request, &open_request);
         let client_io = hyper::upgrade::on(&mut request);
         let mut response = self.send(request).await?;
+
         if response.status() == StatusCode::FORBIDDEN && acts_as_self {
             let roles = &self.gateway.app.config.load().cluster.roles;
             headers::add_sudo_hint(response.headers_mut(), self.credential, roles);
         }
         open_request.record_response(&response);
+
         if let Some(recording) = recording {
-            recording.respond(response, client_io, &self.connection, open_request)
-        } else if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            Ok(self.tunnel(response, client_io, open_request))
-        } else if self.info.returns_one_document() {
-            let (head, body) = response.into_parts();
-            let response = Response::from_parts(head, batched(body).await);
-            Ok(stream_response(response, (open_request, permit)))
-        } else {
-            if self.info.is_watch() {
-                response = watch_closer::explain_closing(response, open_request.registration());
-            }
-            Ok(stream_response(response, (open_request, permit)))
+            return recording.respond(response, client_io, &self.connection, open_request);
         }
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            return Ok(self.tunnel(response, client_io, open_request));
+        }
+
+        if self.info.returns_one_document() {
+            let (head, body) = response.into_parts();
+            response = Response::from_parts(head, batched(body).await);
+        } else if self.info.is_watch() {
+            response = watch_closer::explain_closing(response, open_request.registration());
+        }
+        Ok(stream_response(response, (open_request, permit)))
     }
 
     /// Forwards cookies only to a pod or Service, and never those of a dashboard, which contain its
@@ -135,7 +145,12 @@ impl Pipeline<'_> {
     fn rewrite_headers(&self, headers: &mut HeaderMap, identity: HeaderMap) {
         let keeps_cookies =
             self.source != CredentialSource::Cookie && self.info.is_pod_or_service_proxy();
-        let cookies = headers::join_cookies(headers).filter(|_| keeps_cookies);
+        let cookies = if keeps_cookies {
+            headers::join_cookies(headers)
+        } else {
+            None
+        };
+
         headers::rewrite(headers, identity, self.remote);
         headers.extend(cookies.map(|cookies| (COOKIE, cookies)));
     }
@@ -147,25 +162,25 @@ impl Pipeline<'_> {
         request: &mut Request,
         open_request: &OpenRequest,
     ) -> Option<OwnedSemaphorePermit> {
-        let permit = self
-            .gateway
-            .dedicated_slots
-            .clone()
-            .try_acquire_owned()
-            .ok();
-        let permit = permit.filter(|_| !open_request.is_long_running());
-        if permit.is_none() {
-            request.extensions_mut().insert(AllowMultiplexing);
+        let slots = Arc::clone(&self.gateway.dedicated_slots);
+        if let Ok(permit) = slots.try_acquire_owned()
+            && !open_request.is_long_running()
+        {
+            return Some(permit);
         }
-        permit
+
+        request.extensions_mut().insert(AllowMultiplexing);
+        None
     }
 
     async fn send(&self, mut request: Request) -> Result<Response, Rejection> {
         let api_server = &self.gateway.api_server;
         let is_safe = request.method().is_safe();
         *request.version_mut() = Version::HTTP_11;
+
         let result = api_server.send(request).await;
         let response = result.map_err(|error| upstream_failure(&*error, is_safe))?;
+
         // If the API server rejected the issuer's own token, forwarding the 401 would make
         // client-go rerun the plugin repeatedly. Any other 401 comes from a pod, a kubelet or an
         // aggregated API, and is forwarded to the client.
@@ -176,6 +191,7 @@ impl Pipeline<'_> {
             );
             return Err(Rejection::issuer_unauthorized());
         }
+
         Ok(response)
     }
 
@@ -191,12 +207,14 @@ impl Pipeline<'_> {
         let is_shell = matches!(open_request.target(), Some(Target::Shell(_)))
             && recording::is_decodable(response.headers());
         let registration = Arc::clone(open_request.registration());
+
         self.connection.set_tunnel(Box::pin(async move {
             if let (Ok(client_io), Ok(upstream_io)) = tokio::join!(client_io, upstream_io) {
                 let mut client_io = TokioIo::new(client_io);
                 let mut upstream_io = InspectReader::new(TokioIo::new(upstream_io), |bytes| {
                     open_request.inspect_output(bytes)
                 });
+
                 if is_shell {
                     let relay = |mut upstream_io| async move {
                         let _result = copy_bidirectional(&mut client_io, &mut upstream_io).await;
@@ -207,6 +225,7 @@ impl Pipeline<'_> {
                 }
             }
         }));
+
         response.map(|_| Body::empty())
     }
 }
