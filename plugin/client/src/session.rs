@@ -147,6 +147,7 @@ impl Commitment {
     pub fn with_key(key: Zeroizing<Vec<u8>>, now: OffsetDateTime) -> Result<Self, KeyError> {
         let login_time = now.unix_timestamp().try_into().unwrap_or_default();
         let salt = Salt::new(login_time, random(&SystemRandom::new())?);
+
         Ok(Self {
             nonce: SessionKey::read(&key)?.nonce(&salt),
             key,
@@ -223,7 +224,10 @@ impl Session {
     /// clusters at which it was used.
     pub fn into_replaced(mut self, clusters: Vec<String>) -> Vec<ReplacedSession> {
         let mut replaced = std::mem::take(&mut self.replaced);
-        (self.refresh_token, self.refreshed, self.idp_ca) = (None, None, None);
+        self.refresh_token = None;
+        self.refreshed = None;
+        self.idp_ca = None;
+
         replaced.push(ReplacedSession {
             session: self,
             clusters,
@@ -294,10 +298,10 @@ impl Session {
     /// Returns the login token if the latest ID token lacks the nonce. The issuer then needs both
     /// tokens to verify the binding to the key.
     pub fn login_token_to_send(&self) -> Option<&Token> {
-        self.refreshed
-            .as_ref()
-            .filter(|latest| !latest.has_nonce)
-            .map(|_| &self.login_token)
+        match &self.refreshed {
+            Some(latest) if !latest.has_nonce => Some(&self.login_token),
+            _ => None,
+        }
     }
 
     /// Whether the latest ID token has passed half of its lifetime, or most of the maximum age that
@@ -342,9 +346,16 @@ impl Session {
     /// The `required` scopes that were not requested at login, separated by spaces. Returns `None`
     /// if there are none or the requested scopes are unknown.
     pub fn missing_scopes(&self, required: &[String]) -> Option<String> {
-        let missing = required.iter().filter(|scope| !self.scopes.contains(scope));
-        let missing: Vec<_> = missing.map(String::as_str).collect();
-        (!self.scopes.is_empty() && !missing.is_empty()).then(|| missing.join(" "))
+        if self.scopes.is_empty() {
+            return None;
+        }
+
+        let missing: Vec<_> = required
+            .iter()
+            .filter(|scope| !self.scopes.contains(scope))
+            .map(String::as_str)
+            .collect();
+        (!missing.is_empty()).then(|| missing.join(" "))
     }
 
     /// Whether `other` comes from the same login. Every login has a unique salt.

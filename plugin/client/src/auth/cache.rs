@@ -31,17 +31,17 @@ impl Cached {
 /// Reads the cache. Call this again after each wait, because another process may have renewed the
 /// credential.
 pub fn load(ctx: &AuthContext<'_>) -> Cached {
-    let Some(stored) = ctx
-        .credential()
-        .filter(|stored| stored.matches_cluster(ctx.cluster_ca))
-    else {
+    let Some(stored) = ctx.credential() else {
         return Cached::Missing;
     };
+    if !stored.matches_cluster(ctx.cluster_ca) {
+        return Cached::Missing;
+    }
+
     let now = ctx.clock.now();
+    let suits_client = ctx.purpose != Purpose::Library || stored.is_usable_by_library(now);
     match stored.freshness(now) {
-        Freshness::Fresh if ctx.purpose != Purpose::Library || stored.is_usable_by_library(now) => {
-            Cached::Fresh(stored)
-        }
+        Freshness::Fresh if suits_client => Cached::Fresh(stored),
         Freshness::Fresh | Freshness::RenewalDue => Cached::RenewalDue(stored),
         Freshness::Expired => Cached::Missing,
     }

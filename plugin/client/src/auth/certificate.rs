@@ -32,12 +32,14 @@ pub fn check(
     let (_, leaf) =
         parse_x509_pem(response.certificate.as_bytes()).map_err(|_| CertificateError::Malformed)?;
     let certificate = leaf.parse_x509().map_err(|_| CertificateError::Malformed)?;
+
     if certificate.public_key().subject_public_key.data != key.public_point() {
         return Err(CertificateError::KeyMismatch);
     }
     if response.credential_id != credential_id(&leaf.contents) {
         return Err(CertificateError::CredentialIdMismatch);
     }
+
     Ok(certificate.validity().not_after.to_datetime())
 }
 

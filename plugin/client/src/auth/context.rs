@@ -67,6 +67,7 @@ pub fn stored_session(
     let Some(found) = store.find(entry)? else {
         return Ok((None, None));
     };
+
     let attempts = Attempts::new(&store.metadata_dir(), entry, now);
     let session = Session::read(&found.secret, now);
     let session = session.filter(|stored| !attempts.is_superseded_by_other_account(stored));
@@ -161,6 +162,7 @@ impl<'a> AuthContext<'a> {
         if !self.settings.caches_credentials {
             return None;
         }
+
         let stored = Credential::read(&self.store.load(&self.credential_entry()).ok()??);
         #[cfg(unix)]
         let stored = stored.filter(|stored| {
@@ -186,13 +188,13 @@ impl<'a> AuthContext<'a> {
     /// describes the effect on the user. If the session and the credential fail for the same
     /// reason, the reason and the hint are shown only once.
     fn warn_not_saved(&self, kind: &str, consequence: &str, error: &StoreError) {
-        self.say(&match self.store.check_hint_shown(error) {
-            false => format!(
-                "the {kind} could not be stored, so {consequence}: {error}\n  next: {}",
-                error.hint()
-            ),
-            true => format!("the {kind} could not be stored either, so {consequence}"),
-        });
+        let message = if self.store.check_hint_shown(error) {
+            format!("the {kind} could not be stored either, so {consequence}")
+        } else {
+            let hint = error.hint();
+            format!("the {kind} could not be stored, so {consequence}: {error}\n  next: {hint}")
+        };
+        self.say(&message);
     }
 
     /// The error for a process that cannot prompt for a login.
@@ -261,10 +263,12 @@ impl TrustedContext<'_> {
         let saved = self
             .store
             .save(&self.session_entry(), &session.write(), ttl);
-        let consequence = "you will have to log in again when the credential expires";
-        saved
-            .map_err(|error| self.warn_not_saved(kind, consequence, &error))
-            .is_ok()
+
+        if let Err(error) = &saved {
+            let consequence = "you will have to log in again when the credential expires";
+            self.warn_not_saved(kind, consequence, error);
+        }
+        saved.is_ok()
     }
 
     /// Records that a session is about to be sent to the issuer, so that a logout contacts this
@@ -300,6 +304,7 @@ impl TrustedContext<'_> {
         if (offset - self.pins.clock_offset()).abs() <= Duration::seconds(5) {
             return;
         }
+
         if offset.abs() > Duration::minutes(1) {
             let difference = describe_offset(-offset);
             self.say(&format!(
@@ -307,6 +312,7 @@ impl TrustedContext<'_> {
                  synchronization"
             ));
         }
+
         self.update_issuer(|trusted| trusted.measured_offset = offset);
     }
 }

@@ -129,6 +129,7 @@ impl Credential {
         let lifetime = (not_after - issuer_now).clamp(Duration::ZERO, MAX_LIFETIME);
         let permille =
             RENEW_FROM_PERMILLE + u32::from(jitter) * RENEW_SPREAD_PERMILLE / u32::from(u16::MAX);
+
         let escaped = |text: &String| Escaped(text).to_string();
         Self {
             version: VERSION,
@@ -173,6 +174,7 @@ impl Credential {
             Origin::Job => ("job".into(), String::new()),
             Origin::SshClient(client) => (self.session.clone(), client.into()),
         };
+
         self.first_certificate =
             previous.map(|previous| previous.first_certificate.unwrap_or(previous.certificate));
         self
@@ -208,16 +210,23 @@ impl Credential {
     /// newest certificate and the gateway token. That combination works with both kinds, because an
     /// API server that accepts the certificate ignores the token.
     pub fn into_exec_credential(self, server: ServerKind) -> ExecCredential {
+        let expires = self.expires();
+        let (certificate, token) = match server {
+            ServerKind::Gateway => (
+                self.first_certificate.unwrap_or(self.certificate),
+                self.pass,
+            ),
+            ServerKind::Unknown => (self.certificate, self.pass),
+            ServerKind::Api => (self.certificate, None),
+        };
+
         ExecCredential {
-            expires: self.expires(),
             identity: Some(ClientIdentity {
-                certificate: match self.first_certificate {
-                    Some(first) if server == ServerKind::Gateway => first,
-                    _ => self.certificate,
-                },
+                certificate,
                 key: self.key,
             }),
-            token: self.pass.filter(|_| server != ServerKind::Api),
+            token,
+            expires,
         }
     }
 
@@ -284,8 +293,12 @@ impl Credential {
     /// The time to keep the credential in the store. With a gateway token, it is kept until the
     /// session expires, because the next credential must reuse its key.
     pub(crate) fn storage_ttl(&self, now: OffsetDateTime) -> std::time::Duration {
-        let session_end = from_rfc3339(&self.session_end).filter(|_| self.pass.is_some());
-        let ttl = session_end.unwrap_or(self.not_after) - self.issuer_time(now);
+        let keep_until = match from_rfc3339(&self.session_end) {
+            Some(session_end) if self.pass.is_some() => session_end,
+            _ => self.not_after,
+        };
+
+        let ttl = keep_until - self.issuer_time(now);
         ttl.max(Duration::ZERO).unsigned_abs()
     }
 

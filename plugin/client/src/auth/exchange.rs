@@ -28,6 +28,7 @@ pub enum Scope<'a> {
 pub async fn credential(ctx: &TrustedContext<'_>, session: &Session) -> Result<Credential, Error> {
     let origin = Origin::Login(&session.fingerprint());
     let (key, previous) = choose_key(ctx, |cached| cached.origin() == origin)?;
+
     let issued = certificate(ctx, session, key.csr()?, Scope::Standard).await?;
     Ok(accept(ctx, issued, &key)?.with_origin(origin, previous))
 }
@@ -40,6 +41,7 @@ pub async fn certificate(
     scope: Scope<'_>,
 ) -> Result<Issued, Error> {
     let issued = send(ctx, session, csr, scope).await?;
+
     let lifetime = session_lifetime(&issued, session);
     if lifetime > ctx.pins.longest_session {
         ctx.update_issuer(|trusted| {
@@ -78,7 +80,12 @@ pub(super) async fn send(
         agent: &ctx.agent(),
         request,
     };
-    tracing::trace!(login_token = request.login_token.is_some(), offset = %ctx.pins.clock_offset(), "requesting a certificate");
+
+    tracing::trace!(
+        login_token = request.login_token.is_some(),
+        offset = %ctx.pins.clock_offset(),
+        "requesting a certificate"
+    );
     let (issued, offset) = ctx.client()?.request_certificate(&call).await?;
 
     ctx.save_clock_offset(offset);
@@ -95,6 +102,7 @@ pub(super) fn session_lifetime(issued: &Issued, session: &Session) -> Option<Dur
 pub async fn require_scope(ctx: &TrustedContext<'_>, scope: &str) -> Result<(), Error> {
     let (info, offset) = ctx.client()?.cluster().await?;
     ctx.save_clock_offset(offset);
+
     if !info.purposes.iter().any(|supported| supported == scope) {
         return Err(Error::IssuerTooOld(ctx.issuer.clone()));
     }
@@ -133,7 +141,10 @@ pub fn accept(
         Credential::new(issued.response, not_after, key.pem(), now, offset, jitter);
     credential.gateway = issued.gateway;
     credential.bearer_token = issued.bearer_token;
-    credential.route = ctx.route.filter(|_| credential.requires_renewal()).cloned();
+    if credential.requires_renewal() {
+        credential.route = ctx.route.cloned();
+    }
+
     Ok(credential.with_cluster_ca(ctx.cluster_ca, ctx.credential().as_ref()))
 }
 

@@ -189,9 +189,13 @@ impl LoggedIn<'_> {
             Self::Session(login) => login,
             Self::Credential(credential) => return Ok(*credential),
         };
+
         let issued = exchange::credential(&login.ctx, &login.session).await;
-        let stored = issued.inspect(|credential| store::credential(&login.ctx, credential));
-        login.finish(stored).await
+        if let Ok(credential) = &issued {
+            store::credential(&login.ctx, credential);
+        }
+
+        login.finish(issued).await
     }
 }
 
@@ -227,12 +231,13 @@ pub async fn log_in<'a>(
 
     let stage = Cell::new(Stage::BeforePrompt);
     let pending = PendingLogin::new(&ctx);
-    let authenticate = async {
-        let provider = &discover(&ctx).await?;
+    let authenticated = async {
+        let provider = discover(&ctx).await?;
         let commitment = commit_to_key(&ctx).await?;
+
         let input = FlowInput {
             context: &ctx,
-            provider,
+            provider: &provider,
             idp: &idp,
             nonce: &commitment.nonce,
             args,
@@ -240,11 +245,13 @@ pub async fn log_in<'a>(
             stage: &stage,
             pending: Some(&pending),
         };
-        Ok((input.tokens(flow).await?, commitment))
-    };
-    let authenticated = authenticate.await;
+        let (tokens, browser) = input.tokens(flow).await?;
+        Ok((commitment, tokens, browser))
+    }
+    .await;
+
     pending.clear();
-    let ((tokens, browser), commitment) = authenticated
+    let (commitment, tokens, browser) = authenticated
         .inspect_err(|error| ctx.session_attempts().record_failure_at(stage.get(), error))?;
 
     let account = tokens.id_token.display_name.clone();
@@ -387,15 +394,12 @@ async fn start_session(
     reason: Option<&str>,
 ) -> Result<(Session, LockGuard), Error> {
     let timeout = ctx.settings.login_timeout();
-    if let Err(error) = check_clocks(
-        &ctx.pins,
-        commitment.login_time(),
-        tokens.id_token.iat,
-        timeout,
-    ) {
+    let login_time = commitment.login_time();
+    if let Err(error) = check_clocks(&ctx.pins, login_time, tokens.id_token.iat, timeout) {
         // The timer stops while the machine is suspended, so a login can finish after its timeout.
         // Do not report that as clock skew.
-        if ctx.issuer_time() - commitment.login_time() > LEEWAY + timeout {
+        let has_timed_out = ctx.issuer_time() - login_time > LEEWAY + timeout;
+        if has_timed_out {
             return Err(Error::LoginTimeout(timeout.as_secs()));
         }
         return Err(error);
@@ -406,7 +410,9 @@ async fn start_session(
     let ca = ctx.pins.identity_provider.ca(ctx.settings)?;
     session.idp_ca = Some(ca.map_or(LoginCa::System, LoginCa::Pem));
 
-    if reason.is_some() && would_replace_other_account(ctx, &session)? {
+    // Only an explicit `login`, which has no reason to show, may switch accounts.
+    let is_explicit = reason.is_none();
+    if !is_explicit && would_replace_other_account(ctx, &session)? {
         return Err(Error::AccountMismatch {
             account_name: account,
             issuer: ctx.issuer.clone(),
@@ -440,19 +446,19 @@ async fn warn_about_header_limit(ctx: &TrustedContext<'_>, credential: &Credenti
     /// The smallest common header limit is 8 KiB. Some proxies apply it to all headers together, so
     /// leave room for the other headers.
     const SAFE_TOKEN_BYTES: usize = 7 * 1024;
-    let token_bytes = credential
-        .bearer_token
-        .as_ref()
-        .map(|token| token.expose().len());
-    let is_large = token_bytes > Some(SAFE_TOKEN_BYTES);
-    let Some(gateway) = credential.gateway.as_ref().filter(|_| is_large) else {
+
+    let (Some(gateway), Some(token)) = (&credential.gateway, &credential.bearer_token) else {
         return;
     };
+    let token_bytes = token.expose().len();
+    if token_bytes <= SAFE_TOKEN_BYTES {
+        return;
+    }
 
     let target = proxy::Target {
         issuer: &ctx.pins,
         bearer_tokens: gateway.bearer_tokens,
-        token_bytes,
+        token_bytes: Some(token_bytes),
         route: ctx.route,
     };
     for warning in target.warnings(ctx.settings).await {

@@ -52,11 +52,13 @@ pub async fn replace(
     let request = async |session: &Session| exchange::credential(ctx, session).await;
     let save = |credential: &Credential| store::credential(ctx, credential);
     let renewed = request_and_save(ctx, started, request, save).await;
-    if let Err(error) = &renewed
+
+    // The background process may have an outdated environment, so a waiting command must make its
+    // own attempt.
+    let shares_failure = ctx.purpose != Purpose::Background;
+    if shares_failure
+        && let Err(error) = &renewed
         && !matches!(error, Error::LoginRequired { .. })
-        // The background process may have an outdated environment, so a waiting command must make
-        // its own attempt.
-        && ctx.purpose != Purpose::Background
     {
         ctx.attempts().record_failure(error);
     }
@@ -68,8 +70,11 @@ pub fn concurrent_result(
     ctx: &AuthContext<'_>,
     started: OffsetDateTime,
 ) -> Option<Result<Credential, Error>> {
-    let failure = || ctx.attempts().failure_since(started).map(Err);
-    cache::load(ctx).fresh().map(Ok).or_else(failure)
+    if let Some(credential) = cache::load(ctx).fresh() {
+        return Some(Ok(credential));
+    }
+
+    ctx.attempts().failure_since(started).map(Err)
 }
 
 /// Calls `request`, which sends the session to the issuer. Calls it again if the ID token had to be
@@ -90,6 +95,7 @@ async fn request_and_save<T>(
 ) -> Result<T, Error> {
     let mut session = suitable_session(ctx)?;
     let now = ctx.issuer_time();
+
     // The result of the refresh, if there was one. After a failure, the issuer may still accept the
     // old ID token until that expires.
     let mut refreshed = None;
@@ -106,21 +112,28 @@ async fn request_and_save<T>(
         }
 
         ctx.record_session_use(&session);
-        match request(&session).await {
+        let rejection = match request(&session).await {
             Ok(response) => {
                 match store::unless_replaced(ctx, &session, || save(&response)).await? {
                     Stored::Done => return Ok(response),
-                    Stored::SessionReplaced(new_session) => session = *new_session,
+                    Stored::SessionReplaced(new_session) => {
+                        session = *new_session;
+                        continue;
+                    }
                 }
             }
-            Err(Error::Issuer(error)) => match refreshed.take() {
-                None if error.refresh_may_help() => {
-                    refreshed = Some(id_token::refresh(ctx, &mut session, started).await)
-                }
-                Some(Err(refresh_error)) if error.refresh_may_help() => return Err(refresh_error),
-                _ => return Err(handle_rejection(ctx, &session, error)),
-            },
+            Err(Error::Issuer(rejection)) => rejection,
             Err(error) => return Err(error),
+        };
+        if !rejection.refresh_may_help() {
+            return Err(handle_rejection(ctx, &session, rejection));
+        }
+
+        // Refresh at most once.
+        match refreshed {
+            None => refreshed = Some(id_token::refresh(ctx, &mut session, started).await),
+            Some(Ok(())) => return Err(handle_rejection(ctx, &session, rejection)),
+            Some(Err(refresh_error)) => return Err(refresh_error),
         }
     }
 }
@@ -155,6 +168,7 @@ fn handle_rejection(ctx: &TrustedContext<'_>, session: &Session, error: IssuerEr
             tracing::warn!(%error, "cannot delete a revoked credential");
         }
         ctx.session_attempts().record_session_ended();
+
         // A new login can succeed if the revocation covers only earlier logins.
         let now = ctx.clock.now() + error.offset().unwrap_or(ctx.pins.clock_offset());
         let since_login = session.login_time()..now.truncate_to_second();
@@ -164,15 +178,17 @@ fn handle_rejection(ctx: &TrustedContext<'_>, session: &Session, error: IssuerEr
     }
 
     if !login_may_help {
-        error.into()
-    } else if ctx
-        .attempts()
-        .would_reject_login(session, error.login_after())
-    {
-        Error::RejectedAfterLogin(error.to_string())
-    } else {
-        ctx.login_required(error.login_reason())
+        return error.into();
     }
+
+    let was_login_rejected = ctx
+        .attempts()
+        .would_reject_login(session, error.login_after());
+    if was_login_rejected {
+        return Error::RejectedAfterLogin(error.to_string());
+    }
+
+    ctx.login_required(error.login_reason())
 }
 
 /// Requires a login, unless that is pointless because the issuer rejected this session immediately

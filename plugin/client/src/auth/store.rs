@@ -40,6 +40,7 @@ pub(crate) async fn unless_replaced(
         // The session cannot be read now. Store the new credential anyway.
         Err(error) => tracing::warn!(%error, "failed to check whether the session is still stored"),
     }
+
     save();
     Ok(Stored::Done)
 }

@@ -27,13 +27,14 @@ use crate::session::Tokens;
 pub(super) async fn get_tokens(
     input: &FlowInput<'_>,
 ) -> Result<(Tokens, Option<PendingResponse>), Error> {
-    let (settings, port) = (input.context.settings, input.idp.redirect_port);
+    let ctx = input.context;
+    let port = input.idp.redirect_port;
     let listen_error = |error| {
         let port = port.map(|port| format!(":{port}"));
         Error::Listen(port.unwrap_or_default(), error)
     };
 
-    let can_paste = input.context.ui.interactive();
+    let can_paste = ctx.ui.interactive();
     let (port, listener) = match (Loopback::bind(port).await, port) {
         (Ok(listener), _) => (listener.port(), Some(listener)),
         // The port is in use, perhaps by another user's login. Pasting needs no listener.
@@ -45,66 +46,39 @@ pub(super) async fn get_tokens(
     let authorization = input
         .provider
         .authorize(&redirect_uri, input.nonce, input.idp);
-    let (title, url) = (input.title(), &authorization.url);
-
-    // Record the browser launch first, so that the next process does not open another browser.
-    // Without a terminal, open a browser only if that record was written, or a background process
-    // could open one on every run.
-    let attempts = input.context.attempts();
-    let is_recorded = attempts.record_browser_opened();
-    let opened = listener.is_some()
-        && (is_recorded || input.context.ui.interactive())
-        && open(input.context, input.args, url);
-    let instructions = match opened {
-        true => "your browser. If no page opens, use this URL:",
-        false if can_paste => "a browser on any device:",
-        false => {
-            attempts.forget_browser_opened();
-            return Err(input
-                .context
-                .login_required("no browser could be opened".into()));
-        }
-    };
-
-    // Do not count a page that confirms an action, because completing it does not record a login.
-    if !input.context.ui.interactive() && input.pending.is_some() {
-        input.context.session_attempts().record_unanswered_page();
-    }
+    let opened = launch_for_login(input, &authorization.url, listener.is_some())?;
 
     // Let the user paste the redirect URL even if a browser opened, because the browser may be on
     // an unattended desktop, such as the one where tmux was started. In that case, read standard
     // input only if it is a terminal, so as not to consume a script's input.
-    let mut lines =
-        (can_paste && (!opened || io::stdin().is_terminal())).then(|| input.context.ui.lines());
-    let paste_hint = match lines {
-        Some(_) => format!(
-            "\n  If the browser's final page does not confirm the login, copy its URL \
-             ({redirect_uri}?…), paste it here, and press Enter."
-        ),
-        None => String::new(),
-    };
-    input
-        .context
-        .say(&format!("{title} with {instructions}\n  {url}{paste_hint}"));
+    let reads_input = can_paste && (!opened || io::stdin().is_terminal());
+    let mut lines = reads_input.then(|| ctx.ui.lines());
+
+    let paste_uri = reads_input.then_some(&redirect_uri);
+    ctx.say(&instructions(input, &authorization.url, opened, paste_uri));
     input.stage.set(Stage::AfterPrompt);
-    if let Some(pending) = input.pending.filter(|_| listener.is_some()) {
-        pending.publish(url);
+    if listener.is_some()
+        && let Some(pending) = input.pending
+    {
+        pending.publish(&authorization.url);
     }
 
-    let timeout = settings.login_timeout();
+    let timeout = ctx.settings.login_timeout();
     let response = async {
         let callback = listener.map(|listener| listener.wait_for_redirect(&authorization.state));
         let mut callback = pin!(OptionFuture::from(callback));
         loop {
             let text = tokio::select! {
-                Some(result) = &mut callback => return result.map(|(redirect, browser)| (redirect, Some(browser))),
+                Some(result) = &mut callback => {
+                    return result.map(|(redirect, browser)| (redirect, Some(browser)));
+                }
                 Some(text) = async { lines.as_mut()?.next().await } => text,
                 // The port was in use, so there is no listener, and the input has ended.
                 else => return Err(io::ErrorKind::AddrInUse.into()),
             };
             match paste::parse(&text, &redirect_uri, &authorization.state) {
                 Ok(redirect) => return Ok((redirect, None)),
-                Err(problem) => input.context.say(&format!(
+                Err(problem) => ctx.say(&format!(
                     "{problem}\n  Paste the correct URL and press Enter:"
                 )),
             }
@@ -129,10 +103,56 @@ pub(super) async fn get_tokens(
     }
 }
 
+/// Returns whether a browser opened. Fails if none did, and there is no terminal to paste into.
+fn launch_for_login(input: &FlowInput<'_>, url: &Url, is_listening: bool) -> Result<bool, Error> {
+    let ctx = input.context;
+    let has_terminal = ctx.ui.interactive();
+
+    // Record the browser launch first, so that the next process does not open another browser.
+    // Without a terminal, open a browser only if that record was written, or a background process
+    // could open one on every run.
+    let attempts = ctx.attempts();
+    let is_recorded = attempts.record_browser_opened();
+    let may_open = is_listening && (is_recorded || has_terminal);
+    let opened = may_open && open(ctx, input.args, url);
+    if has_terminal {
+        return Ok(opened);
+    }
+
+    if !opened {
+        attempts.forget_browser_opened();
+        return Err(ctx.login_required("no browser could be opened".into()));
+    }
+
+    // Do not count a page that confirms an action, because completing it does not record a login.
+    if input.pending.is_some() {
+        ctx.session_attempts().record_unanswered_page();
+    }
+    Ok(true)
+}
+
+fn instructions(input: &FlowInput<'_>, url: &Url, opened: bool, paste_uri: Option<&Url>) -> String {
+    let browser = if opened {
+        "your browser. If no page opens, use this URL:"
+    } else {
+        "a browser on any device:"
+    };
+    let mut text = format!("{} with {browser}\n  {url}", input.title());
+
+    if let Some(redirect_uri) = paste_uri {
+        text += &format!(
+            "\n  If the browser's final page does not confirm the login, copy its URL \
+             ({redirect_uri}?…), paste it here, and press Enter."
+        );
+    }
+    text
+}
+
 /// Opens a login page if the login uses a browser on this machine. Returns whether it did.
 pub(super) fn open(context: &AuthContext<'_>, args: &LoginOptions, url: &Url) -> bool {
     let command = args.browser_command.as_ref().map(std::slice::from_ref);
     let command = command.or(context.settings.file.browser_command.as_deref());
+
     opens_browser(context, args)
         && launch::open(command, context.settings.browser.as_deref(), url)
             .inspect_err(|error| tracing::debug!(%error, "cannot open a browser"))

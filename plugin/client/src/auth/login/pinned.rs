@@ -31,10 +31,12 @@ impl PinnedSession {
         let request_and_pin = async |session: &Session| {
             self.check_same_login(session)?;
             let response = request(session).await?;
+
             // A concurrent request may have pinned another session meanwhile.
             self.0.get_or_init(|| session.clone());
             self.check_same_login(session).map(|()| response)
         };
+
         match renewal::with_session(ctx, request_and_pin).await {
             Err(Error::LoginRequired { why, .. }) if self.get().is_some() => {
                 Err(Error::SessionEnded(why))

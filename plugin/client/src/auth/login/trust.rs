@@ -31,6 +31,7 @@ pub async fn ensure_trusted<'a>(ctx: &AuthContext<'a>) -> Result<TrustedContext<
 
     let (proposed, _) = propose_pins(ctx, ca, &LoginOptions::default(), None).await?;
     show_pins(ctx, "new issuer", &proposed);
+
     // Repeat the URL: the issuer controls the names shown above, and long ones could push the URL
     // off the screen.
     let question = format!(
@@ -63,16 +64,14 @@ pub(super) async fn trust_for_workload<'a>(
     };
 
     let (current, _) = propose_pins(ctx, ca, &LoginOptions::default(), None).await?;
-    match pinned {
-        Some(pinned) if pinned.cluster_id != current.cluster_id => Err(pin_changed(
-            ctx,
-            "the cluster ID",
-            &pinned.cluster_id,
-            &current.cluster_id,
-        )
-        .into()),
-        _ => Ok(ctx.with_pins(current)),
+    if let Some(pinned) = pinned
+        && pinned.cluster_id != current.cluster_id
+    {
+        let (was, now) = (&pinned.cluster_id, &current.cluster_id);
+        return Err(pin_changed(ctx, "the cluster ID", was, now).into());
     }
+
+    Ok(ctx.with_pins(current))
 }
 
 /// Returns the issuer's pins for an explicit `login`. A new issuer becomes trusted if its URL is
@@ -84,7 +83,9 @@ pub async fn trust_for_login(
     if let Some(pinned) = ctx.trusted_issuers().find(ctx.issuer)? {
         return apply_login_args(ctx, pinned, args);
     }
-    if args.issuer.is_none() && ctx.settings.file.issuer_settings(ctx.issuer).is_none() {
+
+    let is_configured = ctx.settings.file.issuer_settings(ctx.issuer).is_some();
+    if args.issuer.is_none() && !is_configured {
         return Err(TrustError::NotTrusted(ctx.issuer.clone()).into());
     }
 
@@ -103,6 +104,7 @@ fn apply_login_args(
     args: &LoginOptions,
 ) -> Result<TrustedIssuer, Error> {
     check_settings(ctx, &pinned)?;
+
     let idp = &mut pinned.identity_provider;
     if let Some(requested) = args.idp.as_ref().filter(|url| **url != idp.issuer) {
         return Err(pin_changed(ctx, "the identity provider", &idp.issuer, requested).into());
@@ -110,6 +112,7 @@ fn apply_login_args(
     if let Some(path) = args.idp_ca.clone() {
         idp.certificate_authority = Some(read_pem(path)?);
     }
+
     Ok(pinned)
 }
 
@@ -124,6 +127,7 @@ pub(super) async fn refresh_pins<'a>(
     ctx.pins
         .identity_provider
         .correct_guessed_scopes(&mut discovery);
+
     let offered = trusted_issuers::check_pins(&ctx.pins, ctx.issuer, &discovery.cluster)?;
     let chosen = choose_flow(ctx, args, &offered.flows);
     let flow = chosen.ok_or_else(|| TrustError::NoFlow(ctx.issuer.clone()))?;
@@ -150,21 +154,28 @@ pub(super) async fn refresh_pins<'a>(
         }
     });
 
-    // The new session replaces the one that other clusters share, so also request the scopes that
-    // they need. Include only scopes that the old session had, because the provider might reject
-    // others and fail this login. A cluster that needs more starts its own login.
     let mut idp_settings = offered.clone();
-    let old_session = ctx.session().ok().flatten();
-    let old_scopes = old_session
-        .map(|session| session.scopes)
-        .unwrap_or_default();
-    let issuers = ctx.issuers_sharing_session()?.into_iter();
-    for scope in issuers.flat_map(|other| other.identity_provider.scopes) {
-        if old_scopes.contains(&scope) && !idp_settings.scopes.contains(&scope) {
-            idp_settings.scopes.push(scope);
+    add_shared_scopes(ctx, &mut idp_settings.scopes)?;
+    Ok((ctx.with_pins(updated), idp_settings, flow))
+}
+
+/// The new session replaces the one that other clusters share, so it needs their scopes too. Only
+/// scopes that the old session had are added, because the provider might reject others and fail
+/// this login. A cluster that needs more starts its own login.
+fn add_shared_scopes(ctx: &TrustedContext<'_>, scopes: &mut Vec<String>) -> Result<(), Error> {
+    let old_scopes = match ctx.session() {
+        Ok(Some(session)) => session.scopes,
+        Ok(None) | Err(_) => Vec::new(),
+    };
+
+    for issuer in ctx.issuers_sharing_session()? {
+        for scope in issuer.identity_provider.scopes {
+            if old_scopes.contains(&scope) && !scopes.contains(&scope) {
+                scopes.push(scope);
+            }
         }
     }
-    Ok((ctx.with_pins(updated), idp_settings, flow))
+    Ok(())
 }
 
 /// Fetches an issuer's discovery document and builds its pins, without storing them. `ca` is the
@@ -208,15 +219,7 @@ pub async fn propose_pins(
     proposed.certificate_authority = ca;
 
     if let Some(existing) = existing {
-        proposed.shown = existing.shown.clone();
-        proposed.logins = existing.logins.clone();
-        proposed.hosts = existing.hosts.clone();
-        proposed.measured_offset = existing.measured_offset;
-        proposed.longest_session = existing.longest_session;
-        let idp = &mut proposed.identity_provider;
-        if idp.issuer == existing.identity_provider.issuer && idp.certificate_authority.is_none() {
-            idp.certificate_authority = existing.identity_provider.certificate_authority.clone();
-        }
+        carry_over(existing, &mut proposed);
     }
     if let Some(path) = args.idp_ca.clone() {
         proposed.identity_provider.certificate_authority = Some(read_pem(path)?);
@@ -224,6 +227,21 @@ pub async fn propose_pins(
 
     check_config_file(ctx, &proposed)?;
     Ok((proposed, discovery))
+}
+
+/// Keeps what this machine has learned about an issuer that it trusts again.
+fn carry_over(existing: &TrustedIssuer, proposed: &mut TrustedIssuer) {
+    proposed.shown = existing.shown.clone();
+    proposed.logins = existing.logins.clone();
+    proposed.hosts = existing.hosts.clone();
+    proposed.measured_offset = existing.measured_offset;
+    proposed.longest_session = existing.longest_session;
+
+    let idp = &mut proposed.identity_provider;
+    let is_same_idp = idp.issuer == existing.identity_provider.issuer;
+    if is_same_idp && idp.certificate_authority.is_none() {
+        idp.certificate_authority = existing.identity_provider.certificate_authority.clone();
+    }
 }
 
 /// Builds pins from a discovery response. `idp` selects the identity provider, and is required if
@@ -237,16 +255,17 @@ fn pins_from_discovery(
         url: url.clone(),
         problem: problem.into(),
     };
+
     let mut usable: Vec<_> = info
         .identity_providers
         .iter()
         .filter(|offered| idp.is_none_or(|requested| requested == offered.issuer))
         .collect();
     if usable.is_empty() {
-        return Err(no_idp(idp.map_or(
-            "none is configured",
-            |_| "the issuer does not accept the identity provider that you chose",
-        )));
+        return Err(no_idp(match idp {
+            Some(_) => "the issuer does not accept the identity provider that you chose",
+            None => "none is configured",
+        }));
     }
 
     usable.retain(|offered| {
@@ -359,6 +378,7 @@ fn check_config_file(ctx: &AuthContext<'_>, trusted: &TrustedIssuer) -> Result<(
     let Some(configured) = ctx.settings.file.issuer_settings(ctx.issuer) else {
         return Ok(());
     };
+
     let cluster = &trusted.cluster_id;
     let idp = &trusted.identity_provider.issuer;
     if let Some(expected) = configured.cluster_id.as_ref().filter(|id| *id != cluster) {
@@ -368,6 +388,7 @@ fn check_config_file(ctx: &AuthContext<'_>, trusted: &TrustedIssuer) -> Result<(
             reported: cluster.clone(),
         });
     }
+
     match &configured.identity_provider {
         Some(expected) if expected != idp => {
             let now = format!("{expected}, in the configuration file");
@@ -387,6 +408,7 @@ pub fn show_pins(ctx: &AuthContext<'_>, title: &str, trusted: &TrustedIssuer) {
         Some(_) => "a private CA",
         None => "the system's CAs",
     };
+
     ctx.say(&format!(
         "{title}\n  URL                {} ({})\n  cluster            {} (id {})\n  identity \
          provider  {} ({})\n  client id          {}\n  scopes             {}",

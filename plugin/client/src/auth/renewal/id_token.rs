@@ -17,6 +17,7 @@ pub(super) async fn refresh(
     started: OffsetDateTime,
 ) -> Result<(), Error> {
     let _lock = ctx.lock_session().await?;
+
     // Another process may have refreshed the session meanwhile, for this cluster or another.
     let Some(stored) = ctx.session()? else {
         return Err(login_needed(ctx, session, NO_SESSION.into()));
@@ -43,19 +44,11 @@ pub(super) async fn refresh(
     let ca = idp.ca_for_session(session.idp_ca.as_ref(), ctx.settings)?;
     let trust = ctx.settings.trust(ca.as_deref());
     let nonce = session.nonce()?;
-    let endpoint = &session.token_endpoint;
+    let (endpoint, scopes) = (&session.token_endpoint, &session.scopes);
+    let response = oidc::refresh(idp, trust, endpoint, &refresh_token, scopes, &nonce).await;
 
     let is_first_refresh = !session.was_refreshed();
-    let failure = match oidc::refresh(
-        idp,
-        trust,
-        endpoint,
-        &refresh_token,
-        &session.scopes,
-        &nonce,
-    )
-    .await
-    {
+    let failure = match response {
         Ok(refreshed) => apply_response(ctx, session, refreshed),
         Err(error) if error.kind == ErrorKind::Refused => {
             // Never resend a rejected refresh token: some providers treat that as theft.
@@ -76,14 +69,19 @@ pub(super) async fn refresh(
     let was_rotated =
         session.refresh_token.as_ref().map(Token::expose) != Some(refresh_token.expose());
     let is_saved = ctx.save_session(session, "refreshed session");
-    if !is_saved && was_rotated && ctx.store.delete(&ctx.session_entry()).is_err() {
+    let holds_used_token = was_rotated && !is_saved;
+    if holds_used_token && ctx.store.delete(&ctx.session_entry()).is_err() {
         tracing::warn!("failed to delete a used refresh token from the keyring");
     }
 
     if is_first_refresh && is_saved && session.was_refreshed() {
         forget_login_pages(ctx);
     }
-    failure.map_or(Ok(()), |reason| Err(login_needed(ctx, session, reason)))
+
+    match failure {
+        Some(reason) => Err(login_needed(ctx, session, reason)),
+        None => Ok(()),
+    }
 }
 
 /// A login whose session can be refreshed is not part of a loop, so its page no longer counts
