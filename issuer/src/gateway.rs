@@ -110,6 +110,7 @@ impl Gateway {
         max_stream_age: Option<Duration>,
     ) -> Self {
         app.store.mark_enforced();
+
         Self {
             app,
             api_server,
@@ -125,11 +126,11 @@ impl Gateway {
     /// has no credential.
     pub(crate) fn is_for_api_server(request: &Request) -> bool {
         let path = request.uri().path();
-        let is_for_issuer = path.starts_with("/v1/")
-            || path.starts_with("/ui/")
-            || path == "/ui"
-            || path == "/"
-                && !CredentialSource::has_credential(request.headers(), request.extensions());
+        if path == "/" {
+            return CredentialSource::has_credential(request.headers(), request.extensions());
+        }
+
+        let is_for_issuer = path.starts_with("/v1/") || path.starts_with("/ui/") || path == "/ui";
         !is_for_issuer
     }
 
@@ -137,6 +138,7 @@ impl Gateway {
     pub(crate) async fn handle(self: Arc<Self>, request: Request) -> Response {
         let metrics = Arc::clone(&self.app.metrics);
         let is_discovery = ["/api", "/apis"].contains(&request.uri().path());
+
         self.forward(request, CredentialSource::TokenOrCertificate)
             .await
             .unwrap_or_else(|rejection| {
@@ -153,12 +155,14 @@ impl Gateway {
     ) -> Result<Response, Rejection> {
         let credential = self.authenticate(request.headers(), request.extensions(), source)?;
         let (connection, remote) = peer(request.extensions())?;
+
         let method = request.method().clone();
         let url = request.uri().clone();
         let path = DecodedPath::new(url.path());
         let info = RequestInfo::parse(method.as_str(), &path, url.query().unwrap_or_default());
         let is_long_running = request.headers().contains_key(UPGRADE) || info.is_stream();
         let stream_path = is_long_running.then(|| sanitize(info.path, MAX_PATH_LEN).into_owned());
+
         // Register the request before anything reaches the API server, so that access reviews also
         // count against the user's limit and are cancelled by a revocation.
         let cancel_handle = connection.cancel_handle().clone();
@@ -168,6 +172,7 @@ impl Gateway {
                 .add(Arc::clone(&credential), cancel_handle, stream_path, now)?;
         let open_request =
             OpenRequest::new(Arc::clone(&self), registration, &request, &info, remote);
+
         let pipeline = Pipeline {
             gateway: &self,
             credential: &credential,
@@ -191,21 +196,22 @@ impl Gateway {
         extensions: &Extensions,
         source: CredentialSource,
     ) -> Result<Arc<GatewayCredential>, Rejection> {
-        let (cluster, now) = (
-            Arc::clone(&self.app.config.load().cluster),
-            (self.app.clock)(),
-        );
+        let cluster = Arc::clone(&self.app.config.load().cluster);
+        let now = (self.app.clock)();
         let (connection, RemoteAddr(remote)) = peer(extensions)?;
+
         let credential = source.credential(headers, &connection, &cluster, now)?;
         if connection.take_credential_change() {
             self.app.store.record_credential(&credential, &cluster);
         }
+
         match credential.origin {
             Origin::Login(_) => {}
             Origin::Emergency(_) => {
                 break_glass::report_use(&self.app, &credential, headers, remote, now)
             }
         }
+
         cluster
             .authorize_new_request(&credential, &self.app.revocations, now)
             .map_err(Rejection::from)
@@ -213,21 +219,35 @@ impl Gateway {
         self.app
             .activity
             .record_request(&credential, remote.ip(), now);
+
+        self.count_connection(&connection, &credential)?;
+        Ok(credential)
+    }
+
+    /// Counts the connection against the user's limit and the replica's.
+    fn count_connection(
+        &self,
+        connection: &Connection,
+        credential: &Arc<GatewayCredential>,
+    ) -> Result<(), Rejection> {
         if !connection.cancel_handle().is_authenticated() {
             let user_slot = if connection.is_shared() {
                 Arc::default()
             } else {
-                self.registry.count_connection(&credential)?
+                self.registry.count_connection(credential)?
             };
-            let slot = Arc::clone(&self.connection_slots).try_acquire_owned();
-            connection
-                .mark_authenticated(slot.map_err(|_| Rejection::connection_limit())?, user_slot);
+            let slot = Arc::clone(&self.connection_slots)
+                .try_acquire_owned()
+                .map_err(|_| Rejection::connection_limit())?;
+            connection.mark_authenticated(slot, user_slot);
         }
+
         if connection.is_shared() {
-            connection.reassign_user_slot(|| self.registry.count_shared_connection(&credential));
+            connection.reassign_user_slot(|| self.registry.count_shared_connection(credential));
         }
+
         connection.cancel_handle().mark_used();
-        Ok(credential)
+        Ok(())
     }
 
     fn record_denial(
@@ -251,6 +271,7 @@ impl Gateway {
         let (config, now) = (self.app.config.load(), (self.app.clock)());
         let open_paths = self.registry.open_paths();
         self.app.activity.forget_idle(&open_paths, now);
+
         self.app.activity.snapshot(open_paths, |credential| {
             config
                 .cluster
@@ -268,9 +289,11 @@ impl Gateway {
     pub(crate) fn reauthorize(&self) {
         let cluster = Arc::clone(&self.app.config.load().cluster);
         let now = (self.app.clock)();
+
         self.registry.reauthorize(now, |credential| {
             cluster.authorize(credential, &self.app.revocations, now)
         });
+
         if let Some(grace) = cluster.renewal_grace {
             self.registry.close_unrenewed(grace, now);
         }
@@ -278,15 +301,16 @@ impl Gateway {
 
     /// Periodically closes open requests that are no longer authorized. Never returns.
     pub async fn reauthorize_streams(self: Arc<Self>) {
-        let (mut reauthorize_timer, mut sweep_timer) = (
-            interval(REAUTHORIZE_INTERVAL),
-            interval(IDLE_SWEEP_INTERVAL),
-        );
+        let mut reauthorize_timer = interval(REAUTHORIZE_INTERVAL);
+        let mut sweep_timer = interval(IDLE_SWEEP_INTERVAL);
         let Self { app, registry, .. } = &*self;
+
         loop {
             tokio::select! {
                 _ = reauthorize_timer.tick() => self.reauthorize(),
-                _ = sweep_timer.tick() => app.activity.forget_idle(&registry.open_paths(), (app.clock)()),
+                _ = sweep_timer.tick() => {
+                    app.activity.forget_idle(&registry.open_paths(), (app.clock)());
+                }
             }
         }
     }
@@ -311,6 +335,7 @@ fn peer(extensions: &Extensions) -> Result<(Connection, RemoteAddr), Rejection> 
 
 fn upstream_failure(error: &(dyn Error + 'static), is_safe: bool) -> Rejection {
     tracing::warn!(error = error_chain(error), "the API server did not respond");
+
     let rejection = Rejection::unreachable();
     if is_safe || was_not_sent(error) {
         rejection.retryable()

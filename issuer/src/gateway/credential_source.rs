@@ -40,25 +40,53 @@ impl CredentialSource {
         cluster: &Arc<Cluster>,
         now: Timestamp,
     ) -> Result<Arc<GatewayCredential>, Rejection> {
-        if self == Self::Cookie {
-            let credential = cookie::token(headers)
-                .and_then(|text| connection.credential(cluster, Some(&text)).ok());
-            return credential
-                .filter(|credential| credential.proof == ProofKind::Cookie)
-                .ok_or_else(|| Rejection::unauthorized("you are not logged in"));
+        match self {
+            Self::TokenOrCertificate => {
+                from_token_or_certificate(headers, connection, cluster, now)
+            }
+            Self::Cookie => from_cookie(headers, connection, cluster)
+                .ok_or_else(|| Rejection::unauthorized("you are not logged in")),
         }
-        // An invalid token is refused even if the certificate is valid: the client may have meant
-        // another identity or a narrower scope. The lossy conversion is slow, and tokens are long.
-        let header = headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
-        let header = header.map(|bytes| {
-            str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::from)
-        });
-        let credential = connection.credential(cluster, header.as_deref().and_then(parse_bearer));
-        let credential = credential.map_err(Rejection::unauthorized)?;
-        credential
-            .check(connection.key_id(), now)
-            .map_err(Rejection::unauthorized)?;
-        Ok(credential)
+    }
+}
+
+/// An invalid token is refused even if the certificate is valid: the client may have meant another
+/// identity or a narrower scope.
+fn from_token_or_certificate(
+    headers: &HeaderMap,
+    connection: &Connection,
+    cluster: &Arc<Cluster>,
+    now: Timestamp,
+) -> Result<Arc<GatewayCredential>, Rejection> {
+    let header = headers.get(AUTHORIZATION).map(header_text);
+    let token = header.as_deref().and_then(parse_bearer);
+
+    let credential = connection
+        .credential(cluster, token)
+        .map_err(Rejection::unauthorized)?;
+    credential
+        .check(connection.key_id(), now)
+        .map_err(Rejection::unauthorized)?;
+    Ok(credential)
+}
+
+fn from_cookie(
+    headers: &HeaderMap,
+    connection: &Connection,
+    cluster: &Arc<Cluster>,
+) -> Option<Arc<GatewayCredential>> {
+    let token = cookie::token(headers)?;
+    let credential = connection.credential(cluster, Some(&token)).ok()?;
+
+    let is_for_browser = credential.proof == ProofKind::Cookie;
+    is_for_browser.then_some(credential)
+}
+
+fn header_text(value: &HeaderValue) -> Cow<'_, str> {
+    // The lossy conversion is slow, and tokens are long.
+    match str::from_utf8(value.as_bytes()) {
+        Ok(text) => text.into(),
+        Err(_) => String::from_utf8_lossy(value.as_bytes()),
     }
 }
 

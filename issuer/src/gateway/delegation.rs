@@ -20,17 +20,16 @@ use crate::kubernetes::api_server::ApiServer;
 pub(super) fn authorize(delegation: &Delegation, request: &Request) -> Result<(), Rejection> {
     // The allowlist reads the path as it was sent, to refuse ambiguous spellings. A GET can also
     // open a shell, by upgrading to WebSocket or SPDY.
-    let is_allowed =
-        delegation::allows(delegation, request.method().as_str(), request.uri().path())
-            && !request.headers().contains_key(UPGRADE)
-            && !has_impersonation(request.headers());
-    is_allowed.then_some(()).ok_or_else(|| {
-        Rejection::forbidden(format!(
-            "Gatepass: this access was lent to {}: it cannot read Secrets, open shells or make \
-             changes",
-            delegation::describe_for_denial(delegation)
-        ))
-    })
+    let is_listed = delegation::allows(delegation, request.method().as_str(), request.uri().path());
+    let is_upgrade = request.headers().contains_key(UPGRADE);
+    if is_listed && !is_upgrade && !has_impersonation(request.headers()) {
+        return Ok(());
+    }
+
+    Err(Rejection::forbidden(format!(
+        "Gatepass: this access was lent to {}: it cannot read Secrets, open shells or make changes",
+        delegation::describe_for_denial(delegation)
+    )))
 }
 
 /// Whether the client is querying its own permissions. The response must reflect the delegation's
@@ -48,6 +47,7 @@ pub(super) async fn review_access(
 ) -> Result<Response, Rejection> {
     let is_rules_review = request.uri().path() == SELF_RULES_REVIEWS;
     let (status, mut review) = forward_review(api_server, credential, request).await?;
+
     let reason = format!(
         "this access was lent to {}",
         delegation::describe_for_denial(delegation)
@@ -59,5 +59,6 @@ pub(super) async fn review_access(
     } else if status.is_success() && !delegation::allows_review(delegation, &review["spec"]) {
         review["status"] = json!({"allowed": false, "reason": reason});
     }
+
     Ok((status, Json(review)).into_response())
 }

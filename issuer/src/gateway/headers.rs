@@ -63,6 +63,7 @@ const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 /// client's address.
 pub(super) fn rewrite(headers: &mut HeaderMap, identity: HeaderMap, remote: SocketAddr) {
     filter_request(headers);
+
     // Grow only once. The address, `Host` and the issuer's token are added too.
     headers.reserve(identity.len() + 3);
     // For the API server's audit log.
@@ -119,11 +120,8 @@ pub(super) fn join_cookies(headers: &HeaderMap) -> Option<HeaderValue> {
 
 fn filter_request(headers: &mut HeaderMap) {
     let upgrade = headers.get(UPGRADE).cloned();
-    let connection = headers.get_all(CONNECTION).iter();
-    let connection_options = connection.filter_map(|value| value.to_str().ok());
-    let connection_options = connection_options.flat_map(|value| value.split(','));
-    let connection_options: Vec<HeaderName> = connection_options
-        .filter_map(|name| name.trim().parse().ok())
+    let connection_options: Vec<HeaderName> = list_items(headers, CONNECTION)
+        .filter_map(|name| name.parse().ok())
         .collect();
     let is_dropped = |name: &HeaderName| {
         connection_options.contains(name)
@@ -133,6 +131,7 @@ fn filter_request(headers: &mut HeaderMap) {
                 .iter()
                 .any(|prefix| name.as_str().starts_with(prefix))
     };
+
     let dropped: Vec<HeaderName> = headers
         .keys()
         .filter(|name| is_dropped(name))
@@ -141,18 +140,20 @@ fn filter_request(headers: &mut HeaderMap) {
     for name in dropped {
         headers.remove(name);
     }
+
     if let Some(protocol) = upgrade {
         headers.insert(UPGRADE, protocol.clone());
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     }
-    let subprotocols = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter();
-    let subprotocols = subprotocols.filter_map(|value| value.to_str().ok());
-    let subprotocols = subprotocols
-        .flat_map(|value| value.split(','))
-        .map(str::trim);
-    let subprotocols: Vec<&str> = subprotocols
+
+    remove_token_protocols(headers);
+}
+
+fn remove_token_protocols(headers: &mut HeaderMap) {
+    let subprotocols: Vec<&str> = list_items(headers, SEC_WEBSOCKET_PROTOCOL)
         .filter(|name| !name.starts_with(TOKEN_PROTOCOL_PREFIX))
         .collect();
+
     if let Ok(subprotocols) = HeaderValue::from_str(&subprotocols.join(", "))
         && !subprotocols.is_empty()
     {
@@ -162,11 +163,22 @@ fn filter_request(headers: &mut HeaderMap) {
     }
 }
 
+/// The items of a comma-separated header, which may be repeated.
+fn list_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    headers
+        .get_all(name)
+        .into_iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(','))
+        .map(str::trim)
+}
+
 /// Removes hop-by-hop headers from the API server's response.
 pub(super) fn filter_response(headers: &mut HeaderMap) {
     for name in &HOP_BY_HOP {
         headers.remove(name);
     }
+
     // These values do not repeat for long. Keep them out of HTTP/2's compression table, which is
     // searched for every response.
     for name in [AUDIT_ID, DATE] {
@@ -181,10 +193,12 @@ pub(super) fn for_user(credential: &GatewayCredential) -> Result<HeaderMap, Reje
         Origin::Login(login) => login,
         Origin::Emergency(_) => return for_break_glass(credential),
     };
+
     let user = &credential.identity;
     let mut headers = identity_headers(&user.username, &user.uid, &user.groups)?;
     add_extra(&mut headers, EXTRA_CREDENTIAL_ID, &credential.credential_id)?;
     add_extra(&mut headers, EXTRA_SESSION, &login.marker)?;
+
     if let Some(delegation) = credential.delegation() {
         add_extra(
             &mut headers,
@@ -196,6 +210,7 @@ pub(super) fn for_user(credential: &GatewayCredential) -> Result<HeaderMap, Reje
         headers.append(GROUP, attribute_value(&elevation.group())?);
         add_sudo_extra(&mut headers, elevation)?;
     }
+
     for (key, values) in &user.extra {
         for value in values {
             add_extra(&mut headers, key, value)?;
@@ -226,6 +241,7 @@ pub(super) fn for_impersonation(
     // `system:` groups stay reserved.
     let mut groups = groups.to_vec();
     groups.retain(|group| group != "system:authenticated");
+
     let mut headers = identity_headers(user, uid, &groups)?;
     add_extra(&mut headers, EXTRA_CREDENTIAL_ID, &credential.credential_id)?;
     add_extra(
@@ -261,6 +277,7 @@ pub(super) fn add_sudo_hint(
     if roles.is_empty() || !may_request {
         return;
     }
+
     let role_flag = match roles.len() {
         1 => String::new(),
         _ => format!("--role {} ", roles.join("|")),
@@ -291,16 +308,15 @@ fn name_header_value(name: &str) -> Result<HeaderValue, Rejection> {
     if let Some(prefix) = reserved_prefix(name) {
         return Err(Rejection::reserved_name(prefix));
     }
-    let is_invalid = name.is_empty() || name.trim() != name;
-    let value = HeaderValue::from_bytes(name.as_bytes())
-        .ok()
-        .filter(|_| !is_invalid);
-    value.ok_or_else(|| {
-        Rejection::bad_request(
-            "a username, UID or group is empty, has leading or trailing \
-            whitespace, or contains a control character",
-        )
-    })
+
+    let is_valid = !name.is_empty() && name.trim() == name;
+    match HeaderValue::from_bytes(name.as_bytes()) {
+        Ok(value) if is_valid => Ok(value),
+        _ => Err(Rejection::bad_request(
+            "a username, UID or group is empty, has leading or trailing whitespace, or contains a \
+             control character",
+        )),
+    }
 }
 
 fn add_extra(headers: &mut HeaderMap, key: &str, value: &str) -> Result<(), Rejection> {

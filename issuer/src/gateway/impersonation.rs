@@ -34,6 +34,7 @@ impl Impersonation {
         if !headers::has_impersonation(headers) {
             return Ok(None);
         }
+
         let supported = [USER, GROUP, UID];
         let is_unsupported = |name: &HeaderName| {
             name.as_str().starts_with(IMPERSONATE_PREFIX) && !supported.contains(name)
@@ -44,6 +45,7 @@ impl Impersonation {
                  use the API server's own address",
             ));
         }
+
         let header_values = |name: HeaderName| -> Result<Vec<String>, Rejection> {
             let values = headers.get_all(name).iter();
             let decoded = values.map(|value| String::from_utf8(value.as_bytes().to_vec()));
@@ -51,14 +53,16 @@ impl Impersonation {
                 .collect::<Result<_, _>>()
                 .map_err(|_| Rejection::bad_request("an impersonation header is not valid UTF-8"))
         };
-        let (mut users, mut uids) = (header_values(USER)?, header_values(UID)?);
-        let (Some(user), true) = (users.pop(), users.is_empty() && uids.len() < 2) else {
+        let mut users = header_values(USER)?;
+        let mut uids = header_values(UID)?;
+        if users.len() != 1 || uids.len() > 1 {
             return Err(Rejection::bad_request(
                 "impersonation requires exactly one user and at most one UID",
             ));
-        };
+        }
+
         Ok(Some(Self {
-            user,
+            user: users.remove(0),
             groups: header_values(GROUP)?,
             uid: uids.pop().unwrap_or_default(),
         }))
@@ -66,13 +70,11 @@ impl Impersonation {
 
     /// Returns the namespace and name if the impersonated user is a service account.
     fn service_account(&self) -> Option<(&str, &str)> {
-        let account = self
-            .user
-            .strip_prefix("system:serviceaccount:")?
-            .split_once(':');
-        account.filter(|(namespace, name)| {
-            !namespace.is_empty() && !name.is_empty() && !name.contains(':')
-        })
+        let account = self.user.strip_prefix("system:serviceaccount:")?;
+        let (namespace, name) = account.split_once(':')?;
+
+        let is_valid = !namespace.is_empty() && !name.is_empty() && !name.contains(':');
+        is_valid.then_some((namespace, name))
     }
 
     /// Whether the request is `kubectl auth can-i --as` for a service account.
@@ -100,11 +102,11 @@ impl Impersonation {
         credential: &GatewayCredential,
         info: &RequestInfo<'_>,
     ) -> Result<HeaderMap, Rejection> {
-        if self.is_service_account_review(info)?
-            || self.service_account().is_some() && info.is_discovery()
-        {
+        let is_service_account_discovery = self.service_account().is_some() && info.is_discovery();
+        if self.is_service_account_review(info)? || is_service_account_discovery {
             return headers::for_user(credential);
         }
+
         headers::for_impersonation(&self.user, &self.uid, &self.groups, credential)
     }
 
@@ -127,9 +129,11 @@ impl Impersonation {
             }
             Ok::<_, Rejection>(None)
         };
+
         let Some(denied_spec) = first_denied(self.review_specs("", "impersonate")).await? else {
             return Ok(());
         };
+
         let (mode, is_supported) = match self.service_account() {
             None => ("user-info", true),
             // With constrained impersonation, the API server derives a service account's groups
@@ -144,6 +148,7 @@ impl Impersonation {
         if is_supported && first_denied(specs).await?.is_none() {
             return Ok(());
         }
+
         let attribute = |key: &str| {
             denied_spec["resourceAttributes"][key]
                 .as_str()
@@ -162,9 +167,15 @@ impl Impersonation {
     /// Builds one access review spec for each impersonated name.
     fn review_specs(&self, api_group: &str, verb: &str) -> Vec<Value> {
         let spec = |api_group: &str, resource: &str, namespace: &str, name: &str| {
-            let resource = json!({"verb": verb, "group": api_group, "resource": resource, "namespace": namespace, "name": name});
-            json!({"resourceAttributes": resource})
+            json!({"resourceAttributes": {
+                "verb": verb,
+                "group": api_group,
+                "resource": resource,
+                "namespace": namespace,
+                "name": name,
+            }})
         };
+
         let mut specs = vec![match self.service_account() {
             None => spec(api_group, "users", "", &self.user),
             Some((namespace, account)) => spec(api_group, "serviceaccounts", namespace, account),
@@ -194,18 +205,23 @@ impl Impersonation {
         if !status.is_success() {
             return Ok((status, Json(self_review)).into_response());
         }
+
         let mut groups = self.groups.clone();
-        if let (true, Some((namespace, _))) = (groups.is_empty(), self.service_account()) {
+        if groups.is_empty()
+            && let Some((namespace, _)) = self.service_account()
+        {
             groups = vec![
                 "system:serviceaccounts".into(),
                 format!("system:serviceaccounts:{namespace}"),
             ];
         }
         groups.push("system:authenticated".into());
+
         let mut spec = json!({"user": self.user, "uid": self.uid, "groups": groups});
         for key in ["resourceAttributes", "nonResourceAttributes"] {
             spec[key] = self_review["spec"][key].clone();
         }
+
         let (status, mut review) =
             create_review(api_server, ACCESS_REVIEWS, &HeaderMap::new(), &spec).await?;
         if status == StatusCode::FORBIDDEN {
@@ -215,6 +231,7 @@ impl Impersonation {
                  permission with `helm upgrade` or `init`: see docs/upgrades.md#upgrade-the-issuer",
             ));
         }
+
         if status.is_success() {
             review["kind"] = "SelfSubjectAccessReview".into();
         }
@@ -234,6 +251,7 @@ async fn create_review(
         _ => "SelfSubjectAccessReview",
     };
     let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": kind, "spec": spec});
+
     let mut headers = identity.clone();
     headers.insert(
         header::CONTENT_TYPE,
@@ -250,9 +268,12 @@ pub(super) async fn forward_review(
     credential: &GatewayCredential,
     request: Request,
 ) -> Result<(StatusCode, Value), Rejection> {
-    let (mut headers, (head, body)) = (headers::for_user(credential)?, request.into_parts());
-    let media_type = head.headers.get(header::CONTENT_TYPE).cloned();
-    headers.extend(media_type.map(|media_type| (header::CONTENT_TYPE, media_type)));
+    let mut headers = headers::for_user(credential)?;
+    let (head, body) = request.into_parts();
+    if let Some(media_type) = head.headers.get(header::CONTENT_TYPE) {
+        headers.insert(header::CONTENT_TYPE, media_type.clone());
+    }
+
     send_review(api_server, head.uri.path(), headers, body).await
 }
 
@@ -270,6 +291,7 @@ async fn send_review(
     request
         .headers_mut()
         .insert(header::ACCEPT, HeaderValue::from_static("application/json"));
+
     let response = api_server
         .send(request)
         .await
@@ -278,6 +300,7 @@ async fn send_review(
     if status == StatusCode::UNAUTHORIZED || status.is_server_error() {
         return Err(Rejection::unreachable());
     }
+
     let response = response.into_body().collect().await;
     let response = response.map_err(|_| Rejection::unreachable())?.to_bytes();
     Ok((

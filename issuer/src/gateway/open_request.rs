@@ -64,6 +64,7 @@ impl OpenRequest {
         remote: RemoteAddr,
     ) -> Self {
         gateway.app.metrics.add_in_flight(1);
+
         Self {
             gateway,
             registration,
@@ -92,13 +93,15 @@ impl OpenRequest {
 
     /// Call this just before the request is sent to the API server.
     pub(super) fn mark_forwarded(&mut self, acting_as: Option<String>) {
-        (self.is_forwarded, self.acting_as) = (true, acting_as);
+        self.is_forwarded = true;
+        self.acting_as = acting_as;
     }
 
     /// Links the request to its recording, and adopts the request ID that the recording's audit
     /// records already use.
     pub(super) fn mark_recorded(&mut self, recording: &RecordingId, audit_id: &str) {
-        (self.recording, self.audit_id) = (Some(recording.clone()), audit_id.to_owned());
+        self.recording = Some(recording.clone());
+        self.audit_id = audit_id.to_owned();
     }
 
     /// Sets the `Audit-ID` header of an upgrade request. The gateway chooses the ID, because the
@@ -123,18 +126,20 @@ impl OpenRequest {
                 .and_then(|id| id.to_str().ok());
             id.unwrap_or_default().clone_into(&mut self.audit_id);
         }
+
         let status = *self.status.insert(response.status());
         let seconds = (!self.is_long_running()).then(|| self.started.elapsed().as_secs_f64());
         self.gateway.app.metrics.gateway_response(seconds);
-        if self.is_long_running()
-            && (status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS)
-        {
+
+        let is_accepted = status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS;
+        if is_accepted && self.is_long_running() {
             let stream = self.describe();
             self.audit(Event::StreamOpened, GatewayDetails::Opened { stream });
         }
-        if matches!(self.target(), Some(Target::Shell(shell)) if shell.command.is_some())
-            && is_websocket(response.headers())
-        {
+
+        let is_exec =
+            matches!(self.target(), Some(Target::Shell(shell)) if shell.command.is_some());
+        if is_exec && is_websocket(response.headers()) {
             self.exit_status = Some(Box::default());
         }
     }
@@ -162,6 +167,7 @@ impl OpenRequest {
             Origin::Login(login) => (AuthMethod::Login(credential.proof), login.bound),
             Origin::Emergency(_) => (AuthMethod::BreakGlass, true),
         };
+
         GatewayRequest {
             username: &credential.identity.username,
             acting_as: self.acting_as.as_deref(),
@@ -189,6 +195,7 @@ impl OpenRequest {
             Target::PortForward(pod) => (pod, None),
             Target::IndirectShell => return None,
         };
+
         let sanitize_name = |name: &str| sanitize(name, MAX_PATH_LEN).into_owned();
         Some(PodAccess {
             namespace: sanitize_name(&pod.namespace),
@@ -279,6 +286,7 @@ fn sanitize_command(command: &[String]) -> Vec<String> {
             arguments.push("…".to_owned());
             break;
         }
+
         let argument = sanitize(argument, remaining_len).into_owned();
         // In JSON, each argument also needs two quotes and a comma.
         remaining_len = remaining_len.saturating_sub(argument.len() + r#""","#.len());
@@ -292,6 +300,7 @@ pub(super) fn new_audit_id() -> String {
     let mut bytes = [0; 16];
     aws_lc_rs::rand::fill(&mut bytes).expect("the system provides random numbers");
     (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
+
     let groups = [0..4, 4..6, 6..8, 8..10, 10..16].map(|group| HEXLOWER.encode(&bytes[group]));
     groups.join("-")
 }

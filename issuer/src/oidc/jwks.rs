@@ -84,6 +84,7 @@ impl JwksSources {
             if let Some(existing) = old.sources.iter().find(is_same_provider) {
                 return Ok(Arc::clone(existing));
             }
+
             Ok(Arc::new(Source {
                 issuer: idp.issuer.clone(),
                 certificate_authority: idp.certificate_authority.clone(),
@@ -92,6 +93,7 @@ impl JwksSources {
                 last_attempt: Mutex::new(None),
             }))
         };
+
         Ok(Self {
             sources: idps.into_iter().map(source_for).collect::<Result<_, _>>()?,
         })
@@ -166,6 +168,7 @@ impl JwksSources {
         let Some(source) = self.sources.get(index).cloned() else {
             return false;
         };
+
         // A separate task survives cancellation of the request that triggered it. Otherwise an
         // attacker could start and cancel a fetch after each cooldown, and the issuer would never
         // see new keys.
@@ -212,22 +215,24 @@ impl Source {
     async fn fetch(&self) -> bool {
         let mut last_attempt = self.last_attempt.lock().await;
         // Another request may have fetched the keys while this one waited for the lock.
-        if let Some(attempt) = last_attempt
-            .as_ref()
-            .filter(|attempt| attempt.finished_at.elapsed() < COOLDOWN)
+        if let Some(attempt) = last_attempt.as_ref()
+            && attempt.finished_at.elapsed() < COOLDOWN
         {
             return attempt.succeeded;
         }
+
         let fetched = async {
             let metadata = self.fetcher.metadata().await?;
             Ok((self.fetcher.keys(&metadata).await?, metadata))
         };
         let fetched: Result<_, FetchError> = fetched.await;
+
         let succeeded = fetched.is_ok();
         *last_attempt = Some(Attempt {
             finished_at: Instant::now(),
             succeeded,
         });
+
         match fetched {
             Ok((keys, metadata)) => {
                 if keys.is_empty() {

@@ -41,6 +41,7 @@ impl RequestContext {
             max_len: limit::BODY,
             timeout: app.body_timeout,
         };
+
         let (parts, body) = request.into_parts();
         let connection = parts.extensions.get::<Connection>().cloned();
         let _body_permit = match &connection {
@@ -56,6 +57,7 @@ impl RequestContext {
             },
             None => None,
         };
+
         let body = body::read(&parts.headers, body, limits).await?;
         Ok(Self {
             body,
@@ -92,10 +94,12 @@ impl RequestContext {
             Err(refusal) if refusal.needs_key_refresh() => refusal,
             outcome => return outcome,
         };
+
         let Some(provider) = audit_context.idp else {
             return Err(refusal);
         };
         let is_refreshed = keys.refresh(provider).await;
+
         *audit_context = AuditContext::default();
         match verify(&keys.snapshot(), (app.clock)(), audit_context) {
             Err(refusal) if !is_refreshed => Err(refusal.with_provider_unreachable()),
@@ -125,6 +129,7 @@ impl RequestContext {
             proofs: &proofs,
             body: &self.body,
         };
+
         self.verify(app, audit_context, |keys, now, audit_context| {
             verify(&self.config.cluster, raw_request, keys, now, audit_context)
         })
@@ -180,17 +185,19 @@ impl RequestContext {
             };
             app.store.record_refused_user(&sighting, cluster);
         }
+
         let problem = Problem::from(refusal);
         let (code, detail) = (&problem.code, &problem.detail);
+
         // Show only notable refusals on the active-users page. Omit routine ones, such as a stale
         // token that the plugin replaces automatically.
         let is_notable =
             code.status() == 403 || [Code::BindingMismatch, Code::TooLarge].contains(code);
-        if let (true, Some(SubjectKind::User), Some(RemoteAddr(address))) = (
-            is_notable,
-            audit_context.subject_kind(),
-            self.head.extensions.get(),
-        ) {
+        let is_from_user = matches!(audit_context.subject_kind(), Some(SubjectKind::User));
+        if is_notable
+            && is_from_user
+            && let Some(RemoteAddr(address)) = self.head.extensions.get()
+        {
             app.activity.record_refusal(
                 &audit_context.display_name,
                 address.ip(),
@@ -198,6 +205,7 @@ impl RequestContext {
                 (app.clock)(),
             );
         }
+
         // Use a separate rate limit for each kind of caller, so that a flood of anonymous requests
         // cannot suppress the audit records that show the use of a stolen user token.
         let rate_limit_key = match audit_context.subject_kind() {
@@ -209,10 +217,12 @@ impl RequestContext {
         else {
             return problem;
         };
+
         app.audit.record_best_effort(&Record {
             refusal: Some(RefusalDetails::new(code, detail, suppressed_count)),
             ..self.new_record(app, event, audit_context)
         });
+
         if code.status() >= 500 {
             tracing::error!(request_id = self.id, %code, detail, "a request failed");
         } else {
