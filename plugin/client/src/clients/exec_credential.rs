@@ -36,7 +36,7 @@ pub struct ExecInfo {
     pub interactive: bool,
     /// Empty without `provideClusterInfo: true` in the kubeconfig, or with a client that does not
     /// support it.
-    pub cluster: Cluster,
+    pub cluster: ExecCluster,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,12 +106,12 @@ struct Spec {
     #[serde(default)]
     interactive: bool,
     // The cluster's TLS settings never affect how the plugin verifies the issuer.
-    cluster: Option<Cluster>,
+    cluster: Option<ExecCluster>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Cluster {
+pub struct ExecCluster {
     /// URL of the API server or of the gateway.
     pub server: Option<String>,
     /// The name in the server's certificate, if it differs from the URL's host.
@@ -141,6 +141,7 @@ impl ExecInfo {
         else {
             return Err(ExecInfoError::Version(input.api_version));
         };
+
         Ok(Self {
             api_version,
             // Only the trailing newline distinguishes client-go from kube-rs, which sends the same
@@ -172,12 +173,14 @@ impl ExecInfo {
         if same_url(server, issuer.as_str()) {
             return ServerKind::Gateway;
         }
+
         // The URL differs, but it may be a tunnel to the gateway, so compare the TLS server name
         // and the CA. The name alone is not enough: an API server may have the same host name as
         // the issuer, but has its own CA.
         let without_proxy_ca = |pem: &str| certificates_without(pem, settings.proxy_ca.as_deref());
         let matches_issuer_ca = self.server_ca().as_deref().and_then(without_proxy_ca)
             == settings.issuer_ca.as_deref().and_then(without_proxy_ca);
+
         let matches_issuer_host = self.cluster.tls_server_name.as_deref().is_some_and(|name| {
             let issuer = server_url(issuer.as_str());
             issuer.is_some_and(|url| {
@@ -185,6 +188,7 @@ impl ExecInfo {
                     .is_some_and(|host| host.eq_ignore_ascii_case(name))
             })
         });
+
         match (matches_issuer_ca, matches_issuer_host) {
             (true, true) => ServerKind::Gateway,
             (true, false) => ServerKind::Unknown,
@@ -196,7 +200,10 @@ impl ExecInfo {
     /// which indicates a tunnel.
     pub fn route(&self) -> Option<Route> {
         let proxy = self.cluster.proxy_url.clone();
-        proxy.as_ref().or(self.cluster.tls_server_name.as_ref())?;
+        if proxy.is_none() && self.cluster.tls_server_name.is_none() {
+            return None;
+        }
+
         let server = server_url(self.cluster.server.as_ref()?)?;
         Some(Route { server, proxy })
     }
@@ -209,6 +216,7 @@ impl ExecInfo {
             kind: &'a str,
             status: Status<'a>,
         }
+
         #[derive(Serialize)]
         #[serde(rename_all = "camelCase")]
         struct Status<'a> {
@@ -220,6 +228,7 @@ impl ExecInfo {
             token: Option<&'a str>,
             expiration_timestamp: String,
         }
+
         let expiration_timestamp = credential
             .expires
             .format(&Rfc3339)
@@ -238,6 +247,7 @@ impl ExecInfo {
             kind: "ExecCredential",
             status,
         };
+
         serde_json::to_writer(&mut *out, &output)?;
         out.write_all(b"\n")?;
         out.flush()

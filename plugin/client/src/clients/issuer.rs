@@ -72,7 +72,9 @@ impl IssuerRefusal {
         let code = &self.problem.code;
         let meaning = hints::for_code(code).0;
         let detail = Escaped(&self.problem.detail).to_string();
-        if code.status() >= 500 && *code != Code::SignerUnavailable || *code == Code::SessionEnded {
+
+        let is_internal = code.status() >= 500 && *code != Code::SignerUnavailable;
+        if is_internal || *code == Code::SessionEnded {
             // For these codes the detail adds nothing.
             meaning.into()
         } else if detail.starts_with(meaning) {
@@ -200,7 +202,11 @@ impl IssuerError {
     /// For a revocation, the time after which a new login can succeed, by the issuer's clock.
     pub fn login_after(&self) -> Option<OffsetDateTime> {
         let problem = &self.refusal()?.problem;
-        from_rfc3339(problem.login_after.as_ref()?).filter(|_| problem.code == Code::Revoked)
+        if problem.code != Code::Revoked {
+            return None;
+        }
+
+        from_rfc3339(problem.login_after.as_ref()?)
     }
 }
 
@@ -225,6 +231,7 @@ impl<Body> IssuerRequest<'_, Body> {
     async fn sign_proof(&self, claims: &IssuanceClaims) -> Result<String, IssuerError> {
         let key = self.session.key()?;
         let signing_input = key.signing_input(claims);
+
         let signature = match &key.private {
             PrivateKey::Local(key) => crypto::sign(signing_input.as_bytes(), key, Algorithm::ES256)
                 .map_err(KeyError::from)?,
@@ -249,6 +256,7 @@ impl<'a> IssuerClient<'a> {
         };
         let (http, base_url) =
             client.map_err(|source| IssuerError::Unreachable(url.clone(), source))?;
+
         Ok(Self {
             url,
             base_url,
@@ -268,12 +276,14 @@ impl<'a> IssuerClient<'a> {
         let url = format!("{}{}", self.base_url, path::CLUSTER);
         let body = self.send_with_retries(self.http.get(url), 200).await?;
         let discovery: Discovery = self.parse_body(&body)?;
+
         let info = &discovery.cluster;
         if info.url != self.url.as_str() {
             return Err(
                 self.invalid_response(format!("it reports its URL as {}", Escaped(&info.url)))
             );
         }
+
         let offset = clock_offset(self.url, self.clock, &info.server_time)?;
         Ok((discovery, offset))
     }
@@ -283,8 +293,9 @@ impl<'a> IssuerClient<'a> {
         &self,
         call: &IssuerRequest<'_>,
     ) -> Result<(Issued, Duration), IssuerError> {
-        let issued: Issued =
-            self.parse_body(&self.post_with_proof(path::CERTIFICATES, call, 201).await?)?;
+        let body = self.post_with_proof(path::CERTIFICATES, call, 201).await?;
+        let issued: Issued = self.parse_body(&body)?;
+
         let offset = clock_offset(self.url, self.clock, &issued.response.server_time)?;
         Ok((issued, offset))
     }
@@ -338,6 +349,7 @@ impl<'a> IssuerClient<'a> {
     ) -> Result<Vec<u8>, IssuerError> {
         let body = serde_json::to_vec(call.request).expect("a request is plain JSON");
         let htu = format!("{}{path}", self.url);
+
         let sign_and_send = async |offset: Duration| {
             // Wait for this request's turn at the SSH agent before setting `iat`, so that the proof
             // does not become stale in the queue.
@@ -401,6 +413,7 @@ impl<'a> IssuerClient<'a> {
                 response => return response,
             }
         }
+
         self.send(request, expected_status).await
     }
 
@@ -416,7 +429,12 @@ impl<'a> IssuerClient<'a> {
             .await
             .map_err(|error| unreachable(error.into()))?;
         let status = response.status();
-        tracing::debug!(issuer = %self.url, path = response.url().path(), %status, "received a response from the issuer");
+        tracing::debug!(
+            issuer = %self.url,
+            path = response.url().path(),
+            %status,
+            "received a response from the issuer"
+        );
 
         let body = http::read(response).await.map_err(unreachable)?;
         if status == expected_status {
@@ -454,12 +472,17 @@ pub fn clock_offset(
     clock: &dyn Clock,
     server_time: &str,
 ) -> Result<Duration, IssuerError> {
-    let issuer_now = from_rfc3339(server_time);
-    let offset =
-        issuer_now.map(|issuer_now| Duration::seconds((issuer_now - clock.now()).whole_seconds()));
-    let plausible_offset = offset.filter(|offset| offset.abs() <= MAX_OFFSET);
-    let problem = "the time in its response (`serverTime`) is missing or invalid";
-    plausible_offset.ok_or_else(|| IssuerError::InvalidResponse(url.clone(), problem.into()))
+    let invalid = || {
+        let problem = "the time in its response (`serverTime`) is missing or invalid";
+        IssuerError::InvalidResponse(url.clone(), problem.into())
+    };
+    let issuer_now = from_rfc3339(server_time).ok_or_else(invalid)?;
+
+    let offset = Duration::seconds((issuer_now - clock.now()).whole_seconds());
+    if offset.abs() > MAX_OFFSET {
+        return Err(invalid());
+    }
+    Ok(offset)
 }
 
 #[cfg(test)]

@@ -302,6 +302,7 @@ impl Provider {
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let redirect_uri = RedirectUrl::from_url(redirect_uri.clone());
         let endpoint = AuthUrl::from_url(self.metadata.authorization_endpoint.clone());
+
         let client = self.client.clone().set_auth_uri(endpoint);
         let mut request = client
             .authorize_url(CsrfToken::new_random)
@@ -335,21 +336,7 @@ impl Provider {
         authorization: Authorization,
         redirect: Redirect,
     ) -> Result<Tokens, OidcError> {
-        let error = |kind, problem: &str| OidcError::new(&self.idp, kind, problem);
-        match &redirect.iss {
-            Some(iss) if *iss != self.idp.issuer => {
-                return Err(error(
-                    ErrorKind::MixUp,
-                    "the response's `iss` parameter names another provider",
-                ));
-            }
-            None if self.metadata.authorization_response_iss_parameter_supported => {
-                let problem = "the response has no `iss` parameter. If this is Keycloak, the \
-                    client setting \"Exclude Issuer From Authentication Response\" must be off";
-                return Err(error(ErrorKind::MixUp, problem));
-            }
-            _ => {}
-        }
+        self.check_sender(&redirect)?;
 
         let for_login =
             |error: OidcError| error.for_login(&authorization.scopes, ErrorKind::Refused);
@@ -375,6 +362,21 @@ impl Provider {
         )
     }
 
+    /// Prevents a mix-up attack (RFC 9207).
+    fn check_sender(&self, redirect: &Redirect) -> Result<(), OidcError> {
+        let problem = match &redirect.iss {
+            Some(iss) if *iss == self.idp.issuer => return Ok(()),
+            None if !self.metadata.authorization_response_iss_parameter_supported => return Ok(()),
+            Some(_) => "the response's `iss` parameter names another provider",
+            None => {
+                "the response has no `iss` parameter. If this is Keycloak, the client setting \
+                 \"Exclude Issuer From Authentication Response\" must be off"
+            }
+        };
+
+        Err(OidcError::new(&self.idp, ErrorKind::MixUp, problem))
+    }
+
     /// Validates the tokens from a login. `missing_nonce_kind` is the error kind to use if the ID
     /// token lacks the nonce.
     fn validate_tokens(
@@ -386,12 +388,14 @@ impl Provider {
     ) -> Result<Tokens, OidcError> {
         let error = |kind, problem| OidcError::new(&self.idp, kind, problem);
         let checked = check_token_response(&self.idp, response, nonce);
-        let id_token = checked.id_token.ok_or_else(|| {
-            error(
+
+        let Some(id_token) = checked.id_token.transpose()? else {
+            return Err(error(
                 ErrorKind::Token,
                 "the ID token is missing; allow the `openid` scope for this client at the provider",
-            )
-        })??;
+            ));
+        };
+
         if !id_token.has_nonce {
             let problem = "the ID token lacks the nonce that the plugin sent, so the token is not \
                 bound to this machine's session key";

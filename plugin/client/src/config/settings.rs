@@ -285,7 +285,9 @@ impl Settings {
         extension: Extension,
         file: ConfigFile,
     ) -> Result<Self, SettingsError> {
-        let issuer = (target.issuer.as_deref())
+        let issuer = target
+            .issuer
+            .as_deref()
             .or(env.var("GATEPASS_ISSUER"))
             .or(extension.issuer.as_deref())
             .or(file.issuer.as_deref());
@@ -296,37 +298,36 @@ impl Settings {
             .as_ref()
             .and_then(|issuer| file.issuer_settings(issuer));
         let configured_ca = file_entry.and_then(|issuer| issuer.certificate_authority.clone());
-        let issuer_ca = match (
-            target.issuer_ca.clone().or(ca_variable),
-            extension.certificate_authority_data,
-        ) {
-            (Some(path), _) => Some(read_pem(path)?),
-            (None, Some(data)) => Some(decode_pem(&data)?),
-            (None, None) => extension
-                .certificate_authority
-                .or(configured_ca)
-                .map(read_pem)
-                .transpose()?,
+        let issuer_ca = if let Some(path) = target.issuer_ca.clone().or(ca_variable) {
+            Some(read_pem(path)?)
+        } else if let Some(data) = extension.certificate_authority_data {
+            Some(decode_pem(&data)?)
+        } else if let Some(path) = extension.certificate_authority.or(configured_ca) {
+            Some(read_pem(path)?)
+        } else {
+            None
         };
 
-        let profile = target.profile.as_deref().or(env.var("GATEPASS_PROFILE"));
-        let profile = parse_profile(
-            profile
-                .or(extension.profile.as_deref())
-                .unwrap_or(DEFAULT_PROFILE),
-        )?;
+        let profile_name = target
+            .profile
+            .as_deref()
+            .or(env.var("GATEPASS_PROFILE"))
+            .or(extension.profile.as_deref());
+        let profile = parse_profile(profile_name.unwrap_or(DEFAULT_PROFILE))?;
 
         let workload = TokenSource::find(env, &file)?;
         // Most CI systems set this variable.
         let in_ci = env.var("CI").is_some();
         let may_cache = file.keep_job_credential && !in_ci;
-        let cached_workload = workload.as_ref().filter(|_| may_cache);
-        let job_profile = cached_workload.and_then(TokenSource::job_profile);
+        let job_profile = match &workload {
+            Some(source) if may_cache => source.job_profile(),
+            _ => None,
+        };
 
-        let default_agent = if cfg!(windows) {
-            Some(r"\\.\pipe\openssh-ssh-agent")
+        let (default_agent, browser) = if cfg!(windows) {
+            (Some(r"\\.\pipe\openssh-ssh-agent"), None)
         } else {
-            env.var("SSH_AUTH_SOCK")
+            (env.var("SSH_AUTH_SOCK"), env.var("BROWSER"))
         };
         let ssh_agent = file.ssh_agent.as_deref().map(expand_tilde);
         let proxy_ca = file.proxy_certificate_authority.clone();
@@ -343,7 +344,7 @@ impl Settings {
             in_ci,
             is_version_probe: env.var("KUBERLR_RESOLVING_VERSION").is_some(),
             has_browser: file.browser_command.is_some() || has_desktop(env),
-            browser: env.var("BROWSER").filter(|_| cfg!(unix)).map(str::to_owned),
+            browser: browser.map(str::to_owned),
             file,
         })
     }

@@ -71,6 +71,7 @@ impl TrustedIssuer {
     pub fn may_accept(&self, replaced: &ReplacedSession, now: OffsetDateTime) -> bool {
         /// Allows for an inaccurate local clock.
         const LEEWAY: Duration = Duration::HOUR;
+
         let age = now + self.clock_offset() - LEEWAY - replaced.session.login_time();
         let was_used = replaced.clusters.contains(&self.cluster_id)
             || self.logins.contains(&replaced.session.fingerprint());
@@ -81,9 +82,11 @@ impl TrustedIssuer {
     pub fn record_login(&mut self, profile: &str, fingerprint: &str) {
         /// Enough for all machines that share a home directory.
         const MAX_LOGINS: usize = 32;
+
         self.shown.insert(profile.into(), fingerprint.into());
         self.logins.retain(|known| known != fingerprint);
         self.logins.push(fingerprint.into());
+
         let excess = self.logins.len().saturating_sub(MAX_LOGINS);
         self.logins.drain(..excess);
     }
@@ -94,6 +97,7 @@ impl TrustedIssuer {
     pub fn forget_logins(&mut self, profile: &str, logged_out: &[String]) {
         self.logins
             .retain(|fingerprint| !logged_out.contains(fingerprint));
+
         if let Some(last_used) = self.shown.get_mut(profile)
             && (logged_out.is_empty() || logged_out.contains(last_used))
         {
@@ -164,7 +168,12 @@ impl PinnedIdp {
         login_ca: Option<&LoginCa>,
         settings: &Settings,
     ) -> Result<Option<String>, SettingsError> {
-        match login_ca.filter(|_| settings.file.identity_provider(&self.issuer).is_none()) {
+        let is_configured = settings.file.identity_provider(&self.issuer).is_some();
+        if is_configured {
+            return self.ca(settings);
+        }
+
+        match login_ca {
             Some(LoginCa::System) => Ok(None),
             Some(LoginCa::Pem(ca)) => Ok(Some(ca.clone())),
             None => self.ca(settings),
@@ -219,6 +228,7 @@ pub fn check_pins<'i>(
             &info.cluster_id,
         ));
     }
+
     let idp = &pinned.identity_provider;
     let offered = &info.identity_providers;
     let matching_idp = offered
@@ -237,6 +247,7 @@ pub fn check_pins<'i>(
             &offered_names.join(", "),
         )
     })?;
+
     match matching_idp.binding {
         Binding::Required => Ok(matching_idp),
         Binding::Off if matching_idp.flows == [Flow::Workload] => Ok(matching_idp),

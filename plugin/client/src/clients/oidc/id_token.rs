@@ -42,6 +42,7 @@ pub(super) fn check(idp: &PinnedIdp, token: &Token, nonce: &str) -> Result<IdTok
             // Disables the expiry check, which is left to the Gatepass issuer.
             .set_time_fn(|| chrono::DateTime::UNIX_EPOCH)
             .set_other_audience_verifier_fn(|_| true);
+
     let verify_nonce = |token_nonce: Option<&Nonce>| match token_nonce {
         Some(token_nonce) if token_nonce.secret() != nonce => {
             Err("the nonce belongs to another login".to_owned())
@@ -49,6 +50,7 @@ pub(super) fn check(idp: &PinnedIdp, token: &Token, nonce: &str) -> Result<IdTok
         _ => Ok(()),
     };
     let claims = without_unused_claims(token)?.into_claims(&verifier, verify_nonce)?;
+
     let display_name = claims.preferred_username().map(|name| name.as_str());
     let display_name = display_name.or_else(|| claims.email().map(|email| email.as_str()));
     Ok(IdToken {
@@ -79,6 +81,7 @@ fn without_unused_claims(token: &Token) -> Result<CoreIdToken, IdTokenError> {
         "preferred_username" | "email" => value.is_string(),
         _ => false,
     });
+
     let payload = BASE64URL_NOPAD.encode(&serde_json::to_vec(&claims)?);
     Ok(format!("{header}.{payload}.{signature}").parse()?)
 }

@@ -26,6 +26,7 @@ pub async fn refresh(
     let client = oauth_client(idp).set_token_uri(endpoint);
     let http = http::client(trust).map_err(|error| unreachable_error(idp, &error))?;
     let transport = Transport::new(idp, &http, TOKEN_RESPONSE);
+
     let refresh_token = RefreshToken::new(refresh_token.expose().to_owned());
     let exchange = async |scopes: &[String]| {
         let request = client.exchange_refresh_token(&refresh_token);
@@ -35,6 +36,7 @@ pub async fn refresh(
             .await;
         response.map_err(|error| transport.classify_error(error))
     };
+
     let response = match exchange(scopes).await {
         // Some providers ignore unknown scopes at login but reject them here, so retry without
         // scopes. The rejection does not consume the refresh token.
