@@ -12,6 +12,7 @@ use crate::token::proof::VerifiedProof;
 
 /// The maximum size of a value in an audit record, in bytes.
 const MAX_VALUE_BYTES: usize = 8 * 1024;
+const MAX_DISPLAY_NAME_BYTES: usize = 256;
 
 /// The fields of a request's audit record. All are verified, with one exception: until `subject` is
 /// set, `identityProvider` comes from a token whose signature has not been checked.
@@ -57,19 +58,16 @@ impl AuditContext {
 
     pub(crate) fn add_token(&mut self, claims: &Claims, subject_kind: SubjectKind) {
         self.subject_kind = Some(subject_kind);
-        let names = ["preferred_username", "email"].map(|name| claims.all().get(name)?.as_str());
-        self.display_name = sanitize(
-            names
-                .into_iter()
-                .flatten()
-                .next()
-                .unwrap_or(claims.subject()),
-            256,
-        )
-        .into_owned();
+
+        let string_claim = |name: &str| claims.all().get(name)?.as_str();
+        let name = string_claim("preferred_username")
+            .or_else(|| string_claim("email"))
+            .unwrap_or(claims.subject());
+        self.display_name = sanitize(name, MAX_DISPLAY_NAME_BYTES).into_owned();
+
         self.add("client", claims.client_id());
         self.add("subject", claims.subject());
-        if let Some(id) = claims.all().get("jti").and_then(|id| id.as_str()) {
+        if let Some(id) = string_claim("jti") {
             self.add("tokenId", id);
         }
         self.add("tokenIssued", &claims.issued_at().to_rfc3339());

@@ -101,11 +101,9 @@ impl Cluster {
 
     /// The configured prefixes of usernames and groups.
     pub fn prefixes(&self) -> impl Iterator<Item = &str> {
-        let mappings = self
-            .authenticators
+        self.authenticators
             .iter()
-            .map(|authenticator| &authenticator.mapping);
-        mappings
+            .map(|authenticator| &authenticator.mapping)
             .flat_map(|mapping| mapping.groups.iter().chain([&mapping.username]))
             .filter_map(|source| source.prefix())
             .filter(|prefix| !prefix.is_empty())
@@ -115,7 +113,7 @@ impl Cluster {
     pub fn sudo_policy(&self) -> SudoPolicy<'_> {
         SudoPolicy {
             roles: &self.roles,
-            providers: self.idps().map(|idp| idp.issuer.as_str()).collect(),
+            providers: self.providers().collect(),
         }
     }
 }
@@ -174,20 +172,25 @@ impl JwtAuthenticator {
         if let Some(configured) = &client.scopes {
             return configured.clone();
         }
+
         let claim_scopes = self.mapping.claims().filter_map(standard_scope);
+        let groups_scope = self.mapping.groups.is_some().then_some("groups");
         let candidates = ["offline_access"]
             .into_iter()
             .chain(claim_scopes)
-            .chain(self.mapping.groups.as_ref().map(|_| "groups"));
+            .chain(groups_scope);
+
         let mut scopes = vec!["openid"];
         for scope in candidates {
-            let is_supported = advertised.map_or(scope != "groups", |advertised| {
-                advertised.iter().any(|name| name == scope)
-            });
+            let is_supported = match advertised {
+                Some(advertised) => advertised.iter().any(|name| name == scope),
+                None => scope != "groups",
+            };
             if is_supported && !scopes.contains(&scope) {
                 scopes.push(scope);
             }
         }
+
         scopes.into_iter().map(str::to_owned).collect()
     }
 }

@@ -45,7 +45,8 @@ pub enum Refusal {
     TooManyGroups { count: usize, kib: usize },
     #[error(
         "access was revoked{}{}",
-        reason.as_deref().map_or("", |_| ": "), reason.as_deref().unwrap_or_default()
+        if reason.is_some() { ": " } else { "" },
+        reason.as_deref().unwrap_or_default()
     )]
     Revoked {
         reason: Option<String>,
@@ -160,6 +161,7 @@ impl Refusal {
     /// key, which may reuse an old key's ID.
     pub fn needs_key_refresh(&self) -> bool {
         use id_token::Error::{BadSignature, KeysUnavailable, UnknownKey};
+
         matches!(
             self,
             Self::IdToken(UnknownKey | BadSignature | KeysUnavailable)
@@ -181,6 +183,7 @@ impl Refusal {
 
 fn id_token_code(error: &id_token::Error) -> Code {
     use id_token::Error as E;
+
     match error {
         E::Malformed(_) | E::Claim(_) => Code::MalformedToken,
         E::UnknownIdp => Code::UnknownIdp,
@@ -199,6 +202,7 @@ fn id_token_code(error: &id_token::Error) -> Code {
 
 fn proof_code(error: &proof::Error) -> Code {
     use proof::Error as E;
+
     match error {
         E::Missing => Code::MissingProof,
         E::TooLarge | E::IdTooLarge => Code::TooLarge,

@@ -11,12 +11,11 @@ use crate::token::marker::{MacDomain, MarkerKeyId};
 impl Cluster {
     /// Encodes a value as JSON in base64url, followed by a dot and a MAC tag.
     pub fn encode_with_mac(&self, domain: MacDomain, value: &impl Serialize) -> String {
-        let payload = BASE64URL_NOPAD
-            .encode(&serde_json::to_vec(value).expect("the value serializes to JSON"));
-        format!(
-            "{payload}.{}",
-            self.hmac_keys.mac(domain, &self.id, &payload)
-        )
+        let json = serde_json::to_vec(value).expect("the value serializes to JSON");
+        let payload = BASE64URL_NOPAD.encode(&json);
+        let tag = self.hmac_keys.mac(domain, &self.id, &payload);
+
+        format!("{payload}.{tag}")
     }
 
     /// Decodes a value, or returns `None` unless an issuer of this cluster encoded it with the same
@@ -38,8 +37,9 @@ impl Cluster {
     ) -> Option<(T, MarkerKeyId)> {
         let (payload, tag) = encoded.split_once('.')?;
         let key = self.hmac_keys.verify_mac(domain, &self.id, payload, tag)?;
-        let value =
-            serde_json::from_slice(&BASE64URL_NOPAD.decode(payload.as_bytes()).ok()?).ok()?;
+
+        let json = BASE64URL_NOPAD.decode(payload.as_bytes()).ok()?;
+        let value = serde_json::from_slice(&json).ok()?;
         Some((value, key))
     }
 }

@@ -22,20 +22,10 @@ impl JsonScanner {
     /// Consumes the next byte, and returns it if it is one of `{}[],:` outside a string.
     pub(crate) fn step(&mut self, byte: u8) -> Option<u8> {
         if self.in_string {
-            match byte {
-                _ if self.is_escaped => self.is_escaped = false,
-                b'\\' => self.is_escaped = true,
-                b'"' => {
-                    self.in_string = false;
-                    return None;
-                }
-                _ => {}
-            }
-            if self.last_string.len() < MAX_STRING_BYTES {
-                self.last_string.push(byte);
-            }
+            self.step_in_string(byte);
             return None;
         }
+
         match byte {
             b'"' => {
                 self.in_string = true;
@@ -47,6 +37,22 @@ impl JsonScanner {
             b',' | b':' => {}
             _ => return None,
         }
+
         Some(byte)
+    }
+
+    fn step_in_string(&mut self, byte: u8) {
+        if self.is_escaped {
+            self.is_escaped = false;
+        } else if byte == b'\\' {
+            self.is_escaped = true;
+        } else if byte == b'"' {
+            self.in_string = false;
+            return;
+        }
+
+        if self.last_string.len() < MAX_STRING_BYTES {
+            self.last_string.push(byte);
+        }
     }
 }

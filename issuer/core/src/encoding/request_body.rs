@@ -36,10 +36,16 @@ pub enum Error {
 /// Parses the body of `POST /v1/logout`. The caller enforces [`gatepass_api::limit::BODY`].
 pub fn parse_logout(body: &[u8]) -> Result<LogoutRequest, Error> {
     let members = strict_json::parse_object(body)?;
-    let request: Option<LogoutRequest> = serde_json::from_value(members.into()).ok();
-    request
-        .filter(|request| request.lent.as_deref().is_none_or(is_session_id))
-        .ok_or(Error::LogoutMembers)
+    let request: LogoutRequest =
+        serde_json::from_value(members.into()).map_err(|_| Error::LogoutMembers)?;
+
+    if let Some(session) = &request.lent
+        && !is_session_id(session)
+    {
+        return Err(Error::LogoutMembers);
+    }
+
+    Ok(request)
 }
 
 /// Extracts the logout token from the form body of `POST /v1/backchannel-logout`. Other parameters
@@ -55,10 +61,11 @@ pub fn parse_logout_token(body: &[u8]) -> Result<String, Error> {
 /// Parses the body of `POST /v1/certificates`. The caller enforces [`gatepass_api::limit::BODY`].
 pub fn parse_certificate_request(body: &[u8]) -> Result<CertificateRequest, Error> {
     let request: CertificateRequest = parse_members(body, Error::Members)?;
-    match request.purpose.is_some() && request.sudo.is_some() {
-        true => Err(Error::Members),
-        false => Ok(request),
+    if request.purpose.is_some() && request.sudo.is_some() {
+        return Err(Error::Members);
     }
+
+    Ok(request)
 }
 
 /// Parses the body of `POST /v1/sudo`.
@@ -68,10 +75,12 @@ pub fn parse_sudo(body: &[u8]) -> Result<SudoCall, Error> {
 
 fn parse_members<T: DeserializeOwned>(body: &[u8], members_error: Error) -> Result<T, Error> {
     let members = strict_json::parse_object(body)?;
+
     // serde would treat `null` as absent, but the protocol allows only one way to omit a member.
     if members.values().any(serde_json::Value::is_null) {
         return Err(Error::Null);
     }
+
     // Discard serde's error message, because it could quote a token that was sent in the wrong
     // member.
     serde_json::from_value(serde_json::Value::Object(members)).map_err(|_| members_error)

@@ -27,14 +27,17 @@ pub enum Error {
 /// Parses `bytes` as one JSON object and nothing else.
 pub fn parse_object(bytes: &[u8]) -> Result<Map<String, Value>, Error> {
     let failure = Cell::new(None);
-    let mut deserializer = serde_json::Deserializer::from_slice(bytes);
-    let value = ValueSeed {
+    let seed = ValueSeed {
         remaining_depth: limit::DEPTH,
         failure: &failure,
-    }
-    .deserialize(&mut deserializer)
-    .map_err(|_| failure.get().unwrap_or(Error::Syntax))?;
+    };
+
+    let mut deserializer = serde_json::Deserializer::from_slice(bytes);
+    let value = seed
+        .deserialize(&mut deserializer)
+        .map_err(|_| failure.get().unwrap_or(Error::Syntax))?;
     deserializer.end().map_err(|_| Error::Syntax)?;
+
     match value {
         Value::Object(members) => Ok(members),
         _ => Err(Error::NotAnObject),
@@ -108,6 +111,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
         let inner = self.descend()?;
+
         let mut list = Vec::new();
         while let Some(value) = access.next_element_seed(inner)? {
             if list.len() == limit::LIST {
@@ -115,11 +119,13 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
             }
             list.push(value);
         }
+
         Ok(Value::Array(list))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
         let inner = self.descend()?;
+
         let mut members = Map::new();
         while let Some(name) = access.next_key::<String>()? {
             let value = access.next_value_seed(inner)?;
@@ -127,6 +133,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
                 return Err(self.fail(Error::Duplicate));
             }
         }
+
         Ok(Value::Object(members))
     }
 }

@@ -8,6 +8,7 @@ use crate::flows::credential::GatewayCredential;
 use crate::flows::exchange::{ApprovedCertificate, CertificateContents, Validity};
 use crate::policy::revocation::RevocationCache;
 use crate::policy::scope::{Scope, ScopeKind};
+use crate::policy::user::UserSession;
 use crate::refusal::{Refusal, TokenOrigin};
 use crate::timestamp::Timestamp;
 use crate::token::binding::Binding;
@@ -37,9 +38,11 @@ impl BrowserAuth {
     ) -> Result<Claims, Refusal> {
         audit.idp = Some(self.provider);
         audit.add("identityProvider", &self.authenticator.idp.issuer);
+
         let keys = keys.get(self.provider).and_then(Option::as_deref);
         let token = UnverifiedToken::parse(token)?;
         let token = id_token::verify(token, &self.authenticator.idp, keys, TokenUse::Fresh, now)?;
+
         audit.add_token(&token, SubjectKind::User);
         audit.bound = Some(false);
         Ok(token)
@@ -58,6 +61,7 @@ impl BrowserAuth {
         if login.token.nonce() != Some(login.nonce) {
             return Err(id_token::Error::Claim("nonce").into());
         }
+
         let binding = Binding::for_browser(login.nonce, cluster.lifetimes.session, now);
         let caller = Caller {
             authenticator: &self.authenticator,
@@ -65,35 +69,55 @@ impl BrowserAuth {
             binding,
         };
         let (identity, user) = cluster.map_identity(&caller, None)?;
+
         let token = TokenOrigin::of_user(&caller.id_token);
         check_not_revoked(&user, &user.session, Some(token), revocations, now)?;
-        // Keep the previous cookie's session ID across hourly renewals, so that a logout also
-        // closes shells that were opened earlier. Do not keep it if that cookie is revoked, because
-        // an attacker with a copy of the cookie could then log out the new session.
-        let is_unrevoked = |credential: &&GatewayCredential| {
-            revocations.query(now, |view| credential.check_revocations(view, now)) == Ok(Ok(()))
-        };
-        let previous = login.previous.filter(is_unrevoked);
-        let previous = previous
-            .and_then(GatewayCredential::login)
-            .filter(|previous| {
-                previous.subject_id == user.subject_id()
-                    && check_not_revoked(&user, &previous.session, None, revocations, now).is_ok()
-            });
-        let session = previous.map_or(user.session, |previous| previous.session.clone());
-        let kind = ScopeKind::Browser {
-            browser: self.client().id.clone(),
-        };
-        let scope = Some(Scope {
-            kind,
+
+        let session = login
+            .previous
+            .and_then(|cookie| session_to_continue(cookie, &user, revocations, now))
+            .unwrap_or(user.session);
+        let scope = Scope {
+            kind: ScopeKind::Browser {
+                browser: self.client().id.clone(),
+            },
             session: session.clone(),
-        });
+        };
+
         let contents = CertificateContents {
             identity,
             session,
-            scope,
+            scope: Some(scope),
             csr: login.csr,
+            has_bearer_token: false,
         };
         cluster.approve(&caller, contents, ca_validity, now)
     }
+}
+
+/// The session ID of the browser's previous cookie, if the new cookie keeps it. Keeping it across
+/// hourly renewals lets a logout also close shells that were opened earlier.
+fn session_to_continue(
+    cookie: &GatewayCredential,
+    user: &UserSession,
+    revocations: &RevocationCache,
+    now: Timestamp,
+) -> Option<String> {
+    // An attacker with a copy of a revoked cookie must not be able to log out the new session.
+    let is_unrevoked = revocations
+        .query(now, |view| cookie.check_revocations(view, now).is_ok())
+        .unwrap_or(false);
+    if !is_unrevoked {
+        return None;
+    }
+
+    let previous = cookie.login()?;
+    if previous.subject_id != user.subject_id() {
+        return None;
+    }
+    if check_not_revoked(user, &previous.session, None, revocations, now).is_err() {
+        return None;
+    }
+
+    Some(previous.session.clone())
 }

@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, JwtAuthenticator};
 use crate::encoding::escape::sanitize;
 use crate::policy::authorize::MAX_REASON_BYTES;
 use crate::policy::mapping::{Identity, groups_size};
-use crate::policy::revocation::{IssuanceDenial, RevocationCache};
+use crate::policy::revocation::RevocationCache;
 use crate::policy::user::UserSession;
 use crate::refusal::{Refusal, TokenOrigin};
 use crate::timestamp::Timestamp;
@@ -52,41 +52,45 @@ impl Cluster {
     /// If the tokens are bound to a session key, that key must have signed the proof.
     pub(crate) fn authenticate_caller(
         &self,
-        (id_token, login_token): (&Token, Option<&Token>),
+        id_token: &Token,
+        login_token: Option<&Token>,
         proof: UnverifiedProof<'_>,
         expected: &proof::ExpectedRequest<'_>,
         keys: &KeySets,
         audit: &mut AuditContext,
     ) -> Result<(Caller<'_>, VerifiedProof), Refusal> {
         let now = expected.now;
+
         let id_token = UnverifiedToken::parse(id_token.expose())?;
-        let login_token = login_token.map(|token| UnverifiedToken::parse(token.expose()));
         let (authenticator, keys) = self.authenticator_for(&id_token, keys, audit)?;
-        let id_token = id_token::verify(id_token, &authenticator.idp, keys, TokenUse::Fresh, now)?;
+        let idp = &authenticator.idp;
+
+        let id_token = id_token::verify(id_token, idp, keys, TokenUse::Fresh, now)?;
         let subject_kind = if is_workload(authenticator, &id_token) {
             SubjectKind::Workload
         } else {
             SubjectKind::User
         };
         audit.add_token(&id_token, subject_kind);
+
         let proof = proof.verify(expected)?;
         audit.add_proof(&proof);
+
         let login_token = login_token
-            .map(|token| {
-                id_token::verify_login_token(token, &authenticator.idp, keys, &id_token, now)
-            })
+            .map(|token| id_token::verify_login_token(token.expose(), idp, keys, &id_token, now))
             .transpose()
             .map_err(Refusal::LoginToken)?;
-        let session_lifetime = self.lifetimes.session;
+
         let binding = binding::bind(
             &id_token,
             login_token.as_ref(),
             &proof,
-            session_lifetime,
+            self.lifetimes.session,
             now,
         )?;
         audit.bound = Some(binding.is_bound());
         audit.add("loginTime", &binding.login_time().to_rfc3339());
+
         let caller = Caller {
             authenticator,
             id_token,
@@ -108,16 +112,19 @@ impl Cluster {
             binding,
         } = caller;
         let (issuer, subject) = (id_token.issuer(), id_token.subject());
-        let client = authenticator.idp.client(id_token.client_id());
-        let requested_scopes = client.map_or(Vec::new(), |client| {
-            authenticator.scopes(client, advertised_scopes)
-        });
+
+        let requested_scopes = match authenticator.idp.client(id_token.client_id()) {
+            Some(client) => authenticator.scopes(client, advertised_scopes),
+            None => Vec::new(),
+        };
+
         let identity = authenticator.mapping.identity(
             id_token.all(),
             &ids::subject_id(issuer, subject),
             &requested_scopes,
         )?;
         check_groups_size(identity.groups())?;
+
         let user = UserSession {
             provider: Some(issuer.to_owned()),
             user: identity.username().to_owned(),
@@ -142,8 +149,10 @@ impl Cluster {
             .position(|authenticator| authenticator.idp.issuer == token.issuer())
             .ok_or(id_token::Error::UnknownIdp)?;
         let authenticator = &self.authenticators[position];
+
         audit.idp = Some(position);
         audit.add("identityProvider", &authenticator.idp.issuer);
+
         Ok((authenticator, keys.get(position).and_then(Option::as_deref)))
     }
 
@@ -170,9 +179,12 @@ impl Cluster {
 fn check_groups_size(groups: &[String]) -> Result<(), Refusal> {
     let size = groups_size(groups);
     if size > limit::NAMES {
-        let (count, kib) = (groups.len(), size.div_ceil(1024));
-        return Err(Refusal::TooManyGroups { count, kib });
+        return Err(Refusal::TooManyGroups {
+            count: groups.len(),
+            kib: size.div_ceil(1024),
+        });
     }
+
     Ok(())
 }
 
@@ -186,16 +198,17 @@ pub(crate) fn check_not_revoked(
     revocations: &RevocationCache,
     now: Timestamp,
 ) -> Result<(), Refusal> {
-    match revocations.query(now, |view| user.issuance_denial(session, view, now))? {
-        None => Ok(()),
-        Some(IssuanceDenial {
-            reason,
-            login_after,
-        }) => Err(Refusal::Revoked {
-            reason: reason.map(|reason| sanitize(&reason, MAX_REASON_BYTES).into_owned()),
-            login_after,
-            user: Box::new(user.clone()),
-            token,
-        }),
-    }
+    let denial = revocations.query(now, |view| user.issuance_denial(session, view, now))?;
+    let Some(denial) = denial else {
+        return Ok(());
+    };
+
+    Err(Refusal::Revoked {
+        reason: denial
+            .reason
+            .map(|reason| sanitize(&reason, MAX_REASON_BYTES).into_owned()),
+        login_after: denial.login_after,
+        user: Box::new(user.clone()),
+        token,
+    })
 }

@@ -33,7 +33,6 @@ use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::{Elevation, Scope, ScopeKind};
 use crate::timestamp::Timestamp;
-use crate::token::ids::key_id;
 use crate::token::marker::MacDomain;
 
 /// A verified credential. Only [`Cluster::authenticate_token`] and
@@ -47,7 +46,7 @@ pub struct GatewayCredential {
     pub credential_id: String,
     /// See [`CredentialIds`].
     alternate_id: Option<String>,
-    /// The [`key_id`] of the certificate's key.
+    /// The [`key_id`](crate::token::ids::key_id) of the certificate's key.
     key: String,
 }
 
@@ -201,16 +200,18 @@ impl Cluster {
             // A token with a MAC contains a dot, so only a certificate decodes as base64url.
             self.verify_certificate(&der, ProofKind::BoundToken)
         } else {
-            let decoded = self.decode_with_mac_key::<Claims>(MacDomain::GatewayToken, token);
-            decoded.and_then(|(claims, key)| {
-                claims.into_credential(
-                    ProofKind::BoundToken,
-                    None,
-                    SigningKeys::mac_only(self, key),
-                )
-            })
+            self.verify_mac_token(token)
         };
+
         credential.ok_or(CredentialError::Forged)
+    }
+
+    fn verify_mac_token(&self, token: &str) -> Option<GatewayCredential> {
+        let (claims, marker_key) =
+            self.decode_with_mac_key::<Claims>(MacDomain::GatewayToken, token)?;
+
+        let signing_keys = SigningKeys::mac_only(self, marker_key);
+        claims.into_credential(ProofKind::BoundToken, None, signing_keys)
     }
 }
 
@@ -232,7 +233,7 @@ impl Claims {
             is_workload: approved.is_workload(),
             issued: Some(approved.issued_at),
             claims_time: Some(approved.claims_time),
-            key: key_id(approved.csr().key().subject_public_key.raw_bytes()),
+            key: approved.csr().key_id(),
         }
     }
 
@@ -248,6 +249,7 @@ impl Claims {
             Some(ScopeKind::Browser { .. }) => ProofKind::Cookie,
             Some(ScopeKind::Delegation(_) | ScopeKind::Sudo(_)) | None => proof,
         };
+
         let login = Login {
             provider: self.provider,
             subject_id: marker.subject_id().to_owned(),
@@ -262,6 +264,7 @@ impl Claims {
             scope,
             signing_keys,
         };
+
         Some(GatewayCredential {
             identity: self.identity,
             proof,
@@ -275,18 +278,20 @@ impl Claims {
 
 impl GatewayCredential {
     /// Checks that the credential is valid now, for a client that has proven possession of the key
-    /// with this [`key_id`]. The expiry has no leeway for clock skew: the issuer's replicas both
-    /// set and check it, so the client's clock does not matter.
+    /// with this [`key_id`](crate::token::ids::key_id). The expiry has no leeway for clock skew:
+    /// the issuer's replicas both set and check it, so the client's clock does not matter.
     pub fn check(&self, key: Option<&str>, now: Timestamp) -> Result<(), CredentialError> {
-        match self.proof {
-            ProofKind::BearerToken => self.check_expiry(now),
-            ProofKind::BoundToken | ProofKind::Certificate if key == Some(&self.key) => {
-                self.check_expiry(now)
-            }
-            ProofKind::BoundToken | ProofKind::Certificate | ProofKind::Cookie => {
-                Err(CredentialError::KeyMismatch)
-            }
+        let is_proven = match self.proof {
+            ProofKind::BoundToken | ProofKind::Certificate => key == Some(&self.key),
+            ProofKind::BearerToken => true,
+            // A cookie's value must not work as a token.
+            ProofKind::Cookie => false,
+        };
+        if !is_proven {
+            return Err(CredentialError::KeyMismatch);
         }
+
+        self.check_expiry(now)
     }
 
     /// Checks that the credential and its scope have not expired, and that the key that signed it
@@ -296,16 +301,21 @@ impl GatewayCredential {
             Origin::Login(login) => login,
             Origin::Emergency(session) => return Ok(session.check_validity(now)?),
         };
+
         if now >= login.signing_keys.trusted_until {
             return Err(CredentialError::RetiredSigner);
         }
         login.check_scope(now)?;
-        match self.proof {
-            _ if now < login.not_after => Ok(()),
-            ProofKind::Certificate => Err(CredentialError::NotRenewed("client certificate")),
-            ProofKind::BearerToken => Err(CredentialError::NotRenewed("bearer token")),
-            ProofKind::BoundToken | ProofKind::Cookie => Err(CredentialError::Expired),
+
+        if now >= login.not_after {
+            return Err(match self.proof {
+                ProofKind::Certificate => CredentialError::NotRenewed("client certificate"),
+                ProofKind::BearerToken => CredentialError::NotRenewed("bearer token"),
+                ProofKind::BoundToken | ProofKind::Cookie => CredentialError::Expired,
+            });
         }
+
+        Ok(())
     }
 
     pub fn login(&self) -> Option<&Login> {
@@ -327,17 +337,21 @@ impl GatewayCredential {
 
     /// The session ID. An emergency session is identified by its credential ID.
     pub fn session_id(&self) -> &str {
-        self.login()
-            .map_or(&self.credential_id, |login| &login.session)
+        match &self.origin {
+            Origin::Login(login) => &login.session,
+            Origin::Emergency(_) => &self.credential_id,
+        }
     }
 }
 
 impl Login {
     fn check_scope(&self, now: Timestamp) -> Result<(), CredentialError> {
-        match self.scope.as_ref().and_then(Scope::until) {
-            Some(until) if now >= until => Err(CredentialError::ScopeExpired),
-            _ => Ok(()),
+        let scope_end = self.scope.as_ref().and_then(Scope::until);
+        if scope_end.is_some_and(|until| now >= until) {
+            return Err(CredentialError::ScopeExpired);
         }
+
+        Ok(())
     }
 }
 

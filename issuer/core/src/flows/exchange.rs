@@ -19,12 +19,12 @@ use crate::flows::caller::{Caller, check_not_revoked};
 use crate::policy::mapping::Identity;
 use crate::policy::revocation::RevocationCache;
 use crate::policy::scope::{Elevation, Scope, ScopeKind};
+use crate::policy::user::UserSession;
 use crate::policy::{delegation, sudo};
 use crate::refusal::Refusal;
 use crate::timestamp::Timestamp;
 use crate::token::csr::VerifiedCsr;
 use crate::token::id_token::KeySets;
-use crate::token::ids;
 use crate::token::proof::UnverifiedProof;
 
 /// The minimum certificate lifetime. With a shorter one, kubectl would request the next certificate
@@ -74,6 +74,8 @@ pub(crate) struct CertificateContents {
     pub(crate) session: String,
     pub(crate) scope: Option<Scope>,
     pub(crate) csr: VerifiedCsr,
+    /// Whether a bearer token is issued with the certificate.
+    pub(crate) has_bearer_token: bool,
 }
 
 /// A certificate that may be signed.
@@ -110,17 +112,22 @@ impl Cluster {
         let proof = UnverifiedProof::from_headers(raw_request.proofs)?;
         let request = request_body::parse_certificate_request(raw_request.body)?;
         if let Some(delegation) = &request.purpose {
-            if !self.has_gateway {
-                return Err(delegation::Error::NoGateway.into());
-            }
-            delegation::validate(delegation, now)?;
+            self.check_delegation(delegation, now)?;
         }
-        let tokens = (&request.id_token, request.login_token.as_ref());
-        let expected = self.expected_proof(path::CERTIFICATES, raw_request.body, now);
-        let (caller, proof) = self.authenticate_caller(tokens, proof, &expected, keys, audit)?;
+
+        let (caller, proof) = self.authenticate_caller(
+            &request.id_token,
+            request.login_token.as_ref(),
+            proof,
+            &self.expected_proof(path::CERTIFICATES, raw_request.body, now),
+            keys,
+            audit,
+        )?;
+        let csr = VerifiedCsr::verify(&request.csr, proof.point())?;
+
         Ok(VerifiedRequest {
             caller,
-            csr: VerifiedCsr::verify(&request.csr, proof.point())?,
+            csr,
             delegation: request.purpose,
             sudo_request_id: request.sudo,
             wants_bearer_token: proof.wants_bearer_token(),
@@ -139,41 +146,37 @@ impl Cluster {
         ca_validity: Validity,
         now: Timestamp,
     ) -> Result<ApprovedCertificate, Refusal> {
-        let (identity, user) = self.map_identity(&verified.caller, advertised_scopes)?;
-        let session = if verified.delegation.is_some() || role_request.is_some() {
-            user.scoped_session_id(&ids::key_id(
-                verified.csr.key().subject_public_key.raw_bytes(),
-            ))
+        let caller = &verified.caller;
+        let (identity, user) = self.map_identity(caller, advertised_scopes)?;
+
+        // Only `lend` and `sudo` request a scope.
+        let is_scoped = verified.delegation.is_some() || role_request.is_some();
+        let session = if is_scoped {
+            user.scoped_session_id(&verified.csr.key_id())
         } else {
             user.session.clone()
         };
-        let token = verified.caller.token_origin();
+
+        let token = caller.token_origin();
         check_not_revoked(&user, &session, Some(token), revocations, now)?;
-        let kind = match role_request {
-            Some(role_request) => {
-                let find_elevation = |view: &_| {
-                    role_request.elevation(&user, &session, &self.sudo_policy(), view, now)
-                };
-                Some(ScopeKind::Sudo(revocations.query(now, find_elevation)??))
-            }
+
+        let scope_kind = match role_request {
+            Some(request) => Some(self.grant_role(request, &user, &session, revocations, now)?),
             None => verified.delegation.map(ScopeKind::Delegation),
         };
-        let scope = kind.map(|kind| Scope {
+        let scope = scope_kind.map(|kind| Scope {
             kind,
             session: user.session,
         });
-        let has_bearer_token =
-            verified.wants_bearer_token && self.bearer_tokens.allows(scope.is_some());
+
         let contents = CertificateContents {
             identity,
             session,
             scope,
             csr: verified.csr,
+            has_bearer_token: verified.wants_bearer_token && self.bearer_tokens.allows(is_scoped),
         };
-        Ok(ApprovedCertificate {
-            has_bearer_token,
-            ..self.approve(&verified.caller, contents, ca_validity, now)?
-        })
+        self.approve(caller, contents, ca_validity, now)
     }
 
     /// Adds the validity period and the session marker.
@@ -189,28 +192,37 @@ impl Cluster {
             session,
             scope,
             csr,
+            has_bearer_token,
         } = contents;
-        let (binding, kind) = (&caller.binding, scope.as_ref().map(|scope| &scope.kind));
-        let not_after = self.certificate_expiry(caller, kind, ca_validity, now)?;
+        let binding = &caller.binding;
+
+        let validity = Validity {
+            // Some verifiers reject a certificate that is valid before its CA is.
+            not_before: (now - BACKDATE).max(ca_validity.not_before),
+            not_after: self.certificate_expiry(caller, scope.as_ref(), ca_validity, now)?,
+        };
+
         let marker = self.hmac_keys.create(
             &self.id,
             identity.username(),
             identity.groups().iter().map(String::as_str),
             &session,
             binding.login_time(),
-            not_after,
+            validity.not_after,
         );
+
+        // `mac_tokens_until` is `ALWAYS` if the CA key is in a file. Unscoped tokens then use the
+        // MAC format, because the oldest supported replicas cannot read a certificate as a token.
+        let issues_mac_tokens = self.trust.mac_tokens_until == TrustedKeys::ALWAYS;
+        let is_gateway_token = scope.is_some() || (self.has_gateway && !issues_mac_tokens);
+
         Ok(ApprovedCertificate {
             provider: caller.id_token.issuer().to_owned(),
             issued_at: now,
             claims_time: caller.id_token.claims_time(),
             is_for_gateway: self.has_gateway || scope.is_some(),
-            // `mac_tokens_until` is `ALWAYS` if the CA key is in a file. Unscoped tokens then use
-            // the MAC format, because the oldest supported replicas cannot read a certificate as a
-            // token.
-            is_gateway_token: scope.is_some()
-                || self.has_gateway && self.trust.mac_tokens_until != TrustedKeys::ALWAYS,
-            has_bearer_token: false,
+            is_gateway_token,
+            has_bearer_token,
             is_workload: caller.is_workload(),
             identity,
             is_bound: binding.is_bound(),
@@ -218,48 +230,81 @@ impl Cluster {
             session_end: binding.session_end(),
             session,
             marker,
-            validity: Validity {
-                // Some verifiers reject a certificate that is valid before its CA is.
-                not_before: (now - BACKDATE).max(ca_validity.not_before),
-                not_after,
-            },
+            validity,
             csr,
             scope,
         })
     }
 
-    /// The certificate's expiry. The ID token's expiry never shortens the lifetime below
-    /// [`MIN_LIFETIME`], because some providers issue tokens that last a minute or less.
+    /// The certificate's expiry. No certificate outlives its session or its CA.
     fn certificate_expiry(
         &self,
         caller: &Caller<'_>,
-        scope_kind: Option<&ScopeKind>,
+        scope: Option<&Scope>,
         ca_validity: Validity,
         now: Timestamp,
     ) -> Result<Timestamp, Refusal> {
-        let mut not_after = now + self.lifetimes.certificate;
-        if self.lifetimes.cap_at_token_expiry {
-            not_after = not_after.min(caller.id_token.expires_at().max(now + MIN_LIFETIME));
+        let session_end = caller.binding.session_end();
+        if session_end < now + MIN_LIFETIME {
+            return Err(Refusal::SessionExpiring);
         }
-        match scope_kind {
+        if ca_validity.not_after < now + MIN_LIFETIME {
+            return Err(Refusal::CaExpired);
+        }
+
+        let configured = self.configured_expiry(caller, now);
+        let expiry = match scope.map(|scope| &scope.kind) {
+            None => configured,
             Some(ScopeKind::Delegation(delegation)) => {
-                not_after = not_after.min(Timestamp::from_unix(delegation.until))
+                configured.min(Timestamp::from_unix(delegation.until))
             }
             // A sudo token is never renewed, so it must be valid until the role expires.
-            Some(ScopeKind::Sudo(elevation)) => not_after = elevation.until,
-            Some(ScopeKind::Browser { .. }) => not_after = now + BROWSER_LIFETIME,
-            None => {}
+            Some(ScopeKind::Sudo(elevation)) => elevation.until,
+            Some(ScopeKind::Browser { .. }) => now + BROWSER_LIFETIME,
+        };
+
+        Ok(expiry.min(session_end).min(ca_validity.not_after))
+    }
+
+    /// The expiry that the configuration allows. The ID token's expiry never shortens the lifetime
+    /// below [`MIN_LIFETIME`], because some providers issue tokens that last a minute or less.
+    fn configured_expiry(&self, caller: &Caller<'_>, now: Timestamp) -> Timestamp {
+        let expiry = now + self.lifetimes.certificate;
+        if !self.lifetimes.cap_at_token_expiry {
+            return expiry;
         }
-        for (limit, refusal) in [
-            (caller.binding.session_end(), Refusal::SessionExpiring),
-            (ca_validity.not_after, Refusal::CaExpired),
-        ] {
-            if limit < now + MIN_LIFETIME {
-                return Err(refusal);
-            }
-            not_after = not_after.min(limit);
+
+        let token_expiry = caller.id_token.expires_at().max(now + MIN_LIFETIME);
+        expiry.min(token_expiry)
+    }
+
+    /// Checks the terms of `lend`, which only a gateway can enforce.
+    fn check_delegation(
+        &self,
+        delegation: &Delegation,
+        now: Timestamp,
+    ) -> Result<(), delegation::Error> {
+        if !self.has_gateway {
+            return Err(delegation::Error::NoGateway);
         }
-        Ok(not_after)
+
+        delegation::validate(delegation, now)
+    }
+
+    /// The scope of a `sudo` token, if the role request is granted to this user and session.
+    fn grant_role(
+        &self,
+        request: &sudo::RoleRequest,
+        user: &UserSession,
+        session: &str,
+        revocations: &RevocationCache,
+        now: Timestamp,
+    ) -> Result<ScopeKind, Refusal> {
+        let elevation = revocations.query(now, |view| {
+            request.elevation(user, session, &self.sudo_policy(), view, now)
+        })??;
+
+        Ok(ScopeKind::Sudo(elevation))
     }
 }
 

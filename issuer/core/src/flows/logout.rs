@@ -40,10 +40,11 @@ impl Logout {
     /// Refuses a new revocation if the user has reached the limit.
     pub fn check_limit(&self, revocations: &RevocationCache) -> Result<(), Refusal> {
         let subject_id = self.session.split('-').next().unwrap_or_default();
-        match revocations.count_sessions(subject_id) < self.limit {
-            true => Ok(()),
-            false => Err(Refusal::TooManyLogouts),
+        if revocations.count_sessions(subject_id) >= self.limit {
+            return Err(Refusal::TooManyLogouts);
         }
+
+        Ok(())
     }
 }
 
@@ -68,40 +69,43 @@ impl Cluster {
     ) -> Result<Logout, Refusal> {
         let proof = UnverifiedProof::from_headers(raw_request.proofs)?;
         let request = request_body::parse_logout(raw_request.body)?;
+
         let token = UnverifiedToken::parse(request.token.expose())?;
         let (authenticator, keys) = self.authenticator_for(&token, keys, audit)?;
         let token = id_token::verify(token, &authenticator.idp, keys, TokenUse::Login, now)?;
         audit.add_token(&token, SubjectKind::User);
+
         // Refuse workloads. They have no session to revoke, and anyone who can get tokens from a
         // public CI platform could create unlimited revocations.
-        if authenticator
-            .idp
-            .client(token.client_id())
-            .is_none_or(Client::is_for_workloads)
-        {
+        let client = authenticator.idp.client(token.client_id());
+        if client.is_none_or(Client::is_for_workloads) {
             return Err(id_token::Error::WrongAudience.into());
         }
+
         let proof = proof.verify(&self.expected_proof(path::LOGOUT, raw_request.body, now))?;
         audit.add_proof(&proof);
+
         let binding = binding::bind_ignoring_expiry(&token, None, &proof, self.lifetimes.session)?;
         audit.bound = Some(binding.is_bound());
         audit.add("loginTime", &binding.login_time().to_rfc3339());
+
         let (issuer, subject) = (token.issuer(), token.subject());
         let (session, limit) = match request.lent {
-            // A session ID starts with its owner's fixed-length subject ID, so this prefix check
-            // proves ownership.
-            Some(scoped_session)
-                if scoped_session.starts_with(&ids::subject_id(issuer, subject)) =>
-            {
+            None => {
+                let session = ids::session_id(&self.id, issuer, subject, binding.nonce());
+                (session, MAX_REVOKED_SESSIONS)
+            }
+            Some(scoped_session) => {
+                // A session ID starts with its owner's fixed-length subject ID, so this prefix
+                // check proves ownership.
+                if !scoped_session.starts_with(&ids::subject_id(issuer, subject)) {
+                    return Err(Refusal::ForeignToken);
+                }
                 (scoped_session, MAX_REVOKED_TOKENS)
             }
-            Some(_) => return Err(Refusal::ForeignToken),
-            None => (
-                ids::session_id(&self.id, issuer, subject, binding.nonce()),
-                MAX_REVOKED_SESSIONS,
-            ),
         };
         audit.add("session", &session);
+
         Ok(Logout {
             limit,
             ..self.session_logout(session, binding.login_time())
@@ -122,6 +126,7 @@ impl Cluster {
                 expires_at: Some((session_end + LEEWAY).to_rfc3339()),
             },
         };
+
         Logout {
             session,
             revocation,
@@ -143,16 +148,19 @@ impl Cluster {
     ) -> Result<NewRevocation, Refusal> {
         let token = UnverifiedToken::parse(token)?;
         let (authenticator, keys) = self.authenticator_for(&token, keys, audit)?;
+
         // The token may also be addressed to the browser client, which is configured separately
         // from the provider's other clients.
         let mut idp = authenticator.idp.clone();
-        let browser_auth = self.browser_auth.iter().filter(|browser_auth| {
-            browser_auth.authenticator.idp.issuer == authenticator.idp.issuer
-        });
-        idp.clients
-            .extend(browser_auth.map(|browser_auth| browser_auth.client().clone()));
+        if let Some(browser_auth) = &self.browser_auth
+            && browser_auth.authenticator.idp.issuer == idp.issuer
+        {
+            idp.clients.push(browser_auth.client().clone());
+        }
+
         let token = LogoutToken::verify(token, &idp, keys, now)?;
         audit.add_logout_token(&token);
+
         let issuer = authenticator.idp.issuer.clone();
         // The revocation expires after the last session that it denies, with leeway for a slow
         // clock.

@@ -17,7 +17,7 @@ use crate::policy::sudo::{AuthnContext, Error, RoleRequest, StepUpError, StepUpR
 use crate::policy::user::UserSession;
 use crate::refusal::{Refusal, TokenOrigin};
 use crate::timestamp::Timestamp;
-use crate::token::id_token::{self, Claims, KeySets, TokenUse, UnverifiedToken};
+use crate::token::id_token::{self, Claims, KeySet, KeySets, TokenUse, UnverifiedToken};
 use crate::token::ids::subject_id;
 use crate::token::proof::UnverifiedProof;
 
@@ -54,23 +54,26 @@ impl Cluster {
     ) -> Result<(Participant<'a>, Action), Refusal> {
         let proof = UnverifiedProof::from_headers(raw_request.proofs)?;
         let call = request_body::parse_sudo(raw_request.body)?;
-        let tokens = (&call.id_token, call.login_token.as_ref());
-        let expected = self.expected_proof(path::SUDO, raw_request.body, now);
-        let (caller, _) = self.authenticate_caller(tokens, proof, &expected, keys, audit)?;
+
+        let (caller, _) = self.authenticate_caller(
+            &call.id_token,
+            call.login_token.as_ref(),
+            proof,
+            &self.expected_proof(path::SUDO, raw_request.body, now),
+            keys,
+            audit,
+        )?;
         if caller.is_workload() {
             return Err(Error::Workload.into());
         }
+
         let authenticator = caller.authenticator;
         let keys = audit.idp.and_then(|idp| keys.get(idp)?.as_deref());
-        let verify = |token: Token| {
-            let token = UnverifiedToken::parse(token.expose())?;
-            id_token::verify(token, &authenticator.idp, keys, TokenUse::Fresh, now)
+        let confirmation = match call.confirmation {
+            Some(token) => Some(verify_confirmation(token, authenticator, keys, now)?),
+            None => None,
         };
-        let confirmation = call
-            .confirmation
-            .map(verify)
-            .transpose()
-            .map_err(StepUpError::from)?;
+
         let (_, user) = self.map_identity(&caller, None)?;
         let participant = Participant {
             cluster: self,
@@ -79,8 +82,9 @@ impl Cluster {
             user,
             confirmation,
         };
-        let token = caller.token_origin();
-        Ok((participant.validate(Some(token), now, audit)?, call.action))
+        let validated = participant.validate(Some(caller.token_origin()), now, audit)?;
+
+        Ok((validated, call.action))
     }
 
     /// Builds the participant for a browser that the gateway has already authenticated.
@@ -92,11 +96,9 @@ impl Cluster {
         now: Timestamp,
         audit: &mut AuditContext,
     ) -> Result<Participant<'a>, Refusal> {
-        let (browser_auth, login) = self
-            .browser_auth
-            .as_ref()
-            .zip(credential.login())
-            .ok_or(Error::NotAnApprover)?;
+        let browser_auth = self.browser_auth.as_ref().ok_or(Error::NotAnApprover)?;
+        let login = credential.login().ok_or(Error::NotAnApprover)?;
+
         let user = UserSession {
             provider: Some(login.provider.clone()),
             user: credential.identity.username.clone(),
@@ -112,6 +114,7 @@ impl Cluster {
             user,
             confirmation,
         };
+
         let token = participant.confirmation.as_ref().map(TokenOrigin::of_user);
         participant.validate(token, now, audit)
     }
@@ -130,6 +133,7 @@ impl Participant<'_> {
             reason: params.reason.clone(),
             seconds: params.seconds.unwrap_or(role.max_seconds),
         };
+
         let authn_context = self.authn_context(now);
         let request = RoleRequest::new(
             &self.cluster.id,
@@ -139,13 +143,16 @@ impl Participant<'_> {
             role,
             now,
         )?;
+
         self.next_step(&request.clone(), request, &role.step_up, now)
     }
 
     /// Approves another user's request.
     pub fn approve(&self, request: &RoleRequest, now: Timestamp) -> Result<NextStep, Refusal> {
         let role = request.role_for_approver(&self.user, &self.cluster.roles)?;
-        let (mut approved, authn_context) = (request.clone(), self.authn_context(now));
+
+        let authn_context = self.authn_context(now);
+        let mut approved = request.clone();
         self.revocations.query(now, |view| {
             approved.approve(
                 &self.user,
@@ -156,6 +163,7 @@ impl Participant<'_> {
                 now,
             )
         })??;
+
         self.next_step(request, approved, &role.step_up.for_approver(), now)
     }
 
@@ -165,6 +173,7 @@ impl Participant<'_> {
         self.revocations.query(now, |view| {
             denied.deny(&self.user, &self.cluster.roles, view, now)
         })??;
+
         Ok(NextStep::Store(denied))
     }
 
@@ -184,18 +193,21 @@ impl Participant<'_> {
         if self.cluster.roles.0.is_empty() {
             return Err(Error::NoRoles.into());
         }
+
         audit.add("username", &self.user.user);
         check_not_revoked(&self.user, &self.user.session, token, self.revocations, now)?;
+
         if let Some(token) = &self.confirmation {
             if subject_id(token.issuer(), token.subject()) != self.user.subject_id() {
                 return Err(StepUpError::OtherAccount.into());
             }
+
             // Keep only the groups that the new ID token also has, because the user may have lost a
             // group since the session's token was issued.
-            self.user = self
-                .user
-                .with_groups_limited_to(self.authenticator.identity(token.all())?.groups());
+            let current = self.authenticator.identity(token.all())?;
+            self.user = self.user.with_groups_limited_to(current.groups());
         }
+
         Ok(self)
     }
 
@@ -218,10 +230,24 @@ impl Participant<'_> {
                 rule.parameters(&self.authenticator.idp.issuer),
             ));
         };
+
         if token.nonce() != Some(&displayed_request.nonce()) {
             return Err(StepUpError::NonceMismatch.into());
         }
         rule.check(&AuthnContext::from_token(token, now))?;
+
         Ok(NextStep::Store(updated_request))
     }
+}
+
+/// Verifies the ID token of the confirming login.
+fn verify_confirmation(
+    token: Token,
+    authenticator: &JwtAuthenticator,
+    keys: Option<&KeySet>,
+    now: Timestamp,
+) -> Result<Claims, StepUpError> {
+    let token = UnverifiedToken::parse(token.expose())?;
+    let claims = id_token::verify(token, &authenticator.idp, keys, TokenUse::Fresh, now)?;
+    Ok(claims)
 }

@@ -26,6 +26,7 @@ impl ExitStatus {
         if status["status"] == "Success" {
             return Some(0);
         }
+
         let causes = status["details"]["causes"].as_array()?;
         let cause = causes.iter().find(|cause| cause["reason"] == "ExitCode")?;
         cause["message"].as_str()?.parse().ok()
@@ -37,6 +38,7 @@ impl ExitStatus {
         if self.code().is_some() {
             return None;
         }
+
         let status: Value = serde_json::from_slice(&self.0).ok()?;
         Some(status["message"].as_str()?.to_owned())
     }

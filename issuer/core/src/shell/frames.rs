@@ -55,6 +55,7 @@ impl Channel {
             opcode: OpCode::Data(Data::Binary),
             ..FrameHeader::default()
         };
+
         let mut frame = Vec::new();
         header
             .format(data.len() as u64 + 1, &mut frame)
@@ -68,11 +69,9 @@ impl Channel {
 /// Encodes the frames that end a stream with an error on the status channel, which clients display.
 pub fn error_frames(message: &str) -> Vec<u8> {
     let status = serde_json::json!({"metadata": {}, "status": "Failure", "message": message});
-    [
-        &Channel::Status.frame(status.to_string().as_bytes())[..],
-        &CLOSE_FRAME,
-    ]
-    .concat()
+    let status_frame = Channel::Status.frame(status.to_string().as_bytes());
+
+    [status_frame.as_slice(), &CLOSE_FRAME].concat()
 }
 
 /// Why a stream is rejected. In each case, Kubernetes might interpret the stream differently than
@@ -120,52 +119,67 @@ impl Decoder {
         mut bytes: &[u8],
         mut receive: impl FnMut(Channel, &[u8]),
     ) -> Result<(), Error> {
-        while let ([first, rest @ ..], None) = (bytes, self.error) {
+        while !bytes.is_empty() && self.error.is_none() {
             if self.remaining == 0 {
-                self.header.push(*first);
+                self.header.push(bytes[0]);
                 self.error = self.parse_header().err();
+                bytes = &bytes[1..];
+            } else {
+                let (chunk, rest) = bytes.split_at(self.next_chunk_len(bytes));
+                self.decode_chunk(chunk, &mut receive);
                 bytes = rest;
-                continue;
             }
-            let available = bytes.len().min(self.min_bytes_to_frame_end());
-            let (chunk, rest) = bytes.split_at(match self.payload {
-                Payload::ChannelNumber => 1,
-                _ if self.mask.is_some() => available.min(UNMASK_CHUNK_LEN),
-                _ => available,
-            });
-            match (self.payload, self.mask) {
-                (Payload::ChannelNumber, mask) => {
-                    let number = first ^ mask.unwrap_or_default()[0];
-                    let channel = Channel::ALL.get(usize::from(number));
-                    self.payload =
-                        channel.map_or(Payload::Ignored, |channel| Payload::Data(*channel));
-                }
-                (Payload::Data(channel), None) => receive(channel, chunk),
-                (Payload::Data(channel), Some(mask)) => {
-                    let unmasked = chunk
-                        .iter()
-                        .zip(mask.iter().cycle())
-                        .map(|(byte, key)| byte ^ key);
-                    receive(channel, &unmasked.collect::<Vec<_>>());
-                }
-                (Payload::Ignored, _) => {}
-            }
-            if let Some(mask) = &mut self.mask {
-                mask.rotate_left(chunk.len() % 4);
-            }
-            self.remaining -= chunk.len() as u64;
-            bytes = rest;
         }
-        self.error.map_or(Ok(()), Err)
+
+        match self.error {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
     /// A lower bound on the number of bytes until the current frame ends. It is zero exactly
     /// between two frames.
     pub fn min_bytes_to_frame_end(&self) -> usize {
-        match self.header.is_empty() {
-            true => self.remaining.try_into().unwrap_or(usize::MAX),
-            false => 1,
+        if !self.header.is_empty() {
+            return 1;
         }
+
+        self.remaining.try_into().unwrap_or(usize::MAX)
+    }
+
+    /// How many of `bytes`, which start within a payload, can be decoded in one step.
+    fn next_chunk_len(&self, bytes: &[u8]) -> usize {
+        let available = bytes.len().min(self.min_bytes_to_frame_end());
+        match self.payload {
+            Payload::ChannelNumber => 1,
+            Payload::Data(_) | Payload::Ignored if self.mask.is_some() => {
+                available.min(UNMASK_CHUNK_LEN)
+            }
+            Payload::Data(_) | Payload::Ignored => available,
+        }
+    }
+
+    /// Decodes the next part of the payload, which must not be empty.
+    fn decode_chunk(&mut self, chunk: &[u8], receive: &mut impl FnMut(Channel, &[u8])) {
+        match self.payload {
+            Payload::ChannelNumber => {
+                let number = chunk[0] ^ self.mask.unwrap_or_default()[0];
+                self.payload = match Channel::ALL.get(usize::from(number)) {
+                    Some(channel) => Payload::Data(*channel),
+                    None => Payload::Ignored,
+                };
+            }
+            Payload::Data(channel) => match self.mask {
+                Some(mask) => receive(channel, &unmask(chunk, mask)),
+                None => receive(channel, chunk),
+            },
+            Payload::Ignored => {}
+        }
+
+        if let Some(mask) = &mut self.mask {
+            mask.rotate_left(chunk.len() % 4);
+        }
+        self.remaining -= chunk.len() as u64;
     }
 
     fn parse_header(&mut self) -> Result<(), Error> {
@@ -173,6 +187,7 @@ impl Decoder {
         let Some((header, length)) = parsed.map_err(|_| Error::Malformed)? else {
             return Ok(());
         };
+
         // Reject extensions, and lengths with the highest bit set. Go ignores that bit, so it would
         // parse further frames from bytes that this decoder treats as payload.
         if header.rsv1 || header.rsv2 || header.rsv3 || i64::try_from(length).is_err() {
@@ -181,14 +196,25 @@ impl Decoder {
         if !header.is_final || header.opcode == OpCode::Data(Data::Continue) {
             return Err(Error::Fragmented);
         }
+
         self.payload = match header.opcode {
             OpCode::Data(_) => Payload::ChannelNumber,
             OpCode::Control(_) => Payload::Ignored,
         };
-        (self.remaining, self.mask) = (length, header.mask);
+        self.remaining = length;
+        self.mask = header.mask;
         self.header.clear();
+
         Ok(())
     }
+}
+
+fn unmask(chunk: &[u8], mask: [u8; 4]) -> Vec<u8> {
+    chunk
+        .iter()
+        .zip(mask.iter().cycle())
+        .map(|(byte, key)| byte ^ key)
+        .collect()
 }
 
 #[cfg(test)]

@@ -46,28 +46,20 @@ impl Target {
             .split('/')
             .filter(|part| !part.is_empty())
             .collect();
-        let has_shell_endpoint = |parts: &[&str]| {
-            parts
-                .iter()
-                .any(|part| KUBELET_SHELL_ENDPOINTS.contains(part))
-        };
+
         if parts.contains(&"..") || parts.contains(&".") {
             return has_shell_endpoint(&parts).then_some(Self::IndirectShell);
         }
-        match parts[..] {
-            ["api", _, "nodes", _, "proxy", ref rest @ ..] => {
+
+        let ["api", _version, ref resource @ ..] = parts[..] else {
+            return None;
+        };
+
+        match *resource {
+            ["nodes", _name, "proxy", ref rest @ ..] => {
                 has_shell_endpoint(rest).then_some(Self::IndirectShell)
             }
-            [
-                "api",
-                _,
-                "namespaces",
-                namespace,
-                "pods",
-                name,
-                subresource,
-                ..,
-            ] => {
+            ["namespaces", namespace, "pods", name, subresource, ..] => {
                 let pod = || Pod {
                     namespace: namespace.to_owned(),
                     name: name.to_owned(),
@@ -88,8 +80,10 @@ impl Shell {
     fn new(pod: Pod, query: &str, is_exec: bool) -> Self {
         let values = |key: &'static str| {
             query_pairs(query)
-                .filter_map(move |(name, value)| (name == key).then(|| value.into_owned()))
+                .filter(move |(name, _)| name == key)
+                .map(|(_, value)| value.into_owned())
         };
+
         Self {
             pod,
             container: values("container").next().filter(|name| !name.is_empty()),
@@ -99,6 +93,12 @@ impl Shell {
             tty: flag(query, "tty"),
         }
     }
+}
+
+fn has_shell_endpoint(parts: &[&str]) -> bool {
+    parts
+        .iter()
+        .any(|part| KUBELET_SHELL_ENDPOINTS.contains(part))
 }
 
 #[cfg(test)]

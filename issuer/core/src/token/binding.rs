@@ -59,6 +59,7 @@ pub fn bind(
     if now >= binding.session_end {
         return Err(Error::SessionExpired(now.since(binding.session_end)));
     }
+
     Ok(binding)
 }
 
@@ -70,44 +71,74 @@ pub fn bind_ignoring_expiry(
     max_session_age: Duration,
 ) -> Result<Binding, Error> {
     let commitment = proof.commitment();
-    // Find the earliest `iat` of the tokens that have the nonce. The login cannot have begun after
-    // that time.
+    let bound_iat = check_nonces(id_token, login_token, &commitment)?;
+    let is_bound = bound_iat.is_some();
+
+    if !id_token.may_be_unbound() {
+        if login_token.is_some_and(|token| token.nonce().is_none()) {
+            return Err(Error::Missing(FIRST_ID_TOKEN));
+        }
+        if !is_bound {
+            return Err(Error::Missing(ID_TOKEN));
+        }
+    }
+
+    let earliest_iat = bound_iat.unwrap_or(id_token.issued_at());
+    let login_time = check_login_time(proof, earliest_iat, id_token.issuer())?;
+
+    // The session ID is derived from this value. An unbound token works with any key and salt, so
+    // use the token's own ID: the client cannot change it to evade a session revocation.
+    let nonce = if is_bound { commitment } else { id_token.id() };
+
+    Ok(Binding {
+        is_bound,
+        nonce,
+        login_time,
+        session_end: login_time + max_session_age,
+    })
+}
+
+/// Checks that every nonce in the tokens is `commitment`. Returns the earliest `iat` of the tokens
+/// that have a nonce, or `None` if neither has one.
+fn check_nonces(
+    id_token: &Claims,
+    login_token: Option<&Claims>,
+    commitment: &str,
+) -> Result<Option<Timestamp>, Error> {
     let mut earliest_iat = None;
     for (name, token) in [(ID_TOKEN, Some(id_token)), (FIRST_ID_TOKEN, login_token)] {
         let Some(token) = token else { continue };
         let Some(nonce) = token.nonce() else { continue };
+
         // A wrong nonce indicates a stolen token, even if the other token's nonce matches.
         if nonce != commitment {
             return Err(Error::Mismatch(name));
         }
-        earliest_iat =
-            Some(earliest_iat.map_or(token.issued_at(), |other| token.issued_at().min(other)));
+
+        if earliest_iat.is_none_or(|earliest| token.issued_at() < earliest) {
+            earliest_iat = Some(token.issued_at());
+        }
     }
-    let is_bound = earliest_iat.is_some();
-    if id_token.may_be_unbound() {
-        earliest_iat = earliest_iat.or(Some(id_token.issued_at()));
-    } else if login_token.is_some_and(|token| token.nonce().is_none()) {
-        return Err(Error::Missing(FIRST_ID_TOKEN));
+
+    Ok(earliest_iat)
+}
+
+/// Returns the login time that the client reports. A login cannot have begun after `provider`
+/// issued one of its tokens.
+fn check_login_time(
+    proof: &VerifiedProof,
+    earliest_iat: Timestamp,
+    provider: &str,
+) -> Result<Timestamp, Error> {
+    let seconds = i64::try_from(proof.login_time()).map_err(|_| Error::LoginTime)?;
+    let login_time = Timestamp::from_unix(seconds);
+
+    let latest_possible = earliest_iat.add_seconds(seconds_dated_back(provider)) + LEEWAY;
+    if login_time > latest_possible {
+        return Err(Error::LoginTime);
     }
-    let earliest_iat = earliest_iat.ok_or(Error::Missing(ID_TOKEN))?;
-    let login_time = i64::try_from(proof.login_time())
-        .ok()
-        .map(Timestamp::from_unix)
-        .filter(|time| {
-            *time <= earliest_iat.add_seconds(seconds_dated_back(id_token.issuer())) + LEEWAY
-        })
-        .ok_or(Error::LoginTime)?;
-    Ok(Binding {
-        is_bound,
-        // The session ID is derived from this value. An unbound token works with any key and salt,
-        // so use the token's own ID: the client cannot change it to evade a session revocation.
-        nonce: match is_bound {
-            true => commitment,
-            false => id_token.id(),
-        },
-        login_time,
-        session_end: login_time + max_session_age,
-    })
+
+    Ok(login_time)
 }
 
 impl Binding {

@@ -9,6 +9,8 @@ use x509_cert::spki::SubjectPublicKeyInfoOwned;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::FromDer;
 
+use crate::token::ids;
+
 const EC: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
 const P256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7");
 const ECDSA_WITH_SHA256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.4.3.2");
@@ -43,35 +45,27 @@ impl VerifiedCsr {
                 "the PEM block is not a `CERTIFICATE REQUEST`",
             ));
         }
+
         // Two parsers: x509-cert is strict about DER and trailing bytes, and x509-parser verifies
         // the signature.
         let request = CertReq::from_der(&der)
             .map_err(|_| Error::Malformed("it is not a single DER-encoded request"))?;
         let (_, csr) = X509CertificationRequest::from_der(&der)
             .map_err(|_| Error::Malformed("it is not a single DER-encoded request"))?;
+
         let key = request.info.public_key;
-        let curve = key.algorithm.parameters.as_ref();
-        let curve = curve.and_then(|any| any.decode_as::<ObjectIdentifier>().ok());
-        if key.algorithm.oid != EC || curve != Some(P256) {
-            return Err(Error::NotP256);
-        }
-        // Go's X.509 parser, which the API server uses, reads only uncompressed points. Requiring
-        // them also gives each key a single encoding.
-        if !matches!(key.subject_public_key.as_bytes(), Some([4, point @ ..]) if point.len() == 64)
-        {
-            return Err(Error::Malformed(
-                "its public key is not an uncompressed point",
-            ));
-        }
-        let signature_algorithm = &request.algorithm;
-        if signature_algorithm.oid != ECDSA_WITH_SHA256 || signature_algorithm.parameters.is_some()
-        {
+        check_p256_key(&key)?;
+
+        let algorithm = &request.algorithm;
+        if algorithm.oid != ECDSA_WITH_SHA256 || algorithm.parameters.is_some() {
             return Err(Error::BadSignature);
         }
         csr.verify_signature().map_err(|_| Error::BadSignature)?;
+
         if key.subject_public_key.raw_bytes() == session_key {
             return Err(Error::SessionKey);
         }
+
         Ok(Self { key, der })
     }
 
@@ -79,10 +73,34 @@ impl VerifiedCsr {
         &self.key
     }
 
+    pub(crate) fn key_id(&self) -> String {
+        ids::key_id(self.key.subject_public_key.raw_bytes())
+    }
+
     /// The whole request in DER. Names and extensions in it were not checked: do not use them.
     pub fn der(&self) -> &[u8] {
         &self.der
     }
+}
+
+fn check_p256_key(key: &SubjectPublicKeyInfoOwned) -> Result<(), Error> {
+    let parameters = key.algorithm.parameters.as_ref();
+    let curve = parameters.and_then(|any| any.decode_as::<ObjectIdentifier>().ok());
+    if key.algorithm.oid != EC || curve != Some(P256) {
+        return Err(Error::NotP256);
+    }
+
+    // Go's X.509 parser, which the API server uses, reads only uncompressed points. Requiring them
+    // also gives each key a single encoding.
+    let point = key.subject_public_key.as_bytes();
+    let is_uncompressed = matches!(point, Some([4, coordinates @ ..]) if coordinates.len() == 64);
+    if !is_uncompressed {
+        return Err(Error::Malformed(
+            "its public key is not an uncompressed point",
+        ));
+    }
+
+    Ok(())
 }
 
 #[cfg(test)]

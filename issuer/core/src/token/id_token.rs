@@ -90,14 +90,16 @@ pub fn verify(
 ) -> Result<Claims, Error> {
     // Reject other kinds of tokens that the provider signs with the same key, such as `at+jwt`
     // (RFC 9068) and `logout+jwt`. See RFC 8725, section 3.11.
-    if token
-        .typ()
-        .is_some_and(|typ| !typ.eq_ignore_ascii_case("JWT"))
+    if let Some(typ) = token.typ()
+        && !typ.eq_ignore_ascii_case("JWT")
     {
         return Err(Error::NotAnIdToken("header `typ`"));
     }
-    let claims = Claims::from_signed(verify_signature(token, idp, keys)?, idp)?;
+
+    let payload = verify_signature(token, idp, keys)?;
+    let claims = Claims::from_signed(payload, idp)?;
     claims.check_times(usage, idp.max_token_age, now)?;
+
     Ok(claims)
 }
 
@@ -115,19 +117,21 @@ pub(crate) fn verify_signature(
     if token.issuer() != idp.issuer {
         return Err(Error::UnknownIdp);
     }
+
     let algorithm = Algorithm::from_name(&token.jws.alg).ok_or(Error::UnsupportedAlgorithm)?;
     let keys = keys.ok_or(Error::KeysUnavailable)?;
     let candidates = keys.candidates(algorithm, token.jws.kid.as_deref());
     if candidates.is_empty() {
         return Err(Error::UnknownKey);
     }
-    let (message, signature) = (token.jws.signing_input, &token.jws.signature);
-    if !candidates
+
+    let is_signed = candidates
         .iter()
-        .any(|key| key.verifies(message, signature))
-    {
+        .any(|key| key.verifies(token.jws.signing_input, &token.jws.signature));
+    if !is_signed {
         return Err(Error::BadSignature);
     }
+
     Ok(token.jws.payload)
 }
 

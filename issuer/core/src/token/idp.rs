@@ -33,8 +33,13 @@ impl IdentityProvider {
         if let Some(client) = self.client(audience) {
             return Some((client, None));
         }
+
         let (id, nonce) = audience.rsplit_once('/')?;
-        let client = self.client(id).filter(|client| client.is_for_workloads())?;
+        let client = self.client(id)?;
+        if !client.is_for_workloads() {
+            return None;
+        }
+
         Some((client, Some(nonce)))
     }
 }

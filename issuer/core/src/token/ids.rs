@@ -14,6 +14,7 @@ pub fn base32(bytes: &[u8]) -> String {
             .encoding()
             .expect("the alphabet has 32 distinct symbols")
     });
+
     ENCODING.encode(bytes)
 }
 

@@ -66,10 +66,12 @@ impl<'a> UnverifiedJws<'a> {
         if payload.contains('.') {
             return Err(Error::Parts);
         }
+
         let mut header = strict_json::parse_object(&base64url(header)?).map_err(Error::Header)?;
         if header.contains_key("crit") {
             return Err(Error::Critical);
         }
+
         let jwk = match header.remove("jwk") {
             Some(Value::Object(jwk)) => Some(jwk),
             _ => None,
@@ -77,6 +79,7 @@ impl<'a> UnverifiedJws<'a> {
         if is_private(&header) || jwk.as_ref().is_some_and(is_private) {
             return Err(Error::PrivateKey);
         }
+
         Ok(Self {
             alg: take_string(&mut header, "alg")?.ok_or(Error::Member("alg"))?,
             kid: take_string(&mut header, "kid")?,

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::timestamp::Timestamp;
 use crate::token::id_token::claims::{audiences, numeric_date, string_claim};
@@ -63,15 +63,15 @@ impl LogoutToken {
         keys: Option<&KeySet>,
         now: Timestamp,
     ) -> Result<Self, Error> {
-        let is_allowed = |typ: &str| {
-            ["logout+jwt", "JWT"]
-                .iter()
-                .any(|allowed| typ.eq_ignore_ascii_case(allowed))
-        };
-        if !token.typ().is_none_or(is_allowed) {
+        if let Some(typ) = token.typ()
+            && !typ.eq_ignore_ascii_case("logout+jwt")
+            && !typ.eq_ignore_ascii_case("JWT")
+        {
             return Err(Error::Type);
         }
+
         let claims = id_token::verify_signature(token, idp, keys)?;
+
         let event = claims
             .get("events")
             .and_then(|events| events.get(LOGOUT_EVENT));
@@ -81,30 +81,21 @@ impl LogoutToken {
         if claims.contains_key("nonce") {
             return Err(Error::Nonce);
         }
+
         let client_id = audiences(&claims)?
             .into_iter()
             .find(|audience| idp.client(audience).is_some())
             .ok_or(id_token::Error::WrongAudience)?
             .to_owned();
-        let issued_at =
-            numeric_date(&claims, "iat", f64::floor)?.ok_or(id_token::Error::Claim("iat"))?;
-        if issued_at > now + LEEWAY {
-            return Err(id_token::Error::NotYetValid(issued_at.since(now)).into());
-        }
-        if now.since(issued_at) > MAX_AGE {
-            return Err(Error::TooOld(now.since(issued_at)));
-        }
-        if let Some(expires_at) = numeric_date(&claims, "exp", f64::floor)?
-            && now >= expires_at + LEEWAY
-        {
-            return Err(id_token::Error::Expired(now.since(expires_at)).into());
-        }
+        let issued_at = check_times(&claims, now)?;
+
         let id = string_claim(&claims, "jti")?
             .filter(|id| !id.is_empty())
             .ok_or(id_token::Error::Claim("jti"))?;
         let subject = string_claim(&claims, "sub")?
             .filter(|subject| (1..=MAX_SUBJECT_LEN).contains(&subject.len()))
             .ok_or(Error::Subject)?;
+
         Ok(Self {
             client_id,
             subject: subject.to_owned(),
@@ -130,4 +121,26 @@ impl LogoutToken {
     pub fn issued_at(&self) -> Timestamp {
         self.issued_at
     }
+}
+
+/// Checks `iat` and `exp`, and returns `iat`.
+fn check_times(claims: &Map<String, Value>, now: Timestamp) -> Result<Timestamp, Error> {
+    let issued_at =
+        numeric_date(claims, "iat", f64::floor)?.ok_or(id_token::Error::Claim("iat"))?;
+    if issued_at > now + LEEWAY {
+        return Err(id_token::Error::NotYetValid(issued_at.since(now)).into());
+    }
+
+    let age = now.since(issued_at);
+    if age > MAX_AGE {
+        return Err(Error::TooOld(age));
+    }
+
+    if let Some(expires_at) = numeric_date(claims, "exp", f64::floor)?
+        && now >= expires_at + LEEWAY
+    {
+        return Err(id_token::Error::Expired(now.since(expires_at)).into());
+    }
+
+    Ok(issued_at)
 }

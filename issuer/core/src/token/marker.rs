@@ -66,11 +66,16 @@ pub(crate) struct MarkerKeyId([u8; 32]);
 impl MarkerKey {
     /// A key of at least [`MIN_KEY_BYTES`] bytes; `None` if there are fewer.
     pub fn new(bytes: &[u8]) -> Option<Self> {
+        if bytes.len() < MIN_KEY_BYTES {
+            return None;
+        }
+
         let key = Key::new(HMAC_SHA256, bytes);
         // This is not a valid tag of anything, because tags are computed over length-prefixed
         // fields.
         let id = MarkerKeyId(sign(&key, b"gatepass/key-id").as_ref().try_into().ok()?);
-        (bytes.len() >= MIN_KEY_BYTES).then_some(Self { key, id })
+
+        Some(Self { key, id })
     }
 
     /// Identifies the key without revealing it. Keys that compute the same MACs have the same
@@ -93,9 +98,11 @@ impl MarkerKey {
         groups: impl Iterator<Item = &'a str>,
         marker: &Marker<'_>,
     ) -> String {
-        let (login_time, not_after) = (marker.login_time.to_string(), marker.not_after.to_string());
+        let login_time = marker.login_time.to_string();
+        let not_after = marker.not_after.to_string();
         let mut groups: Vec<&str> = groups.collect();
         groups.sort_unstable();
+
         let fixed_fields = [
             "gatepass/marker/v1",
             cluster_id,
@@ -142,10 +149,12 @@ impl MarkerKeys {
             not_after: not_after.to_unix(),
             tag: "",
         };
+
         let tag = self
             .primary
             .marker_tag(cluster_id, username, groups.into_iter(), &marker);
         marker.tag = &tag;
+
         marker.to_string()
     }
 
@@ -199,11 +208,14 @@ impl MarkerKeys {
     }
 
     fn find(&self, tag: &str, compute_tag: impl Fn(&MarkerKey) -> String) -> Option<MarkerKeyId> {
-        let mut keys = std::iter::once(&self.primary).chain(&self.others);
-        let key = keys.find(|key| {
-            verify_slices_are_equal(compute_tag(key).as_bytes(), tag.as_bytes()).is_ok()
-        });
-        key.map(|key| key.id)
+        for key in std::iter::once(&self.primary).chain(&self.others) {
+            let expected = compute_tag(key);
+            if verify_slices_are_equal(expected.as_bytes(), tag.as_bytes()).is_ok() {
+                return Some(key.id);
+            }
+        }
+
+        None
     }
 }
 

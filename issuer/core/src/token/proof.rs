@@ -103,6 +103,7 @@ impl<'a> UnverifiedProof<'a> {
         if text.len() > limit::PROOF {
             return Err(Error::TooLarge);
         }
+
         let jws = UnverifiedJws::parse(text)?;
         if jws.typ.as_deref() != Some(PROOF_TYPE) {
             return Err(Error::Header("typ"));
@@ -110,12 +111,14 @@ impl<'a> UnverifiedProof<'a> {
         if jws.alg != "ES256" {
             return Err(Error::Header("alg"));
         }
+
         let point = jws
             .jwk
             .as_ref()
             .and_then(p256_point)
             .ok_or(Error::Header("jwk"))?;
         let claims = UnverifiedClaims::read(&jws.payload)?;
+
         Ok(Self { jws, point, claims })
     }
 
@@ -125,6 +128,7 @@ impl<'a> UnverifiedProof<'a> {
             .map_err(|_| Error::BadSignature)?;
         key.verify_sig(self.jws.signing_input, &self.jws.signature)
             .map_err(|_| Error::BadSignature)?;
+
         let claims = self.claims;
         if claims.method != expected.method {
             return Err(Error::WrongMethod);
@@ -140,9 +144,11 @@ impl<'a> UnverifiedProof<'a> {
         if claims.body_hash != digest(&SHA256, expected.body).as_ref() {
             return Err(Error::WrongBody);
         }
+
         if claims.issued_at.abs_diff(expected.now) > MAX_SKEW {
             return Err(Error::NotFresh);
         }
+
         Ok(VerifiedProof {
             thumbprint: thumbprint(&self.point),
             point: self.point,
@@ -197,6 +203,7 @@ impl UnverifiedClaims {
         let base64_claim = |name: &'static str| {
             jws::base64url(string_claim(name)?).map_err(|_| Error::Claim(name))
         };
+
         let id = string_claim("jti")?;
         if id.is_empty() {
             return Err(Error::Claim("jti"));
@@ -204,29 +211,36 @@ impl UnverifiedClaims {
         if id.len() > limit::JTI {
             return Err(Error::IdTooLarge);
         }
+
         let salt: [u8; SALT_LEN] = base64_claim("salt")?
             .try_into()
             .map_err(|_| Error::Claim("salt"))?;
+
         let body_hash = base64_claim("body")?;
         if body_hash.len() != SHA256.output_len() {
             return Err(Error::Claim("body"));
         }
+
+        let method = string_claim("htm")?;
+        let url = string_claim("htu")?;
+        let cluster_id = string_claim("cluster")?;
+        let Some(issued_at) = claims.get("iat").and_then(Value::as_i64) else {
+            return Err(Error::Claim("iat"));
+        };
+        let wants_bearer_token = match claims.get("bearerToken") {
+            Some(value) => value.as_bool().ok_or(Error::Claim("bearerToken"))?,
+            None => false,
+        };
+
         Ok(Self {
-            method: string_claim("htm")?.to_owned(),
-            url: string_claim("htu")?.to_owned(),
-            cluster_id: string_claim("cluster")?.to_owned(),
+            method: method.to_owned(),
+            url: url.to_owned(),
+            cluster_id: cluster_id.to_owned(),
             body_hash,
-            issued_at: claims
-                .get("iat")
-                .and_then(Value::as_i64)
-                .map(Timestamp::from_unix)
-                .ok_or(Error::Claim("iat"))?,
+            issued_at: Timestamp::from_unix(issued_at),
             id: id.to_owned(),
             salt: Salt::from(salt),
-            wants_bearer_token: claims
-                .get("bearerToken")
-                .map_or(Some(false), Value::as_bool)
-                .ok_or(Error::Claim("bearerToken"))?,
+            wants_bearer_token,
         })
     }
 }
@@ -236,16 +250,16 @@ fn p256_point(jwk: &Map<String, Value>) -> Option<Vec<u8>> {
     if !has_member("kty", "EC") || !has_member("crv", "P-256") {
         return None;
     }
+
     ec_point(jwk, 32)
 }
 
 /// The thumbprint of a P-256 key (RFC 7638 section 3): the required members in lexical order. It is
 /// computed from the key that verified the signature, not from the JSON that was sent.
 fn thumbprint(point: &[u8]) -> String {
-    let (x, y) = (
-        BASE64URL_NOPAD.encode(&point[1..33]),
-        BASE64URL_NOPAD.encode(&point[33..]),
-    );
+    let x = BASE64URL_NOPAD.encode(&point[1..33]);
+    let y = BASE64URL_NOPAD.encode(&point[33..]);
+
     let jwk = format!(r#"{{"crv":"P-256","kty":"EC","x":"{x}","y":"{y}"}}"#);
     BASE64URL_NOPAD.encode(digest(&SHA256, jwk.as_bytes()).as_ref())
 }

@@ -113,7 +113,9 @@ impl Cluster {
         if let Some(reason) = revocations.disconnect_reason(now) {
             return Err(AccessDenied::RevocationsUnknown(reason));
         }
+
         self.authorize(credential, revocations, now)?;
+
         // Check expiry last, so that a revoked user's browser shows the reason instead of starting
         // another login.
         Ok(credential.check_expiry(now)?)
@@ -128,13 +130,18 @@ impl Cluster {
         now: Timestamp,
     ) -> Result<(), AccessDenied> {
         let stale = AccessDenied::RevocationsUnknown("no recent updates from the API server");
+
         // Check the cache's age here, because with `revocation.mode: best-effort`, `query` would
         // use a stale cache indefinitely.
         if revocations.age(now).is_none_or(|age| age > MAX_CACHE_AGE) {
             return Err(stale);
         }
-        let outcome = revocations.query(now, |view| credential.check_revocations(view, now));
-        outcome.unwrap_or(Err(stale))?;
+
+        match revocations.query(now, |view| credential.check_revocations(view, now)) {
+            Ok(decision) => decision?,
+            Err(_) => return Err(stale),
+        }
+
         match &credential.origin {
             Origin::Login(login) => self.authorize_login(credential, login, now),
             Origin::Emergency(session) => {
@@ -152,6 +159,7 @@ impl Cluster {
         now: Timestamp,
     ) -> Result<(), AccessDenied> {
         login.signing_keys.check_not_removed(self, now)?;
+
         match credential.proof {
             ProofKind::BearerToken if !self.bearer_tokens.allows(login.scope.is_some()) => {
                 return Err(AccessDenied::BearerTokensDisabled);
@@ -164,19 +172,23 @@ impl Cluster {
             | ProofKind::BearerToken
             | ProofKind::Cookie => {}
         }
+
         login.check_scope(now)?;
         if let Some(elevation) = credential.elevation() {
             let mut roles = self.roles.available_to(&credential.identity.groups);
-            if roles.all(|role| role.name != elevation.role) {
+            if !roles.any(|role| role.name == elevation.role) {
                 return Err(AccessDenied::RoleUnavailable);
             }
         }
-        if self.idps().all(|idp| idp.issuer != login.provider) {
+
+        if !self.providers().any(|provider| provider == login.provider) {
             return Err(AccessDenied::ProviderRemoved);
         }
+
         if now >= login.login_time + self.lifetimes.session {
             return Err(AccessDenied::SessionExpired);
         }
+
         Ok(())
     }
 }
@@ -187,24 +199,27 @@ impl GatewayCredential {
         view: &RevocationView,
         now: Timestamp,
     ) -> Result<(), AccessDenied> {
-        let revoked = |Denial { kind, reason }, is_replaceable| AccessDenied::Revoked {
-            reason: DenyReason::Revoked {
-                target: kind,
-                reason,
-                suggests_login: is_replaceable && !matches!(self.proof, ProofKind::Cookie),
-            },
-            is_replaceable,
-        };
         let mut ids = std::iter::once(&self.credential_id).chain(&self.alternate_id);
-        let by_id = ids.find_map(|id| view.denies_credential(id, now));
-        let login = match &self.origin {
-            Origin::Login(login) => login,
+        let denial_by_id = ids.find_map(|id| view.denies_credential(id, now));
+
+        match &self.origin {
+            Origin::Login(login) => self.check_login_revocations(login, denial_by_id, view, now),
             // Break-glass is the access of last resort, so revoking a user or a group must not
             // block it. The plugin has no replacement.
-            Origin::Emergency(_) => {
-                return by_id.map_or(Ok(()), |denial| Err(revoked(denial, false)));
-            }
-        };
+            Origin::Emergency(_) => match denial_by_id {
+                Some(denial) => Err(self.revoked(denial, false)),
+                None => Ok(()),
+            },
+        }
+    }
+
+    fn check_login_revocations(
+        &self,
+        login: &Login,
+        denial_by_id: Option<Denial>,
+        view: &RevocationView,
+        now: Timestamp,
+    ) -> Result<(), AccessDenied> {
         let groups: Vec<&str> = self.identity.groups.iter().map(String::as_str).collect();
         let principal = |session| Principal {
             user: &self.identity.username,
@@ -217,14 +232,31 @@ impl GatewayCredential {
                 time: login.login_time,
             }),
         };
-        let denial = by_id.or_else(|| view.denies(&principal(&login.session), now));
+
+        let mut denial = denial_by_id.or_else(|| view.denies(&principal(&login.session), now));
         // A scoped credential is also denied if the login session that it came from is revoked.
-        let denial =
-            denial.or_else(|| view.denies(&principal(&login.scope.as_ref()?.session), now));
+        if denial.is_none()
+            && let Some(scope) = &login.scope
+        {
+            denial = view.denies(&principal(&scope.session), now);
+        }
         let Some(denial) = denial else { return Ok(()) };
+
         let may_log_in = allows_new_login(view, &principal(&login.session), now);
         // The client of a scoped credential does not run the plugin.
-        Err(revoked(denial, may_log_in && login.scope.is_none()))
+        let is_replaceable = may_log_in && login.scope.is_none();
+        Err(self.revoked(denial, is_replaceable))
+    }
+
+    fn revoked(&self, denial: Denial, is_replaceable: bool) -> AccessDenied {
+        AccessDenied::Revoked {
+            reason: DenyReason::Revoked {
+                target: denial.kind,
+                reason: denial.reason,
+                suggests_login: is_replaceable && self.proof != ProofKind::Cookie,
+            },
+            is_replaceable,
+        }
     }
 
     /// Whether `newer` has later claims than this credential for the same user or CI job, and has
@@ -235,39 +267,56 @@ impl GatewayCredential {
         let (Some(old), Some(new)) = (self.login(), newer.login()) else {
             return false;
         };
+
         let is_same_name = self.identity.username == newer.identity.username;
         let is_same_user_or_job = if new.is_workload {
             self.key == newer.key
         } else {
             old.session == new.session || is_same_name
         };
-        // An idle machine may renew with an older ID token than another machine has used. Lifetimes
-        // vary, so the credential that expires later is not necessarily the newer one either.
-        let is_newer = match (
-            old.claims_time.zip(new.claims_time),
-            old.issued.zip(new.issued),
-        ) {
-            (Some((old, new)), _) if old != new => old < new,
-            (_, Some((old, new))) => old < new,
-            _ => old.not_after < new.not_after,
-        };
-        is_same_user_or_job
-            && is_newer
-            // Compare browser credentials only with each other, because the identity provider may
-            // report different groups for the browser's OIDC client.
-            && (self.proof == ProofKind::Cookie) == (newer.proof == ProofKind::Cookie)
-            && (!is_same_name || !newer.has_all_groups_of(self))
+        if !is_same_user_or_job || !old.is_older_than(new) {
+            return false;
+        }
+
+        // Compare browser credentials only with each other, because the identity provider may
+        // report different groups for the browser's OIDC client.
+        let old_is_cookie = self.proof == ProofKind::Cookie;
+        let new_is_cookie = newer.proof == ProofKind::Cookie;
+        if old_is_cookie != new_is_cookie {
+            return false;
+        }
+
+        !is_same_name || !newer.has_all_groups_of(self)
     }
 
     pub(super) fn has_all_groups_of(&self, other: &Self) -> bool {
         if self.identity.groups == other.identity.groups {
             return true;
         }
+
         let groups: HashSet<_> = self.identity.groups.iter().collect();
         other
             .identity
             .groups
             .iter()
             .all(|group| groups.contains(group))
+    }
+}
+
+impl Login {
+    /// Compares the times of the claims first, because an idle machine may renew with an older ID
+    /// token than another machine has used. The expiry is the last resort, because lifetimes vary.
+    fn is_older_than(&self, other: &Self) -> bool {
+        if let (Some(own_time), Some(other_time)) = (self.claims_time, other.claims_time)
+            && own_time != other_time
+        {
+            return own_time < other_time;
+        }
+
+        if let (Some(own_time), Some(other_time)) = (self.issued, other.issued) {
+            return own_time < other_time;
+        }
+
+        self.not_after < other.not_after
     }
 }

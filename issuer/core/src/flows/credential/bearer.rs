@@ -48,27 +48,32 @@ impl Cluster {
         approved: &ApprovedCertificate,
         ids: &CredentialIds,
     ) -> Option<UnsignedBearerToken> {
-        approved.has_bearer_token().then(|| {
-            let claims = BearerClaims {
-                claims: Claims::new(approved, ids),
-                scope: approved.scope.clone(),
-            };
-            let encoded = self.encode_with_mac(MacDomain::BearerToken, &claims);
-            UnsignedBearerToken(format!("{BEARER_TOKEN_PREFIX}{encoded}"))
-        })
+        if !approved.has_bearer_token() {
+            return None;
+        }
+
+        let claims = BearerClaims {
+            claims: Claims::new(approved, ids),
+            scope: approved.scope.clone(),
+        };
+        let encoded = self.encode_with_mac(MacDomain::BearerToken, &claims);
+        let message = format!("{BEARER_TOKEN_PREFIX}{encoded}");
+
+        Some(UnsignedBearerToken(message))
     }
 
     pub(super) fn verify_bearer_token(&self, token: &str) -> Option<GatewayCredential> {
         let (message, signature) = token.rsplit_once('.')?;
-        let (BearerClaims { claims, scope }, marker_key) = self.decode_with_mac_key(
-            MacDomain::BearerToken,
-            message.strip_prefix(BEARER_TOKEN_PREFIX)?,
-        )?;
+        let encoded = message.strip_prefix(BEARER_TOKEN_PREFIX)?;
+        let (BearerClaims { claims, scope }, marker_key) =
+            self.decode_with_mac_key(MacDomain::BearerToken, encoded)?;
+
         let signature = BASE64URL_NOPAD.decode(signature.as_bytes()).ok()?;
         let signing_keys = SigningKeys::with_ca(self, marker_key, |key| {
             ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
                 .is_ok_and(|key| key.verify_sig(message.as_bytes(), &signature).is_ok())
         })?;
+
         claims.into_credential(ProofKind::BearerToken, scope, signing_keys)
     }
 }

@@ -14,7 +14,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 
 use super::certificate::credential_id;
-use super::{CredentialError, GatewayCredential, Identity, Origin, ProofKind};
+use super::{GatewayCredential, Identity, Origin, ProofKind};
 use crate::cluster::Cluster;
 use crate::timestamp::Timestamp;
 use crate::token::ids::key_id;
@@ -81,62 +81,66 @@ impl Cluster {
         let Origin::Emergency(session) = &credential.origin else {
             return Err(EvidenceError::NotBreakGlass);
         };
-        let kit = self
-            .break_glass
-            .iter()
-            .find(|kit| kit.hash() == session.kit_hash);
-        let grant = kit.and_then(|kit| {
-            serde_json::from_slice::<Event>(json)
-                .ok()?
-                .verify_grant(kit)
-        });
-        let grant = grant.ok_or(EvidenceError::Invalid)?;
+
+        let kit = session.find_kit(self).ok_or(EvidenceError::Invalid)?;
+        let event: Event = serde_json::from_slice(json).map_err(|_| EvidenceError::Invalid)?;
+        let grant = event.verify_grant(kit).ok_or(EvidenceError::Invalid)?;
+
         let terms = grant.request.terms();
-        match (&terms.ask, grant.certificate) {
-            (RequestKind::Certificate { reason, .. }, Some(certificate))
-                if certificate.credential_id == credential.credential_id =>
-            {
-                Ok(Evidence {
-                    reason: reason.clone(),
-                    holders: grant.holders,
-                    issuers: terms.issuers.to_vec(),
-                    not_after: session.not_after,
-                })
-            }
-            _ => Err(EvidenceError::OtherCertificate),
+        let RequestKind::Certificate { reason, .. } = &terms.ask else {
+            return Err(EvidenceError::OtherCertificate);
+        };
+        let certificate = grant.certificate.ok_or(EvidenceError::OtherCertificate)?;
+        if certificate.credential_id != credential.credential_id {
+            return Err(EvidenceError::OtherCertificate);
         }
+
+        Ok(Evidence {
+            reason: reason.clone(),
+            holders: grant.holders,
+            issuers: terms.issuers.to_vec(),
+            not_after: session.not_after,
+        })
     }
 
-    /// Verifies a TLS client certificate that claims a break-glass name. `None` if it claims no
-    /// such name.
+    /// Verifies a TLS client certificate that claims a break-glass name.
     pub(super) fn authenticate_break_glass(
         &self,
         der: &[u8],
-    ) -> Option<Result<GatewayCredential, CredentialError>> {
-        let (_, certificate) = X509Certificate::from_der(der).ok()?;
-        let name = certificate
-            .subject()
-            .iter_common_name()
-            .next()?
-            .as_str()
-            .ok()?;
-        name.starts_with(USER_PREFIX).then(|| {
-            for kit in &self.break_glass {
-                match kit.verify_leaf(der, &self.url) {
-                    Ok(leaf) => return Ok(GatewayCredential::for_emergency(kit, &leaf, der)),
-                    Err(LeafError::Signature) => {}
-                    Err(error @ (LeafError::UnexpectedContent | LeafError::OtherIssuers)) => {
-                        return Err(BreakGlassError::Invalid(error).into());
-                    }
+    ) -> Result<GatewayCredential, BreakGlassError> {
+        for kit in &self.break_glass {
+            match kit.verify_leaf(der, &self.url) {
+                Ok(leaf) => return Ok(GatewayCredential::for_emergency(kit, &leaf, der)),
+                // Another kit's CA may have signed it.
+                Err(LeafError::Signature) => {}
+                Err(error @ (LeafError::UnexpectedContent | LeafError::OtherIssuers)) => {
+                    return Err(BreakGlassError::Invalid(error));
                 }
             }
-            Err(BreakGlassError::UnknownKit.into())
-        })
+        }
+
+        Err(BreakGlassError::UnknownKit)
     }
+}
+
+/// Whether the first common name is a break-glass username. The certificate is not verified, so use
+/// this only to select how to verify it.
+pub(super) fn has_break_glass_name(der: &[u8]) -> bool {
+    let Ok((_, certificate)) = X509Certificate::from_der(der) else {
+        return false;
+    };
+    let Some(name) = certificate.subject().iter_common_name().next() else {
+        return false;
+    };
+
+    name.as_str()
+        .is_ok_and(|name| name.starts_with(USER_PREFIX))
 }
 
 impl GatewayCredential {
     fn for_emergency(kit: &Kit, leaf: &VerifiedLeaf, der: &[u8]) -> Self {
+        let not_after = leaf.not_after.min(kit.validity().end);
+
         Self {
             identity: Identity {
                 username: format!("{USER_PREFIX}{}", leaf.user),
@@ -147,9 +151,7 @@ impl GatewayCredential {
             origin: Origin::Emergency(EmergencySession {
                 kit_hash: kit.hash(),
                 not_before: Timestamp::from_unix(leaf.not_before.unix_timestamp()),
-                not_after: Timestamp::from_unix(
-                    leaf.not_after.min(kit.validity().end).unix_timestamp(),
-                ),
+                not_after: Timestamp::from_unix(not_after.unix_timestamp()),
             }),
             credential_id: credential_id(der),
             alternate_id: None,
@@ -162,13 +164,10 @@ impl EmergencySession {
     /// Checks that the session is valid now. The gateway also runs this check on open requests, so
     /// they are closed when the certificate expires or its kit is removed.
     pub(super) fn check(&self, cluster: &Cluster, now: Timestamp) -> Result<(), BreakGlassError> {
-        if cluster
-            .break_glass
-            .iter()
-            .all(|kit| kit.hash() != self.kit_hash)
-        {
+        if self.find_kit(cluster).is_none() {
             return Err(BreakGlassError::UnknownKit);
         }
+
         self.check_validity(now)
     }
 
@@ -179,7 +178,15 @@ impl EmergencySession {
         if now >= self.not_after {
             return Err(BreakGlassError::Expired);
         }
+
         Ok(())
+    }
+
+    fn find_kit<'a>(&self, cluster: &'a Cluster) -> Option<&'a Kit> {
+        cluster
+            .break_glass
+            .iter()
+            .find(|kit| kit.hash() == self.kit_hash)
     }
 }
 
@@ -190,6 +197,7 @@ mod tests {
     use serde_json::{Value, json};
     use x509_parser::pem::parse_x509_pem;
 
+    use super::super::CredentialError;
     use super::super::tests::fixture;
     use super::*;
 

@@ -17,6 +17,7 @@ use x509_parser::oid_registry::{OID_X509_COMMON_NAME, OID_X509_ORGANIZATION_NAME
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
+use super::break_glass::has_break_glass_name;
 use super::{Claims, CredentialError, GatewayCredential, Identity, ProofKind, SigningKeys};
 use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
@@ -51,6 +52,15 @@ struct IssuanceContext {
     scope: Option<Scope>,
 }
 
+/// The names in a certificate's subject.
+struct Subject<'a> {
+    username: &'a str,
+    uid: &'a str,
+    /// The groups, without the session marker.
+    groups: Vec<&'a str>,
+    marker: &'a str,
+}
+
 /// The credential IDs of a certificate. Its tokens carry both, so that a revocation of either
 /// covers them too.
 #[derive(Debug)]
@@ -81,21 +91,25 @@ impl Cluster {
         &self,
         der: &[u8],
     ) -> Result<GatewayCredential, CredentialError> {
-        if let Some(credential) = self.authenticate_break_glass(der) {
-            return credential;
+        if has_break_glass_name(der) {
+            return Ok(self.authenticate_break_glass(der)?);
         }
-        match self.verify_certificate(der, ProofKind::Certificate) {
-            Some(credential)
-                if credential
-                    .login()
-                    .is_some_and(|login| login.scope.is_none()) =>
-            {
-                Ok(credential)
+
+        let Some(credential) = self.verify_certificate(der, ProofKind::Certificate) else {
+            if has_placeholder_name(der) {
+                return Err(CredentialError::NeedsToken);
             }
-            Some(_) => Err(CredentialError::NeedsToken),
-            None if has_placeholder_name(der) => Err(CredentialError::NeedsToken),
-            None => Err(CredentialError::UnknownCertificate),
+            return Err(CredentialError::UnknownCertificate);
+        };
+
+        let is_unscoped = credential
+            .login()
+            .is_some_and(|login| login.scope.is_none());
+        if !is_unscoped {
+            return Err(CredentialError::NeedsToken);
         }
+
+        Ok(credential)
     }
 
     pub(super) fn verify_certificate(
@@ -105,29 +119,18 @@ impl Cluster {
     ) -> Option<GatewayCredential> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         let context = read_issuance_context(&certificate)?;
-        let (mut username, mut uid, mut groups, mut markers) = ("", "", Vec::new(), Vec::new());
-        for attribute in certificate.subject().iter_attributes() {
-            let value = attribute.as_str().ok()?;
-            match attribute.attr_type() {
-                id if *id == OID_X509_COMMON_NAME => username = value,
-                id if *id == OID_X509_ORGANIZATION_NAME && value.starts_with(GROUP_PREFIX) => {
-                    markers.push(value)
-                }
-                id if *id == OID_X509_ORGANIZATION_NAME => groups.push(value),
-                id if id.as_bytes() == UID_OID.as_bytes() => uid = value,
-                _ => return None,
-            }
-        }
-        let [marker] = markers[..] else { return None };
+        let subject = read_subject(&certificate)?;
+
         // The same CA may sign for other clusters, but the session marker's MAC is specific to this
         // cluster. The MAC is checked first, so that unauthenticated clients cannot trigger the
         // much slower signature verification.
         let marker_key = self.hmac_keys.marker_signer(
             &self.id,
-            username,
-            groups.iter().copied(),
-            &Marker::parse(marker)?,
+            subject.username,
+            subject.groups.iter().copied(),
+            &Marker::parse(subject.marker)?,
         )?;
+
         if !is_canonical(der) {
             return None;
         }
@@ -135,16 +138,17 @@ impl Cluster {
             SubjectPublicKeyInfo::from_der(key)
                 .is_ok_and(|(_, key)| certificate.verify_signature(Some(&key)).is_ok())
         })?;
+
         let ids = CredentialIds::new(der);
         let claims = Claims {
             provider: context.provider,
             identity: Identity {
-                username: username.to_owned(),
-                uid: uid.to_owned(),
-                groups: groups.into_iter().map(str::to_owned).collect(),
+                username: subject.username.to_owned(),
+                uid: subject.uid.to_owned(),
+                groups: subject.groups.into_iter().map(str::to_owned).collect(),
                 extra: context.extra,
             },
-            marker: marker.to_owned(),
+            marker: subject.marker.to_owned(),
             credential_id: ids.id,
             alternate_id: Some(ids.alternate?),
             bound: context.bound,
@@ -161,6 +165,10 @@ impl ApprovedCertificate {
     /// The value of the [`ISSUANCE_CONTEXT_OID`] extension; `None` unless the certificate is for a
     /// gateway.
     pub fn issuance_context(&self) -> Option<String> {
+        if !self.is_for_gateway {
+            return None;
+        }
+
         let context = IssuanceContext {
             provider: self.provider().to_owned(),
             bound: self.is_bound(),
@@ -170,9 +178,42 @@ impl ApprovedCertificate {
             claims_time: Some(self.claims_time),
             scope: self.scope.clone(),
         };
-        self.is_for_gateway
-            .then(|| serde_json::to_string(&context).expect("the value serializes to JSON"))
+        Some(serde_json::to_string(&context).expect("the value serializes to JSON"))
     }
+}
+
+/// Returns `None` if the subject has an unknown or malformed attribute, or does not have exactly
+/// one session marker.
+fn read_subject<'a>(certificate: &'a X509Certificate<'_>) -> Option<Subject<'a>> {
+    let mut username = "";
+    let mut uid = "";
+    let mut groups = Vec::new();
+    let mut markers = Vec::new();
+
+    for attribute in certificate.subject().iter_attributes() {
+        let oid = attribute.attr_type();
+        let value = attribute.as_str().ok()?;
+
+        if *oid == OID_X509_COMMON_NAME {
+            username = value;
+        } else if *oid == OID_X509_ORGANIZATION_NAME && value.starts_with(GROUP_PREFIX) {
+            markers.push(value);
+        } else if *oid == OID_X509_ORGANIZATION_NAME {
+            groups.push(value);
+        } else if oid.as_bytes() == UID_OID.as_bytes() {
+            uid = value;
+        } else {
+            return None;
+        }
+    }
+
+    let [marker] = markers[..] else { return None };
+    Some(Subject {
+        username,
+        uid,
+        groups,
+        marker,
+    })
 }
 
 /// Reads the [`ISSUANCE_CONTEXT_OID`] extension. Returns `None` if it is missing or malformed, or
@@ -187,6 +228,7 @@ fn read_issuance_context(certificate: &X509Certificate<'_>) -> Option<IssuanceCo
             return None;
         }
     }
+
     context
 }
 
@@ -222,7 +264,10 @@ pub(super) fn with_negated_signature(der: &[u8]) -> Option<Vec<u8>> {
     let signature_field = fields.last_mut()?;
     let bits: BitString = signature_field.decode_as().ok()?;
     let (r, s) = Signature::from_der(bits.as_bytes()?).ok()?.split_scalars();
+
     let negated = Signature::from_scalars(r, -s).ok()?.to_der();
-    *signature_field = Any::encode_from(&BitString::from_bytes(negated.as_bytes()).ok()?).ok()?;
+    let negated_bits = BitString::from_bytes(negated.as_bytes()).ok()?;
+    *signature_field = Any::encode_from(&negated_bits).ok()?;
+
     fields.to_der().ok()
 }

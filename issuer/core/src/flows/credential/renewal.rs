@@ -24,12 +24,15 @@ impl Cluster {
     ) -> Result<GatewayCredential, AccessDenied> {
         let renewal = self.authenticate_token(token)?;
         self.authorize(&renewal, revocations, now)?;
+
         match renewal.check_expiry(now) {
+            Ok(()) => {}
             Err(CredentialError::Expired | CredentialError::NotRenewed(_)) => {
-                renewal.check_expiry(now - grace)?
+                renewal.check_expiry(now - grace)?;
             }
-            outcome => outcome?,
+            Err(error) => return Err(error.into()),
         }
+
         Ok(renewal)
     }
 }
@@ -39,14 +42,22 @@ impl GatewayCredential {
     /// That is the renewal's own expiry, so presenting a token again gains nothing.
     pub fn renewed_until(&self, renewal: &Self) -> Option<Timestamp> {
         let (old, new) = (self.login()?, renewal.login()?);
-        // The session ID of a scoped credential depends only on its key, so an hour-long `sudo`
-        // token could share it with a delegation.
-        let is_same_kind = old.scope.is_none() && new.scope.is_none()
-            || self.delegation().and(renewal.delegation()).is_some();
-        let is_renewal = old.session == new.session
-            && is_same_kind
-            && self.identity.username == renewal.identity.username;
-        (is_renewal && renewal.has_all_groups_of(self)).then_some(new.not_after)
+
+        // The session ID of a scoped credential depends only on its login and key, so an hour-long
+        // `sudo` token could share it with a delegation.
+        let are_unscoped = old.scope.is_none() && new.scope.is_none();
+        let are_delegations = self.delegation().is_some() && renewal.delegation().is_some();
+        let is_same_kind = are_unscoped || are_delegations;
+        if old.session != new.session || !is_same_kind {
+            return None;
+        }
+
+        let is_same_name = self.identity.username == renewal.identity.username;
+        if !is_same_name || !renewal.has_all_groups_of(self) {
+            return None;
+        }
+
+        Some(new.not_after)
     }
 
     /// Decides whether a request may stay open. `renewed_until` is the latest result of
@@ -63,12 +74,14 @@ impl GatewayCredential {
             Origin::Login(login) => login,
             Origin::Emergency(_) => return Ok(()),
         };
+
         if self.proof == ProofKind::Cookie && now >= login.not_after {
             return Err(CredentialError::Expired.into());
         }
         if now >= login.not_after.max(renewed_until) + grace {
             return Err(AccessDenied::NotRenewed);
         }
+
         Ok(())
     }
 }

@@ -36,6 +36,7 @@ impl SigningKeys {
             .ca_keys
             .iter()
             .rfind(|(key, _)| verifies(key))?;
+
         Some(Self {
             marker_key,
             ca_key: Some(ca_key.clone()),
@@ -50,20 +51,27 @@ impl SigningKeys {
         cluster: &Cluster,
         now: Timestamp,
     ) -> Result<(), CredentialError> {
-        let trusted_until = match &self.ca_key {
-            Some(ca_key) => cluster
-                .trust
-                .ca_keys
-                .iter()
-                .rfind(|(key, _)| key == ca_key)
-                .map(|(_, until)| *until),
-            None => Some(cluster.trust.mac_tokens_until),
+        let Some(trusted_until) = self.configured_trust(cluster) else {
+            return Err(CredentialError::RetiredSigner);
         };
-        let is_trusted =
-            trusted_until.is_some_and(|until| now < until || until >= self.trusted_until);
-        if !is_trusted || !cluster.hmac_keys.contains(self.marker_key) {
+
+        let has_ended_early = now >= trusted_until && trusted_until < self.trusted_until;
+        if has_ended_early || !cluster.hmac_keys.contains(self.marker_key) {
             return Err(CredentialError::RetiredSigner);
         }
+
         Ok(())
+    }
+
+    /// The time until which the current configuration trusts the signature; `None` if the CA key
+    /// was removed.
+    fn configured_trust(&self, cluster: &Cluster) -> Option<Timestamp> {
+        let trust = &cluster.trust;
+        let Some(ca_key) = &self.ca_key else {
+            return Some(trust.mac_tokens_until);
+        };
+
+        let (_, until) = trust.ca_keys.iter().rfind(|(key, _)| key == ca_key)?;
+        Some(*until)
     }
 }

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::{Error, LEEWAY, TokenUse};
 use crate::timestamp::Timestamp;
-use crate::token::idp::IdentityProvider;
+use crate::token::idp::{Client, IdentityProvider};
 
 /// Last second of the year 9999: later times cannot be written in a certificate or in RFC 3339.
 const LAST_SECOND: f64 = 253_402_300_799.0;
@@ -40,45 +40,25 @@ impl Claims {
         if payload.get("typ").is_some_and(|typ| typ != "ID") {
             return Err(Error::NotAnIdToken("claim `typ`"));
         }
-        let audiences = audiences(&payload)?;
-        let authorized_party = string_claim(&payload, "azp")?;
-        if !audiences
-            .iter()
-            .any(|audience| idp.resolve_audience(audience).is_some())
-        {
-            return Err(Error::WrongAudience);
-        }
-        let audience = match (authorized_party, audiences.as_slice()) {
-            (None, [only]) => *only,
-            // Ignore `azp` for workloads, because some platforms put the workload's own identity
-            // there.
-            (_, [only])
-                if idp
-                    .resolve_audience(only)
-                    .is_some_and(|(client, _)| client.is_for_workloads()) =>
-            {
-                *only
-            }
-            (Some(authorized_party), _) => authorized_party,
-            (None, _) => return Err(Error::WrongParty),
-        };
-        let (client, nonce) = idp
-            .resolve_audience(audience)
-            .filter(|_| audiences.contains(&audience))
-            .ok_or(Error::WrongParty)?;
+
+        let (client, audience_nonce) = find_client(&payload, idp)?;
         let subject = string_claim(&payload, "sub")?
             .filter(|subject| !subject.is_empty())
             .ok_or(Error::Claim("sub"))?;
+
+        let expires_at = numeric_date(&payload, "exp", f64::floor)?.ok_or(Error::Claim("exp"))?;
+        let issued_at = numeric_date(&payload, "iat", f64::floor)?.ok_or(Error::Claim("iat"))?;
+        let not_before = numeric_date(&payload, "nbf", f64::ceil)?;
+        let nonce_claim = string_claim(&payload, "nonce")?;
+
         Ok(Self {
             issuer: idp.issuer.clone(),
             subject: subject.to_owned(),
             client_id: client.id.clone(),
-            expires_at: numeric_date(&payload, "exp", f64::floor)?.ok_or(Error::Claim("exp"))?,
-            issued_at: numeric_date(&payload, "iat", f64::floor)?.ok_or(Error::Claim("iat"))?,
-            not_before: numeric_date(&payload, "nbf", f64::ceil)?,
-            nonce: nonce
-                .or(string_claim(&payload, "nonce")?)
-                .map(str::to_owned),
+            expires_at,
+            issued_at,
+            not_before,
+            nonce: audience_nonce.or(nonce_claim).map(str::to_owned),
             may_be_unbound: client.binding == Binding::Off,
             all: payload,
         })
@@ -90,22 +70,30 @@ impl Claims {
         max_age: Duration,
         now: Timestamp,
     ) -> Result<(), Error> {
-        if usage == TokenUse::Fresh && now >= self.expires_at + LEEWAY {
+        let must_be_fresh = match usage {
+            TokenUse::Fresh => true,
+            TokenUse::Login => false,
+        };
+
+        if must_be_fresh && now >= self.expires_at + LEEWAY {
             return Err(Error::Expired(now.since(self.expires_at)));
         }
-        let valid_from = self
-            .not_before
-            .unwrap_or(self.issued_at)
-            .max(self.issued_at);
+
+        let valid_from = match self.not_before {
+            Some(not_before) => not_before.max(self.issued_at),
+            None => self.issued_at,
+        };
         if valid_from > now + LEEWAY {
             return Err(Error::NotYetValid(valid_from.since(now)));
         }
+
         let age = now.since(self.claims_time());
         // No leeway: `max_age` limits how long a group membership that was removed at the provider
         // remains in effect here.
-        if usage == TokenUse::Fresh && age > max_age {
+        if must_be_fresh && age > max_age {
             return Err(Error::NotFresh { age, max: max_age });
         }
+
         Ok(())
     }
 
@@ -142,8 +130,10 @@ impl Claims {
     /// An ID that distinguishes the token from the subject's other tokens: `jti`, or `iat` if there
     /// is no `jti`.
     pub fn id(&self) -> String {
-        let id = self.all.get("jti").and_then(Value::as_str);
-        id.map_or_else(|| self.issued_at.to_unix().to_string(), str::to_owned)
+        match self.all.get("jti").and_then(Value::as_str) {
+            Some(id) => id.to_owned(),
+            None => self.issued_at.to_unix().to_string(),
+        }
     }
 
     /// Whether the client's configuration accepts a token without a nonce.
@@ -163,6 +153,35 @@ impl fmt::Debug for Claims {
             .field("issuer", &self.issuer)
             .finish_non_exhaustive()
     }
+}
+
+/// Finds the configured client that the token was issued to, from `aud` and `azp`. Also returns the
+/// nonce, if a workload's audience has one.
+fn find_client<'a, 'p>(
+    payload: &'p Map<String, Value>,
+    idp: &'a IdentityProvider,
+) -> Result<(&'a Client, Option<&'p str>), Error> {
+    let audiences = audiences(payload)?;
+    let authorized_party = string_claim(payload, "azp")?;
+
+    let (client, nonce) = audiences
+        .iter()
+        .find_map(|audience| idp.resolve_audience(audience))
+        .ok_or(Error::WrongAudience)?;
+
+    // A single audience needs no `azp`. A workload's is ignored, because some platforms put the
+    // workload's own identity there.
+    if audiences.len() == 1 && (authorized_party.is_none() || client.is_for_workloads()) {
+        return Ok((client, nonce));
+    }
+
+    let authorized_party = authorized_party.ok_or(Error::WrongParty)?;
+    if !audiences.contains(&authorized_party) {
+        return Err(Error::WrongParty);
+    }
+
+    idp.resolve_audience(authorized_party)
+        .ok_or(Error::WrongParty)
 }
 
 pub(crate) fn string_claim<'a>(
@@ -198,10 +217,12 @@ pub(crate) fn numeric_date(
     let Some(value) = claims.get(name) else {
         return Ok(None);
     };
+
     let number = round(value.as_f64().ok_or(Error::Claim(name))?);
     if !(0.0..=LAST_SECOND).contains(&number) {
         return Err(Error::Claim(name));
     }
+
     #[expect(
         clippy::cast_possible_truncation,
         reason = "a whole number within the range checked above"

@@ -3,7 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use aws_lc_rs::signature::{self, ParsedPublicKey, RsaParameters, RsaPublicKeyComponents};
+use aws_lc_rs::signature::{
+    self, ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ECDSA_P521_SHA512_FIXED,
+    ParsedPublicKey, RsaParameters, RsaPublicKeyComponents,
+};
 use serde_json::{Map, Value};
 
 use crate::encoding::strict_json;
@@ -88,6 +91,7 @@ impl KeySet {
         let Some(Value::Array(list)) = set.get("keys") else {
             return Err(KeySetError::NoKeys);
         };
+
         let keys = list
             .iter()
             .filter_map(Value::as_object)
@@ -136,51 +140,16 @@ pub enum KeySetError {
 }
 
 fn signing_keys(jwk: &Map<String, Value>) -> Option<Vec<Key>> {
-    let member = |name: &str| jwk.get(name).and_then(Value::as_str);
-    if jwk.get("use").is_some_and(|usage| usage != "sig") {
+    if !is_for_signatures(jwk) {
         return None;
     }
-    if jwk.get("key_ops").is_some_and(|ops| {
-        !ops.as_array()
-            .is_some_and(|ops| ops.iter().any(|op| op == "verify"))
-    }) {
-        return None;
-    }
+
     // Reject a JWK that includes its private key, because anyone could sign tokens with it.
     if jws::is_private(jwk) {
         return None;
     }
-    let parsed: Vec<(Algorithm, ParsedPublicKey)> = match (member("kty")?, member("crv")) {
-        ("RSA", _) => rsa_keys(jwk)?,
-        ("EC", Some("P-256")) => ec_keys(
-            jwk,
-            Algorithm::Es256,
-            &signature::ECDSA_P256_SHA256_FIXED,
-            32,
-        )?,
-        ("EC", Some("P-384")) => ec_keys(
-            jwk,
-            Algorithm::Es384,
-            &signature::ECDSA_P384_SHA384_FIXED,
-            48,
-        )?,
-        ("EC", Some("P-521")) => ec_keys(
-            jwk,
-            Algorithm::Es512,
-            &signature::ECDSA_P521_SHA512_FIXED,
-            66,
-        )?,
-        ("OKP", Some("Ed25519")) => {
-            let x = jws::base64url(member("x")?)
-                .ok()
-                .filter(|x| x.len() == 32)?;
-            vec![(
-                Algorithm::EdDsa,
-                ParsedPublicKey::new(&signature::ED25519, x).ok()?,
-            )]
-        }
-        _ => return None,
-    };
+
+    let parsed = public_keys(jwk)?;
     let declared_algorithm = match jwk.get("alg") {
         None => None,
         Some(alg) => Some(Algorithm::from_name(alg.as_str()?)?),
@@ -189,6 +158,7 @@ fn signing_keys(jwk: &Map<String, Value>) -> Option<Vec<Key>> {
         None => None,
         Some(kid) => Some(kid.as_str()?.to_owned()),
     };
+
     let keys = parsed
         .into_iter()
         .filter(|(algorithm, _)| declared_algorithm.is_none_or(|declared| declared == *algorithm))
@@ -200,17 +170,47 @@ fn signing_keys(jwk: &Map<String, Value>) -> Option<Vec<Key>> {
     Some(keys.collect())
 }
 
+/// Whether `use` and `key_ops`, which are both optional, allow verifying signatures.
+fn is_for_signatures(jwk: &Map<String, Value>) -> bool {
+    if jwk.get("use").is_some_and(|usage| usage != "sig") {
+        return false;
+    }
+
+    match jwk.get("key_ops") {
+        None => true,
+        Some(Value::Array(operations)) => operations.iter().any(|operation| operation == "verify"),
+        Some(_) => false,
+    }
+}
+
+/// Parses the key once for each algorithm that its type and curve allow.
+fn public_keys(jwk: &Map<String, Value>) -> Option<Vec<(Algorithm, ParsedPublicKey)>> {
+    let key_type = jwk.get("kty")?.as_str()?;
+    let curve = jwk.get("crv").and_then(Value::as_str);
+
+    match (key_type, curve) {
+        ("RSA", _) => rsa_keys(jwk),
+        ("EC", Some("P-256")) => ec_keys(jwk, Algorithm::Es256, &ECDSA_P256_SHA256_FIXED, 32),
+        ("EC", Some("P-384")) => ec_keys(jwk, Algorithm::Es384, &ECDSA_P384_SHA384_FIXED, 48),
+        ("EC", Some("P-521")) => ec_keys(jwk, Algorithm::Es512, &ECDSA_P521_SHA512_FIXED, 66),
+        ("OKP", Some("Ed25519")) => ed25519_keys(jwk),
+        _ => None,
+    }
+}
+
 fn rsa_keys(jwk: &Map<String, Value>) -> Option<Vec<(Algorithm, ParsedPublicKey)>> {
     let integer = |name: &str| {
-        let bytes = jws::base64url(jwk.get(name)?.as_str()?).ok()?;
+        let bytes = decode_member(jwk, name)?;
         let zeros = bytes.iter().take_while(|byte| **byte == 0).count();
         Some(bytes[zeros..].to_vec())
     };
+
     let (n, e) = (integer("n")?, integer("e")?);
     let bits = n.len() * 8 - n.first()?.leading_zeros() as usize;
     if !(2048..=8192).contains(&bits) || e == [1] {
         return None;
     }
+
     let key = RsaPublicKeyComponents { n, e };
     RSA_ALGORITHMS
         .iter()
@@ -225,24 +225,38 @@ fn ec_keys(
     length: usize,
 ) -> Option<Vec<(Algorithm, ParsedPublicKey)>> {
     let point = ec_point(jwk, length)?;
-    Some(vec![(
-        algorithm,
-        ParsedPublicKey::new(verification, point).ok()?,
-    )])
+    let key = ParsedPublicKey::new(verification, point).ok()?;
+    Some(vec![(algorithm, key)])
+}
+
+fn ed25519_keys(jwk: &Map<String, Value>) -> Option<Vec<(Algorithm, ParsedPublicKey)>> {
+    let point = decode_member(jwk, "x")?;
+    if point.len() != 32 {
+        return None;
+    }
+
+    let key = ParsedPublicKey::new(&signature::ED25519, point).ok()?;
+    Some(vec![(Algorithm::EdDsa, key)])
 }
 
 /// The uncompressed point of an EC JWK whose coordinates have exactly the curve's length.
 pub(crate) fn ec_point(jwk: &Map<String, Value>, length: usize) -> Option<Vec<u8>> {
     let mut point = Vec::with_capacity(1 + 2 * length);
     point.push(4);
+
     for name in ["x", "y"] {
-        let coordinate = jws::base64url(jwk.get(name)?.as_str()?).ok()?;
+        let coordinate = decode_member(jwk, name)?;
         if coordinate.len() != length {
             return None;
         }
         point.extend(coordinate);
     }
+
     Some(point)
+}
+
+fn decode_member(jwk: &Map<String, Value>, name: &str) -> Option<Vec<u8>> {
+    jws::base64url(jwk.get(name)?.as_str()?).ok()
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ impl<'a> UnverifiedToken<'a> {
             Some(serde_json::Value::String(issuer)) => issuer.clone(),
             _ => return Err(Error::Claim("iss")),
         };
+
         Ok(Self { jws, issuer })
     }
 
