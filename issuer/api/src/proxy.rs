@@ -86,7 +86,11 @@ fn entry_matches(entry: &str, host: &str, ip: Option<IpAddr>, port: u16) -> bool
     if suffix.starts_with('.') {
         return host.ends_with(suffix);
     }
-    let rest = host.strip_suffix(name).filter(|_| !name.is_empty());
+    if name.is_empty() {
+        return false;
+    }
+
+    let rest = host.strip_suffix(name);
     name == "*" || rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 

@@ -171,14 +171,13 @@ impl FromStr for RecordingId {
         let matches_pattern = |(byte, pattern_byte): (u8, &u8)| {
             byte == *pattern_byte || *pattern_byte == b'0' && byte.is_ascii_hexdigit()
         };
-        match text.len() == PATTERN.len()
+        if text.len() == PATTERN.len()
             && text.bytes().zip(PATTERN).all(matches_pattern)
             && parse_start(text).is_some()
         {
-            true => Ok(Self(text.to_owned())),
-            false => Err(
-                "expected an ID from `recordings list`, such as 2026-03-17T091500Z-5f2c81d0a7b3",
-            ),
+            Ok(Self(text.to_owned()))
+        } else {
+            Err("expected an ID from `recordings list`, such as 2026-03-17T091500Z-5f2c81d0a7b3")
         }
     }
 }

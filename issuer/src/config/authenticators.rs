@@ -223,7 +223,9 @@ fn build_authenticator(
     let workload_client = clients
         .iter()
         .find(|client| client.flows.contains(&file::Flow::Workload));
-    if let Some(client) = workload_client.filter(|_| rules.is_empty()) {
+    if rules.is_empty()
+        && let Some(client) = workload_client
+    {
         return Err(InvalidSetting::new(
             format!("{key}.claimValidationRules"),
             format!(

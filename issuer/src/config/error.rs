@@ -61,13 +61,14 @@ impl From<serde_path_to_error::Error<serde_json::Error>> for InvalidSetting {
             Some((problem, _)) => format!("{problem}, expected a mapping"),
             None => reason,
         };
-        match error
+        if error
             .path()
             .iter()
             .all(|segment| matches!(segment, Segment::Unknown))
         {
-            true => Self::without_key(reason),
-            false => Self::new(error.path(), reason),
+            Self::without_key(reason)
+        } else {
+            Self::new(error.path(), reason)
         }
     }
 }

@@ -212,9 +212,10 @@ fn host(config: &Config) -> &str {
 /// Timeout for a new connection. It is shorter if no DNS lookup is needed, as in a pod, where the
 /// API server's URL has an IP address.
 pub(crate) fn connect_timeout(config: &Config) -> Duration {
-    match config.proxy_url.is_none() && host(config).parse::<IpAddr>().is_ok() {
-        true => HANDSHAKE_TIMEOUT,
-        false => CONNECT_TIMEOUT,
+    if config.proxy_url.is_none() && host(config).parse::<IpAddr>().is_ok() {
+        HANDSHAKE_TIMEOUT
+    } else {
+        CONNECT_TIMEOUT
     }
 }
 

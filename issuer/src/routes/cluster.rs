@@ -37,9 +37,10 @@ pub(super) async fn discovery(State(app): State<App>) -> Json<Discovery> {
         server_time: (app.clock)().to_rfc3339(),
         api_server: cluster.api_server.clone(),
         identity_providers: providers.collect(),
-        purposes: match cluster.has_gateway {
-            true => vec!["read".into(), "sudo".into()],
-            false => Vec::new(),
+        purposes: if cluster.has_gateway {
+            vec!["read".into(), "sudo".into()]
+        } else {
+            Vec::new()
         },
         certificate: CertificateLimits {
             max_ttl_seconds: cluster.lifetimes.certificate.as_secs(),

@@ -49,12 +49,13 @@ pub(super) async fn local_activity(
     let sent_at = headers.get(AUTH_HEADER).and_then(|value| {
         cluster.decode_with_mac::<Timestamp>(MacDomain::ReplicaRequest, value.to_str().ok()?)
     });
-    match sent_at.is_some_and(|sent_at| sent_at.abs_diff((app.clock)()) <= MAX_AUTH_AGE) {
-        true => Ok(Json((*REPLICA_ID, gateway.activity()))),
-        false => Err(Problem::new(
+    if sent_at.is_some_and(|sent_at| sent_at.abs_diff((app.clock)()) <= MAX_AUTH_AGE) {
+        Ok(Json((*REPLICA_ID, gateway.activity())))
+    } else {
+        Err(Problem::new(
             Code::NotPermitted,
             "only replicas of this issuer may call this endpoint",
-        )),
+        ))
     }
 }
 

@@ -333,10 +333,14 @@ impl ActiveConnection {
                 pending::<()>().await;
             }
         };
-        let idle_timeout = || match cancel_handle.is_authenticated() {
-            _ if is_shared => PROXY_IDLE_TIMEOUT,
-            true => IDLE_TIMEOUT,
-            false => limits.header_timeout,
+        let idle_timeout = || {
+            if is_shared {
+                PROXY_IDLE_TIMEOUT
+            } else if cancel_handle.is_authenticated() {
+                IDLE_TIMEOUT
+            } else {
+                limits.header_timeout
+            }
         };
         tokio::select! {
             () = max_age => {}

@@ -113,15 +113,14 @@ pub fn approve_request(
         nonces,
         commitments,
     };
-    match completes_quorum {
-        true => pending
+    if completes_quorum {
+        pending
             .sign(&round_two)
             .map(Approval::Signed)
-            .map_err(|(_, error)| error),
-        false => {
-            let response = pending.response(None);
-            Ok(Approval::Committed(Box::new(pending), response))
-        }
+            .map_err(|(_, error)| error)
+    } else {
+        let response = pending.response(None);
+        Ok(Approval::Committed(Box::new(pending), response))
     }
 }
 

@@ -135,9 +135,10 @@ pub fn read_identities(
     let file = IdentityFile::from_buffer(file).map_err(|error| identity_error(&error))?;
     let keys = file.with_callbacks(callbacks).into_identities();
     let keys = keys.map_err(|error| identity_error(&error))?;
-    match keys.is_empty() {
-        true => Err(identity_error(&"it contains no key")),
-        false => Ok(keys.into_iter().map(|key| key as _).collect()),
+    if keys.is_empty() {
+        Err(identity_error(&"it contains no key"))
+    } else {
+        Ok(keys.into_iter().map(|key| key as _).collect())
     }
 }
 

@@ -218,9 +218,10 @@ impl Share {
             .map(Zeroizing::new);
         let key = key.ok().and_then(|key| KeyPackage::deserialize(&key).ok());
         let share = Self::new(kit, plaintext.holder, key.ok_or(ShareError::KitMismatch)?);
-        match plaintext.kit == share.kit.hash() && share.matches_kit() {
-            true => Ok(share),
-            false => Err(ShareError::KitMismatch),
+        if plaintext.kit == share.kit.hash() && share.matches_kit() {
+            Ok(share)
+        } else {
+            Err(ShareError::KitMismatch)
         }
     }
 
@@ -269,9 +270,10 @@ fn prompt_new_passphrase(
     let confirmation = prompter
         .prompt_secret("confirm the passphrase")
         .ok_or(ShareError::NoPassphrase)?;
-    match passphrase.chars().count() >= MIN_PASSPHRASE_LENGTH && *passphrase == *confirmation {
-        true => Ok(SecretString::from(mem::take(&mut *passphrase))),
-        false => Err(ShareError::BadPassphrase),
+    if passphrase.chars().count() >= MIN_PASSPHRASE_LENGTH && *passphrase == *confirmation {
+        Ok(SecretString::from(mem::take(&mut *passphrase)))
+    } else {
+        Err(ShareError::BadPassphrase)
     }
 }
 

@@ -182,9 +182,12 @@ impl CredentialRequest<'_> {
         // Skip the probe if the kubeconfig specifies a tunnel or a proxy. The probe cannot use
         // either, so it would only time out.
         let gateway_accepts = || {
-            let subject = session
-                .ca_subject()
-                .filter(|_| self.tls_server_name.or(self.proxy_url).is_none())?;
+            let has_custom_route = self.tls_server_name.is_some() || self.proxy_url.is_some();
+            if has_custom_route {
+                return None;
+            }
+
+            let subject = session.ca_subject()?;
             route::gateway_accepts(issuer, &subject, self.settings, self.paths)
         };
         if session.issuer.is_some() || session.is_for_fleet() {
@@ -202,10 +205,10 @@ impl CredentialRequest<'_> {
     /// load balancer from an API server.
     fn reaches_gateway_of(&self, session: &EmergencySession) -> bool {
         let issuer = self.settings.issuer.as_ref().map(IssuerUrl::as_str);
-        let server = self.server.and_then(server_url);
-        let Some(server) =
-            server.filter(|_| issuer.is_some_and(|issuer| session.is_for_issuer(issuer)))
-        else {
+        if !issuer.is_some_and(|issuer| session.is_for_issuer(issuer)) {
+            return false;
+        }
+        let Some(server) = self.server.and_then(server_url) else {
             return false;
         };
         let proxy = self.proxy_url.map(Into::into);

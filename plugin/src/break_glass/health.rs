@@ -150,12 +150,13 @@ impl KitHealth {
         }
         let ca_remaining = kit.validity().end - now;
         if ca_remaining < CA_EXPIRY_WARNING_PERIOD {
-            let (severity, message) = match ca_remaining.is_positive() {
-                true => (
+            let (severity, message) = if ca_remaining.is_positive() {
+                (
                     Severity::Warning,
                     format!("its CA expires in {} days", ca_remaining.whole_days()),
-                ),
-                false => (Severity::Failed, "its CA has expired".to_owned()),
+                )
+            } else {
+                (Severity::Failed, "its CA has expired".to_owned())
             };
             findings.push(finding(
                 severity,

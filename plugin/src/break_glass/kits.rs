@@ -187,9 +187,12 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Kit, BreakGlassError> {
 /// The name of a file that belongs to a kit. It includes the CA's ID, because a cluster may have
 /// several kits.
 pub fn file_name(kit: &Kit, extension: &str) -> String {
-    let sanitize = |c: char| match c.is_ascii_alphanumeric() || matches!(c, '-' | '_') {
-        true => c,
-        false => '_',
+    let sanitize = |c: char| {
+        if c.is_ascii_alphanumeric() || matches!(c, '-' | '_') {
+            c
+        } else {
+            '_'
+        }
     };
     let cluster: String = kit.payload().cluster.chars().map(sanitize).collect();
     format!("{cluster}-{}.{extension}", kit.ca_id())

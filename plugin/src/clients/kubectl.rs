@@ -37,10 +37,11 @@ pub(crate) async fn run_within(timeout: Duration, args: &[&str]) -> Result<Vec<u
         .await
         .map_err(|_| KubectlError::Timeout(timeout))?
         .map_err(KubectlError::Spawn)?;
-    match output.status.success() {
-        true => Ok(output.stdout),
-        false => Err(KubectlError::Failed(
+    if output.status.success() {
+        Ok(output.stdout)
+    } else {
+        Err(KubectlError::Failed(
             String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-        )),
+        ))
     }
 }

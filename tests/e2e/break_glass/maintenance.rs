@@ -57,9 +57,10 @@ fn drill_verifies_shares_without_granting_access() {
             output.contains("DRILL") && output.contains("gives no access"),
             "{output}"
         );
-        let output = match is_trusted {
-            true => requester.finish().expect_ok().stderr,
-            false => requester.finish().expect_refused(&[untrusted_error]).stderr,
+        let output = if is_trusted {
+            requester.finish().expect_ok().stderr
+        } else {
+            requester.finish().expect_refused(&[untrusted_error]).stderr
         };
         assert!(
             output.contains(&format!(

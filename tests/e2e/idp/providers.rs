@@ -47,9 +47,10 @@ fn start_issuer(
                 .unwrap_or(default_claim);
             // Auth0's nicknames are not unique, so use the email address.
             let claim = if claim == "nickname" { "email" } else { claim };
-            mappings[name] = match claim.starts_with("realm_access.") {
-                true => json!({"expression": format!("claims.{claim}")}),
-                false => json!({"claim": claim, "prefix": ""}),
+            mappings[name] = if claim.starts_with("realm_access.") {
+                json!({"expression": format!("claims.{claim}")})
+            } else {
+                json!({"claim": claim, "prefix": ""})
             };
         }
         if let Some(secret) = profile.get("secret") {

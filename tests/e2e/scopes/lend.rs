@@ -230,9 +230,10 @@ fn all_resources(world: &World) -> Vec<(String, Vec<String>)> {
     for version in versions {
         for resource in get(&version)["resources"].as_array().expect("a list") {
             let name = resource["name"].as_str().expect("a name");
-            let suffixes = match name.contains('/') {
-                true => vec![name.replace('/', "/x/")],
-                false => vec![name.to_owned(), format!("{name}/x")],
+            let suffixes = if name.contains('/') {
+                vec![name.replace('/', "/x/")]
+            } else {
+                vec![name.to_owned(), format!("{name}/x")]
             };
             let prefixes = ["", "/namespaces/default", "/namespaces/kube-system"];
             let prefixes = &prefixes[..if resource["namespaced"] == true { 3 } else { 1 }];

@@ -72,12 +72,13 @@ fn added_members(dir: &Path) -> BTreeSet<String> {
         .unwrap()
         .map(|entry| entry.unwrap().path())
     {
-        members.extend(match path.is_dir() {
-            true => added_members(&path),
-            false => find_all(
+        members.extend(if path.is_dir() {
+            added_members(&path)
+        } else {
+            find_all(
                 r#"(?:audit\w*|self)\.add\(\s*"(\w+)","#,
                 &fs::read_to_string(path).unwrap_or_default(),
-            ),
+            )
         });
     }
     members

@@ -70,9 +70,10 @@ pub(crate) fn prose(text: &str) -> String {
             .replace("(../../docs/", "(../")
     });
     let text = parts.collect::<Vec<_>>().join("`");
-    match text.is_empty() || text.ends_with('.') {
-        true => text,
-        false => text + ".",
+    if text.is_empty() || text.ends_with('.') {
+        text
+    } else {
+        text + "."
     }
 }
 

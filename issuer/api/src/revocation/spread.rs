@@ -50,10 +50,11 @@ impl Spread {
     /// The accounts for the other clusters and for a retry. There are none if too many were
     /// reported.
     pub fn accounts(&self) -> Vec<ReportedAccount> {
-        let reports = self
-            .reports
-            .iter()
-            .filter(|_| self.reports.len() <= MAX_SPREAD);
+        if self.reports.len() > MAX_SPREAD {
+            return Vec::new();
+        }
+
+        let reports = self.reports.iter();
         reports.map(|(_, account)| account.clone()).collect()
     }
 

@@ -154,7 +154,10 @@ impl Archive {
 pub(super) fn read_audited_hashes(path: &Path, id: &RecordingId) -> io::Result<Hashes> {
     let mut hashes = Hashes::new();
     gatepass_text::lines(File::open(path)?, |line| {
-        let Some(start) = line.find('{').filter(|_| line.contains(id.as_str())) else {
+        if !line.contains(id.as_str()) {
+            return;
+        }
+        let Some(start) = line.find('{') else {
             return;
         };
         let record: Value = serde_json::from_str(&line[start..]).unwrap_or_default();

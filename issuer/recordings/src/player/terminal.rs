@@ -206,9 +206,10 @@ pub(super) fn escape(text: &str) -> String {
 }
 
 fn push_escaped(output: &mut String, c: char) {
-    match is_control(c) && c != '\t' {
-        true => output.extend(c.escape_unicode()),
-        false => output.push(c),
+    if is_control(c) && c != '\t' {
+        output.extend(c.escape_unicode())
+    } else {
+        output.push(c)
     }
 }
 

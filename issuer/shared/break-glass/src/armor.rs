@@ -151,9 +151,10 @@ impl Reader {
     fn push_base64(&mut self, part: &str) -> Option<Result<Block, ArmorError>> {
         let base64 = self.pending_base64.get_or_insert_default();
         base64.extend(part.split(' '));
-        let json = match base64.len() > MAX_MESSAGE_SIZE {
-            true => Err(ArmorError::TooLong),
-            false => Ok(decode_complete(base64)?),
+        let json = if base64.len() > MAX_MESSAGE_SIZE {
+            Err(ArmorError::TooLong)
+        } else {
+            Ok(decode_complete(base64)?)
         };
         self.pending_base64 = None;
         let label = self.label.take();
@@ -212,9 +213,10 @@ pub fn blocks(text: &str) -> Result<Vec<Block>, ArmorError> {
             ParsedLine::Partial | ParsedLine::Other => None,
         });
     let blocks: Result<Vec<_>, _> = results.collect();
-    match reader.is_in_block() {
-        true => Err(ArmorError::Damaged),
-        false => blocks,
+    if reader.is_in_block() {
+        Err(ArmorError::Damaged)
+    } else {
+        blocks
     }
 }
 

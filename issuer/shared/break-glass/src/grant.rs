@@ -58,18 +58,17 @@ pub fn aggregate_grant(
     }
     let package = SigningPackage::new(signers.clone(), &message);
     let signature = aggregate(&package, &shares, &kit.payload().keys)?;
-    let certificate = match request.is_drill() {
-        true => None,
-        false => {
-            let der = certificate::assemble(&message, &signature_bytes(&signature))?;
-            Some(Certificate {
-                pem: certificate::pem(&der),
-                credential_id: format!(
-                    "X509SHA256={}",
-                    HEXLOWER.encode(digest(&SHA256, &der).as_ref())
-                ),
-            })
-        }
+    let certificate = if request.is_drill() {
+        None
+    } else {
+        let der = certificate::assemble(&message, &signature_bytes(&signature))?;
+        Some(Certificate {
+            pem: certificate::pem(&der),
+            credential_id: format!(
+                "X509SHA256={}",
+                HEXLOWER.encode(digest(&SHA256, &der).as_ref())
+            ),
+        })
     };
     let holders = kit.holders().filter(|(id, _)| shares.contains_key(id));
     Ok(Grant {

@@ -371,11 +371,12 @@ impl Payload {
         check_cluster(&self.cluster, self.server()?.as_ref())?;
         check_quorum(self.threshold(), &self.holders)?;
         let ids: Result<BTreeSet<_>, _> = (0..self.holders.len()).map(identifier).collect();
-        match ids.is_ok_and(|ids| ids.iter().eq(self.keys.verifying_shares().keys())) {
-            true => Ok(()),
-            false => Err(KitError::Invalid(
+        if ids.is_ok_and(|ids| ids.iter().eq(self.keys.verifying_shares().keys())) {
+            Ok(())
+        } else {
+            Err(KitError::Invalid(
                 "the kit does not have a key for each holder".into(),
-            )),
+            ))
         }
     }
 }

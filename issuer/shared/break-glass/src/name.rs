@@ -65,9 +65,10 @@ impl TryFrom<String> for Name {
         let has_valid_chars = text
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '@' | '-'));
-        match starts_alphanumeric && has_valid_chars && text.len() <= 64 {
-            true => Ok(Self(text)),
-            false => Err(NameError::Name(Escaped::new(&text))),
+        if starts_alphanumeric && has_valid_chars && text.len() <= 64 {
+            Ok(Self(text))
+        } else {
+            Err(NameError::Name(Escaped::new(&text)))
         }
     }
 }
@@ -76,9 +77,10 @@ impl TryFrom<String> for Reason {
     type Error = NameError;
 
     fn try_from(text: String) -> Result<Self, NameError> {
-        match text.len() <= 500 && is_one_line(&text) {
-            true => Ok(Self(text)),
-            false => Err(NameError::Reason(Escaped::new(&text))),
+        if text.len() <= 500 && is_one_line(&text) {
+            Ok(Self(text))
+        } else {
+            Err(NameError::Reason(Escaped::new(&text)))
         }
     }
 }

@@ -42,10 +42,11 @@ impl<T: AsRef<str>> fmt::Display for Escaped<T> {
             // A run of spaces could push the remaining text onto a new line, where it would look
             // like the program's own output.
             let is_space = plain && c.is_whitespace();
-            match plain {
-                true if is_space && after_space => {}
-                true => write!(f, "{c}")?,
-                false => write!(f, "{}", c.escape_unicode())?,
+            let is_repeated_space = is_space && after_space;
+            if !plain {
+                write!(f, "{}", c.escape_unicode())?;
+            } else if !is_repeated_space {
+                write!(f, "{c}")?;
             }
             after_space = is_space;
         }
@@ -89,9 +90,10 @@ pub fn json(text: &str) -> String {
 pub fn argument(value: &str, placeholder: &str) -> String {
     // The characters in `bare` need no quoting in any shell. Those in `special` are interpreted
     // within double quotes by at least one shell.
-    let (bare, special) = match cfg!(windows) {
-        true => ("/._-+:\\", "\"$`%“”„"),
-        false => ("/._-+:", "\"$`%!\\“”„"),
+    let (bare, special) = if cfg!(windows) {
+        ("/._-+:\\", "\"$`%“”„")
+    } else {
+        ("/._-+:", "\"$`%!\\“”„")
     };
     let is_bare = |c: char| c.is_alphanumeric() || bare.contains(c);
     let is_displayable = classify_chars(value).all(|(_, plain)| plain);

@@ -138,9 +138,10 @@ impl Probe {
         let (mut largest_accepted, mut smallest_refused) = (PRECISION_BYTES, max_bytes);
         while smallest_refused > largest_accepted + PRECISION_BYTES {
             let size = largest_accepted.midpoint(smallest_refused);
-            match self.forwards_token(size).await? {
-                true => largest_accepted = size,
-                false => smallest_refused = size,
+            if self.forwards_token(size).await? {
+                largest_accepted = size
+            } else {
+                smallest_refused = size
             }
         }
         Ok(Some(largest_accepted))
@@ -163,12 +164,11 @@ impl Probe {
         if switches_protocols(websocket).await? {
             return Ok(None);
         }
-        Ok(Some(
-            match switches_protocols(upgrade("SPDY/3.1")).await? {
-                true => Problem::WebSocketDropped,
-                false => Problem::UpgradesDropped,
-            },
-        ))
+        Ok(Some(if switches_protocols(upgrade("SPDY/3.1")).await? {
+            Problem::WebSocketDropped
+        } else {
+            Problem::UpgradesDropped
+        }))
     }
 
     async fn forwards_token(&self, bytes: usize) -> Result<bool, Error> {

@@ -70,10 +70,11 @@ impl KeyService for Client {
                     .as_ref()
                     .is_none_or(|configured| *configured == key.fingerprint)
             });
-            let point = keys
-                .pop()
-                .filter(|_| keys.is_empty())
-                .and_then(|key| key.point);
+            let point = if keys.len() == 1 {
+                keys.remove(0).point
+            } else {
+                None
+            };
             Ok(point.ok_or(format!(
                 "cannot select a signing key: set signer.agent.key to the fingerprint of one of \
                  the agent's P-256 keys: {fingerprints:?}"

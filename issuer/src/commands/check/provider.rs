@@ -268,12 +268,11 @@ impl LoginProbe<'_> {
             | "consent_required"
             | "account_selection_required" => {
                 self.check_client_auth().await?;
-                return Ok(match location.as_str().starts_with(redirect_uri) {
-                    true => "the provider accepts the client ID, redirect URI and scopes",
-                    false => {
-                        "the provider shows a page instead of redirecting, so the client ID, \
+                return Ok(if location.as_str().starts_with(redirect_uri) {
+                    "the provider accepts the client ID, redirect URI and scopes"
+                } else {
+                    "the provider shows a page instead of redirecting, so the client ID, \
                          redirect URI and scopes could not be checked. Log in once to verify them"
-                    }
                 });
             }
             "invalid_scope" | "not_allowed" => format!(

@@ -116,9 +116,10 @@ pub(super) async fn prepare(
     };
     let config = api_server::config_from_kubeconfig(kubeconfig).await?;
     let client = api_server::client(&config).map_err(|error| {
-        match error_chain(&error).contains("UnsupportedCertVersion") {
-            true => ClusterError::V1Certificate(admin_kubeconfig.to_owned()),
-            false => error.into(),
+        if error_chain(&error).contains("UnsupportedCertVersion") {
+            ClusterError::V1Certificate(admin_kubeconfig.to_owned())
+        } else {
+            error.into()
         }
     })?;
     let minor = api_server::minor_version(&client).await?;

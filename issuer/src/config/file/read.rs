@@ -41,11 +41,8 @@ impl Configuration {
         file.clone_into(&mut configuration.file);
         let is_in_pod =
             configuration.revocation.kubeconfig.is_none() && Path::new(IN_CLUSTER_CA_FILE).exists();
-        if let Some(server) = configuration
-            .cluster
-            .api_server
-            .as_mut()
-            .filter(|_| is_in_pod)
+        if let Some(server) = configuration.cluster.api_server.as_mut()
+            && is_in_pod
         {
             let cluster_ca = || PathBuf::from(IN_CLUSTER_CA_FILE).into();
             server.certificate_authority.get_or_insert_with(cluster_ca);

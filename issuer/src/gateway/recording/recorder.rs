@@ -409,10 +409,11 @@ impl Shared {
         let mut buffered_for = Duration::ZERO;
         self.state.send_modify(|state| {
             // Shorten the flush interval if events were already buffered during the last write.
-            let since = state.writing_since.take();
-            buffered_for = since
-                .filter(|_| !state.transcript.lines.is_empty())
-                .map_or(buffered_for, |since| since.elapsed());
+            if let Some(since) = state.writing_since.take()
+                && !state.transcript.lines.is_empty()
+            {
+                buffered_for = since.elapsed();
+            }
         });
         self.wait_until(|state| !state.transcript.lines.is_empty())
             .await;

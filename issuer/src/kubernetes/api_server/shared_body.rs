@@ -66,9 +66,10 @@ impl Backlog {
         self.receive(context.waker());
         let Some(chunk) = self.chunks.pop_front() else {
             self.is_client_waiting = true;
-            return match self.has_ended {
-                true => Poll::Ready(self.error.take().map(Err)),
-                false => Poll::Pending,
+            return if self.has_ended {
+                Poll::Ready(self.error.take().map(Err))
+            } else {
+                Poll::Pending
             };
         };
         // Ignore the error, which is possible once the stream has ended.

@@ -185,12 +185,13 @@ fn ignore_missing(error: kube::Error) -> Result<(), kube::Error> {
 }
 
 fn to_refusal(error: kube::Error) -> Refusal {
-    match is_missing(&error) {
-        true => Error::NotInstalled(error_message(&error).trim().to_owned()).into(),
-        false => Refusal::Internal(format!(
+    if is_missing(&error) {
+        Error::NotInstalled(error_message(&error).trim().to_owned()).into()
+    } else {
+        Refusal::Internal(format!(
             "failed to access sudo requests: {}",
             error_message(&error)
-        )),
+        ))
     }
 }
 

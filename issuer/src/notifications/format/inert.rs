@@ -54,9 +54,10 @@ impl Inert {
             _ => c.is_alphanumeric() || " ,._-+:=".contains(c),
         };
         let mut char_pairs = [' '].into_iter().chain(name.chars()).zip(name.chars());
-        match char_pairs.all(is_ordinary) {
-            true => Self(sanitize(name, MAX_LEN).into_owned()),
-            false => Self::text(name),
+        if char_pairs.all(is_ordinary) {
+            Self(sanitize(name, MAX_LEN).into_owned())
+        } else {
+            Self::text(name)
         }
     }
 

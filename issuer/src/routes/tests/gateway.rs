@@ -870,9 +870,12 @@ async fn revoking_either_session_ends_sudo() {
 async fn intercepts_only_service_account_reviews() {
     let is_allowed =
         |resource: &Value| resource["verb"] != "impersonate" || resource["resource"] == "users";
-    let review = async |Json(review): Json<Value>| match review["kind"] == "SubjectAccessReview" {
-        true => StatusCode::CREATED,
-        false => StatusCode::BAD_REQUEST,
+    let review = async |Json(review): Json<Value>| {
+        if review["kind"] == "SubjectAccessReview" {
+            StatusCode::CREATED
+        } else {
+            StatusCode::BAD_REQUEST
+        }
     };
     let fixture = GatewayFixture::with_api_routes(|_| {
         authorizing_api_server(is_allowed).route(SUBJECT_ACCESS_REVIEWS, post(review))

@@ -260,7 +260,7 @@ impl Attempts {
             attempt.rejected_login = Some(RejectedLogin {
                 at: self.now,
                 login: session.fingerprint(),
-                login_after: login_after.filter(|_| is_first),
+                login_after: if is_first { login_after } else { None },
             });
         });
     }

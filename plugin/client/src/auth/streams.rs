@@ -41,9 +41,11 @@ pub struct Lease {
 impl Lease {
     /// `None` unless the gateway requires renewals for this credential.
     pub fn from_credential(credential: &Credential, now: OffsetDateTime) -> Option<Self> {
-        let token = credential
-            .gateway_token()
-            .filter(|_| credential.requires_renewal())?;
+        if !credential.requires_renewal() {
+            return None;
+        }
+
+        let token = credential.gateway_token()?;
         let expires = now.saturating_add(credential.remaining(now));
         Some(Self {
             token: Token::new(token.to_owned()),

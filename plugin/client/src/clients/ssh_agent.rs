@@ -96,19 +96,21 @@ impl SigningTurn {
     /// agent, and is `None` for a key in the keyring. Returns immediately if it is `None`, or if
     /// called outside [`with_signing_queue`].
     pub(crate) async fn wait(fingerprint: Option<String>) -> Result<Self, AgentError> {
-        let queue = FAILED_KEYS
-            .try_with(Arc::clone)
-            .ok()
-            .filter(|_| fingerprint.is_some());
-        let mut failed_keys = queue.unwrap_or_default().lock_owned().await;
+        let queue = match fingerprint {
+            Some(_) => FAILED_KEYS.try_with(Arc::clone).unwrap_or_default(),
+            None => Arc::default(),
+        };
+        let mut failed_keys = queue.lock_owned().await;
+
         let fingerprint = fingerprint.unwrap_or_default();
         // The key counts as failed until `succeed` removes it.
-        match failed_keys.insert(fingerprint.clone()) {
-            true => Ok(Self {
+        if failed_keys.insert(fingerprint.clone()) {
+            Ok(Self {
                 failed_keys,
                 fingerprint,
-            }),
-            false => Err(AgentError::Skipped),
+            })
+        } else {
+            Err(AgentError::Skipped)
         }
     }
 

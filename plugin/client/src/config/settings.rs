@@ -441,17 +441,17 @@ fn has_desktop(env: &Environment) -> bool {
     let has_local_display = env
         .var("DISPLAY")
         .is_some_and(|display| display.starts_with(':'));
-    match cfg!(any(windows, target_os = "macos")) {
+    if cfg!(any(windows, target_os = "macos")) {
         // Over SSH, the browser would open on a screen that the user cannot see.
-        true => !is_set(&"SSH_CONNECTION") || (cfg!(unix) && is_set(&"BROWSER")),
+        !is_set(&"SSH_CONNECTION") || (cfg!(unix) && is_set(&"BROWSER"))
+    } else {
         // WSL opens the Windows browser. The VS Code terminal sets `BROWSER` to open the browser on
         // the client.
-        false => {
-            has_local_display
-                || ["WAYLAND_DISPLAY", "WSL_DISTRO_NAME", "BROWSER"]
-                    .iter()
-                    .any(is_set)
-        }
+
+        has_local_display
+            || ["WAYLAND_DISPLAY", "WSL_DISTRO_NAME", "BROWSER"]
+                .iter()
+                .any(is_set)
     }
 }
 

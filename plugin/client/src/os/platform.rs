@@ -34,7 +34,9 @@ pub fn process_ancestry() -> Vec<(u32, Vec<OsString>)> {
         return Vec::new();
     };
     let mut ancestry = Vec::new();
-    while let Some(pid) = next_pid.filter(|_| ancestry.len() < MAX_DEPTH) {
+    while let Some(pid) = next_pid
+        && ancestry.len() < MAX_DEPTH
+    {
         let command_line = ProcessRefreshKind::nothing().with_cmd(UpdateKind::Always);
         system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, command_line);
         let process = system.process(pid);
@@ -58,9 +60,10 @@ pub(crate) fn kubectl_run_time() -> Option<Duration> {
 }
 
 pub fn stdin_lines() -> Box<dyn LineInput> {
-    match io::stdin().is_terminal() {
-        true => Box::new(TerminalInput::new(io::stdin())),
-        false => piped_input(io::stdin()),
+    if io::stdin().is_terminal() {
+        Box::new(TerminalInput::new(io::stdin()))
+    } else {
+        piped_input(io::stdin())
     }
 }
 

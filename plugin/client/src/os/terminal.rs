@@ -199,18 +199,18 @@ pub(crate) fn columns() -> usize {
 /// Shows why the command failed.
 pub fn show_error(text: &str) {
     let text = escape::message(text);
-    let text = match is_in_raw_mode(io::stderr()) {
+    let text = if is_in_raw_mode(io::stderr()) {
         // k9s shows only a plugin's exit code, so draw the error directly on its screen. Write near
         // the bottom, where its tables are usually empty and are not redrawn, then restore the
         // cursor.
-        true => {
-            let lines: String = wrap_words(&text, 76)
-                .iter()
-                .map(|line| format!("\x1b[3G{line}\x1b[B"))
-                .collect();
-            format!("\x1b7\x1b[m\x1b[999H\x1b[9A{lines}\x1b8")
-        }
-        false => format!("{text}\n"),
+
+        let lines: String = wrap_words(&text, 76)
+            .iter()
+            .map(|line| format!("\x1b[3G{line}\x1b[B"))
+            .collect();
+        format!("\x1b7\x1b[m\x1b[999H\x1b[9A{lines}\x1b8")
+    } else {
+        format!("{text}\n")
     };
     let _ = io::stderr().write_all(text.as_bytes());
 }

@@ -17,9 +17,10 @@ pub fn path(path: &Path) -> String {
 /// returns JSON, which is also valid YAML.
 pub fn yaml(value: &impl Serialize) -> io::Result<String> {
     let text = serde_saphyr::to_string(value).map_err(io::Error::other)?;
-    match is_plain(&text.replace('\n', "")) {
-        true => Ok(format!("{}\n", text.trim_end_matches('\n'))),
-        false => Ok(format!("{}\n", json(&serde_json::to_string_pretty(value)?))),
+    if is_plain(&text.replace('\n', "")) {
+        Ok(format!("{}\n", text.trim_end_matches('\n')))
+    } else {
+        Ok(format!("{}\n", json(&serde_json::to_string_pretty(value)?)))
     }
 }
 

@@ -107,9 +107,10 @@ fn available_shares(
             share_files.identities.clone_from(&args.identities);
         }
     }
-    match shares.is_empty() {
-        true => Err(BreakGlassError::NoShare),
-        false => Ok(shares),
+    if shares.is_empty() {
+        Err(BreakGlassError::NoShare)
+    } else {
+        Ok(shares)
     }
 }
 

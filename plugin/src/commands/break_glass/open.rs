@@ -233,11 +233,12 @@ fn probe<'a>(
 fn parse_reason(input: &str) -> Result<Reason, BreakGlassError> {
     // Collapse repeated spaces, and trim leading and trailing ones.
     let words: Vec<_> = input.split(' ').filter(|word| !word.is_empty()).collect();
-    match words.is_empty() {
-        true => Err(BreakGlassError::Usage(
+    if words.is_empty() {
+        Err(BreakGlassError::Usage(
             "--reason is empty: give a reason, such as 'IdP down, ticket 4711'".into(),
-        )),
-        false => Ok(Reason::try_from(words.join(" "))?),
+        ))
+    } else {
+        Ok(Reason::try_from(words.join(" "))?)
     }
 }
 
@@ -261,9 +262,10 @@ fn clock_offset(route: &Route, ctx: &BreakGlassContext<'_>) -> Duration {
         ));
     }
     // Ignore a small offset, because the `Date` header has a resolution of one second.
-    match offset.abs() < Duration::seconds(2) {
-        true => Duration::ZERO,
-        false => offset,
+    if offset.abs() < Duration::seconds(2) {
+        Duration::ZERO
+    } else {
+        offset
     }
 }
 
@@ -448,9 +450,10 @@ fn read_response(
         _ => None,
     };
     if let Some(question) = question {
-        match ctx.terminal.prompt_yes_no(&question)? {
-            true => result = ceremony.replace_response(&response),
-            false => return Ok(()),
+        if ctx.terminal.prompt_yes_no(&question)? {
+            result = ceremony.replace_response(&response)
+        } else {
+            return Ok(());
         }
     }
     if let Err(error) = result {
@@ -464,10 +467,7 @@ fn read_response(
 /// The prefix for the instructions in a drill, so that a drill and a real emergency cannot be
 /// confused.
 pub(super) fn drill_banner(request: &Request) -> &'static str {
-    match request.is_drill() {
-        true => "DRILL: ",
-        false => "",
-    }
+    if request.is_drill() { "DRILL: " } else { "" }
 }
 
 /// Prints a message that must be sent to other participants.

@@ -233,9 +233,10 @@ async fn find_binding(context: &str) -> Result<Option<String>, KubectlError> {
         for binding in items(&list["items"]).filter(|binding| binds_group(binding)) {
             let role = binding["roleRef"]["name"].as_str().unwrap_or_default();
             let namespace = binding["metadata"]["namespace"].as_str();
-            let path = match namespace.filter(|_| binding["roleRef"]["kind"] == "Role") {
-                Some(namespace) => vec!["namespaces", namespace, "roles", role],
-                None => vec!["clusterroles", role],
+            let is_namespaced = binding["roleRef"]["kind"] == "Role";
+            let path = match namespace {
+                Some(namespace) if is_namespaced => vec!["namespaces", namespace, "roles", role],
+                _ => vec!["clusterroles", role],
             };
             let has_rules = match get(context, &path).await {
                 Err(error) if Failure::classify(&error) == Failure::NotFound => false,

@@ -26,8 +26,9 @@ pub(super) fn report(
         report.add(&path.display().to_string(), &read_log(path)?, &kits);
     }
     write!(out, "{report}").map_err(BreakGlassError::Output)?;
-    match report.findings().is_empty() {
-        true => Ok(()),
-        false => Err(BreakGlassError::SuspiciousLog),
+    if report.findings().is_empty() {
+        Ok(())
+    } else {
+        Err(BreakGlassError::SuspiciousLog)
     }
 }

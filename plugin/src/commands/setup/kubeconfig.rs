@@ -403,9 +403,10 @@ pub(super) fn allow_plugin(kuberc: &mut Value, program: &str) {
         return;
     };
     // The field is `name` in Kubernetes 1.35 and `command` in later versions.
-    let key = match allowlist.iter().any(|entry| entry.get("name").is_some()) {
-        true => "name",
-        false => "command",
+    let key = if allowlist.iter().any(|entry| entry.get("name").is_some()) {
+        "name"
+    } else {
+        "command"
     };
     if !allowlist
         .iter()

@@ -117,11 +117,12 @@ impl YamlFile {
         }
         // Check for concurrent changes last, because the confirmation prompt may have been open for
         // minutes.
-        match document::read_if_exists(&path)? == self.original_text {
-            true => Ok(Prepared { path, text, file }),
-            false => Err(io::Error::other(
+        if document::read_if_exists(&path)? == self.original_text {
+            Ok(Prepared { path, text, file })
+        } else {
+            Err(io::Error::other(
                 "another program changed the file while setup was running; try again",
-            )),
+            ))
         }
     }
 }

@@ -365,9 +365,10 @@ async fn requires_email_verified_from_entra() {
         );
         request.token = Some(OTHER_IDP.sign("ES256", &request.claims));
         let response = issuer.exchange(&request).await;
-        match is_issued {
-            true => assert_eq!(response.assert_issued()["username"], "idp:a@example.com"),
-            false => response.assert_refused(403, "claim_rule_failed"),
+        if is_issued {
+            assert_eq!(response.assert_issued()["username"], "idp:a@example.com")
+        } else {
+            response.assert_refused(403, "claim_rule_failed")
         }
     }
 }

@@ -218,9 +218,10 @@ async fn request_github_token(
             }
             Err(error) => (unreachable(&error), !error.is_unknown_ca()),
         };
-        match delays.next().filter(|_| is_transient) {
-            Some(delay) => tokio::time::sleep(Duration::from_millis(delay)).await,
-            None => return Err(error),
+
+        match delays.next() {
+            Some(delay) if is_transient => tokio::time::sleep(Duration::from_millis(delay)).await,
+            _ => return Err(error),
         }
     }
 }

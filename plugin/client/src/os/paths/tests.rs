@@ -13,9 +13,10 @@ fn paths(vars: &[(&str, &str)]) -> Result<Paths, PathsError> {
 
 /// Converts a Unix-style path for this platform. On Windows, an absolute path needs a drive letter.
 fn native_path(path: &str) -> PathBuf {
-    match cfg!(windows) && path.starts_with('/') {
-        true => format!("C:{path}").into(),
-        false => path.into(),
+    if cfg!(windows) && path.starts_with('/') {
+        format!("C:{path}").into()
+    } else {
+        path.into()
     }
 }
 

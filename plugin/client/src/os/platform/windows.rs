@@ -217,9 +217,10 @@ impl TerminalInput {
 
 impl LineInput for TerminalInput {
     fn input(&mut self) -> &mut dyn BufRead {
-        match self.read_ahead.is_empty() {
-            true => &mut self.console,
-            false => &mut self.read_ahead,
+        if self.read_ahead.is_empty() {
+            &mut self.console
+        } else {
+            &mut self.read_ahead
         }
     }
 

@@ -205,9 +205,11 @@ impl<'a> Ownership<'a> {
     /// If this fleet wrote these settings, returns the name of their cluster in the fleet file.
     fn fleet_cluster_name<'s>(&self, settings: &'s Value) -> Option<&'s str> {
         let fleet_extension = extension(settings, EXTENSION);
-        fleet_extension["name"]
-            .as_str()
-            .filter(|_| fleet_extension["source"] == self.source)
+        if fleet_extension["source"] != self.source {
+            return None;
+        }
+
+        fleet_extension["name"].as_str()
     }
 
     /// Whether the entry does not exist, or was written by this fleet for this cluster.

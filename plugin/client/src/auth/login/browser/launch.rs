@@ -52,10 +52,11 @@ fn try_commands(commands: &str, url: &str, timeout: Duration) -> bool {
 /// Splits a command from `BROWSER` as xdg-open and Python do: the URL replaces `%s`, or is
 /// appended.
 fn split_command(command: &str, url: &str) -> Vec<String> {
-    let mut words: Vec<_> = match Path::new(command).is_file() {
+    let mut words: Vec<_> = if Path::new(command).is_file() {
         // Do not split the path of an existing file, because it may contain spaces.
-        true => vec![command.to_owned()],
-        false => command.split_whitespace().map(str::to_owned).collect(),
+        vec![command.to_owned()]
+    } else {
+        command.split_whitespace().map(str::to_owned).collect()
     };
     if command.contains("%s") {
         for word in &mut words {
