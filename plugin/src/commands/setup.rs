@@ -178,8 +178,11 @@ fn show_entry(
         paths.push("none (already up to date)".into());
     }
     ctx.say(&format!(
-        "kubeconfig entry\n  context            {}\n  API server         {}\n  credentials        \
-         from {program}\n  files to write     {}",
+        "kubeconfig entry\
+         \n  context            {}\
+         \n  API server         {}\
+         \n  credentials        from {program}\
+         \n  files to write     {}",
         Escaped(context),
         Escaped(server["server"].as_str().unwrap_or_default()),
         paths.join(", ")

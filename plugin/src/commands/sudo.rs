@@ -186,9 +186,11 @@ fn announce_request(gateway: &Gateway<'_>, request: &SudoRequest) {
     // The flag has its own line, because scripts read the ID from the end of the command, and
     // plugins before cfa0cf69 reject the flag.
     gateway.context.say(&format!(
-        "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send \
-         the approvers this command:\n  kubectl gatepass approve {id}\n\
-         with this flag, unless their current context is this cluster:\n  --issuer {}{}",
+        "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send the \
+         approvers this command:\
+         \n  kubectl gatepass approve {id}\n\
+         with this flag, unless their current context is this cluster:\
+         \n  --issuer {}{}",
         Escaped(request.approvers.join(" or ")),
         argument(issuer.as_str(), "URL"),
         if request.has_page { &link } else { "" },

@@ -153,8 +153,8 @@ fn jwt_section(options: &InitArgs, discovered: &Discovered) -> Option<String> {
             .map(|line| format!("\n        {line}"))
             .collect();
         format!(
-            "\n      # The only CAs that are trusted for this provider.\n      \
-             certificateAuthority: |{lines}"
+            "\n      # The only CAs that are trusted for this provider.\
+             \n      certificateAuthority: |{lines}"
         )
     });
     let groups = options
@@ -270,15 +270,20 @@ pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line
     };
     let api_server_step = format!(
         "2. Copy the files in {dir}/apiserver to {apiserver_dir} on each control plane machine. \
-         With kubeadm, follow\n   docs/direct-mode.md. On each machine, combine the current \
-         --client-ca-file with Gatepass's CA:\n     cd {apiserver_dir_arg}\n     cat \
-         /etc/kubernetes/pki/ca.crt gatepass-*.crt >client-ca.new && mv client-ca.new \
-         client-ca.crt\n   Then set these kube-apiserver flags, and remove \
-         --authorization-mode:\n     --client-ca-file={apiserver_dir}/client-ca.crt\n     \
-         --authorization-config={apiserver_dir}/authorization.yaml{version_note}\n     \
-         --audit-policy-file={apiserver_dir}/audit-policy.yaml\n     \
-         --audit-webhook-config-file={apiserver_dir}/audit.kubeconfig\n   If the API server has an \
-         audit policy or an audit webhook, omit the flag that would replace it.\n   Then check"
+         With kubeadm, follow\
+         \n   docs/direct-mode.md. On each machine, combine the current --client-ca-file with \
+         Gatepass's CA:\
+         \n     cd {apiserver_dir_arg}\
+         \n     cat /etc/kubernetes/pki/ca.crt gatepass-*.crt >client-ca.new && mv client-ca.new \
+         client-ca.crt\
+         \n   Then set these kube-apiserver flags, and remove --authorization-mode:\
+         \n     --client-ca-file={apiserver_dir}/client-ca.crt\
+         \n     --authorization-config={apiserver_dir}/authorization.yaml{version_note}\
+         \n     --audit-policy-file={apiserver_dir}/audit-policy.yaml\
+         \n     --audit-webhook-config-file={apiserver_dir}/audit.kubeconfig\
+         \n   If the API server has an audit policy or an audit webhook, omit the flag that would \
+         replace it.\
+         \n   Then check"
     );
     let second_step = if options.gateway {
         "2. Check"
@@ -289,10 +294,12 @@ pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line
         "Wrote a configuration, keys and certificates to {dir}. Anyone with {secret_files} can act \
          as any user in the cluster.\n\
          {bindings}\n{fill_in_step}1. Start the issuer, in production with \
-         deploy/direct/gatepass-issuer.service:\n     gatepass-issuer serve --config {config_arg}\n\
-         {second_step} that all services are reachable:\n     gatepass-issuer check --online \
-         --config {config_arg}\n3. Bind your groups to RBAC roles, and send your users this \
-         command:\n     {setup_line}\n",
+         deploy/direct/gatepass-issuer.service:\
+         \n     gatepass-issuer serve --config {config_arg}\n\
+         {second_step} that all services are reachable:\
+         \n     gatepass-issuer check --online --config {config_arg}\n\
+         3. Bind your groups to RBAC roles, and send your users this command:\
+         \n     {setup_line}\n",
         secret_files = if options.gateway {
             "marker.key or issuer.kubeconfig"
         } else {

@@ -185,10 +185,11 @@ fn confirm_validity(
     };
     let not_before = format_time(not_before);
     ctx.terminal.say(&format!(
-        "\nAccording to this machine's clock, the requested certificate {problem}:\n  valid from   \
-         {not_before} UTC\n  valid until  {} UTC\n  your clock   {} UTC\n\
-         Either this machine's clock or the requester's is wrong. Check the current time on \
-         another device.",
+        "\nAccording to this machine's clock, the requested certificate {problem}:\
+         \n  valid from   {not_before} UTC\
+         \n  valid until  {} UTC\
+         \n  your clock   {} UTC\nEither this machine's clock or the requester's is wrong. Check \
+         the current time on another device.",
         format_time(not_after),
         format_time(now)
     ));

@@ -138,8 +138,9 @@ pub(super) fn open(
     }
 
     terminal.say(&format!(
-        "\nEmergency session started: you are {USER_PREFIX}{requester} until {} UTC.\n  credential \
-         ID   {}\n  when done       kubectl gatepass break-glass close{}",
+        "\nEmergency session started: you are {USER_PREFIX}{requester} until {} UTC.\
+         \n  credential ID   {}\
+         \n  when done       kubectl gatepass break-glass close{}",
         format_time(session.not_after),
         certificate.credential_id,
         if session.is_for_fleet() {

@@ -38,8 +38,9 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<Tokens, Error> {
     let qr = qr.and_then(|url| qr_code(url.secret(), terminal::columns()));
     input.stage.set(Stage::AfterPrompt);
     input.context.say(&format!(
-        "{} with a browser on any device\n  open      {}\n  and type  {}\n\
-         {}  waiting for you to finish there; the code is valid for {} s",
+        "{} with a browser on any device\
+         \n  open      {}\
+         \n  and type  {}\n{}  waiting for you to finish there; the code is valid for {} s",
         input.title(),
         Escaped(code.verification_uri().as_str()),
         Escaped(code.user_code().secret()),

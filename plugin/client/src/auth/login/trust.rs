@@ -410,8 +410,12 @@ pub fn show_pins(ctx: &AuthContext<'_>, title: &str, trusted: &TrustedIssuer) {
     };
 
     ctx.say(&format!(
-        "{title}\n  URL                {} ({})\n  cluster            {} (id {})\n  identity \
-         provider  {} ({})\n  client id          {}\n  scopes             {}",
+        "{title}\
+         \n  URL                {} ({})\
+         \n  cluster            {} (id {})\
+         \n  identity provider  {} ({})\
+         \n  client id          {}\
+         \n  scopes             {}",
         Escaped(&trusted.url),
         describe_ca(&trusted.certificate_authority),
         Escaped(&trusted.cluster_name),
