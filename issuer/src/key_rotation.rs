@@ -273,6 +273,7 @@ impl Installation {
         let Some(action) = loaded.rotation.next_action(loaded.timing, now) else {
             return Ok(());
         };
+
         let fingerprint = loaded.fingerprint.clone()?;
         let mut snapshot = self.read().await?;
         // The action applies only to the keys that it was derived from. A replica that is behind
@@ -280,6 +281,7 @@ impl Installation {
         if fingerprint != snapshot.fingerprint {
             return Ok(());
         }
+
         let keys = match action {
             Action::Start => {
                 snapshot.check_manager()?;
@@ -298,6 +300,7 @@ impl Installation {
             }
             Action::Advance => snapshot.keys.clone().advance(now),
         };
+
         if secret::replace(&self.secrets, &snapshot.with_keys(&keys)).await? {
             tracing::info!(step = keys.rotation.step.name(), "key rotation advanced");
         }
@@ -311,6 +314,7 @@ impl Installation {
         if !step.waits_for_replicas() {
             return Ok(());
         }
+
         let pods = self
             .pods
             .list(&ListParams::default().labels(&self.selector))
@@ -323,10 +327,12 @@ impl Installation {
         if !pods.contains(&self.own_pod) {
             return Err(RotationError::NotListed(self.selector.clone()));
         }
+
         pods.retain(|pod| !snapshot.is_loaded_by(pod));
         if pods.is_empty() {
             return Ok(());
         }
+
         let step = step.name();
         Err(RotationError::Waiting { step, pods })
     }

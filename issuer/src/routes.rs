@@ -72,12 +72,14 @@ pub fn router(app: App, gateway: Option<Arc<Gateway>>) -> Router {
             .layer(Extension(Arc::clone(gateway))),
         None => routes,
     };
+
     let not_found_detail = "unknown path: this issuer serves /v1/cluster, /v1/authority, \
         /v1/certificates, /v1/sudo, /v1/logout and /v1/backchannel-logout";
     let issuer_routes = with_common_layers(with_fallbacks(routes, not_found_detail), app);
     let Some(gateway) = gateway else {
         return issuer_routes;
     };
+
     let main_runtime = Handle::current();
     Router::new().fallback_service(service_fn(move |request: Request| {
         let response = if Gateway::is_for_api_server(&request) {

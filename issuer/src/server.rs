@@ -142,10 +142,12 @@ pub async fn serve(
         connections: JoinSet::new(),
         eviction_queue: VecDeque::new(),
     };
+
     tokio::select! {
         () = shutdown => {}
         () = acceptor.run(&listener) => {}
     }
+
     // Drain the kernel's accept queue first. Closing the listener would reset the connections in
     // it.
     while let Ok(Ok((stream, remote))) =
@@ -157,6 +159,7 @@ pub async fn serve(
         acceptor.spawn_connection(stream, remote, slot);
     }
     drop(listener);
+
     stop_sender.send_replace(true);
     let all_closed = async { while acceptor.connections.join_next().await.is_some() {} };
     if tokio::time::timeout(limits.shutdown_timeout, all_closed)
@@ -230,6 +233,7 @@ impl Acceptor {
         }
         self.eviction_queue
             .push_back((Instant::now(), cancel_handle.clone()));
+
         let handler = self.handler.clone();
         let remote = proxies::canonical(remote);
         self.workers.spawn(&mut self.connections, async move {
@@ -240,6 +244,7 @@ impl Acceptor {
                 Err(error) => tracing::warn!(%remote, %error, "failed to accept a connection"),
             }
         });
+
         while self.connections.try_join_next().is_some() {}
     }
 }

@@ -34,12 +34,14 @@ impl<'a> Marker<'a> {
             fields.next()?,
             fields.next()?,
         );
+
         let marker = Self {
             session,
             login_time: login_time.parse().ok()?,
             not_after: not_after.parse().ok()?,
             tag,
         };
+
         let is_valid_tag =
             tag.len() == TAG_LEN && tag.bytes().all(|b| matches!(b, b'a'..=b'z' | b'2'..=b'7'));
         // The marker must round-trip. This rejects a plus sign, a leading zero and a fifth field.

@@ -93,6 +93,7 @@ fn describe_pod_stream(path: &str) -> Option<String> {
     else {
         return None;
     };
+
     let label = match subresource {
         "exec" | "attach" => "shell in",
         "log" => "log of",

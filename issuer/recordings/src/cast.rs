@@ -167,6 +167,7 @@ impl Entry {
 pub fn decode(lines: &[u8]) -> Option<Vec<Entry>> {
     let mut entries = Vec::new();
     let mut events = serde_json::Deserializer::from_slice(lines).into_iter::<Event>();
+
     while let Some(event) = events.next() {
         let mut event = event.ok()?;
         let is_stderr = event.1 == Kind::Stderr;
@@ -193,6 +194,7 @@ pub fn decode(lines: &[u8]) -> Option<Vec<Entry>> {
         };
         entries.push(Entry(time, content));
     }
+
     (!entries.is_empty()).then_some(entries)
 }
 
@@ -201,6 +203,7 @@ pub fn write_data(lines: &mut Vec<u8>, time: f64, stream: StdStream, bytes: &[u8
     if stream == StdStream::Stderr {
         write_line(lines, &(time, Kind::Stderr, ""));
     }
+
     let text = str::from_utf8(bytes)
         .ok()
         .filter(|_| !is_smaller_in_base64(bytes));
@@ -214,6 +217,7 @@ pub fn write_data(lines: &mut Vec<u8>, time: f64, stream: StdStream, bytes: &[u8
         BASE64.encode_mut(bytes, &mut lines[start..]);
         lines.extend(suffix);
     }
+
     write_line(lines, &(time, stream.kind(), text.unwrap_or("\u{fffd}")));
 }
 

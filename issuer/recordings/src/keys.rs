@@ -89,6 +89,7 @@ impl Identities {
             self.0.push(Box::new(key));
             return Ok(());
         }
+
         let keys = IdentityFile::from_buffer(contents.as_bytes()).ok();
         let keys = keys.and_then(|file| file.into_identities().ok());
         let keys = keys.filter(|keys| !keys.is_empty()).ok_or_else(|| {
@@ -97,6 +98,7 @@ impl Identities {
                  an encrypted file, use --identity <(age --decrypt FILE)",
             )
         })?;
+
         self.0.extend(keys.into_iter().map(|key| key as _));
         Ok(())
     }

@@ -147,6 +147,7 @@ async fn list(
 ) -> Result<(), RecordingsError> {
     let found = search.run(console.err).await?;
     let sessions = &found.sessions;
+
     match format {
         ListFormat::Json => writeln!(console.out, "{}", terminal::json(sessions))?,
         ListFormat::Table if !sessions.is_empty() => {
@@ -158,6 +159,7 @@ async fn list(
         ListFormat::Table => {}
     }
     console.out.flush()?;
+
     let mut incomplete = found.unreadable;
     for session in sessions
         .iter()
@@ -171,6 +173,7 @@ async fn list(
         )?;
         incomplete += 1;
     }
+
     if found.has_more {
         let count = sessions.len();
         writeln!(
@@ -178,6 +181,7 @@ async fn list(
             "Only the newest {count} sessions are listed. Use --limit 0 to list all."
         )?;
     }
+
     match incomplete {
         0 => Ok(()),
         count => Err(RecordingsError::Unreadable(count)),
@@ -220,6 +224,7 @@ async fn play(
 ) -> Result<(), RecordingsError> {
     let details = summary::details(&playback.header);
     writeln!(console.err, "{details}")?;
+
     let (mut sanitizer, mut last_pause_at) = (Sanitizer::for_terminal(), 0.0);
     let mut notes = TextLines::new();
     while let Some(Entry(time, content)) = playback.next().await {
@@ -242,8 +247,10 @@ async fn play(
             console.err.write_all(notes.push(&content).as_bytes())?;
         }
     }
+
     console.out.flush()?;
     console.err.write_all(notes.flush().as_bytes())?;
+
     // Print the details again, because the replayed output may have overwritten them.
     if console.is_terminal {
         write!(console.err, "{RESET}\n{details}")?;

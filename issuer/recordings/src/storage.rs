@@ -89,10 +89,12 @@ impl FromStr for Location {
         if !text.is_empty() && !text.contains(':') || text.starts_with(['/', '.']) {
             return Ok(Self::Directory(text.into()));
         }
+
         let url = Url::parse(text)
             .ok()
             .filter(Url::has_host)
             .ok_or(SYNTAX_ERROR)?;
+
         let allowed_options: &[&str] = match url.scheme() {
             "s3" => &["endpoint", "region", "checksum_algorithm"],
             "az" => &["endpoint", "account_name"],
@@ -111,6 +113,7 @@ impl FromStr for Location {
                  account_name, and gs URLs support none. Pass credentials in environment variables",
             );
         }
+
         let is_http = |text: &str| {
             Url::parse(text).is_ok_and(|url| ["http", "https"].contains(&url.scheme()))
         };
@@ -120,6 +123,7 @@ impl FromStr for Location {
         {
             return Err("the `endpoint` parameter must be an https or http URL");
         }
+
         Ok(Self::Bucket(url))
     }
 }
@@ -281,6 +285,7 @@ impl Storage {
             });
             task.await?
         };
+
         let result = tokio::time::timeout(WRITE_TIMEOUT, write).await;
         result.map_err(|_| StorageError::Timeout)??;
         Ok(())
@@ -304,6 +309,7 @@ impl Storage {
                 result => return result.map(drop),
             }
         }
+
         let result = self.store.put(key, data).await;
         self.lacks_conditional_writes
             .store(result.is_ok(), Ordering::Relaxed);
@@ -400,6 +406,7 @@ fn bucket_client(url: &Url) -> Result<Box<dyn ObjectStore>, object_store::Error>
         max_retries: 5,
         retry_timeout: WRITE_TIMEOUT,
     };
+
     let mut options: Vec<_> = url.query_pairs().collect();
     if let Some((_, endpoint)) = url.query_pairs().find(|(name, _)| name == "endpoint") {
         options.push((
@@ -410,6 +417,7 @@ fn bucket_client(url: &Url) -> Result<Box<dyn ObjectStore>, object_store::Error>
         // would otherwise override `endpoint`.
         options.extend((url.scheme() == "s3").then(|| ("aws_endpoint_url_s3".into(), endpoint)));
     }
+
     // The builders have the same methods, but no common trait.
     macro_rules! build {
         ($builder:ty) => {{
@@ -422,6 +430,7 @@ fn bucket_client(url: &Url) -> Result<Box<dyn ObjectStore>, object_store::Error>
             Ok(Box::new(builder.build()?))
         }};
     }
+
     match url.scheme() {
         "s3" => build!(AmazonS3Builder),
         "gs" => build!(GoogleCloudStorageBuilder),

@@ -92,6 +92,7 @@ pub(crate) fn generate(
 ) -> Result<Vec<OutputFile>, GenerateError> {
     let KeySet { ca_key, verifying } = generate_key_set(now, random)?;
     let serving_ca = pki::generate_ca("gatepass-issuer serving", &[ServerAuth], now)?;
+
     // This CA's private key is never stored, so the CA can sign only the two certificates below.
     let webhook_ca = pki::generate_ca("gatepass-issuer webhooks", &[ServerAuth, ClientAuth], now)?;
     let validity = pki::ten_year_validity(now);
@@ -104,6 +105,7 @@ pub(crate) fn generate(
         validity,
     )?;
     let client = pki::issue_certificate(&webhook_ca, API_SERVER_NAME, &[], ClientAuth, validity)?;
+
     let kubeconfig = |path| {
         kubeconfig(
             &format!("https://{address}{path}"),
@@ -111,6 +113,7 @@ pub(crate) fn generate(
             &client,
         )
     };
+
     Ok(vec![
         OutputFile::public("ca.crt", verifying.ca_certificate.clone()),
         OutputFile::secret("ca.key", ca_key),

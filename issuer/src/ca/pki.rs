@@ -144,10 +144,12 @@ pub(crate) fn serving_certificate(ca: &str, key: &str, url: &Url) -> Result<PemP
     if parsed.public_key().raw != key.subject_public_key_info() {
         return Err(ServingError::KeyMismatch);
     }
+
     let validity = parsed.validity();
     let validity = [validity.not_before, validity.not_after]
         .map(|time| Timestamp::from_unix(time.timestamp()))
         .into();
+
     let ca = Issuer::from_ca_cert_der(&pem.contents.as_slice().into(), key)?;
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let hosts = [host, "localhost", "127.0.0.1", "::1"];

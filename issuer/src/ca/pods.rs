@@ -70,12 +70,14 @@ impl PodSigner {
             api: Api::all_with(self.client.clone(), &resource),
             client: self.client.clone(),
         };
+
         let (selector, mut pending) = (format!("spec.signerName={SIGNER_NAME}"), Vec::new());
         let version = requests
             .list(ListParams::default().fields(&selector), |request| {
                 pending.extend(Some(request).filter(is_pending))
             })
             .await?;
+
         let issue = async |request: DynamicObject| {
             if let Err(error) = self.issue(&request, &resource).await {
                 tracing::error!(%error, namespace = request.namespace(), name = request.name_any(), "failed to issue a pod certificate");
@@ -84,6 +86,7 @@ impl PodSigner {
         for request in pending {
             issue(request).await;
         }
+
         let mut changes = requests
             .watch(
                 &WatchParams::default()
@@ -147,6 +150,7 @@ impl PodSigner {
         );
         let [service_account, pod, node] = ["serviceAccountName", "podName", "nodeName"]
             .map(|key| spec[key].as_str().unwrap_or_default());
+
         let now = (self.clock)();
         let not_before = now - BACKDATE;
         let certificate = self.ca.sign(
@@ -155,6 +159,7 @@ impl PodSigner {
             &public_key(spec)?,
             (not_before, not_before + LIFETIME),
         )?;
+
         let mut audit_context = AuditContext::default();
         audit_context.add("namespace", &namespace);
         audit_context.add("serviceAccount", service_account);
@@ -171,6 +176,7 @@ impl PodSigner {
             gateway_request: None,
         };
         self.audit.record(&record).await?;
+
         let status = Patch::Merge(json!({
             "metadata": {"resourceVersion": request.resource_version()},
             "status": {

@@ -90,6 +90,7 @@ impl CaPublisher {
         let text = Reader::SMALL.lossy().read(&self.file)?;
         let pem = pki::extract_certificates(text.as_bytes()).ok_or(PublishError::NoCertificate)?;
         let is_pem_new = pem != self.published_pem;
+
         update(&self.secrets, &self.name, |secret| {
             let data = secret.data.get_or_insert_default();
             if is_pem_new || !data.contains_key(DATA_KEY) {
@@ -100,6 +101,7 @@ impl CaPublisher {
             }
         })
         .await?;
+
         update(&self.config_maps, &self.name, |config_map| {
             let data = config_map.data.get_or_insert_default();
             if is_pem_new || !data.contains_key(DATA_KEY) {
@@ -107,6 +109,7 @@ impl CaPublisher {
             }
         })
         .await?;
+
         self.published_pem = pem;
         Ok(())
     }

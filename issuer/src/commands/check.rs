@@ -79,10 +79,12 @@ pub async fn online(
             format!("{}{}", cluster.url, path::CALLBACK),
         )
     });
+
     let authenticators = cluster.authenticators.iter().enumerate();
     let providers = authenticators.map(|(position, authenticator)| {
         provider::check(format!("authentication.jwt[{position}]"), authenticator)
     });
+
     let (recording, signer, providers, web_login, issuer, api_server, extra, store) = tokio::join!(
         check_recording(config.recording.as_deref(), clock()),
         check_signer(&config.signer),
@@ -104,6 +106,7 @@ pub async fn online(
         extra::check(configuration, cluster),
         check_store(configuration, cluster, clock)
     );
+
     let other_results = issuer
         .into_iter()
         .chain(api_server)
@@ -147,6 +150,7 @@ async fn check_issuer(cluster: &Cluster) -> CheckResult {
         let body = http.get(url).send().await?.bytes().await?;
         Ok::<_, Box<dyn Error>>(serde_json::from_slice(&body).ok())
     };
+
     let error = match probe.await {
         Ok(Some(ClusterInfo { cluster_id, .. })) if cluster_id == cluster.id => {
             return Passed(format!("{name}: reachable"));
@@ -159,6 +163,7 @@ async fn check_issuer(cluster: &Cluster) -> CheckResult {
         }
         Err(error) => error,
     };
+
     let cause = root_cause(&*error);
     if cause.is::<rustls::Error>() {
         return Failed(format!(
@@ -190,6 +195,7 @@ async fn check_gateway(configuration: &Configuration) -> CheckResult {
         Ok(clients) => clients,
         Err(error) => return Failed(format!("gateway: {error}")),
     };
+
     let constrained_permission = [
         "impersonate:user-info",
         "authentication.k8s.io",
@@ -197,6 +203,7 @@ async fn check_gateway(configuration: &Configuration) -> CheckResult {
         "gatepass-check",
     ];
     let masters_permission = ["impersonate", "", "groups", "system:masters"];
+
     match api_server::minor_version(&impersonating_client).await {
         Err(kube::Error::Api(status)) if status.code == 403 && is_allowed(&own_client, constrained_permission).await => Failed(
             "gateway: the issuer's service account has only constrained impersonation permissions, \
@@ -263,11 +270,13 @@ async fn check_store(
         Ok(store) => store,
         Err(error) => return vec![Failed(format!("revocations: {error}"))],
     };
+
     let outcome = store
         .check()
         .await
         .map(|()| "the issuer's service account can list Revocation objects");
     let mut results = vec![check_result("revocations", outcome.map_err(Into::into))];
+
     if !configuration.sudo.is_empty() {
         let outcome = store.sudo_requests.list(None, cluster).await;
         results.push(check_result(

@@ -36,18 +36,21 @@ pub(super) fn render(
 ) -> Result<String, FleetEntryError> {
     let name = args.name.as_deref().unwrap_or(cluster_name);
     check_name(name).map_err(|error| FleetEntryError::Name(name.into(), error))?;
+
     let mut labels = BTreeMap::new();
     for (key, value) in &args.labels {
         if labels.insert(key.as_str(), value.as_str()).is_some() {
             return Err(FleetEntryError::DuplicateLabel(key.clone()));
         }
     }
+
     let entry = Entry {
         name,
         url,
         ca_hash,
         labels,
     };
+
     // Write long strings inline too; by default they would become YAML block scalars.
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
     Ok(serde_saphyr::to_string_with_options(&vec![entry], options)

@@ -351,16 +351,19 @@ fn log_configuration_warnings(configuration: &Configuration, config: &RuntimeCon
     {
         tracing::error!(%error, "notifications will fail until this is fixed");
     }
+
     if configuration.authentication.jwt.is_empty() {
         tracing::warn!(
             "no identity provider is configured: users cannot log in until you add one to \
              authentication.jwt"
         );
     }
+
     if let Some(problem) = configuration.group_prefix_conflict() {
         tracing::error!(%problem, "users may get permissions intended for another provider's \
             groups");
     }
+
     if configuration.webhooks.is_none() {
         if configuration.gateway.is_none() {
             tracing::warn!(
@@ -398,16 +401,19 @@ impl Listeners {
         let listen = &configuration.listen;
         let (clients, address) = bind("listen.address", listen.address).await?;
         let (health, health_address) = bind("listen.healthAddress", listen.health_address).await?;
+
         let (mut webhooks, mut webhooks_address) = (None, None);
         if let Some(section) = &configuration.webhooks {
             let (listener, address) = bind("webhooks.address", section.address).await?;
             (webhooks, webhooks_address) = (Some(listener), Some(tracing::field::display(address)));
         }
+
         let cluster = &configuration.cluster;
         tracing::info!(
             %address, health = %health_address, webhooks = webhooks_address, url = cluster.url, cluster = cluster.id,
             identity_providers = configuration.authentication.jwt.len(), version = env!("CARGO_PKG_VERSION"), "listening"
         );
+
         Ok(Self {
             clients,
             health,

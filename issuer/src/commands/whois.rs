@@ -76,6 +76,7 @@ pub(crate) fn whois(
     let authenticator = authenticator_for(authenticators, issuer).ok_or_else(|| {
         WhoisError::UnknownIssuer(issuer.map_or("missing".to_owned(), |url| format!("{url:?}")))
     })?;
+
     let mut report = String::new();
     let mut add_line = |name: &str, value: &str| {
         writeln!(report, "{name:<26}{}", sanitize(value, MAX_VALUE_LEN))
@@ -85,10 +86,12 @@ pub(crate) fn whois(
         let outcome = if verdict.result.is_ok() { "yes" } else { "NO" };
         add_line(&verdict.location, &format!("{outcome:<5}{}", verdict.rule));
     }
+
     let identity = match authenticator.identity(claims) {
         Ok(identity) => identity,
         Err(error) => return Ok((report, Err(error))),
     };
+
     add_line("username", identity.username());
     add_line("groups", &identity.groups().join(", "));
     add_line("uid", identity.uid());

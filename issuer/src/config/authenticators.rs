@@ -93,12 +93,14 @@ pub(super) fn build_authenticators(
             }
         }
     }
+
     let username_prefixes = providers
         .iter()
         .filter_map(|provider| provider.claim_mappings.username.prefix());
     let group_prefixes = providers
         .iter()
         .filter_map(|provider| provider.claim_mappings.groups.as_ref()?.prefix());
+
     let build = |(position, provider): (usize, &file::IdentityProvider)| {
         let key = format!("authentication.jwt[{position}]");
         let mut authenticator = build_authenticator(provider, &key)?;
@@ -173,6 +175,7 @@ fn build_authenticator(
             "must list at least one client; omit this key to use one client for each audience",
         ));
     }
+
     for (position, client) in clients.iter().enumerate() {
         let (key, id) = (format!("{key}.clients[{position}]"), &client.client_id);
         if !audiences.contains(id) {
@@ -217,6 +220,7 @@ fn build_authenticator(
             ));
         }
     }
+
     let rules = &provider.claim_validation_rules;
     // Require a rule for workload clients, because platforms such as GitHub issue ID tokens to
     // anyone.
@@ -236,6 +240,7 @@ fn build_authenticator(
             ),
         ));
     }
+
     let mapping = build_mapping(provider, key)?;
     let convert_flow = |flow| match flow {
         file::Flow::Browser => Flow::Browser,
@@ -254,6 +259,7 @@ fn build_authenticator(
             file::Binding::Off => Binding::Off,
         },
     };
+
     Ok(JwtAuthenticator {
         idp: IdentityProvider {
             issuer: provider.issuer.url.clone(),
@@ -277,6 +283,7 @@ fn build_mapping(provider: &file::IdentityProvider, key: &str) -> Result<Mapping
         name_source(claim.as_ref(), prefix.as_deref(), expression.as_ref())
             .map_err(|problem| InvalidSetting::new(format!("{key}.claimMappings.{field}"), problem))
     };
+
     let mapping = Mapping {
         rules: build_rules(&provider.claim_validation_rules, key)?,
         groups: mappings
@@ -310,6 +317,7 @@ fn build_mapping(provider: &file::IdentityProvider, key: &str) -> Result<Mapping
         never_verifies_email: is_entra(&provider.issuer.url),
         ..Mapping::new(build_source(&mappings.username, "username")?)
     };
+
     for (position, (extra, _)) in mapping.extra.iter().enumerate() {
         if mapping.extra[..position]
             .iter()
@@ -321,6 +329,7 @@ fn build_mapping(provider: &file::IdentityProvider, key: &str) -> Result<Mapping
             ));
         }
     }
+
     // Require a check of `email_verified`, because an attacker could set another user's email
     // address on their own account.
     if let NameSource::Expression(username) = &mapping.username

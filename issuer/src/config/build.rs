@@ -100,12 +100,14 @@ impl RuntimeConfig {
         } = KeyMaterial::load(config, signer.ca(), now)?;
         let (other_ca_names, other_ca_keys): (Vec<_>, Vec<_>) = other_cas.into_iter().unzip();
         let key_pair = serving_key_pair(&config.listen.tls, &config.cluster.url)?;
+
         check_settings(config)?;
         let mut cluster = build_cluster(config, &keys, hmac_keys, &key_pair, now)?;
         let other_ca_keys = other_ca_keys
             .into_iter()
             .map(|key| (key, TrustedKeys::ALWAYS));
         cluster.trust.ca_keys.extend(other_ca_keys);
+
         let client_auth = if cluster.has_gateway {
             let ca_names = config.signer.ca_names().into_iter().chain(other_ca_names);
             let kit_names = cluster.break_glass.iter().map(Kit::ca_subject);
@@ -113,16 +115,19 @@ impl RuntimeConfig {
         } else {
             ClientAuthMode::Disabled
         };
+
         let web = config
             .web
             .as_ref()
             .map(|web| web.build(&cluster.authenticators, directory));
         let (browser_auth, web) = web.transpose()?.unzip();
         cluster.browser_auth = browser_auth;
+
         let recording = config.recording.as_ref();
         let recording = recording.map(|section| section.build(directory, cluster.has_gateway));
         let notifications = config.notifications.as_ref();
         let notifications = notifications.map(|section| section.build(directory));
+
         let (tls, validity) = load_listener(config, &key_pair, client_auth, now)?;
         Ok(Self {
             recording: recording.transpose()?,
@@ -228,6 +233,7 @@ fn check_settings(config: &Configuration) -> Result<(), InvalidSetting> {
         Kubeconfig::from_yaml(&kubeconfig.text)
             .map_err(|_| InvalidSetting::new("revocation.kubeconfig", "not a valid kubeconfig"))?;
     }
+
     let has_proxy = config.listen.terminating_proxy.is_some();
     let bearer_tokens = config.gateway.map(|gateway| gateway.bearer_tokens);
     if has_proxy && bearer_tokens.is_some_and(|mode| mode != file::BearerTokens::Always) {
@@ -237,6 +243,7 @@ fn check_settings(config: &Configuration) -> Result<(), InvalidSetting> {
              gateway through such a proxy",
         ));
     }
+
     let limits = [
         ("limits.maxConnections", config.limits.max_connections),
         (
@@ -250,6 +257,7 @@ fn check_settings(config: &Configuration) -> Result<(), InvalidSetting> {
     {
         return Err(InvalidSetting::new(*key, "must be from 1 to 100000"));
     }
+
     // Require a certificate that browsers trust, because a user who dismisses a certificate warning
     // exposes the session cookie to any on-path attacker.
     let is_trusted_by_browsers = config.listen.tls.certificate.is_some() || has_proxy;
@@ -283,6 +291,7 @@ fn build_cluster(
         )?,
         None => serving_ca.clone(),
     };
+
     let api_server = match &config.cluster.api_server {
         Some(server) => Some(ApiServer {
             url: server.url.clone(),
@@ -296,6 +305,7 @@ fn build_cluster(
             certificate_authority: public_ca.clone(),
         }),
     };
+
     let authenticators = build_authenticators(&config.authentication.jwt)?;
     let with_extra = authenticators
         .iter()
@@ -306,6 +316,7 @@ fn build_cluster(
             "requires `gateway`, because client certificates cannot carry extra attributes",
         ));
     }
+
     Ok(Cluster {
         id: config.cluster.id.clone(),
         name: config.cluster.name.clone(),
@@ -404,6 +415,7 @@ fn build_listener(
             client_auth,
         )
     };
+
     let terminating = listen.terminating_proxy.as_ref().map(|proxy| {
         build_tls(ClientAuthMode::Disabled)
             .map(|tls| TerminatingProxies::new(proxy.trusted_proxies.clone(), tls))
@@ -412,6 +424,7 @@ fn build_listener(
         .proxy_protocol
         .as_ref()
         .map(|section| section.trusted_proxies.clone());
+
     Ok(Arc::new(ListenerConfig {
         tls: build_tls(client_auth)?,
         proxy_protocol: proxy_protocol.unwrap_or_default(),
@@ -426,6 +439,7 @@ fn build_webhooks(
 ) -> Result<Webhooks, InvalidSetting> {
     let client_ca =
         ClientCa::from_pem(&webhooks.clients.ca.text).map_err(at_key("webhooks.clients.ca"))?;
+
     // Reject the CA that signs user certificates, because any logged-in user could then call the
     // webhooks.
     if client_ca.has_key(user_ca.public_key()) {
@@ -434,6 +448,7 @@ fn build_webhooks(
             "this CA also signs user certificates: use a separate CA for API servers",
         ));
     }
+
     let file::WebhookTls { certificate, key } = &webhooks.tls;
     // Every API server that can use these webhooks supports TLS 1.3.
     let tls = server_config(
@@ -442,6 +457,7 @@ fn build_webhooks(
         TlsVersion::V1_3,
         ClientAuthMode::SignedBy(client_ca),
     );
+
     Ok(Webhooks {
         tls: ListenerConfig::without_proxies(tls.map_err(at_key("webhooks.tls"))?),
         validity: ServingValidity::from_pem(&certificate.text, now)
@@ -496,6 +512,7 @@ fn build_detection_rules(audit: &file::Audit) -> Result<DetectionRules, InvalidS
             strings.iter().map(compile).collect::<Result<_, _>>()?,
         ))
     };
+
     let build_allowed_user = |(position, allowed): (usize, &file::Allowed)| {
         let key = format!("audit.allowed[{position}]");
         Ok(AllowedUser {
@@ -503,6 +520,7 @@ fn build_detection_rules(audit: &file::Audit) -> Result<DetectionRules, InvalidS
             groups: compile_all(&format!("{key}.groups"), &allowed.groups)?,
         })
     };
+
     let Expected { usernames, groups } = &audit.expected;
     let compile_optional = |key, strings: &Option<Vec<String>>| {
         strings
@@ -510,6 +528,7 @@ fn build_detection_rules(audit: &file::Audit) -> Result<DetectionRules, InvalidS
             .map(|strings| compile_all(key, strings))
             .transpose()
     };
+
     Ok(DetectionRules::new(
         audit
             .allowed

@@ -58,6 +58,7 @@ pub(super) fn from_value<T: DeserializeOwned>(mut document: Value) -> Result<T, 
         Ok(typed) => return Ok(typed),
         Err(error) => error,
     };
+
     let path = error.path().to_string();
     let Some(value) = value_at(&mut document, error.path()) else {
         return Err(error.into());
@@ -67,6 +68,7 @@ pub(super) fn from_value<T: DeserializeOwned>(mut document: Value) -> Result<T, 
         Value::Number(_) => "a number",
         _ => return Err(error.into()),
     };
+
     // Retry with the value as a string, and recommend quotes only if that fixes the error.
     *value = value.to_string().into();
     let has_same_path = |other: &Error<_>| other.path().to_string() == path;

@@ -35,10 +35,12 @@ impl Headlamp {
                 "index.html is not from a supported Headlamp version",
             ));
         }
+
         let page = page
             .replace(BASE_URL_PLACEHOLDER, "headlampBaseUrl = '/ui'")
             .replace("./", "/ui/")
             .replace("url(", "url(/ui/");
+
         let inline_scripts = page
             .split("<script>")
             .skip(1)
@@ -56,6 +58,7 @@ impl Headlamp {
              img-src 'self' data:; font-src 'self' data:; worker-src 'self' blob:; object-src \
              'none'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
         );
+
         let mut headlamp = Self {
             page,
             policy,

@@ -18,6 +18,7 @@ pub fn render_kubeconfig(cluster: &Cluster) -> Option<String> {
         "certificateAuthorityData",
         &cluster.issuer_ca,
     );
+
     let mut entry =
         json!({"server": server.url, "extensions": [{"name": EXTENSION, "extension": extension}]});
     set_base64(
@@ -25,12 +26,14 @@ pub fn render_kubeconfig(cluster: &Cluster) -> Option<String> {
         "certificate-authority-data",
         &server.certificate_authority,
     );
+
     let mut document = entries_with_issuer(&cluster.name, &entry, "kubectl-gatepass", &cluster.url);
     document["current-context"] = cluster.name.as_str().into();
     let download_source = cluster
         .download_url
         .as_deref()
         .unwrap_or("your platform team");
+
     let exec = &mut document["users"][0]["user"]["exec"];
     if server.url == cluster.url {
         // Select gateway mode with an environment variable, because a plugin before f0096f45 would
@@ -42,6 +45,7 @@ pub fn render_kubeconfig(cluster: &Cluster) -> Option<String> {
         "Get kubectl-gatepass from {download_source} and put it in a directory on your PATH."
     )
     .into();
+
     // By default, the serializer writes long strings as YAML block scalars.
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
     Some(

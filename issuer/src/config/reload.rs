@@ -158,12 +158,14 @@ impl Reloader {
                 InvalidSetting::without_key(PANIC_MESSAGE),
             ))
         });
+
         let is_settled = is_sighup || read_result == self.last_read;
         self.is_rejected &= read_result == self.last_read;
         self.last_read = read_result.clone();
         if !is_settled {
             return SETTLE_INTERVAL;
         }
+
         let now = (self.targets.clock)();
         // A rejection is logged once, and again on each SIGHUP. The configuration is retried every
         // time, because a certificate may have become valid since.
@@ -176,6 +178,7 @@ impl Reloader {
             self.update_status(|status| status.refused = true);
             tracing::error!(%error, "reload failed: the previous configuration stays active");
         }
+
         self.check_serving_certificates(now);
         POLL_INTERVAL
     }
@@ -194,6 +197,7 @@ impl Reloader {
             }
             return Ok(());
         }
+
         let reject = |problem| ConfigError::new(&new.file, problem);
         if new.cluster.id != self.active.cluster.id {
             let (old, new) = (&self.active.cluster.id, &new.cluster.id);
@@ -210,6 +214,7 @@ impl Reloader {
         {
             return Err(reject(problem));
         }
+
         // A reload cannot start or stop the gateway, so keep the `gateway` section from startup,
         // apart from `bearerTokens`. The TLS settings and the advertised API server address are
         // derived from it.
@@ -221,12 +226,14 @@ impl Reloader {
         if !self.signer.can_reload_to(&new.signer) {
             effective.signer = self.signer.reload_certificates().map_err(reject)?;
         }
+
         let config = std::panic::catch_unwind(|| RuntimeConfig::new(&effective, now))
             .unwrap_or_else(|_| Err(reject(InvalidSetting::without_key(PANIC_MESSAGE))))?;
         let jwks = JwksSources::reusing(config.cluster.idps(), &self.targets.config.load().jwks)
             .map_err(|error| reject(InvalidSetting::new("authentication.jwt", error)))?;
         self.apply(config, jwks);
         self.signer = effective.signer;
+
         let needs_restart = self.targets.startup.keys_needing_restart(&new);
         let keys = needs_restart.join(", ");
         self.active = new;
@@ -239,6 +246,7 @@ impl Reloader {
                 needs_restart,
             }
         });
+
         tracing::info!(
             identity_providers = self.active.authentication.jwt.len(),
             "reloaded"
@@ -294,6 +302,7 @@ impl Reloader {
         if validity_error.is_some() {
             self.update_status(|status| status.refused = true);
         }
+
         let expiry = || {
             validities
                 .iter()

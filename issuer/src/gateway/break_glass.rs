@@ -28,6 +28,7 @@ pub(super) fn report_use(
     {
         findings.push(Finding::KnownBadCredential);
     }
+
     let user_agent = headers
         .get(USER_AGENT)
         .and_then(|value| value.to_str().ok());
@@ -36,6 +37,7 @@ pub(super) fn report_use(
     event.user.groups = credential.identity.groups.iter().map(Into::into).collect();
     event.source_ips = vec![remote.ip().to_canonical().to_string().into()];
     event.user_agent = user_agent.unwrap_or_default().into();
+
     let analysis = Analysis {
         credential_id: &credential.credential_id,
         session: None,

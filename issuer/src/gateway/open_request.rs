@@ -231,6 +231,7 @@ impl Drop for OpenRequest {
         if let Some(reason) = self.registration.close_reason() {
             app.metrics.gateway_closed(reason);
         }
+
         let credential = &self.registration.credential;
         let is_audited = match credential.origin {
             // Under sudo, reads are audited too, because the role may allow reading Secrets.

@@ -76,6 +76,7 @@ pub(super) async fn start(
         Some(Target::IndirectShell) => None,
         Some(Target::PortForward(_)) | None => return Ok(None),
     };
+
     let settings = gateway.app.config.load().recording.clone();
     let namespace = shell.map(|shell| &*shell.pod.namespace);
     let Some(settings) =
@@ -83,10 +84,12 @@ pub(super) async fn start(
     else {
         return Ok(None);
     };
+
     let reporter = Reporter::new(gateway.app.clone(), &caller, request.uri().path());
     let Some(shell) = shell else {
         return Err(reporter.refuse(Failure::IndirectShell));
     };
+
     let registration = Arc::clone(open_request.registration());
     // Box this future, because it would otherwise increase the size of every request's future.
     let session = Box::pin(Session::start(
@@ -99,6 +102,7 @@ pub(super) async fn start(
         request,
     ))
     .await?;
+
     if let Some(session) = &session {
         open_request.mark_recorded(session.recorder.id(), session.recorder.request_id());
     }
@@ -131,6 +135,7 @@ impl Session {
             request.headers_mut().remove(UPGRADE);
             return Ok(None);
         }
+
         // Enforce the per-user and per-replica limits on recorded shells even in `bestEffort` mode.
         // Otherwise a user could open enough shells to avoid being recorded. Check them before the
         // protocol, so that kubectl's retry with SPDY fails with the same error.
@@ -146,6 +151,7 @@ impl Session {
         let reservation = reservation
             .transpose()
             .map_err(|limit| reporter.refuse(Failure::Limit(limit)))?;
+
         let (mode, now) = (settings.mode(credential), (app.clock)());
         if !handshake::restrict(request) {
             // This may be kubectl's SPDY retry after a refused WebSocket request, and kubectl shows
@@ -169,6 +175,7 @@ impl Session {
                 probe_result.map_or_else(|error| Failure::storage(&error), |()| Failure::Protocol);
             return Err(reporter.refuse(failure));
         }
+
         let tty = match shell.command {
             Some(_) => shell.tty,
             None => with_review_timeout(handshake::has_tty(api_server, shell, caller)).await?,
@@ -188,6 +195,7 @@ impl Session {
         };
         let header = Header::new(now, metadata);
         let notice = format!("Gatepass: this session is recorded ({id}).\r\n");
+
         Ok(Some(Self {
             recorder: Recorder::start(
                 settings,
@@ -217,6 +225,7 @@ impl Session {
             notice,
             accept_key,
         } = self;
+
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             recorder.abandon(response.status());
             let Some(accept_key) = accept_key else {
@@ -232,9 +241,11 @@ impl Session {
             }));
             return Ok(handshake::accept(accept_key));
         }
+
         if !handshake::is_decodable(response.headers()) {
             return Err(recorder.refuse(Failure::Protocol));
         }
+
         let upstream_io = hyper::upgrade::on(&mut response);
         connection.set_tunnel(Box::pin(async move {
             if let (Ok(client_io), Ok(upstream_io)) = tokio::join!(client_io, upstream_io) {

@@ -126,11 +126,13 @@ impl Registry {
         {
             return Err(Rejection::user_limit());
         }
+
         for group in groups.iter() {
             if group.credential.has_lost_permissions(&credential) {
                 group.close(&AccessDenied::LostPermissions);
             }
         }
+
         let index = groups
             .iter()
             .position(|group| group.has_credential(&credential));
@@ -142,6 +144,7 @@ impl Registry {
             });
             groups.len() - 1
         });
+
         let registration = Arc::new(Registration {
             credential: Arc::clone(&groups[index].credential),
             user: Arc::clone(&user),

@@ -74,6 +74,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ClosableServer<S> {
                 _ => return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into())),
             }
         }
+
         let mut limited = ReadBuf::new(buffer.initialize_unfilled_to(limit));
         ready!(Pin::new(&mut this.server).poll_read(context, &mut limited))?;
         let _unknown_framing = this.decoder.decode(limited.filled(), |_, _| {});

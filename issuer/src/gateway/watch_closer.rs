@@ -28,6 +28,7 @@ pub(super) fn explain_closing(response: Response, registration: &Arc<Registratio
     if response.status() != StatusCode::OK || !is_json_stream {
         return response;
     }
+
     response.map(|body| {
         let waiter = Arc::clone(registration);
         let mut watch = Watch {
@@ -57,6 +58,7 @@ impl Watch {
         let Some(events) = &mut self.events else {
             return Poll::Ready(None);
         };
+
         if let Some(reason) = self.registration.close_reason() {
             self.events = None;
             if !self.is_between_events {
@@ -67,6 +69,7 @@ impl Watch {
             let event = json!({"type": "ERROR", "object": status});
             return Poll::Ready(Some(Ok(format!("{event}\n").into())));
         }
+
         let chunk = events.poll_next_unpin(context);
         match &chunk {
             Poll::Ready(Some(Ok(data))) if !data.is_empty() => {

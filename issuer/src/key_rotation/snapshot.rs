@@ -41,12 +41,14 @@ impl Snapshot {
         if let Some(missing) = entries::SIGNING.into_iter().find(|name| !stored.has(name)) {
             return Err(missing);
         }
+
         let [ca_certificate, ca_key, marker_key] = entries::SIGNING.map(|name| stored.text(name));
         let fingerprint = fingerprint(&[&ca_key, &marker_key, &stored.text(entries::ROTATION)]);
         let verifying = VerifyingKeys {
             ca_certificate,
             marker_key,
         };
+
         Ok(Self {
             fingerprint,
             keys: Keys {

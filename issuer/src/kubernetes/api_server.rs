@@ -80,6 +80,7 @@ impl ApiServer {
             .with_server_name_resolver(FixedServerNameResolver::new(tls_name.clone()))
             .enable_http1()
             .wrap_connector(tcp_connector(config));
+
         let mut connector = TimeoutConnector::new(connector);
         connector.set_connect_timeout(config.connect_timeout);
         connector.set_read_timeout(config.read_timeout);
@@ -90,6 +91,7 @@ impl ApiServer {
         let connector = Arc::new(connector);
         let connector =
             service_fn(move |url: Uri| Box::pin(TimeoutConnector::clone(&connector).oneshot(url)));
+
         let mut builder = Client::builder(TokioExecutor::new());
         builder
             .pool_timer(TokioTimer::new())
@@ -100,6 +102,7 @@ impl ApiServer {
             http1: PerWorker::new(|| builder.build::<_, Body>(connector.clone())),
             http2: Http2Pool::new(config, tls, tls_name),
         });
+
         let client = service_fn(move |request: Request<Body>| {
             let pools = Arc::clone(&pools);
             async move {
@@ -113,6 +116,7 @@ impl ApiServer {
                 Ok(pools.http1.get().request(request).await?.map(Body::new))
             }
         });
+
         // The service account token is rotated while the issuer runs, and this layer reloads it.
         let client = option_layer(config.auth_layer()?).layer(client);
         let client = config.extra_headers_layer()?.layer(client);
@@ -230,6 +234,7 @@ fn tcp_connector(config: &Config) -> TcpConnector {
     connector.set_keepalive_interval(Some(KEEPALIVE_INTERVAL));
     connector.set_keepalive_retries(Some(KEEPALIVE_RETRIES));
     let connector = connector.map_response(|tcp| TokioIo::new(ReadAhead::new(tcp.into_inner())));
+
     let proxy = config.proxy_url.as_ref().and_then(|url| {
         let proxy = Matcher::builder().all(url.to_string()).build();
         proxy.intercept(&config.cluster_url)
@@ -237,6 +242,7 @@ fn tcp_connector(config: &Config) -> TcpConnector {
     let Some(proxy) = proxy else {
         return BoxCloneSyncService::new(connector.map_err(BoxError::from));
     };
+
     let url = proxy.uri().clone();
     if url
         .scheme_str()
@@ -248,6 +254,7 @@ fn tcp_connector(config: &Config) -> TcpConnector {
         }
         return BoxCloneSyncService::new(socks.map_err(BoxError::from));
     }
+
     let mut tunnel = Tunnel::new(url, connector);
     if let Some(credentials) = proxy.basic_auth() {
         tunnel = tunnel.with_auth(credentials.clone());

@@ -221,9 +221,11 @@ impl Store {
             );
         }
         retry.newest_version = list_version;
+
         if self.revocations.count() > LARGE_LIST {
             retry.delay = LONG_RETRY_INTERVAL;
         }
+
         loop {
             let started_at = (self.clock)();
             let mut pending_read = pin!(self.consistent_read());
@@ -265,6 +267,7 @@ impl Store {
     ) -> Result<(String, HashSet<String>), kube::Error> {
         let started_at = (self.clock)();
         *lock(&self.pending_writes) = Some(Vec::new());
+
         let (mut view, mut invalid_names) = (RevocationView::default(), HashSet::new());
         let mut outdated = Vec::new();
         let listing = self.resource.list(ListParams::default(), |object| {
@@ -275,6 +278,7 @@ impl Store {
             }
         });
         let version = listing.await?;
+
         // Writes also take this lock, so a concurrent write cannot be lost when the cache's
         // contents are replaced.
         let mut pending = lock(&self.pending_writes);
@@ -284,12 +288,14 @@ impl Store {
                 apply_to_view(&revocation, &mut view, &mut invalid_names);
             }
         }
+
         // Swap instead of assigning, so that the old contents are dropped after the cache's lock is
         // released.
         self.revocations
             .update(|old| std::mem::swap(old, &mut view));
         self.revocations.set_invalid_count(invalid_names.len());
         self.revocations.mark_synced(started_at);
+
         // Queue these only now, because a status must not confirm a revocation before it is in
         // effect.
         for revocation in outdated {
@@ -307,6 +313,7 @@ impl Store {
     ) -> Result<(), kube::Error> {
         let parameters = WatchParams::default().timeout(WATCH_TIMEOUT);
         let mut changes = self.resource.watch(&parameters, version).await?;
+
         while let Some(change) = changes.try_next().await? {
             let (object, exists) = match change {
                 WatchChange::Applied(object) => (object, true),

@@ -35,6 +35,7 @@ impl<'a> ChatMessage<'a> {
             Kind::Denied => "Role denied",
             Kind::BreakGlassUsed => "Break-glass access used",
         };
+
         let data = &message.data;
         let mut fields = vec![
             ("User", Inert::name(&data.user)),
@@ -44,6 +45,7 @@ impl<'a> ChatMessage<'a> {
             let value = value.filter(|value| !value.is_empty());
             fields.extend(value.map(|value| (label, Inert::name(value))));
         };
+
         let approve_url = match &data.details {
             Details::Role {
                 request,
@@ -85,6 +87,7 @@ impl<'a> ChatMessage<'a> {
                 None
             }
         };
+
         Self {
             title,
             fields,
@@ -122,10 +125,12 @@ fn teams_body(message: &ChatMessage<'_>) -> Value {
             {"type": "TextRun", "text": value.as_str()},
         ]})
     });
+
     let body: Vec<_> = [title].into_iter().chain(fields).collect();
     let review_action =
         |url| json!({"type": "Action.OpenUrl", "title": "Review the request", "url": url});
     let actions: Vec<_> = message.approve_url.into_iter().map(review_action).collect();
+
     json!({"type": "message", "attachments": [{
         "contentType": "application/vnd.microsoft.card.adaptive",
         "contentUrl": null,

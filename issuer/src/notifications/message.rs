@@ -97,6 +97,7 @@ impl Message {
                 return None;
             }
         };
+
         let (id, terms, is_pending) = (&request.id, &request.terms, kind == Kind::Requested);
         let details = Details::Role {
             request: id.clone(),
@@ -112,6 +113,7 @@ impl Message {
             approve_url: (is_pending && request.has_page)
                 .then(|| format!("{}{}{id}", cluster.url, path::APPROVE)),
         };
+
         let event_key = format!("{id} {}", request.asked);
         Some(Self::new(
             kind,

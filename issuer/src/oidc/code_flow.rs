@@ -52,6 +52,7 @@ impl CodeFlow<'_> {
         let client = self
             .client()
             .set_auth_uri(AuthUrl::from_url(self.endpoint("authorization_endpoint")?));
+
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let nonce = nonce.unwrap_or_else(|| CsrfToken::new_random().into_secret());
         let mut request = client
@@ -62,6 +63,7 @@ impl CodeFlow<'_> {
         for (name, value) in parameters {
             request = request.add_extra_param(name, value);
         }
+
         let (authorization_url, state) = request.url();
         Ok((
             authorization_url,

@@ -43,6 +43,7 @@ pub(super) async fn receive(
             "the issuer is already processing too many batches of audit events; try again",
         ));
     };
+
     let (parts, body) = request.into_parts();
     let limits = body::BodyLimits {
         media_type: "application/json",
@@ -50,6 +51,7 @@ pub(super) async fn receive(
         max_len: usize::MAX,
         timeout: BODY_TIMEOUT,
     };
+
     let (mut event_list, mut count, mut unreadable) = (EventListParser::default(), 0, 0);
     let mut on_event = |event: Option<Event<'_>>| {
         count += 1;
@@ -62,6 +64,7 @@ pub(super) async fn receive(
         event_list.feed(chunk, &mut on_event);
     })
     .await;
+
     app.metrics.audit_events(count, unreadable);
     if unreadable > 0 {
         tracing::error!(
@@ -71,6 +74,7 @@ pub(super) async fn receive(
              suspicious certificates"
         );
     }
+
     read_result?;
     match event_list.finish() {
         Ok(_) => Ok(StatusCode::OK),

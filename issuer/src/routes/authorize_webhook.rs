@@ -52,12 +52,14 @@ pub(super) async fn require_allowed_client(
             .iter()
             .any(|allowed_name| **allowed_name == *client_name.0)
     };
+
     let response = if client_name.as_ref().is_some_and(is_allowed) {
         next.run(request).await
     } else {
         let detail = "the client certificate's common name is not listed in webhooks.clients.names";
         Problem::new(Code::NotPermitted, detail).into_response()
     };
+
     if let Some(Problem { code, detail, .. }) = response.extensions().get()
         && app.may_log("API servers")
     {

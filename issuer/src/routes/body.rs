@@ -88,6 +88,7 @@ pub(super) async fn read_chunks(
     if !has_media_type(limits.media_type, headers) {
         return Err(Error::MediaType(limits.media_type));
     }
+
     let mut length = 0_usize;
     let read_all = async {
         while let Some(frame) = body.frame().await {
@@ -103,6 +104,7 @@ pub(super) async fn read_chunks(
         }
         Ok::<_, axum::Error>(())
     };
+
     match tokio::time::timeout(limits.timeout, read_all).await {
         _ if length > limits.max_len => Err(Error::TooLarge(limits.max_len)),
         Ok(Ok(())) => Ok(()),

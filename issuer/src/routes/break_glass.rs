@@ -44,6 +44,7 @@ pub(super) async fn record_evidence(
     let context = RequestContext::read(&app, request, "application/json").await?;
     let cluster = &context.config.cluster;
     let now = (app.clock)();
+
     let credential = CredentialSource::TokenOrCertificate
         .credential(&context.head.headers, &connection, cluster, now)
         .map_err(|rejection| {
@@ -52,6 +53,7 @@ pub(super) async fn record_evidence(
                 rejection.message.trim_start_matches(MESSAGE_PREFIX),
             )
         })?;
+
     let id = &credential.credential_id;
     let evidence = cluster.verify_evidence(&credential, &context.body).map_err(|error| {
         if error == EvidenceError::NotBreakGlass {
@@ -62,6 +64,7 @@ pub(super) async fn record_evidence(
         }
         Problem::new(Code::MalformedRequest, error)
     })?;
+
     if recorded
         .unexpired(now)
         .insert(id.clone(), evidence.not_after)
@@ -69,6 +72,7 @@ pub(super) async fn record_evidence(
     {
         return Ok(StatusCode::NO_CONTENT);
     }
+
     let grant = BreakGlassGrant {
         username: &credential.identity.username,
         credential_id: id,
@@ -82,6 +86,7 @@ pub(super) async fn record_evidence(
         gateway_request: Some(GatewayDetails::Granted { grant }),
         ..context.new_record(&app, Event::BreakGlassGranted, &audit_context)
     };
+
     if let Err(error) = app.audit.record(&record).await {
         recorded.unexpired(now).remove(id);
         return Err(Problem::new(Code::AuditUnavailable, error));

@@ -30,6 +30,7 @@ pub(super) async fn discovery(State(app): State<App>) -> Json<Discovery> {
                 max_token_age_seconds: idp.max_token_age.as_secs(),
             })
         });
+
     let info = ClusterInfo {
         cluster_id: cluster.id.clone(),
         name: cluster.name.clone(),
@@ -49,6 +50,7 @@ pub(super) async fn discovery(State(app): State<App>) -> Json<Discovery> {
             max_seconds: cluster.lifetimes.session.as_secs(),
         },
     };
+
     let gateway_auth = cluster.has_gateway.then(|| {
         let mut gateway = Authentication::new(true, cluster.bearer_tokens);
         gateway.requires_renewal = cluster.renewal_grace.is_some();

@@ -110,9 +110,11 @@ async fn serve_readiness(State(health): State<Health>) -> Response {
     if providers_without_keys.is_empty() {
         health.is_new_installation.store(false, Ordering::Relaxed);
     }
+
     let waits_for_providers =
         health.is_new_installation.load(Ordering::Relaxed) && active.cluster.break_glass.is_empty();
     let ready = health.readiness.is_ready() && is_cache_usable && !waits_for_providers;
+
     let status = if ready {
         StatusCode::OK
     } else {

@@ -21,11 +21,13 @@ pub(super) async fn landing_page(State(app): State<App>) -> Response {
             r#"<p class="actions">{dashboard_link}<a class="button plain" href="/v1/people">Active users</a></p>"#
         )
     });
+
     let name = text(&cluster.name);
     let download_hint = match &cluster.download_url {
         Some(url) => format!("<a href=\"{}\">Download it</a>", text(url)),
         None => "Get it from your platform team".into(),
     };
+
     // Never show a private CA's hash here. A user who bypasses the browser's certificate warning
     // may be reading an attacker's page, so users must not learn to copy the hash from this page.
     let setup_instructions = match &cluster.issuer_ca {
@@ -40,6 +42,7 @@ pub(super) async fn landing_page(State(app): State<App>) -> Response {
             text(&setup_line(&cluster.url, None))
         ),
     };
+
     let body = format!(
         include_str!("page.html"),
         name = name,
@@ -77,6 +80,7 @@ impl Notice {
             message,
             links,
         } = self;
+
         let mut message = text(
             message
                 .trim_start_matches(MESSAGE_PREFIX)
@@ -85,6 +89,7 @@ impl Notice {
         if let Some(first) = message.get_mut(..1) {
             first.make_ascii_uppercase();
         }
+
         let help = request_id.map_or(String::new(), |id| {
             format!(r#"<p class="soft">If you need help, send this request ID to your platform team: <code>{id}</code></p>"#)
         });

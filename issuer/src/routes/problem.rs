@@ -103,11 +103,13 @@ pub(super) async fn finish_response(
         Err(_) => "unknown".into(),
     };
     request.extensions_mut().insert(RequestId(id.clone()));
+
     let (method, path) = (request.method().clone(), request.uri().path().to_owned());
     let mut response = next.run(request).await;
     tracing::debug!(
         request_id = id, %method, path = %sanitize(&path, 128), status = response.status().as_u16(), "request completed"
     );
+
     if let Some(notice) = response.extensions_mut().remove::<Notice>() {
         let is_refusal = !response.status().is_success();
         // The page shows the request ID, so log it for the operator to find. The log line is
@@ -121,6 +123,7 @@ pub(super) async fn finish_response(
         response.headers_mut().extend(page.headers);
         *response.body_mut() = body;
     }
+
     if let Some(problem) = response.extensions_mut().remove::<Problem>() {
         let document = problem.into_document(id, (app.clock)());
         *response.body_mut() = Body::from(serde_json::to_vec(&document).unwrap_or_default());
@@ -131,6 +134,7 @@ pub(super) async fn finish_response(
             HeaderValue::from_static(PROBLEM_MEDIA_TYPE),
         );
     }
+
     let headers = response.headers_mut();
     headers
         .entry(header::CACHE_CONTROL)

@@ -30,6 +30,7 @@ pub(super) async fn renew_everywhere(
     let context = RequestContext::read(&app, request, MEDIA_TYPE).await?;
     let (renewal, mut response) = apply(&app, &gateway, &context)?;
     let cluster = Arc::clone(&context.config.cluster);
+
     // Forward only the token, without any padding that the client has added.
     drop(context);
     let body = serde_json::to_vec(&renewal).expect("a request is plain JSON");
@@ -38,6 +39,7 @@ pub(super) async fn renew_everywhere(
             .header(CONTENT_TYPE, MEDIA_TYPE)
             .body(body.clone())
     };
+
     let (mut counts, missing) = call_all::<usize>(&cluster, forwarded).await;
     if !missing.is_empty() && app.may_log("missed renewal") {
         tracing::warn!(
@@ -46,6 +48,7 @@ pub(super) async fn renew_everywhere(
              are closed"
         );
     }
+
     counts.insert(*REPLICA_ID, response.open_requests);
     response.open_requests = counts.values().sum();
     response.missing_replicas = missing.len();
@@ -73,6 +76,7 @@ fn apply(
     let grace = cluster
         .renewal_grace
         .ok_or_else(|| Problem::new(Code::NotFound, "this gateway does not require renewals"))?;
+
     // Discard the parser's error, which could quote the token.
     let request: RenewalRequest = serde_json::from_slice(&context.body).map_err(|_| {
         Problem::new(
@@ -80,6 +84,7 @@ fn apply(
             "the body must be a JSON object with only the member `token`",
         )
     })?;
+
     let renewal = cluster.authenticate_renewal(
         request.token.expose(),
         grace,
@@ -91,6 +96,7 @@ fn apply(
         AccessDenied::Revoked { .. } => Problem::new(Code::Revoked, denied),
         _ => Problem::new(Code::NotPermitted, denied),
     })?;
+
     let mut response = RenewalResponse::default();
     response.open_requests = gateway.renew(&renewal);
     response.grace_seconds = grace.as_secs().try_into().unwrap_or(u32::MAX);

@@ -91,10 +91,12 @@ pub(super) async fn call_all<T: DeserializeOwned>(
             Err(error) => missing.push(format!("{name}: {error}")),
         }
     }
+
     let calls: Vec<_> = addresses
         .iter()
         .map(|address| call(*address, cluster, request()))
         .collect();
+
     let mut responses = BTreeMap::new();
     for (address, response) in addresses.iter().zip(join_all(calls).await) {
         match response {
@@ -141,6 +143,7 @@ fn merge(replicas: impl Iterator<Item = Activity>) -> Activity {
             sessions.insert(key, entry);
         }
     }
+
     refused.sort_by(|a, b| b.time.cmp(&a.time));
     refused.dedup_by(|a, b| (&a.user, &a.why) == (&b.user, &b.why));
     Activity {

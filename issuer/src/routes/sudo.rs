@@ -57,6 +57,7 @@ pub(super) async fn wait(
 ) -> Result<Json<SudoRequest>, Problem> {
     let context = RequestContext::read(&app, request, "application/json").await?;
     let (requests, cluster) = (&app.store.sudo_requests, &context.config.cluster);
+
     let wait_and_reread = async {
         let body = strict_json::parse_object(&context.body).unwrap_or_default();
         let ticket = body
@@ -75,6 +76,7 @@ pub(super) async fn wait(
         }
         to_api_request(&app, cluster, &requests.get(&id, cluster).await?.request)
     };
+
     wait_and_reread.await.map(Json).map_err(|refusal| {
         context.refuse(&app, Event::SudoRefused, &AuditContext::default(), refusal)
     })
@@ -94,6 +96,7 @@ async fn perform_action(
         },
     );
     let (participant, action) = verification.await?;
+
     let handler = SudoHandler {
         app,
         context,
@@ -128,6 +131,7 @@ impl<'a> SudoHandler<'a> {
         let step = self.participant.request_role(parameters, now)?;
         let (NextStep::Store(request) | NextStep::Confirm(request, _)) = &step;
         audit_context.add_sudo_request(&request.id(), request.terms());
+
         // Check for a duplicate and the daily limit even if the user has yet to confirm the request
         // by logging in again, so that they do not log in only to be refused.
         let previous_requests = requests.list(Some(request.requester()), cluster).await?;
@@ -137,6 +141,7 @@ impl<'a> SudoHandler<'a> {
         {
             return self.to_api(duplicate);
         }
+
         if previous_requests
             .iter()
             .filter(|previous| previous.requested_at() > now - DAY)
@@ -145,6 +150,7 @@ impl<'a> SudoHandler<'a> {
         {
             return Err(Error::DailyLimit(MAX_DAILY_REQUESTS).into());
         }
+
         match step {
             NextStep::Confirm(request, login_parameters) => Ok(SudoRequest {
                 login: login_parameters,

@@ -186,11 +186,13 @@ impl Connection {
         {
             return Ok(Arc::clone(credential));
         }
+
         let credential = Arc::new(match (token, &self.state.certificate) {
             (Some(token), _) => cluster.authenticate_token(token)?,
             (None, Some(certificate)) => cluster.authenticate_certificate(&certificate.der)?,
             (None, None) => return Err(CredentialError::Missing),
         });
+
         *cache = Some((
             Arc::downgrade(cluster),
             token.map(str::to_owned),

@@ -102,6 +102,7 @@ impl ConnectionHandler {
     ) {
         let _unsupported = stream.set_nodelay(true);
         let _unsupported = enable_tcp_keepalive(&stream);
+
         let Some(config) = self.tls.as_ref().map(|tls| tls.load_full()) else {
             let peer = Peer {
                 address: remote,
@@ -111,6 +112,7 @@ impl ConnectionHandler {
             let connection = Connection::new(None, Some(slot), cancel_handle);
             return self.into_active(peer, connection).serve_http(stream).await;
         };
+
         // Box the handshake and its stream. Otherwise each would add its size to this future for
         // the connection's lifetime.
         let handshake = Box::pin(handshake(stream, remote, config));
@@ -122,6 +124,7 @@ impl ConnectionHandler {
             },
             () = cancel_handle.cancelled() => return,
         };
+
         let certificate = client_certificate(&stream).and_then(ClientCertificate::parse);
         let connection = Connection::new(certificate, Some(slot), cancel_handle);
         self.into_active(peer, connection).serve_http(stream).await;
@@ -152,12 +155,14 @@ async fn handshake(
     } else {
         proxy_protocol::warn_if_present(&stream, remote).await;
     }
+
     let proxy = config.terminating_proxy(remote);
     let tls = TlsAcceptor::from(Arc::clone(proxy.map_or(&config.tls, |proxy| &proxy.tls)));
     let stream = tls.accept(stream).await;
     let stream = stream
         .inspect_err(|error| tracing::debug!(%remote, %error, "TLS handshake failed"))
         .ok()?;
+
     let peer = Peer {
         address: remote,
         is_terminating_proxy: proxy.is_some(),
@@ -201,6 +206,7 @@ impl ActiveConnection {
         let http = self.http_settings();
         let mut http_connection =
             pin!(http.serve_connection_with_upgrades(TokioIo::new(stream), service));
+
         // `FuturesUnordered` gives this future its own waker, so it is not polled for each frame on
         // the connection.
         let mut drain = FuturesUnordered::from_iter([self.until_drain_starts()]);
@@ -224,6 +230,7 @@ impl ActiveConnection {
         if let Err(error) = result {
             return tracing::debug!(%remote, %error, "connection failed");
         }
+
         let Some(tunnel) = self.connection.tunnel().take() else {
             return;
         };
@@ -238,6 +245,7 @@ impl ActiveConnection {
         let mut http = auto::Builder::new(StreamExecutor {
             is_resettable: is_shared,
         });
+
         let header_timeout = self.handler.limits.header_timeout;
         http.http1()
             .timer(HeaderTimer(self.connection.cancel_handle().clone()))
@@ -248,6 +256,7 @@ impl ActiveConnection {
             })
             .max_headers(MAX_HEADER_COUNT)
             .max_buf_size(MAX_HEADER_BYTES);
+
         http.http2()
             .timer(TokioTimer::new())
             .keep_alive_interval(KEEP_ALIVE_INTERVAL)
@@ -256,6 +265,7 @@ impl ActiveConnection {
             .initial_connection_window_size(WINDOW_SIZE)
             .max_send_buf_size(SEND_BUFFER_SIZE)
             .max_header_list_size(MAX_HEADER_BYTES as u32);
+
         if is_shared {
             // On a shared connection, one user's stalled upload must not exhaust the flow-control
             // window, and one user's cancelled requests must not close the connection.
@@ -275,11 +285,13 @@ impl ActiveConnection {
         if self.peer.is_terminating_proxy || !self.connection.cancel_handle().is_authenticated() {
             self.connection.cancel_handle().mark_used();
         }
+
         if exceeds_header_limits(&request) {
             return Ok(finish(
                 StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE.into_response(),
             ));
         }
+
         let client = self.client_address(&request);
         let mut connection = self.connection.clone();
         if self.peer.is_terminating_proxy {
@@ -291,6 +303,7 @@ impl ActiveConnection {
         if let Some(name) = &self.peer.name {
             request.extensions_mut().insert(name.clone());
         }
+
         let is_http1 = request.version() < Version::HTTP_2;
         let mut response = self.handler.router.clone().oneshot(request).await?;
         if is_http1
@@ -327,12 +340,14 @@ impl ActiveConnection {
     async fn until_drain_starts(&self) {
         let (cancel_handle, limits) = (self.connection.cancel_handle(), self.handler.limits);
         let is_shared = self.peer.is_terminating_proxy;
+
         let max_age = async {
             sleep(limits.max_connection_age).await;
             if is_shared || cancel_handle.is_authenticated() {
                 pending::<()>().await;
             }
         };
+
         let idle_timeout = || {
             if is_shared {
                 PROXY_IDLE_TIMEOUT
@@ -342,6 +357,7 @@ impl ActiveConnection {
                 limits.header_timeout
             }
         };
+
         tokio::select! {
             () = max_age => {}
             () = cancel_handle.until_idle(idle_timeout) => {}

@@ -87,6 +87,7 @@ async fn read_version_2(
         .take(remaining_len.into())
         .read_to_end(&mut bytes)
         .await?;
+
     let header = v2::Header::try_from(&bytes[..])?;
     Ok(match (header.command, header.addresses) {
         (v2::Command::Proxy, v2::Addresses::IPv4(addresses)) => {

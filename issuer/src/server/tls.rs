@@ -160,6 +160,7 @@ impl ClientCertVerifier for AnyClientVerifier {
         let mut algorithms = schemes
             .filter(|(scheme, _)| *scheme == signature.scheme)
             .flat_map(|(_, algorithms)| *algorithms);
+
         if algorithms.any(|algorithm| {
             key.verify_signature(*algorithm, message, signature.signature())
                 .is_ok()
@@ -211,6 +212,7 @@ pub fn server_config(
         return Err(TlsError::Certificate);
     }
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| TlsError::Key)?;
+
     let versions: &[&rustls::SupportedProtocolVersion] = match min_version {
         TlsVersion::V1_2 => &[&rustls::version::TLS13, &rustls::version::TLS12],
         TlsVersion::V1_3 => &[&rustls::version::TLS13],
@@ -219,6 +221,7 @@ pub fn server_config(
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(versions)?;
     let mut protocols = vec![b"http/1.1".to_vec()];
+
     let builder = match client_auth {
         ClientAuthMode::Disabled => builder.with_no_client_auth(),
         ClientAuthMode::Any(verifier) => {
@@ -235,6 +238,7 @@ pub fn server_config(
             builder.with_client_cert_verifier(verifier)
         }
     };
+
     let mut config = builder.with_single_cert(chain, key)?;
     config.alpn_protocols = protocols;
     // Disable session resumption, so that every connection proves possession of its key.

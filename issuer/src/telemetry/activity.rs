@@ -63,6 +63,7 @@ impl ActivityTracker {
             sessions.insert(credential.session_id().to_owned(), activity);
             return;
         };
+
         activity.credential = Arc::clone(credential);
         activity.last_seen = now;
         if !activity.addresses.contains(&address) {

@@ -75,6 +75,7 @@ fn log_finding(finding: Finding, event: &Event<'_>, analysis: &Analysis<'_>, now
         .take(MAX_LIST_LEN)
         .map(|ip| sanitize_field(ip))
         .collect();
+
     tracing::warn!(
         finding = finding.name(),
         user = %sanitize(&event.user.username, MAX_NAME_LEN),

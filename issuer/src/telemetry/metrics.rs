@@ -219,50 +219,65 @@ impl Metrics {
 
     pub fn render(&self, revocations: &RevocationCache, now: Timestamp) -> String {
         let mut registry = Registry::with_prefix("gatepass");
+
         let help = "Certificate requests by outcome: `issued`, or the error code";
         registry.register("certificates", help, self.certificates.family.clone());
+
         let help = "ID tokens that lack a mapped claim; some identity providers omit the groups \
                     claim when it is empty";
         registry.register("missing_claims", help, self.missing_claims.family.clone());
+
         let help = "Authorization webhook requests by decision";
         registry.register("authorize", help, self.decisions.family.clone());
+
         let help = "Direct mode: tests of whether the API server calls the authorization webhook, \
                     by outcome";
         registry.register("webhook_probes", help, self.webhook_probes.family.clone());
+
         let help =
             "Suspicious certificate uses by finding, counted once a day per certificate and user";
         registry.register("findings", help, self.findings.family.clone());
+
         let help = "Gateway requests by outcome: answered by the API server, refused by the \
                     issuer, or failed";
         registry.register("gateway_requests", help, self.requests.family.clone());
+
         let help = "Open requests, such as watches and shells, that the gateway closed, by reason";
         registry.register(
             "gateway_closed_requests",
             help,
             self.closed_requests.family.clone(),
         );
+
         let help = "In-flight gateway requests, including watches and shells";
         registry.register("gateway_open_requests", help, self.in_flight.clone());
+
         let help = "API server response latency in seconds, excluding long-running requests";
         registry.register("gateway_seconds", help, self.latency.clone());
+
         let help = "Audit events received from API servers";
         registry.register("audit_events", help, self.audit_events.clone());
+
         let help = "Received audit events that could not be parsed";
         registry.register(
             "audit_events_unreadable",
             help,
             self.unreadable_events.clone(),
         );
+
         let help = "The issuer's own audit records that were dropped or could not be written";
         registry.register("audit_records_lost", help, self.lost_records.clone());
+
         let help = "Webhook notifications by outcome: delivered, retried (once per attempt), or \
                     failed and lost";
         registry.register("notifications", help, self.notifications.family.clone());
+
         registry.register(
             "recordings",
             "Session recordings that were started",
             self.recordings.clone(),
         );
+
         let help = "Failures to record a shell, by outcome: the shell was refused, closed, or \
                     continued. Counts storage failures, the limit on shells per replica, and \
                     recording.maxSize";
@@ -271,20 +286,26 @@ impl Metrics {
             help,
             self.recording_failures.family.clone(),
         );
+
         let help =
             "Seconds since the client CA was created; a rotation replaces the marker key with it";
         registry.register("key_age_seconds", help, self.key_age.clone());
+
         let help =
             "1 for the step of the key rotation that this replica has loaded, and 0 for the others";
         registry.register("key_rotation_step", help, self.rotation_step.clone());
+
         let help = "Unix time at which the Secret last held keys that an emergency rotation had \
                     dropped, or 0";
         registry.register("dropped_keys_seen_seconds", help, self.write_back.clone());
+
         let count = ConstGauge::new(revocations.count() as i64);
         registry.register("revocations", "Revocations in this replica's cache", count);
+
         let problems = ConstGauge::new(revocations.invalid_count() as i64);
         let help = "Invalid revocations, which are not enforced";
         registry.register("revocation_problems", help, problems);
+
         let age = ConstGauge::new(
             revocations
                 .age(now)
@@ -293,8 +314,10 @@ impl Metrics {
         let help = "Seconds since the revocation cache was last known to be current; infinite \
                     before the first sync";
         registry.register("revocation_view_age_seconds", help, age);
+
         let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("build", "The version of the running issuer", version);
+
         let mut text = String::new();
         encode(&mut text, &registry).expect("writing to a String cannot fail");
         // Prometheus 2 compares `le` labels as strings, so `le="2.0"` would start a new series next

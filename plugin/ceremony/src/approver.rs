@@ -94,6 +94,7 @@ pub fn approve_request(
     // Building the message to sign validates the request, so an invalid request is rejected before
     // any commitment is made.
     request.message(share.kit())?;
+
     let (nonces, commitments) = round1::commit(share.key().signing_share(), rng);
     let mut signers = request.terms().signers.clone();
     if signers
@@ -102,6 +103,7 @@ pub fn approve_request(
     {
         return Err(ApprovalError::AlreadyApproved(share.holder().clone()));
     }
+
     let round_two = RoundTwo {
         request: request.hash(),
         signers,
@@ -113,6 +115,7 @@ pub fn approve_request(
         nonces,
         commitments,
     };
+
     if completes_quorum {
         pending
             .sign(&round_two)

@@ -116,6 +116,7 @@ pub fn read_identities(
     };
     let callbacks = PrompterCallbacks(Arc::clone(prompter));
     let reader = ArmoredReader::new(Cursor::new(file.to_vec()));
+
     if let Ok(Some(key)) = encrypted::Identity::from_buffer(
         reader,
         Some(name.into()),
@@ -124,6 +125,7 @@ pub fn read_identities(
     ) {
         return Ok(vec![Box::new(key)]);
     }
+
     if let Ok(key) = age::ssh::Identity::from_buffer(file, Some(name.into())) {
         if let age::ssh::Identity::Unsupported(reason) = &key {
             return Err(identity_error(&fmt::from_fn(|f| {
@@ -132,6 +134,7 @@ pub fn read_identities(
         }
         return Ok(vec![Box::new(key.with_callbacks(callbacks))]);
     }
+
     let file = IdentityFile::from_buffer(file).map_err(|error| identity_error(&error))?;
     let keys = file.with_callbacks(callbacks).into_identities();
     let keys = keys.map_err(|error| identity_error(&error))?;

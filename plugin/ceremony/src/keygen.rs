@@ -75,6 +75,7 @@ fn run_dkg(
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Result<(Vec<KeyPackage>, PublicKeyPackage), FrostError> {
     let max_signers = u16::try_from(holder_count).map_err(|_| FrostError::InvalidMaxSigners)?;
+
     let (mut round1_secrets, mut round1_packages) = (BTreeMap::new(), BTreeMap::new());
     for index in 0..holder_count {
         let own_id = identifier(index)?;
@@ -82,6 +83,7 @@ fn run_dkg(
         round1_secrets.insert(own_id, secret);
         round1_packages.insert(own_id, package);
     }
+
     let (mut round2_secrets, mut received) =
         (BTreeMap::new(), BTreeMap::<_, BTreeMap<_, _>>::new());
     for (own_id, secret) in round1_secrets {
@@ -95,6 +97,7 @@ fn run_dkg(
                 .insert(own_id, package);
         }
     }
+
     let (mut keys, mut public_package) = (Vec::new(), None);
     for (own_id, secret) in round2_secrets {
         let round2_packages = received.remove(&own_id).unwrap_or_default();
@@ -103,6 +106,7 @@ fn run_dkg(
         keys.push(key);
         public_package = Some(public_keys);
     }
+
     Ok((
         keys,
         public_package.ok_or(FrostError::IncorrectNumberOfPackages)?,

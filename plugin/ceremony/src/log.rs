@@ -50,6 +50,7 @@ impl Entry {
         let Some(kit) = kits.iter().find(|kit| kit.hash() == request.terms().kit) else {
             return Verdict::NoKit;
         };
+
         let holders = match &self.event {
             Event::Signed {
                 holder,

@@ -113,6 +113,7 @@ impl<'k> Ceremony<'k> {
             signers.insert(*share.key().identifier(), commitments);
             local_keys.push((share.key().clone(), nonces));
         }
+
         let request = Request::new(Terms {
             kit: kit.hash(),
             by: requester,
@@ -122,6 +123,7 @@ impl<'k> Ceremony<'k> {
             signers: signers.clone(),
         });
         request.message(kit)?;
+
         Ok(Self {
             kit,
             request,
@@ -146,6 +148,7 @@ impl<'k> Ceremony<'k> {
                 candidates: holders.map(|(_, name)| name.clone()).collect(),
             }
         };
+
         if self.signers.len() < threshold {
             return wait_for(self.signers.len(), &|id| !self.signers.contains_key(id));
         }
@@ -159,6 +162,7 @@ impl<'k> Ceremony<'k> {
                 signers: self.signers.clone(),
             });
         }
+
         let is_local = |id: &Identifier| self.request.terms().signers.contains_key(id);
         wait_for(self.shares.len() + self.local_keys.len(), &|id| {
             self.signers.contains_key(id) && !is_local(id) && !self.shares.contains_key(id)
@@ -176,6 +180,7 @@ impl<'k> Ceremony<'k> {
                 expected: self.request.words(),
             });
         }
+
         let id = self
             .kit
             .identifier(&response.holder)
@@ -184,6 +189,7 @@ impl<'k> Ceremony<'k> {
         if local_signers.contains_key(&id) {
             return Err(CeremonyError::LocalHolder(holder()));
         }
+
         let threshold = self.kit.threshold();
         let mut signers = self.signers.clone();
         match signers.get(&id) {
@@ -197,6 +203,7 @@ impl<'k> Ceremony<'k> {
             Some(_) => return Err(CeremonyError::ConflictingResponse(holder())),
             None => return Err(CeremonyError::NotNeeded(holder())),
         }
+
         match response.share {
             Some(share) if signers.len() == threshold => {
                 let message = self.request.message(self.kit)?;
@@ -209,6 +216,7 @@ impl<'k> Ceremony<'k> {
             None if local_signers.len() + 1 < threshold => {}
             _ => return Err(CeremonyError::InvalidShare(holder())),
         }
+
         self.signers = signers;
         Ok(())
     }

@@ -159,6 +159,7 @@ impl Share {
         } else {
             age_recipients(holder_keys, prompter).map_err(encrypt_error)?
         };
+
         let encryptor = Encryptor::with_recipients(recipients.iter().map(AsRef::as_ref))
             .map_err(encrypt_error)?;
         let write = || {
@@ -167,6 +168,7 @@ impl Share {
             file.write_all(&self.plaintext())?;
             file.finish()?.finish()
         };
+
         let ciphertext = write().map_err(|error| encrypt_error(error.into()))?;
         let ciphertext = String::from_utf8(ciphertext).expect("armor is ASCII");
         Ok(format!(

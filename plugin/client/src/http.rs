@@ -98,9 +98,11 @@ impl HttpError {
 /// contains the URL's query.
 fn describe_error(error: &reqwest::Error) -> String {
     use CertificateError::{ExpiredContext, NotValidForNameContext, NotValidYetContext};
+
     if error.is_timeout() {
         return "the request timed out".into();
     }
+
     let validity_error = |preposition: &str, limit: &UnixTime, now: &UnixTime| {
         format!(
             "its certificate is valid {preposition} {}; this machine's clock says {}, so check \
@@ -109,6 +111,7 @@ fn describe_error(error: &reqwest::Error) -> String {
             format_utc(now)
         )
     };
+
     match certificate_error(error) {
         Some(ExpiredContext { time, not_after }) => validity_error("until", not_after, time),
         Some(NotValidYetContext { time, not_before }) => validity_error("from", not_before, time),
@@ -246,9 +249,11 @@ fn tls_config(trust: Trust<'_>) -> Result<ClientConfig, HttpError> {
     /// Configurations that trust the system's CAs, keyed by the additional proxy CA.
     static WITH_SYSTEM_CAS: Mutex<BTreeMap<Option<String>, ClientConfig>> =
         Mutex::new(BTreeMap::new());
+
     if trust.ca.is_some() {
         return Ok(trust.client_config()?);
     }
+
     let mut cache = WITH_SYSTEM_CAS
         .lock()
         .unwrap_or_else(PoisonError::into_inner);
@@ -256,6 +261,7 @@ fn tls_config(trust: Trust<'_>) -> Result<ClientConfig, HttpError> {
     if let Some(config) = cache.get(&key) {
         return Ok(config.clone());
     }
+
     let config = trust.client_config().map_err(|error| match error {
         tls::Error::System(_) => HttpError::NoSystemCas(error),
         error => error.into(),
@@ -312,6 +318,7 @@ impl Route {
             .or_else(|| proxy_for_url(&self.server))
             .map(Proxy::all)
             .transpose()?;
+
         let mut url = Url::parse(issuer).expect("the issuer URL was validated");
         let mut addresses = Vec::new();
         if proxy.is_none() {
@@ -320,6 +327,7 @@ impl Route {
             let _ = url.set_port(self.server.port_or_known_default());
             addresses = self.server.socket_addrs(|| None).unwrap_or_default();
         }
+
         let host = url.host_str().unwrap_or_default().to_owned();
         let new_builder = move || match &proxy {
             Some(proxy) => base_builder().no_proxy().proxy(proxy.clone()),

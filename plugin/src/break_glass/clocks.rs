@@ -23,6 +23,7 @@ pub fn reconcile(mut routes: Vec<&mut Route>, kit: &Kit, local_time: OffsetDateT
         .iter()
         .filter_map(|route| Some((&route.endpoint.url, route.time?)))
         .collect();
+
     // The majority decides, and this machine has a vote, because two servers cannot tell which of
     // them is wrong.
     let rank = |route: &Route| {
@@ -38,6 +39,7 @@ pub fn reconcile(mut routes: Vec<&mut Route>, kit: &Kit, local_time: OffsetDateT
             Reverse((time - local_time).abs()),
         ))
     };
+
     let reference = routes.iter().min_by_key(|route| Reverse(rank(route)));
     let reference = Route::clone(reference.expect("there is a route"));
     for route in &mut routes {

@@ -147,12 +147,14 @@ impl CredentialRequest<'_> {
         let Some(issuer) = self.settings.issuer.as_ref().map(IssuerUrl::as_str) else {
             return Emergency::None;
         };
+
         let (usable, unusable): (Vec<_>, Vec<_>) = open
             .iter()
             .partition(|session| self.works_at_gateway(session, issuer));
         if let Some(credential) = self.first_usable_credential(usable) {
             return Emergency::Open(credential);
         }
+
         let Some(session) = unusable
             .iter()
             .find(|session| session.is_for_issuer(issuer))
@@ -244,6 +246,7 @@ impl CredentialRequest<'_> {
         let matches_issuer = |session: &&EmergencySession| {
             issuer.is_some_and(|issuer| session.is_for_issuer(issuer.as_str()))
         };
+
         // Two clusters with different issuers may share a CA, and a session for one must not be
         // used for the other. If the server URL matches, the cluster is the same even if its issuer
         // has moved since the kit was created.
@@ -257,6 +260,7 @@ impl CredentialRequest<'_> {
             let server_ca = self.server_ca.as_ref();
             may_match && server_ca.map_or(same_server, |ca| session.is_for_server_ca(ca))
         };
+
         let cluster_sessions = open.iter().filter(matches_issuer).chain(
             open.iter()
                 .filter(|session| !matches_issuer(session) && matches_server(session)),

@@ -108,6 +108,7 @@ impl KitHealth {
                 )];
             }
         };
+
         // Each finding names its kit, because there may be several.
         let with_kit_name = |message: &str| {
             format!(
@@ -117,6 +118,7 @@ impl KitHealth {
         };
         let kit_arg = argument(&self.path.to_string_lossy(), "KIT");
         let mut findings = Vec::new();
+
         // A drill dated far in the future does not count: the requester chooses the time, and could
         // suppress the warning for years.
         let has_recent_drill = |name: &Name| {
@@ -148,6 +150,7 @@ impl KitHealth {
                 findings.push(finding(Severity::Warning, with_kit_name(&message), remedy));
             }
         }
+
         let ca_remaining = kit.validity().end - now;
         if ca_remaining < CA_EXPIRY_WARNING_PERIOD {
             let (severity, message) = if ca_remaining.is_positive() {
@@ -164,6 +167,7 @@ impl KitHealth {
                 REPLACE_KIT.into(),
             ));
         }
+
         if let Some((severity, problem)) = self.readiness.problem.clone() {
             findings.push(finding(
                 severity,

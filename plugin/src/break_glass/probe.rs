@@ -153,6 +153,7 @@ pub async fn probe(endpoint: &Endpoint, timeout: Duration) -> Result<ProbeRespon
     if !is_plain_https(server) {
         return Err(ProbeError::Url(server.clone()));
     }
+
     let escaped_url = || Escaped(server).to_string();
     let recorder = Arc::new(ClientCaRecorder::default());
     let trust = Trust::only(endpoint.ca.as_deref());
@@ -160,6 +161,7 @@ pub async fn probe(endpoint: &Endpoint, timeout: Duration) -> Result<ProbeRespon
         http::client_with_resolver(server, endpoint.route.as_ref(), trust, recorder.clone());
     let (client, base) = client
         .map_err(|error| ProbeError::Ca(escaped_url(), Escaped(error.to_string()).to_string()))?;
+
     let probe = async {
         let response = client
             .get(format!("{base}{}", path::CLUSTER))
@@ -180,6 +182,7 @@ pub async fn probe(endpoint: &Endpoint, timeout: Duration) -> Result<ProbeRespon
                 .clone(),
         })
     };
+
     let result = tokio::time::timeout(timeout, probe).await;
     let result = result.map_err(|_| ProbeError::Timeout { url: escaped_url() })?;
     result.map_err(|source| ProbeError::Unreachable {

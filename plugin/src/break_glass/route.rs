@@ -151,6 +151,7 @@ fn fleet_verdict(response: &ProbeResponse, trust: CaTrust, issuer: &str) -> Verd
         );
         return Verdict::refuses(reason, SETUP_HINT);
     }
+
     if !response.is_gateway {
         return Verdict::Refuses(Problem::no_gateway());
     }
@@ -161,6 +162,7 @@ fn fleet_verdict(response: &ProbeResponse, trust: CaTrust, issuer: &str) -> Verd
         );
         return Verdict::refuses(reason, OPT_IN);
     }
+
     gateway_verdict(trust, issuer)
 }
 
@@ -263,6 +265,7 @@ fn trusted_issuers(settings: &Settings, paths: &Paths) -> Vec<Endpoint> {
     let pinned = pinned
         .into_iter()
         .map(|issuer| Endpoint::new(&issuer.url, issuer.certificate_authority.as_deref()));
+
     let mut issuers: Vec<_> = pinned.collect();
     for issuer in &settings.file.issuers {
         if issuers

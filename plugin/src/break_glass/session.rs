@@ -132,6 +132,7 @@ impl EmergencySession {
         let parsed = leaf
             .parse_x509()
             .map_err(|_| EmergencySessionError::MalformedCertificate)?;
+
         let validity = parsed.validity();
         Ok(Self {
             version: VERSION,

@@ -50,6 +50,7 @@ pub fn decrypt(
     let ciphertext = read_text(&files.share)?;
     let mut files = files.clone();
     let mut attempts = 0;
+
     loop {
         let error = match decrypt_with_any_key(&files, &ciphertext, terminal) {
             Ok(share) => return Ok((share, files)),
@@ -105,6 +106,7 @@ fn decrypt_with_any_key(
             }
         })
     };
+
     let mut last_error = None;
     let mut keys = Vec::new();
     for path in &files.identities {
@@ -113,6 +115,7 @@ fn decrypt_with_any_key(
             Err(error) => last_error = Some(error),
         }
     }
+
     // Try age plugin keys last, so that one holder is not prompted to touch a hardware key for
     // another holder's share.
     keys.sort_by_key(|(_, key)| String::from_utf8_lossy(key).contains("AGE-PLUGIN-"));
@@ -126,6 +129,7 @@ fn decrypt_with_any_key(
             Err(error) => last_error = Some(error),
         }
     }
+
     match last_error {
         Some(error) => Err(error),
         None => decrypt_with(&[]),

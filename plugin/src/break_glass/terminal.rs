@@ -177,6 +177,7 @@ impl Input {
                 "Git Bash does not provide a console; use PowerShell, or run `winpty kubectl`";
             return Err(BreakGlassError::Input(io::Error::other(problem)));
         }
+
         let mut line = Vec::new();
         let mut limited = io::Read::take(self.lines.input(), MAX_LINE_LENGTH);
         let bytes_read = io::BufRead::read_until(&mut limited, b'\n', &mut line)
@@ -184,6 +185,7 @@ impl Input {
         if bytes_read == 0 {
             return Err(BreakGlassError::InputEnded);
         }
+
         // Fail on an overlong line, because its unread remainder would be read as the answer to the
         // next prompt.
         if line.len() as u64 == MAX_LINE_LENGTH {
@@ -191,6 +193,7 @@ impl Input {
                 message with its line breaks";
             return Err(BreakGlassError::Input(io::Error::other(problem)));
         }
+
         let line = String::from_utf8_lossy(&line).into_owned();
         Ok(match self.reader.feed_line(&line) {
             ParsedLine::Block(Ok(block)) => Some(InputItem::Message(block)),
@@ -215,9 +218,11 @@ impl Input {
             }
         }
         self.lines.discard_pending();
+
         if discarded {
             terminal.say("(Ignored input that was entered before the next prompt.)");
         }
+
         if self.reader.is_in_block() {
             // Discard an incomplete message, or the reader would treat the answer and all later
             // input as part of that message.

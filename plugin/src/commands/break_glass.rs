@@ -98,6 +98,7 @@ pub fn run(
     if env.var("AGEDEBUG") == Some("plugin") {
         return Err(BreakGlassError::AgeDebugEnabled.into());
     }
+
     let terminal = CeremonyTerminal::stdio(env.var(HOME).map(PathBuf::from));
     // Invalid settings must not block a ceremony in an emergency, but a drill must fail on them.
     let settings = match settings {
@@ -111,12 +112,14 @@ pub fn run(
             Settings::default()
         }
     };
+
     // Disable core dumps here, so that no subcommand can handle shares without this protection.
     if let Err(error) = core_dump::disable() {
         terminal.say(&format!(
             "WARNING: a crash may write secrets into a core dump: {error}"
         ));
     }
+
     let ctx = BreakGlassContext {
         settings,
         env,
@@ -125,6 +128,7 @@ pub fn run(
         terminal: Arc::new(terminal),
         user: env.var("USER").or(env.var("USERNAME")).map(str::to_owned),
     };
+
     match command {
         BreakGlassCommand::Init(args) => init::init(&args, &ctx)?,
         BreakGlassCommand::Open(args) => open::open(&args, &ctx, out)?,

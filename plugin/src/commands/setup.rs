@@ -127,6 +127,7 @@ fn add_contexts(
     let others = kubeconfig.contexts_with_legacy_user(&names.cluster);
     let contexts = once(name).chain(others.filter(|other| *other != name));
     entries["contexts"] = contexts.map(|name| context_entry(name, names)).collect();
+
     if command.switch
         || kubeconfig
             .current_context()
@@ -134,6 +135,7 @@ fn add_contexts(
     {
         entries["current-context"] = name.into();
     }
+
     if let Some(source) = &command.from_kubelogin {
         entries["contexts"][0]["context"]["namespace"] =
             kubeconfig.context(source)?["namespace"].clone();

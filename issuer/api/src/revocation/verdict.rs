@@ -100,17 +100,20 @@ impl Verdict {
         if let Some(why) = Self::refusal(target) {
             return Self::Refused(why);
         }
+
         let Some(accepted) = status.condition(ACCEPTED) else {
             return Self::Unconfirmed("no issuer has confirmed the revocation".into());
         };
         if !status.is_enforced() {
             return Self::Unconfirmed(accepted.message.clone());
         }
+
         if let Some(accounts) = status.condition(ACCOUNTS_REVOKED)
             && accounts.status != "True"
         {
             return Self::Unconfirmed(accounts.message.clone());
         }
+
         let other_spellings = status.other_spellings();
         if !is_exact && !other_spellings.is_empty() {
             Self::ProbablyMissed(other_spellings)

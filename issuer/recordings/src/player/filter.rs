@@ -69,6 +69,7 @@ impl Conditions {
                     session.pod.starts_with(prefix)
                 })
         };
+
         filter.user.as_ref().is_none_or(matches_user)
             && filter.pod.as_ref().is_none_or(matches_pod)
             && filter

@@ -55,20 +55,24 @@ impl Playback {
     ) -> Result<Self, RecordingsError> {
         let hashes = audit_log.map(|path| read_audited_hashes(path, &id).map_err(file_error(path)));
         let hashes = hashes.transpose()?;
+
         let mut numbers = archive
             .storage
             .segments(&id)
             .await?
             .unwrap_or_default()
             .numbers;
+
         let header = archive.read_header(&id, hashes.as_ref()).await;
         if matches!(header, Err(Damage::NoMatchingKey)) && archive.lacks_key(&id, &numbers).await {
             return Err(RecordingsError::Header(id, Damage::NoMatchingKey));
         }
+
         numbers.extend(hashes.iter().flat_map(Hashes::keys));
         if numbers.is_empty() {
             return Err(RecordingsError::NotFound);
         }
+
         // Segment 0 is the header.
         numbers.remove(&0);
         let mut playback = Self {
@@ -84,6 +88,7 @@ impl Playback {
             problems: Vec::new(),
             caveats: BTreeSet::new(),
         };
+
         match header {
             Ok(header) => {
                 playback.header =
@@ -126,10 +131,12 @@ impl Playback {
         let Some(number) = self.unread_segments.pop_first() else {
             return;
         };
+
         if let Some(problem) = missing_between(self.last_segment, number) {
             self.add_gap(problem);
         }
         self.last_segment = number;
+
         let entries = match self
             .archive
             .read_entries(&self.id, number, self.hashes.as_ref())
@@ -141,6 +148,7 @@ impl Playback {
         if let Some(problem) = out_of_order(number, &entries, self.time, self.has_ended) {
             self.add_gap(problem);
         }
+
         for entry in entries {
             if let Some(reason) = entry.gap_reason() {
                 self.problems

@@ -53,6 +53,7 @@ impl Search<'_> {
         let mut searched = 0_u64;
         let mut with_other_key = 0_u64;
         let mut last_progress = Instant::now();
+
         let days = self.archive.storage.days().await?.into_iter().rev();
         'days: for day in days.filter(|day| self.conditions.may_match_day(*day)) {
             let recordings = self.archive.storage.list_day(day).await?.into_iter().rev();
@@ -84,6 +85,7 @@ impl Search<'_> {
                 }
             }
         }
+
         if with_other_key > 0 {
             writeln!(
                 warnings,
@@ -92,6 +94,7 @@ impl Search<'_> {
                  still open"
             )?;
         }
+
         found.sessions.reverse();
         Ok(found)
     }
@@ -100,6 +103,7 @@ impl Search<'_> {
         if !self.conditions.may_match_start(id.started()) {
             return Outcome::NoMatch;
         }
+
         // Most recordings that began before the time range have also ended before it, which their
         // last segment alone shows. Without an end, a shell may have been open for as long as a
         // session can last.
@@ -111,6 +115,7 @@ impl Search<'_> {
         {
             return Outcome::NoMatch;
         }
+
         let header = match self.archive.read_header(&id, None).await {
             Ok(header) if self.conditions.matches_session(&header.metadata) => header,
             Ok(_) => return Outcome::NoMatch,
@@ -121,6 +126,7 @@ impl Search<'_> {
             }
             Err(damage) => return Outcome::Unreadable(RecordingsError::Header(id, damage)),
         };
+
         let mut summary = Summary::new(id, header);
         let mut previous = 0;
         let numbers: Vec<_> = segments.numbers.range(1..).copied().collect();
@@ -134,6 +140,7 @@ impl Search<'_> {
                 }
             }
         }
+
         Outcome::Match(Box::new(summary))
     }
 }

@@ -78,6 +78,7 @@ impl Summary {
             }) => format!("exit {code}"),
             Some(_) => "closed".to_owned(),
         };
+
         if self.has_gaps
             || self
                 .end
@@ -89,6 +90,7 @@ impl Summary {
         if !self.problems.is_empty() {
             result.push_str(", damaged");
         }
+
         let cells = [
             self.id.to_string(),
             format!("{:#}", SignedDuration::from_secs(self.seconds.into())).replace(' ', ""),
@@ -126,8 +128,10 @@ pub(super) fn details(header: &Header<Details>) -> String {
             );
         }
     };
+
     let sudo = session.sudo.as_ref();
     let approvers = sudo.map(|sudo| sudo.approved_by.join(", "));
+
     let mut text = String::new();
     for (name, value) in [
         ("Recording:", Some(&*session.id)),

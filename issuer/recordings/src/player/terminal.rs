@@ -149,6 +149,7 @@ impl Perform for Screen {
             let count = params.iter().flatten().next().copied().unwrap_or(0);
             return self.move_in_text(action, count);
         }
+
         let params: Vec<&[u16]> = params.iter().collect();
         let prefix = match (intermediates, action, &params[..]) {
             ([], _, _) if DRAWING_FINAL_BYTES.contains(&action) => "",
@@ -158,12 +159,14 @@ impl Perform for Screen {
             (b"?", b'h' | b'l', [[mode]]) if ALLOWED_MODES.contains(mode) => "?",
             _ => return,
         };
+
         // The parameter of a private mode is its number, such as 1049, so it must not be capped.
         let limit = if prefix.is_empty() {
             MAX_PARAMETER
         } else {
             u16::MAX
         };
+
         let join = |numbers: &&[u16]| {
             numbers
                 .iter()

@@ -99,6 +99,7 @@ impl Reader {
     pub fn feed_line(&mut self, line: &str) -> ParsedLine {
         let mut parsed = ParsedLine::Other;
         let line: String = line.chars().filter_map(normalize).collect();
+
         for part in line.split('-') {
             let part = part.trim_matches([' ', '>']);
             if let Some(label) = part.strip_prefix(BEGIN) {
@@ -118,6 +119,7 @@ impl Reader {
                     .map_or(ParsedLine::Partial, ParsedLine::Block);
             }
         }
+
         match parsed {
             ParsedLine::Other if self.is_in_block() => ParsedLine::Partial,
             parsed => parsed,
@@ -137,11 +139,13 @@ impl Reader {
         {
             return (!part.is_empty()).then_some(part);
         }
+
         let starts_word = |offset: &usize| *offset == 0 || part[..*offset].ends_with(' ');
         let mut words = part
             .match_indices("eyJ")
             .map(|(offset, _)| offset)
             .filter(starts_word);
+
         let word = &part[words.next()?..];
         let json = BASE64.decode(word.get(..PREFIX_LENGTH)?.as_bytes()).ok()?;
         json.is_ascii().then_some(word)

@@ -168,6 +168,7 @@ impl Ca<'_> {
     /// The to-be-signed part of a client certificate.
     pub(crate) fn tbs_leaf(&self, leaf: &Leaf<'_>) -> der::Result<Vec<u8>> {
         let user = format!("{USER_PREFIX}{}", leaf.user);
+
         let mut extensions = vec![
             critical_extension(&KeyUsage(KeyUsages::DigitalSignature.into()))?,
             extension(&client_auth_usage())?,
@@ -179,6 +180,7 @@ impl Ca<'_> {
                 extn_value: OctetString::new(leaf.issuers.to_vec().to_der()?)?,
             });
         }
+
         let tbs = TbsCertificate {
             version: V3,
             serial: serial(leaf.serial)?,
@@ -210,6 +212,7 @@ impl Ca<'_> {
     pub(crate) fn verify_leaf(&self, der: &[u8]) -> Result<VerifiedLeaf, LeafError> {
         let (tbs, signature) = self.verify_signature(der).ok_or(LeafError::Signature)?;
         let (leaf, serial) = read_leaf(&tbs).ok_or(LeafError::UnexpectedContent)?;
+
         let rebuilt = self.tbs_leaf(&Leaf {
             user: &leaf.user,
             key: &leaf.key,
@@ -222,6 +225,7 @@ impl Ca<'_> {
         if !rebuilt.is_ok_and(|rebuilt| *rebuilt == *der) {
             return Err(LeafError::UnexpectedContent);
         }
+
         if !LIFETIMES.contains(&(leaf.not_after - leaf.not_before)) {
             return Err(LeafError::UnexpectedContent);
         }
@@ -248,6 +252,7 @@ fn read_leaf(tbs: &[u8]) -> Option<(VerifiedLeaf, [u8; 32])> {
     let user = tbs.subject.first()?.get(0)?;
     let user = Utf8StringRef::try_from(&user.value).ok()?;
     let instant = |time: Time| OffsetDateTime::UNIX_EPOCH + time.to_unix_duration();
+
     let issuers = match tbs
         .extensions
         .iter()
@@ -256,6 +261,7 @@ fn read_leaf(tbs: &[u8]) -> Option<(VerifiedLeaf, [u8; 32])> {
         Some(extension) => Vec::<String>::from_der(extension.extn_value.as_bytes()).ok()?,
         None => Vec::new(),
     };
+
     let leaf = VerifiedLeaf {
         user: user
             .as_str()
@@ -268,6 +274,7 @@ fn read_leaf(tbs: &[u8]) -> Option<(VerifiedLeaf, [u8; 32])> {
         not_before: instant(tbs.validity.not_before),
         not_after: instant(tbs.validity.not_after),
     };
+
     let serial = [tbs.serial.as_bytes(), &[0; 16]].concat();
     Some((leaf, serial.try_into().ok()?))
 }

@@ -56,8 +56,10 @@ pub fn aggregate_grant(
     for (id, share) in &shares {
         verify_share(kit, &signers, *id, share, &message)?;
     }
+
     let package = SigningPackage::new(signers.clone(), &message);
     let signature = aggregate(&package, &shares, &kit.payload().keys)?;
+
     let certificate = if request.is_drill() {
         None
     } else {
@@ -70,6 +72,7 @@ pub fn aggregate_grant(
             ),
         })
     };
+
     let holders = kit.holders().filter(|(id, _)| shares.contains_key(id));
     Ok(Grant {
         holders: holders.map(|(_, name)| name.clone()).collect(),

@@ -165,6 +165,7 @@ impl Kit {
             // The error may quote the payload, which is untrusted until its signature is verified.
             .map_err(|error| KitError::Content(Escaped::new(&error.to_string())))?;
         payload.check()?;
+
         let key = payload.keys.verifying_key();
         let verify = |message: &[u8], signature| {
             key.verify(message, signature)
@@ -173,6 +174,7 @@ impl Kit {
         verify(&signed_message(&file.payload), &file.signature)?;
         let tbs = payload.ca()?.tbs_certificate()?;
         verify(&tbs, &file.authority_signature)?;
+
         Ok(Self {
             certificate: certificate::assemble(&tbs, &signature_bytes(&file.authority_signature))?,
             server: payload.server()?,
@@ -368,8 +370,10 @@ impl Payload {
                  create a new kit with `init --rotate`"
             )));
         }
+
         check_cluster(&self.cluster, self.server()?.as_ref())?;
         check_quorum(self.threshold(), &self.holders)?;
+
         let ids: Result<BTreeSet<_>, _> = (0..self.holders.len()).map(identifier).collect();
         if ids.is_ok_and(|ids| ids.iter().eq(self.keys.verifying_shares().keys())) {
             Ok(())
@@ -391,6 +395,7 @@ pub fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<(), KitEr
                 .into(),
         ));
     }
+
     let Some(server) = server else {
         return Ok(());
     };
@@ -406,6 +411,7 @@ pub fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<(), KitEr
             )));
         }
     }
+
     // Release 850432c rejects a kit whose issuer and server URLs are equal, so holders who run it
     // could not approve requests.
     if let Some(issuer) = &server.issuer
@@ -444,6 +450,7 @@ pub fn check_quorum(threshold: usize, holders: &[Holder]) -> Result<(), KitError
             holders.len()
         )));
     }
+
     for (index, Holder { name, lock }) in holders.iter().enumerate() {
         for other in &holders[..index] {
             if *name == other.name {

@@ -159,17 +159,20 @@ impl Request {
                 local: kit.words(),
             });
         }
+
         let is_holder = |signer: &Identifier| kit.holders().any(|(id, _)| id == *signer);
         if terms.signers.len() > kit.threshold() || !terms.signers.keys().all(is_holder) {
             return Err(RequestError::Terms(
                 "the request lists signers that do not match this kit",
             ));
         }
+
         if !kit.allows(&terms.issuers) {
             return Err(RequestError::Terms(
                 "a request must list gateways if its kit is for a fleet, and must not otherwise",
             ));
         }
+
         let RequestKind::Certificate { seconds, key, .. } = &terms.ask else {
             return Ok([b"gatepass/drill/v2\0".as_slice(), &self.hash().0].concat());
         };
@@ -179,12 +182,14 @@ impl Request {
                  minutes",
             ));
         }
+
         let invalid_key = RequestError::Terms("the request has an invalid public key");
         let key = BASE64
             .decode(key.as_bytes())
             .map_err(|_| invalid_key.clone())?;
         // A point that is not on the curve would produce an unusable certificate.
         ParsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &key).map_err(|_| invalid_key.clone())?;
+
         let (not_before, not_after) = self.validity().expect("the request is for a certificate");
         let leaf = Leaf {
             user: &terms.by,
@@ -208,6 +213,7 @@ impl Request {
             if payload.fleet { "fleet" } else { "cluster" },
             Escaped::new(&payload.cluster).to_string(),
         );
+
         let issuers = self.terms.issuers.to_vec();
         let scope = match kit.server() {
             Some(server) => ("server", Escaped::new(&server.url).to_string()),
@@ -216,6 +222,7 @@ impl Request {
                 format!("{} in total:\n{}", issuers.len(), issuers.join("\n")),
             ),
         };
+
         let backdate = BACKDATE.whole_minutes();
         match &self.terms.ask {
             RequestKind::Certificate {

@@ -34,6 +34,7 @@ impl Escaped<String> {
 impl<T: AsRef<str>> fmt::Display for Escaped<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const MAX_CHARS: usize = 500;
+
         let mut after_space = false;
         for (index, (c, plain)) in classify_chars(self.0.as_ref()).enumerate() {
             if index == MAX_CHARS {
@@ -95,6 +96,7 @@ pub fn argument(value: &str, placeholder: &str) -> String {
     } else {
         ("/._-+:", "\"$`%!\\“”„")
     };
+
     let is_bare = |c: char| c.is_alphanumeric() || bare.contains(c);
     let is_displayable = classify_chars(value).all(|(_, plain)| plain);
     if is_displayable && !value.is_empty() && value.chars().all(is_bare) {
@@ -203,12 +205,14 @@ pub fn align_columns<const N: usize>(
         .into_iter()
         .chain(rows)
         .collect();
+
     let widths: [usize; N] = std::array::from_fn(|column| {
         rows.iter()
             .map(|row| row[column].width())
             .max()
             .unwrap_or(0)
     });
+
     let pad =
         |(cell, width): (&String, usize)| cell.clone() + &" ".repeat(width + gap - cell.width());
     let line = |row: &[String; N]| {

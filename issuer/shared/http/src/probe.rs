@@ -73,6 +73,7 @@ impl Probe {
     ) -> Result<Self, Error> {
         let signer = Arc::new(SignerRecorder::new(trust.verifier()?));
         let tls = tls::config_with_verifier(signer.clone());
+
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::default();
         params
@@ -81,9 +82,11 @@ impl Probe {
         let chain = vec![params.self_signed(&key)?.der().clone()];
         let key = PrivatePkcs8KeyDer::from(key.serialize_der());
         let identity = CertifiedKey::from_der(chain, key.into(), tls.crypto_provider())?;
+
         let mut with_certificate = tls.clone();
         with_certificate.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
         let client = |tls: ClientConfig| builder().tls_backend_preconfigured(tls).build();
+
         Ok(Self {
             url: format!("{issuer}{PATH}"),
             anonymous: client(tls)?,
@@ -105,6 +108,7 @@ impl Probe {
         let response = request.send().await?;
         let status = response.status();
         let received = parse_report(response).await?.ok_or(Error::Status(status))?;
+
         // The gateway accepts any certificate in the handshake, so a refusal comes from a proxy
         // that verifies client certificates.
         let forwards_certificate = match self.with_certificate.get(&self.url).send().await {
@@ -157,6 +161,7 @@ impl Probe {
                 .header(CONNECTION, "Upgrade")
                 .header(UPGRADE, protocol)
         };
+
         // The example key of RFC 6455.
         let websocket = upgrade("websocket")
             .header(SEC_WEBSOCKET_KEY, "dGhlIHNhbXBsZSBub25jZQ==")
@@ -164,6 +169,7 @@ impl Probe {
         if switches_protocols(websocket).await? {
             return Ok(None);
         }
+
         Ok(Some(if switches_protocols(upgrade("SPDY/3.1")).await? {
             Problem::WebSocketDropped
         } else {

@@ -172,6 +172,7 @@ fn verify_pinned(
 ) -> Result<ServerCertVerified, rustls::Error> {
     let (_, certificate) =
         parse_x509_certificate(der).map_err(|_| CertificateError::BadEncoding)?;
+
     let validity = certificate.validity();
     let (not_before, not_after) = (
         unix_time(validity.not_before),
@@ -183,11 +184,13 @@ fn verify_pinned(
     if time > not_after {
         return Err(CertificateError::ExpiredContext { time, not_after }.into());
     }
+
     let usage = certificate.extended_key_usage();
     let usage = usage.map_err(|_| CertificateError::BadEncoding)?;
     if usage.is_some_and(|usage| !usage.value.server_auth) {
         return Err(CertificateError::InvalidPurpose.into());
     }
+
     verify_server_name(&ParsedCertificate::try_from(der)?, name)?;
     Ok(ServerCertVerified::assertion())
 }

@@ -177,6 +177,7 @@ impl KeySecret {
             secret.data = Some(entries.0);
             replace(&self.secrets, &secret).await?;
         }
+
         self.sync(Phase::Starting).await.map(drop)
     }
 

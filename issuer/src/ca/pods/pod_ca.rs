@@ -72,6 +72,7 @@ impl PodCa {
         params
             .subject_alt_names
             .push(SanType::URI(spiffe_id.try_into()?));
+
         // nginx identifies clients only by subject. The slash stops legacy clients from treating
         // the common name as a hostname.
         pki::set_name_and_validity(
@@ -79,9 +80,11 @@ impl PodCa {
             &format!("{namespace}/{service_account}"),
             validity,
         )?;
+
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ServerAuth, ClientAuth];
         params.use_authority_key_identifier_extension = true;
+
         Ok(params
             .signed_by(&SubjectPublicKeyInfo::from_der(key)?, &self.issuer)?
             .pem())

@@ -73,6 +73,7 @@ impl Aws {
                 "`key` must be a key ARN of the form arn:aws:kms:REGION:ACCOUNT:key/ID".into(),
             );
         };
+
         let domain = dns_suffix(partition);
         let endpoint = |configured_url: &Option<String>, service| {
             Url::parse(
@@ -81,6 +82,7 @@ impl Aws {
                     .unwrap_or(format!("https://{service}.{region}.{domain}")),
             )
         };
+
         Ok(Client {
             aws: Self {
                 token_file: directory.join(&self.token_file),
@@ -122,6 +124,7 @@ impl Client {
                 )
             })
         };
+
         if let Some(role) = &self.aws.role {
             return self.assume_role(role).await;
         }
@@ -132,6 +135,7 @@ impl Client {
                 token: env_var("AWS_SESSION_TOKEN").ok(),
             });
         }
+
         // The Pod Identity agent runs on the pod's node and serves plain HTTP.
         let request = https::client_builder()
             .https_only(false)
@@ -140,6 +144,7 @@ impl Client {
             .get(env_var("AWS_CONTAINER_CREDENTIALS_FULL_URI")?);
         let token = read_token(env_var("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")?.as_ref())?;
         let response = response_body(request.header(AUTHORIZATION, &*token)).await?;
+
         Ok(AwsCredential {
             key_id: json_string(&response, "/AccessKeyId")?,
             secret_key: json_string(&response, "/SecretAccessKey")?,
@@ -157,6 +162,7 @@ impl Client {
             ("WebIdentityToken", &token),
         ];
         let form = Serializer::new(String::new()).extend_pairs(form).finish();
+
         let response = response_body(
             self.http
                 .post(self.sts.clone())
@@ -164,6 +170,7 @@ impl Client {
                 .body(form),
         )
         .await?;
+
         // The response is XML. The values are base64, so they need no unescaping.
         let element_text = |name: &str| {
             let content_and_rest = response

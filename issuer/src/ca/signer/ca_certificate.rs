@@ -46,16 +46,19 @@ impl CaCertificate {
             Certificate::load_pem_chain(pem.as_bytes()).map_err(|_| LoadError::Certificate)?;
         let ca = chain.first().ok_or(LoadError::Certificate)?;
         check_ca(ca)?;
+
         let tbs = ca.tbs_certificate();
         let validity = pki::validity(ca);
         if now < validity.not_before || now >= validity.not_after {
             return Err(LoadError::NotValidNow);
         }
+
         let key = tbs.subject_public_key_info();
         let key_id = match extension::<SubjectKeyIdentifier>(ca)? {
             Some(id) => id.0,
             None => key_id(key).map_err(|_| LoadError::Certificate)?,
         };
+
         let intermediates = chain
             .iter()
             // Omit the self-signed root, which the API server already has.
@@ -65,6 +68,7 @@ impl CaCertificate {
             .map(|certificate| certificate.to_pem(LineEnding::LF))
             .collect::<Result<String, _>>()
             .map_err(|_| LoadError::Certificate)?;
+
         Ok(Self {
             name: tbs.subject().clone(),
             key_id,

@@ -172,6 +172,7 @@ impl<T> CredentialCache<T> {
     ) -> Result<Zeroizing<String>, BoxError> {
         /// Limits the login rate when a service rejects every request.
         const MIN_LOGIN_INTERVAL: Duration = Duration::from_secs(1);
+
         let get_credentials = async |max_age: Duration| {
             let mut cached = self.0.lock().await;
             if let Some((_, credentials)) = cached
@@ -184,6 +185,7 @@ impl<T> CredentialCache<T> {
             *cached = Some((Instant::now(), Arc::clone(&credentials)));
             Ok(credentials)
         };
+
         match response_body(build_request(&*get_credentials(Duration::MAX).await?)?).await {
             Err(RequestError::Status(status, _)) if status.is_client_error() => {}
             response => return Ok(response?),

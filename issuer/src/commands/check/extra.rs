@@ -21,12 +21,14 @@ pub(super) async fn check(configuration: &Configuration, cluster: &Cluster) -> V
     if keys.is_empty() {
         return Vec::new();
     }
+
     let Ok(config) = store::client_config(kubeconfig_path(configuration)).await else {
         return Vec::new();
     };
     if impersonate(&config, None).await.is_err() {
         return Vec::new();
     }
+
     let check_key = async |key| match impersonate(&config, Some(key)).await {
         Ok(()) => CheckResult::Passed(format!("extra {key}: the API server accepts it")),
         Err(error) => CheckResult::Failed(format!(

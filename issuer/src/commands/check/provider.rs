@@ -221,6 +221,7 @@ impl LoginProbe<'_> {
             redirect_uri,
             ..
         } = self;
+
         // The dashboard's browser login has no scopes or parameters of its own. It takes them from
         // the client whose `flows` include `browser`.
         let client_key = if *key == WEB_KEY {
@@ -228,6 +229,7 @@ impl LoginProbe<'_> {
         } else {
             key
         };
+
         // With `prompt=none`, the provider reports errors immediately instead of showing a page.
         let mut request_url = self.authorization_url(Some("none"))?;
         let mut response = self.http.get(request_url.clone()).send().await?;
@@ -238,6 +240,7 @@ impl LoginProbe<'_> {
             request_url = self.authorization_url(None)?;
             response = self.http.get(request_url.clone()).send().await?;
         }
+
         if is_error(response.status()) {
             let port_hint = if *key == WEB_KEY {
                 ""
@@ -251,6 +254,7 @@ impl LoginProbe<'_> {
                 response.status()
             ))?;
         }
+
         let location = response
             .headers()
             .get(LOCATION)
@@ -258,6 +262,7 @@ impl LoginProbe<'_> {
         let location = location
             .and_then(|url| request_url.join(url).ok())
             .unwrap_or(request_url);
+
         // The provider may also redirect to its own error page, with the error in the query string.
         let query: HashMap<_, _> = location.query_pairs().collect();
         let parameter = |name: &str| query.get(name).map_or("", |value| value);
@@ -284,6 +289,7 @@ impl LoginProbe<'_> {
                  registered as a public client with the authorization code flow and PKCE"
             ),
         };
+
         let (error, description) = (parameter("error"), parameter("error_description"));
         Err(
             format!("the provider rejected the login request ({error}: {description}). {advice}")
@@ -298,6 +304,7 @@ impl LoginProbe<'_> {
             .parameters
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
+
         url.query_pairs_mut()
             .extend_pairs([
                 ("response_type", "code"),
@@ -329,16 +336,19 @@ impl LoginProbe<'_> {
             .post(self.endpoint("token_endpoint")?)
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(Serializer::new(String::new()).extend_pairs(form).finish());
+
         // RFC 6749, section 2.3.1, requires form encoding of the client ID and secret.
         let encode = |text: &str| byte_serialize(text.as_bytes()).collect::<String>();
         let request = match self.secret {
             Some(secret) => request.basic_auth(encode(&self.client.id), Some(encode(secret))),
             None => request,
         };
+
         let body = request.send().await?.text().await?;
         let error: Value = serde_json::from_str(&body).unwrap_or_default();
         let is_client_rejected =
             error["error"] == "invalid_client" || error["error"] == "unauthorized_client";
+
         // Google uses neither error code, but its error message mentions `client_secret`.
         if is_client_rejected || body.contains("client_secret") {
             if self.secret.is_some() {

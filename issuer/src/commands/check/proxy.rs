@@ -40,6 +40,7 @@ async fn diagnose(
             "proxy: TLS passes through to the gateway".into(),
         )]);
     };
+
     let describe =
         |problem: &Problem| format!("proxy: {problem}. To fix this, {}", problem.remedy());
     let signer = proxy.signer.clone();
@@ -64,6 +65,7 @@ async fn diagnose(
             describe(&Problem::NoBearerTokens { signer })
         )),
     }];
+
     let limit = probe.token_limit(&proxy, MAX_TOKEN_BYTES).await?;
     results.push(match limit {
         None => Passed("proxy: it forwards tokens of any size".into()),
@@ -71,6 +73,7 @@ async fn diagnose(
         Some(bytes @ ..COMMON_TOKEN_BYTES) => Warning(describe(&Problem::TokenLimit(bytes))),
         Some(bytes) => Passed(format!("proxy: {}", Problem::TokenLimit(bytes))),
     });
+
     results.push(match probe.upgrade_problem().await? {
         None => Passed("proxy: it forwards WebSocket upgrades".into()),
         Some(problem @ Problem::WebSocketDropped) => Warning(describe(&problem)),

@@ -26,6 +26,7 @@ impl Addresses {
             .as_ref()
             .and_then(Url::port_or_known_default)
             .unwrap_or(8443);
+
         let listen = options.listen.unwrap_or((ip, port).into());
         let localhost_url =
             || Url::parse(&format!("https://localhost:{}", listen.port())).expect("a URL");

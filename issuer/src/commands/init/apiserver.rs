@@ -37,6 +37,7 @@ pub(super) fn files(options: &InitArgs, cluster: Option<&PreparedCluster>) -> Ve
             text
         }
     };
+
     let is_before_1_34 = cluster.is_some_and(|cluster| cluster.is_before_1_34);
     let mut files = vec![
         OutputFile::public(

@@ -114,6 +114,7 @@ pub(super) async fn prepare(
         url: cluster.server.clone().unwrap_or_default(),
         certificate_authority: pki::extract_certificates(&ca),
     };
+
     let config = api_server::config_from_kubeconfig(kubeconfig).await?;
     let client = api_server::client(&config).map_err(|error| {
         if error_chain(&error).contains("UnsupportedCertVersion") {
@@ -122,6 +123,7 @@ pub(super) async fn prepare(
             error.into()
         }
     })?;
+
     let minor = api_server::minor_version(&client).await?;
     // Keep existing impersonation permissions, because another issuer that shares this service
     // account may be the cluster's gateway.
@@ -132,9 +134,11 @@ pub(super) async fn prepare(
     } else {
         "gatewayBefore136"
     });
+
     for object in manifests(gateway_rule_set) {
         apply(&client, object).await?;
     }
+
     let mut admin_groups = Vec::from_iter(is_gateway.then_some(SUDO_GROUP));
     // Bind the break-glass group, so that the operator can enable emergency access by editing only
     // issuer.yaml. An existing binding may grant fewer permissions on purpose.
@@ -143,6 +147,7 @@ pub(super) async fn prepare(
         apply(&client, binding).await?;
         admin_groups.push(BREAK_GLASS_GROUP);
     }
+
     wait_for_crd(&client).await?;
     let token = request_token(client, now).await?;
     let kubeconfig = json!({
@@ -151,6 +156,7 @@ pub(super) async fn prepare(
         "users": [{"name": ISSUER_NAME, "user": {"token": *token}}],
         "contexts": [{"name": ISSUER_NAME, "context": {"cluster": "cluster", "user": ISSUER_NAME}}],
     });
+
     Ok(PreparedCluster {
         kubeconfig: Zeroizing::new(format!("{kubeconfig:#}\n")),
         api_server,
@@ -192,6 +198,7 @@ fn manifests(gateway_rule_set: Option<&str>) -> Vec<Value> {
         |text| serde_saphyr::from_str::<Value>(text).expect("the chart's files are YAML");
     let (rules, rbac) = (parse_yaml(RULES), "rbac.authorization.k8s.io");
     let rules_of = |name: &str| rules[name].as_array().cloned().unwrap_or_default();
+
     let rule_sets = ["issuer", "notifications"]
         .into_iter()
         .chain(gateway_rule_set);
@@ -201,6 +208,7 @@ fn manifests(gateway_rule_set: Option<&str>) -> Vec<Value> {
             "apiVersion": format!("{rbac}/v1"), "kind": "ClusterRole", "metadata": {"name": name}, "rules": rules,
         })
     };
+
     let mut objects = vec![
         json!({
             "apiVersion": "v1", "kind": "Namespace",
@@ -219,6 +227,7 @@ fn manifests(gateway_rule_set: Option<&str>) -> Vec<Value> {
         }),
         role("gatepass-revoker", rules_of("revoker")),
     ];
+
     if gateway_rule_set.is_some() {
         let binding = json!({
             "apiVersion": format!("{rbac}/v1"), "kind": "ClusterRoleBinding", "metadata": {"name": SUDO_GROUP},
@@ -249,11 +258,13 @@ async fn apply(client: &Client, object: Value) -> Result<(), ClusterError> {
         Some(namespace) => Api::namespaced_with(client.clone(), namespace, &resource),
         None => Api::all_with(client.clone(), &resource),
     };
+
     let name = object
         .metadata
         .name
         .clone()
         .expect("the manifest has a name");
+
     // Force the server-side apply, to take ownership of fields that an earlier `kubectl apply` set.
     let params = PatchParams::apply(ISSUER_NAME).force();
     api.patch(&name, &params, &Patch::Apply(object)).await?;
@@ -288,9 +299,11 @@ async fn request_token(client: Client, now: Timestamp) -> Result<Zeroizing<Strin
         },
         ..TokenRequest::default()
     };
+
     let response = accounts
         .create_token_request(ISSUER_NAME, &PostParams::default(), &request)
         .await?;
+
     let status = response.status.ok_or(ClusterError::NoToken)?;
     let lifetime = Timestamp::from_unix(status.expiration_timestamp.0.as_second()).since(now);
     if lifetime < MIN_TOKEN_LIFETIME {

@@ -164,6 +164,7 @@ fn jwt_section(options: &InitArgs, discovered: &Discovered) -> Option<String> {
             let (claim, prefix) = (quoted(claim), quoted(&options.groups_prefix));
             format!("\n      groups: {{claim: {claim}, prefix: {prefix}}}")
         });
+
     Some(format!(
         r#"  jwt:
   - issuer:
@@ -237,6 +238,7 @@ pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line
     let (dir, apiserver_dir) = (options.dir.display(), options.apiserver_dir.display());
     let config_arg = argument(&options.dir.join("issuer.yaml").to_string_lossy(), "FILE");
     let apiserver_dir_arg = argument(&options.apiserver_dir.to_string_lossy(), "DIRECTORY");
+
     let missing = [
         ("authentication.jwt", options.idp.is_none()),
         (
@@ -257,11 +259,13 @@ pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line
             missing.join(", ")
         )
     };
+
     let bindings: String = discovered
         .admin_groups
         .iter()
         .map(|group| format!("Bound the group {group} to the ClusterRole cluster-admin.\n"))
         .collect();
+
     // Without a kubeconfig, `init` does not know the cluster's version and writes both variants of
     // the authorization configuration.
     let version_note = match options.kubeconfig {
@@ -285,11 +289,13 @@ pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line
          replace it.\
          \n   Then check"
     );
+
     let second_step = if options.gateway {
         "2. Check"
     } else {
         &api_server_step
     };
+
     format!(
         "Wrote a configuration, keys and certificates to {dir}. Anyone with {secret_files} can act \
          as any user in the cluster.\n\

@@ -91,6 +91,7 @@ impl Configuration {
         let mut files = vec![("listen.tls.key", &mut tls.key, Secret)];
         files.extend(self.signer.files());
         let mut add = |key, file: Option<_>, kind| files.extend(file.map(|file| (key, file, kind)));
+
         if let Some(pods) = &mut self.pod_certificates {
             add(
                 "podCertificates.certificate",
@@ -99,12 +100,14 @@ impl Configuration {
             );
             add("podCertificates.key", Some(&mut pods.key), Secret);
         }
+
         add(
             "listen.tls.certificate",
             tls.certificate.as_mut(),
             Certificates,
         );
         add("listen.tls.authority", tls.authority.as_mut(), Certificates);
+
         let proxy = self.listen.terminating_proxy.as_mut();
         let proxy_ca = proxy.and_then(|proxy| proxy.public_authority.as_mut());
         add(
@@ -112,6 +115,7 @@ impl Configuration {
             proxy_ca,
             Certificates,
         );
+
         let api_server = self.cluster.api_server.as_mut();
         let cluster_ca = api_server.and_then(|server| server.certificate_authority.as_mut());
         add(
@@ -119,6 +123,7 @@ impl Configuration {
             cluster_ca,
             Certificates,
         );
+
         for entry in &mut self.break_glass {
             add("breakGlass", Some(&mut entry.kit), Text);
         }
@@ -130,6 +135,7 @@ impl Configuration {
             self.revocation.kubeconfig.as_mut(),
             Secret,
         );
+
         let client_secret = self
             .web
             .as_mut()
@@ -144,6 +150,7 @@ impl Configuration {
             );
             add("webhooks.tls.key", Some(&mut tls.key), Secret);
         }
+
         files
     }
 }

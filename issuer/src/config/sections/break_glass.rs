@@ -87,6 +87,7 @@ impl BreakGlassKit {
             (false, true) => return Err(KitError::NotForFleet(payload.cluster.clone())),
             (true, true) | (false, false) => {}
         }
+
         let is_own_url = |candidate: &str| {
             Url::parse(candidate).is_ok_and(|candidate| Url::parse(url) == Ok(candidate))
         };

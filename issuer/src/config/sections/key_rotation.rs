@@ -90,6 +90,7 @@ impl Configuration {
         if self.gateway.is_none() || self.webhooks.is_some() || self.cluster.api_server.is_some() {
             return Err(Unsupported::DirectMode);
         }
+
         let (certificate, key) = self
             .signer
             .only_files()
@@ -120,12 +121,14 @@ impl Configuration {
         let mut marker_keys = self.marker.keys.iter();
         let rotation = marker_keys.find_map(|key| Rotation::parse(&self.rotation.text, &key.text));
         let mut rotation = rotation.unwrap_or_default();
+
         // The configuration may name other files than the Secret's usual entries.
         let (_, cas, _) = self.signer.certificates();
         let files = cas
             .iter()
             .chain(self.marker.keys.iter().map(|key| &*key.text));
         let files = files.map(String::as_str).chain(rotation.key_files());
+
         let fingerprints = files.flat_map(entries::fingerprints);
         if self.dropped_keys.contains_any(fingerprints) {
             return Err(InvalidSetting::without_key(
@@ -133,11 +136,13 @@ impl Configuration {
                  new key",
             ));
         }
+
         // No replica would complete the rotation, so its other keys would stay trusted forever.
         if fingerprint.is_err() {
             rotation.retire_other_keys(now);
         }
         let created_at = ca.validity().not_before + BACKDATING;
+
         Ok(LoadedKeys {
             dropped: self.dropped_keys.clone(),
             rotation,

@@ -114,6 +114,7 @@ impl RecordingSection {
         if let Some(only) = &self.only {
             only.validate()?;
         }
+
         let recipients = Recipient::parse_all(&self.recipients);
         // The message must not quote the value, which may be a private key.
         let recipients = recipients.filter(|keys| !keys.is_empty()).ok_or_else(|| {
@@ -123,6 +124,7 @@ impl RecordingSection {
                  …` or `ssh-rsa …`, each on its own line",
             )
         })?;
+
         let max_size =
             parse_size(self.max_size.as_deref().unwrap_or("256Mi")).ok_or_else(|| {
                 InvalidSetting::new(
@@ -130,6 +132,7 @@ impl RecordingSection {
                     "expected a whole number of Mi or Gi, from 1Mi to 100Gi",
                 )
             })?;
+
         let location = self.storage.parse().map_err(at_key("recording.storage"))?;
         Ok(Arc::new(Recording {
             storage: Storage::open(&location, directory).map_err(at_key("recording.storage"))?,
@@ -152,6 +155,7 @@ impl Only {
                  `namespaces`, or remove `only` to record all sessions",
             ));
         }
+
         let is_allowed =
             |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         let is_namespace_name =

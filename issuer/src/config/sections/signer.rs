@@ -99,6 +99,7 @@ impl TryFrom<Signer> for SignerConfig {
             aws,
             switched_at,
         } = section;
+
         let keys = [
             file.map(|file| (file.certificate, Key::File(file.key))),
             agent.map(|agent| (agent.certificate.clone().into(), Key::Agent(agent))),
@@ -249,6 +250,7 @@ impl SignerConfig {
             .enumerate()
             .skip(current_index.saturating_sub(1))
             .filter(|(_, pem)| !pem.is_empty());
+
         let certificates = trusted_pems.flat_map(|(index, pem)| {
             let mut chain = Certificate::load_pem_chain(pem.as_bytes()).unwrap_or_default();
             // The first section is for file-based keys, and lists several CAs during a rotation. In
@@ -292,6 +294,7 @@ impl SignerConfig {
         let previous_until = switched_at
             .transpose()?
             .map_or(Timestamp::MIN, |time| time + ROLLOUT_TIMEOUT + ttl);
+
         let (_, _, current_index) = self.certificates();
         let ca_keys = self
             .trusted_certificates()
@@ -309,6 +312,7 @@ impl SignerConfig {
                 };
                 Some((certificate.subject_public_key_info().to_der().ok()?, expiry))
             });
+
         // Tokens with only a MAC are issued while the CA key is in a file, so they are accepted for
         // as long as that key is trusted.
         let mac_until = match current_index {

@@ -104,6 +104,7 @@ impl SudoRole {
         let to_seconds = |duration: Duration| {
             u32::try_from(duration.as_secs()).expect("the duration is at most an hour")
         };
+
         let approval = self.approval.as_ref().map(|approval| Approval {
             by: approval.by.clone(),
             count: approval.count.unwrap_or(1),
@@ -117,6 +118,7 @@ impl SudoRole {
                 "must be from 1 to 10",
             ));
         }
+
         let reason = self.reason.as_deref().map(Pattern::new).transpose();
         Ok(Role {
             name: self.role.clone(),

@@ -59,6 +59,7 @@ impl WebSection {
                     .find(|client| client.flows.contains(&Flow::Browser))?;
                 Some((position, authenticator.clone(), client.clone()))
             });
+
         let (provider, mut authenticator, mut client) = browser_client.ok_or_else(|| {
             InvalidSetting::new(
                 "web.identityProvider",
@@ -66,18 +67,21 @@ impl WebSection {
                  `browser` flow",
             )
         })?;
+
         if let Some(id) = self.client_id.clone().filter(|id| *id != client.id) {
             (client.id, client.public_secret) = (id, None);
         }
         client
             .parameters
             .retain(|name, value| !asks_for_refresh_token(name, value));
+
         let secret = self
             .client_secret_file
             .as_ref()
             .map(|file| file.text.trim().to_owned());
         let client_secret = secret.or(client.public_secret.take()).map(Token::new);
         authenticator.idp.clients = vec![client];
+
         let headlamp = self.headlamp.as_ref().map(|path| {
             let path = directory.join(path);
             Headlamp::open(&path).map_err(|error| {

@@ -54,11 +54,13 @@ pub(super) async fn has_tty(
     let Ok(uri) = format!("/api/v1/namespaces/{namespace}/pods/{name}").parse() else {
         return Ok(false);
     };
+
     let response = send_as_caller(api_server, Method::GET, uri, caller).await?;
     let pod = to_bytes(response.into_body(), MAX_POD_LEN)
         .await
         .unwrap_or_default();
     let pod: Value = serde_json::from_slice(&pod).unwrap_or_default();
+
     let lists = ["containers", "initContainers", "ephemeralContainers"]
         .map(|list| pod["spec"][list].as_array());
     let mut containers = lists.into_iter().flatten().flatten();
@@ -95,6 +97,7 @@ pub(super) fn restrict(request: &mut Request) -> bool {
     if request.method() != Method::GET || !is_websocket(request.headers()) {
         return false;
     }
+
     // Drop the request body. A server that ignores it would parse its bytes as the first frames of
     // the stream, which would bypass the recorder.
     *request.body_mut() = Body::empty();
@@ -104,6 +107,7 @@ pub(super) fn restrict(request: &mut Request) -> bool {
     if !headers.contains_key(SEC_WEBSOCKET_PROTOCOL) {
         return true;
     }
+
     let supported: Vec<_> = protocols(headers)
         .filter(|name| PROTOCOLS.contains(name))
         .collect();

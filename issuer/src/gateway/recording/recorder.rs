@@ -143,6 +143,7 @@ impl Recorder {
                 ..State::default()
             }),
         });
+
         let mut buffers = Buffers::default();
         write_line(&mut buffers.plaintext, header);
         let header_len = buffers.plaintext.len();
@@ -152,6 +153,7 @@ impl Recorder {
             let result = shared.write(0, segment, false).await;
             result.map_err(|error| refuse(Failure::storage(&error)))?;
         }
+
         shared.reporter.report_start();
         tokio::spawn(Arc::clone(&shared).store_segments(unstored_header));
         Ok(Self {
@@ -211,6 +213,7 @@ impl Recorder {
     ) -> Result<(), Failure> {
         let (shared, mut result) = (&self.shared, Ok(()));
         let max_size = shared.settings.max_size;
+
         shared.state.send_if_modified(|state| {
             let was_empty = state.transcript.lines.is_empty();
             let skip_reason = match shared.mode {
@@ -310,6 +313,7 @@ impl Recorder {
         if let Some(message) = state.status.failure() {
             return Some(sanitize(&message, MAX_ERROR_LEN).into_owned());
         }
+
         match &self.phase {
             Phase::Opening => Some("the request ended before the shell was opened".to_owned()),
             Phase::Refused(reason) => Some(reason.clone()),
@@ -415,6 +419,7 @@ impl Shared {
                 buffered_for = since.elapsed();
             }
         });
+
         self.wait_until(|state| !state.transcript.lines.is_empty())
             .await;
         let segment_complete = self.wait_until(|state| state.is_full() || state.is_ended);
@@ -423,6 +428,7 @@ impl Shared {
             segment_complete,
         )
         .await;
+
         let mut is_last = false;
         buffer.clear();
         self.state.send_modify(|state| {
@@ -440,6 +446,7 @@ impl Shared {
             plaintext,
             ciphertext,
         } = take(buffers);
+
         let task = move || {
             let ciphertext: Bytes =
                 encrypt(&settings.recipients, &plaintext, ciphertext.into())?.into();
@@ -451,11 +458,13 @@ impl Shared {
                 },
             ))
         };
+
         let result = tokio::task::spawn_blocking(task)
             .await
             .unwrap_or_else(|error| Err(error.into()));
         let (sha256, encrypted) = result.map_err(|error| Failure::storage(&error))?;
         *buffers = encrypted;
+
         self.reporter.report_segment(&self.id, number, &sha256);
         Ok(buffers.ciphertext.clone())
     }

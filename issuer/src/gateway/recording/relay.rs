@@ -30,6 +30,7 @@ pub(super) async fn run(
 ) {
     let ((mut from_client, to_client), (from_server, to_server)) = (split(client), split(server));
     let client_has_sent = Notify::new();
+
     let input = async {
         tokio::select! {
             biased;
@@ -41,6 +42,7 @@ pub(super) async fn run(
         drain(&mut from_client).await;
         Ok(())
     };
+
     let mut output = Output {
         from_server,
         to_client,
@@ -62,6 +64,7 @@ pub(super) async fn run(
         }
         result
     };
+
     let _result = tokio::try_join!(input, output);
 }
 

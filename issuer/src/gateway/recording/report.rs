@@ -112,6 +112,7 @@ impl Reporter {
             Outcome::Closed => "closed",
             Outcome::Continued => "continued",
         };
+
         // The metric omits unsupported requests, invalid frames and the per-user limit, because
         // operators need no alert for those.
         if matches!(
@@ -123,6 +124,7 @@ impl Reporter {
         ) {
             self.app.metrics.recording_failed(outcome);
         }
+
         let failure = RecordingFailure {
             recording: self.recording.as_ref().map(RecordingId::as_str),
             username: &self.username,

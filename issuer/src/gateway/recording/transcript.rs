@@ -71,6 +71,7 @@ impl Transcript {
                 format!("{len} bytes were typed after the last output"),
             );
         }
+
         let end = End {
             exit_code,
             error,

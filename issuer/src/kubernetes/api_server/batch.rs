@@ -29,6 +29,7 @@ pub(crate) async fn batched(body: Body) -> Body {
     if body.size_hint().exact().is_some() {
         return body;
     }
+
     let mut batched = Batched {
         body,
         batch: Vec::new(),
@@ -40,6 +41,7 @@ pub(crate) async fn batched(body: Body) -> Body {
         Poll::Pending => batched.poll_deadline(context),
     })
     .await;
+
     if matches!(batched.after_batch, Some(None)) {
         return batched.batch.into();
     }

@@ -145,9 +145,11 @@ impl Http2Pool {
         const NO_HTTP2: &str = "the API server does not support HTTP/2";
         const TIMED_OUT: &str = "a connection to the API server timed out: closing its watches; \
             new watches will use another connection";
+
         if !self.supports_http2.load(Ordering::Relaxed) {
             return Err(NO_HTTP2.into());
         }
+
         let tcp = self
             .tcp
             .clone()
@@ -161,6 +163,7 @@ impl Http2Pool {
             }
             return Err(NO_HTTP2.into());
         }
+
         let (sender, mut connection) = client_builder().handshake(tls).await?;
         let mut pings = connection
             .ping_pong()
@@ -171,12 +174,14 @@ impl Http2Pool {
             pong = pings.ping(Ping::opaque()) => pong?,
             _ = &mut connection => return Err("the API server closed a new connection".into()),
         };
+
         tokio::spawn(async move {
             tokio::select! {
                 _ = connection => {}
                 () = until_ping_timeout(pings) => tracing::warn!("{TIMED_OUT}"),
             }
         });
+
         Ok(Connection {
             sender,
             ref_count: Arc::default(),

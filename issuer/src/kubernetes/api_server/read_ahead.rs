@@ -49,10 +49,12 @@ impl<T: AsyncRead + Unpin> AsyncRead for ReadAhead<T> {
                 .poll(context)
                 .map_ok(drop);
         }
+
         let unread = &this.buffer[this.consumed..];
         let length = unread.len().min(out.remaining());
         out.put_slice(&unread[..length]);
         this.consumed += length;
+
         if this.consumed == this.buffer.len() {
             this.buffer.clear();
             this.consumed = 0;

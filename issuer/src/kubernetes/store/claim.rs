@@ -45,6 +45,7 @@ impl Store {
             }),
             ..Event::default()
         };
+
         let events: Api<Event> = Api::default_namespaced(client);
         match events.create(&PostParams::default(), &event).await {
             Ok(_) => Ok(Claim::Won),

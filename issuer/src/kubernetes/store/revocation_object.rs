@@ -38,9 +38,11 @@ impl RevocationObject {
                 .unwrap_or_default()
         };
         let spec = serde_json::from_value(take("spec")).map_err(|error| format!("spec: {error}"));
+
         let reported = metadata.annotations.unwrap_or_default().remove(ANNOTATION);
         let reported =
             reported.filter(|_| spec.as_ref().is_ok_and(RevocationSpec::blocks_username));
+
         Self {
             name: metadata.name.unwrap_or_default(),
             uid: metadata.uid.unwrap_or_default(),

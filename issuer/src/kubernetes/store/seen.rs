@@ -94,6 +94,7 @@ impl Seen {
             Target::Uid(sighting.uid.into()),
             Target::Uid(subject_id.into()),
         ];
+
         let count_before = self.names.len();
         for name in sighting
             .groups
@@ -109,6 +110,7 @@ impl Seen {
         if self.names.len() > count_before {
             self.prefixes.extend(prefixes.map(str::to_lowercase));
         }
+
         self.add_id(sighting.session);
         !sighting.is_workload && self.add_account(subject_id, sighting)
     }
@@ -119,12 +121,14 @@ impl Seen {
         if old.is_some_and(|old| old.account.seen > seen) {
             return false;
         }
+
         // Newer claims matter even with the same name, because another replica may have seen the
         // account with another name in between.
         let is_new = old.is_none_or(|old| {
             (&*old.username, &*old.account.uid, &old.account.seen)
                 != (sighting.username, sighting.uid, &seen)
         });
+
         let account = NamedAccount {
             username: sighting.username.into(),
             issued_at: sighting.issued_at,

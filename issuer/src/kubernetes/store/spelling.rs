@@ -24,12 +24,14 @@ impl Spelling {
             Some((local, domain)) if !local.is_empty() => (local, Some(domain.to_owned())),
             _ => (name.as_str(), None),
         };
+
         // The names of all guests in Entra ID end with this, so its `#` does not end a prefix.
         let local = local.strip_suffix("#ext#").unwrap_or(local);
         let unprefixed = prefixes
             .into_iter()
             .filter_map(|prefix| local.strip_prefix(prefix.as_str()));
         let names: Vec<_> = unprefixed.chain([local]).collect();
+
         // A name has one prefix. A further segment tells names apart, and so does the start of a
         // path such as `payments/admins`.
         let split = local
@@ -37,6 +39,7 @@ impl Spelling {
             .filter(|(prefix, _)| names.len() == 1 && !prefix.contains('/'));
         let stems = names.iter().copied().chain(split.map(|(_, stem)| stem));
         let stems = stems.map(|stem| stem.trim_start_matches(PREFIX_ENDS));
+
         Self {
             stems: stems
                 .filter(|stem| !stem.is_empty())

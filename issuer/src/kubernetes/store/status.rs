@@ -73,6 +73,7 @@ impl Replica<'_> {
             }
             Ok(revocation)
         });
+
         let mut delay = Duration::ZERO;
         match revocation {
             Ok(revocation) => {
@@ -85,6 +86,7 @@ impl Replica<'_> {
                 draft.set(ACCEPTED, false, "Refused", message);
             }
         }
+
         draft.is_changed.then(|| StatusUpdate {
             patch: draft.into_patch(),
             delay,
@@ -135,6 +137,7 @@ impl Replica<'_> {
             }
             (UNKNOWN_NAME, message)
         };
+
         draft.set(ACCEPTED, true, reason, message);
         // Add this condition only to a status that is written anyway.
         if self.is_direct && draft.is_changed {
@@ -151,6 +154,7 @@ impl Replica<'_> {
         if old.condition(ACCEPTED).is_some() {
             return Duration::ZERO;
         }
+
         // Let a replica that knows a reported account by another name say so first, or its user
         // would be locked out for a moment.
         if !draft.object.reported_accounts.is_empty() && draft.status.renamed_accounts.is_empty() {
@@ -162,6 +166,7 @@ impl Replica<'_> {
     fn add_spellings(&self, draft: &mut Draft<'_>, revocation: &ValidRevocation<'_>) {
         let mut spellings = draft.status.other_spellings();
         let mut added = self.seen.other_spellings(&revocation.spec().target);
+
         // An account from another cluster that is not blocked here keeps access under its other
         // name.
         let reported = draft.object.reported_accounts.iter();
@@ -172,6 +177,7 @@ impl Replica<'_> {
                 added.push((other, seen.issued_at));
             }
         }
+
         added.retain(|(other, last_login)| {
             let is_revoked = self
                 .revocations
@@ -181,6 +187,7 @@ impl Replica<'_> {
         if added.is_empty() || spellings.len() >= MAX_SPELLINGS {
             return;
         }
+
         spellings.extend(added.into_iter().map(|(other, _)| other));
         spellings.sort_by(|a, b| a.value().cmp(b.value()));
         spellings.truncate(MAX_SPELLINGS);
@@ -201,6 +208,7 @@ impl Replica<'_> {
         if !revocation.follows_accounts() || is_full || old.are_accounts_pruned() {
             return;
         }
+
         let (accounts, renamed) = self.merge_accounts(draft.object, revocation);
         if accounts.len() > MAX_ACCOUNTS {
             let message = format!(
@@ -214,6 +222,7 @@ impl Replica<'_> {
         if accounts.iter().map(ids).eq(old.accounts.iter().map(ids)) && condition.is_some() {
             return;
         }
+
         draft.remove(ACCOUNTS_REVOKED);
         if !accounts.is_empty() {
             let mut uids: Vec<_> = accounts
@@ -243,9 +252,11 @@ impl Replica<'_> {
                     seen.account.uid == target.value() && seen.account.subject_id != target.value()
                 }
             });
+
         let mut earlier = self
             .revocations
             .inspect(|view| view.earlier_accounts(&object.name, revocation, self.now));
+
         // These accounts were revoked when this revocation was created, so no rename until then
         // makes them bystanders.
         for account in &mut earlier {
@@ -261,6 +272,7 @@ impl Replica<'_> {
             .iter()
             .chain(&earlier)
             .chain(reported);
+
         let mut accounts = latest(own.map(|seen| &seen.account).chain(others));
         let mut renamed = object.status.renamed_accounts.clone();
         for account in &accounts {
@@ -274,6 +286,7 @@ impl Replica<'_> {
             let sightings = list.iter().filter(|account| account.is_same_user(user));
             sightings.map(|account| account.seen.clone()).max()
         };
+
         let all = accounts.clone();
         accounts.retain(|account| last_seen(&all, account) >= last_seen(&renamed, account));
         renamed.truncate(MAX_ACCOUNTS);
@@ -291,6 +304,7 @@ impl Replica<'_> {
             .reported_accounts
             .iter()
             .any(|reported| reported.account() == account);
+
         // Another cluster can report any mixture of IDs, and the webhook cannot tell the trusted
         // providers apart.
         let ignores_provider = self.is_direct && self.seen.providers.contains(&account.provider);
@@ -298,6 +312,7 @@ impl Replica<'_> {
             (other.has_id(&account.uid) || other.has_id(&account.subject_id))
                 && (ignores_provider || other.provider == account.provider)
         };
+
         self.seen.accounts().filter(move |seen| {
             matches!(object.target(), Some(Target::User(name)) if *name != seen.username)
                 && Some(seen.issued_at) <= object.created_at
@@ -333,6 +348,7 @@ impl Draft<'_> {
         }) {
             return;
         }
+
         let condition = Condition {
             kind: kind.into(),
             status: status.into(),
@@ -344,6 +360,7 @@ impl Draft<'_> {
             ),
             observed_generation: self.object.generation,
         };
+
         self.remove(kind);
         self.status.conditions.push(condition);
         self.is_changed = true;

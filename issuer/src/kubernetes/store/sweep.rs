@@ -58,6 +58,7 @@ impl Store {
     /// Deletes expired revocations, and forgets users who were not seen for a week.
     pub(super) async fn sweep(&self) -> Result<(), SweepError> {
         self.observations.seen().forget_old((self.clock)());
+
         let now = self.verified_server_time().await?;
         for name in self.revocations.expired_names(now) {
             let Some(object) = self.resource.api.get_opt(&name).await? else {

@@ -43,6 +43,7 @@ impl Store {
             revocation,
             ..
         } = logout;
+
         let _lock;
         // A repeated logout of the same session creates no new object, so the limit does not apply.
         if self.revocations.count_sessions(session) == 0 {
@@ -54,6 +55,7 @@ impl Store {
                 .await;
             logout.check_limit(&self.revocations)?;
         }
+
         Ok(self.put(&revocation.name, &revocation.spec).await?)
     }
 
@@ -135,6 +137,7 @@ pub(super) fn merge(
         .zip(new.expires_at())
         .map(|(old, new)| old.max(new));
     let blocks_issuance = old.spec().block_issuance || new.spec().block_issuance;
+
     if (cutoff, expiry, blocks_issuance)
         == (
             old.logged_in_before(),
@@ -144,6 +147,7 @@ pub(super) fn merge(
     {
         return None;
     }
+
     Some(RevocationSpec {
         target: new.spec().target.clone(),
         logged_in_before: Some(cutoff.to_rfc3339()),

@@ -20,6 +20,7 @@ impl Inert {
         let text = sanitize(text, MAX_LEN);
         let (mut inert, mut previous) = (String::new(), ' ');
         let next_chars = text.chars().skip(1).chain([' ']);
+
         for (c, next) in text.chars().zip(next_chars) {
             let is_inside_word = !previous.is_whitespace() && !next.is_whitespace();
             let needs_brackets = match c {

@@ -96,6 +96,7 @@ impl Fetcher {
         let http_error = |error: reqwest::Error| {
             FetchError::Http(format!("{url}: {}", https::root_cause(&error)))
         };
+
         let mut response = self.client.get(url).send().await.map_err(http_error)?;
         if response.status() != reqwest::StatusCode::OK {
             return Err(FetchError::Status {
@@ -103,6 +104,7 @@ impl Fetcher {
                 status: response.status().as_u16(),
             });
         }
+
         let mut document = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(http_error)? {
             if document.len() + chunk.len() > MAX_DOCUMENT_LEN {

@@ -39,6 +39,7 @@ pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyRespo
     ) {
         return render_page(&browser, String::new()).await;
     }
+
     let response = match browser.authenticate(CredentialSource::TokenOrCertificate) {
         Ok(credential) if credential.delegation().is_some() => Rejection::forbidden(
             "Gatepass: a credential from `kubectl gatepass lend` cannot list active users",
@@ -50,6 +51,7 @@ pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyRespo
     if !response.status().is_success() {
         return Ok(response);
     }
+
     Ok(
         Json(replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now()).await)
             .into_response(),
@@ -73,6 +75,7 @@ pub(super) async fn revoke(
                 LINK_TO_LIST,
             )
         })?;
+
     let user = browser.field("user");
     let is_typed = !browser.field("typed").is_empty();
     let user = if is_typed { user.trim() } else { &user };
@@ -83,6 +86,7 @@ pub(super) async fn revoke(
         reason: Some(format!("ended by {}", operator.identity.username)),
         expires_at: Some((browser.now() + REVOCATION_TTL).to_rfc3339()),
     };
+
     let refuse = |why| {
         EarlyResponse::with_links(
             StatusCode::BAD_REQUEST,
@@ -104,10 +108,12 @@ pub(super) async fn revoke(
     if let Some(why) = Verdict::refusal(&spec.target) {
         return Err(refuse(why));
     }
+
     let revocation = json!({"apiVersion": API_VERSION, "kind": KIND, "metadata": {"generateName": "user-"}, "spec": spec});
     let response = call_revocations_api(&browser, CredentialSource::Cookie, Some(revocation)).await;
     let created = require_success(response, NOT_REVOKED_TITLE).await?;
     let name = created["metadata"]["name"].as_str().unwrap_or_default();
+
     let notices = match browser.app.store.settled_status(name).await {
         Ok(status) => verdict_notices(
             &spec,
@@ -140,6 +146,7 @@ async fn call_revocations_api(
     }
     head.headers
         .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+
     let request = Request::from_parts(
         head,
         new_revocation.map_or(Body::empty(), |json| json.to_string().into()),
@@ -156,6 +163,7 @@ async fn require_success(response: Response, error_title: &str) -> Result<Value,
     if status.is_success() {
         return Ok(object);
     }
+
     let detail = object["message"].as_str().unwrap_or(status.as_str());
     let cause = match status {
         StatusCode::FORBIDDEN => {
@@ -181,6 +189,7 @@ async fn render_page(
         "Access denied",
     )
     .await?;
+
     let activity =
         replicas::cluster_activity(&browser.gateway, browser.cluster(), browser.now()).await;
     for cause in &activity.missing {
@@ -188,6 +197,7 @@ async fn render_page(
             "An issuer replica did not respond, so its users are not listed: {cause}"
         ));
     }
+
     let filter = browser.field("filter");
     let filter = filter.trim();
     let body = format!(
@@ -210,6 +220,7 @@ fn verdict_notices(spec: &RevocationSpec, verdict: Verdict, accounts: AccountRep
         argument(user, "NAME")
     );
     let revoked = notice_html(&format!("Revoked access for {user}. {undo}"));
+
     let notices = match verdict {
         Verdict::Revoked => revoked,
         Verdict::NotSeen(note) => {
@@ -225,6 +236,7 @@ fn verdict_notices(spec: &RevocationSpec, verdict: Verdict, accounts: AccountRep
         }
         Verdict::Unconfirmed(why) | Verdict::Refused(why) => return unconfirmed_html(user, &why),
     };
+
     match accounts {
         AccountReport::Notes(notes) if notes.is_empty() => notices,
         AccountReport::Notes(notes) => notices + &notice_html(&notes.join(" ")),

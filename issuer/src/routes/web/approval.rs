@@ -63,6 +63,7 @@ async fn render_page(
     if !sudo.participant.can_view(&stored_request) {
         return Err(Error::NotAnApprover.into());
     }
+
     let request = sudo.to_api(&stored_request)?;
     let notice = |message: &str| format!(r#"<p class="notice" role="status">{message}</p>"#);
     let has_valid_approval = request.approved_by.contains(&credential.identity.username);
@@ -74,6 +75,7 @@ async fn render_page(
              revoked, or the role's rules changed.",
             )
         });
+
     let next_step = match request.state {
         State::Waiting if request.terms.user == credential.identity.username => {
             notice("This is your own request. Send the link to this page to an approver.")
@@ -104,6 +106,7 @@ async fn render_page(
         )),
         state => notice(&format!("This request is closed: {}.", state.as_str())),
     };
+
     let approvers = Some(request.approved_by.join(", ")).filter(|names| !names.is_empty());
     let body = format!(
         include_str!("approval.html"),
@@ -132,6 +135,7 @@ pub(super) async fn submit(
     let form = browser
         .cluster()
         .decode_with_mac::<ApprovalForm>(MacDomain::ApprovalForm, &browser.field("shown"));
+
     let Some(ApprovalForm { id, nonce, .. }) =
         form.filter(|form| form.session == credential.session_id())
     else {
@@ -142,6 +146,7 @@ pub(super) async fn submit(
              again",
         ));
     };
+
     let sudo = sudo_handler(&browser, &credential, None, &mut audit_context)
         .map_err(|refusal| refuse(&browser, &audit_context, refusal))?;
     let result = match browser.field("agree").as_str() {

@@ -39,6 +39,7 @@ pub(super) async fn complete_login(browser: BrowserRequest) -> Result<Response, 
                 "/",
             )
         })?;
+
     let mut response = redeem_code(&browser, auth, pending).await.into_response();
     cookie::set(response.headers_mut(), &state, "", Some(Duration::ZERO));
     Ok(response)
@@ -57,6 +58,7 @@ async fn redeem_code(
         LoginGoal::Page(next_path) => next_path.clone(),
         LoginGoal::Approval(id) => format!("{}{id}", path::APPROVE),
     };
+
     let (code, nonce) = (browser.field("code"), flow_state.nonce.clone());
     if code.is_empty() {
         let detail = format!(
@@ -72,11 +74,13 @@ async fn redeem_code(
             &next_path,
         ));
     }
+
     let token = browser
         .code_flow()?
         .redeem(code, flow_state)
         .await
         .map_err(|error| login_failed(error, &next_path))?;
+
     let refuse = |refusal: Refusal, audit_context: &AuditContext| {
         let retry_hint = refusal.login_after().map(|login_after| {
             format!(
@@ -98,9 +102,11 @@ async fn redeem_code(
     let token = token
         .await
         .map_err(|refusal| refuse(refusal, &audit_context))?;
+
     if let LoginGoal::Approval(id) = goal {
         return approval::confirm(browser, &id, token, audit_context).await;
     }
+
     let gateway_token = issue_gateway_token(browser, auth, token, &nonce, &audit_context).await;
     let gateway_token = gateway_token.map_err(|refusal| refuse(refusal, &audit_context))?;
     let mut response = Redirect::to(&with_next("/v1/welcome", &next_path)).into_response();
@@ -124,6 +130,7 @@ async fn issue_gateway_token(
         &csr.map_err(|error| Refusal::Internal(error.to_string()))?,
         &[],
     )?;
+
     let (previous_credential, ca_validity) = (
         browser.last_credential(),
         context.config.signer.ca().validity(),
@@ -141,9 +148,11 @@ async fn issue_gateway_token(
         ca_validity,
         browser.now(),
     )?;
+
     let leaf = context.config.signer.sign(&approved_login).await?;
     let receipt =
         certificates::record_issuance(app, context, &approved_login, &leaf, audit_context).await?;
+
     app.metrics.certificate_issued();
     Ok(leaf.to_token(&receipt))
 }

@@ -59,10 +59,12 @@ pub(super) async fn file_or_page(browser: BrowserRequest) -> Result<Response, Ea
         (CONTENT_SECURITY_POLICY, &*headlamp.policy),
         (REFERRER_POLICY, "same-origin"),
     ];
+
     if browser.header("sec-fetch-dest") == "document" || path == "/ui/" {
         browser.require_login()?;
         return Ok((policy, Html(headlamp.page.clone())).into_response());
     }
+
     let accepts_brotli = browser
         .header("accept-encoding")
         .split(',')
@@ -78,6 +80,7 @@ pub(super) async fn file_or_page(browser: BrowserRequest) -> Result<Response, Ea
     else {
         return Ok(StatusCode::NOT_FOUND.into_response());
     };
+
     let headers = [
         (CONTENT_TYPE, media_type),
         (CACHE_CONTROL, "max-age=86400"),
@@ -131,9 +134,11 @@ async fn revoke_session(browser: &BrowserRequest) -> Result<(), Problem> {
     let Some(credential) = browser.last_credential() else {
         return Ok(());
     };
+
     let mut audit_context = AuditContext::default();
     audit_context.add("username", &credential.identity.username);
     audit_context.add("session", credential.session_id());
+
     // Set `loggedInBefore` to now, not to this cookie's login time, so that the revocation also
     // covers the session's newer cookies.
     let logout = browser
@@ -142,6 +147,7 @@ async fn revoke_session(browser: &BrowserRequest) -> Result<(), Problem> {
     let write_result = app.store.log_out(&logout).await;
     write_result
         .map_err(|error| context.refuse(app, Event::LogoutRefused, &audit_context, error))?;
+
     app.audit
         .record_best_effort(&context.new_record(app, Event::SessionEnded, &audit_context));
     Ok(())
@@ -152,6 +158,7 @@ pub(super) async fn proxy_api(
     mut request: Request,
 ) -> Result<Response, EarlyResponse> {
     authenticate_api_call(&browser).await?;
+
     let path_and_query = request
         .uri()
         .path_and_query()
@@ -159,10 +166,12 @@ pub(super) async fn proxy_api(
     *request.uri_mut() = path_and_query.as_str()[API_PREFIX.len()..]
         .parse()
         .expect("a path suffix is a valid path");
+
     let response = Arc::clone(&browser.gateway)
         .forward(request, CredentialSource::Cookie)
         .await;
     let mut response = response.map_err(|refusal| reject(&browser, refusal, false))?;
+
     let forwarded_headers = response
         .headers()
         .iter()

@@ -53,6 +53,7 @@ impl BrowserRequest {
                 "open this URL directly in an up-to-date browser",
             ));
         }
+
         let current_path = safe_redirect_path(
             self.context
                 .head
@@ -60,6 +61,7 @@ impl BrowserRequest {
                 .path_and_query()
                 .map_or("", |path| path.as_str()),
         );
+
         if self.is_logged_out() {
             return Err(self.logged_out_page(current_path));
         }
@@ -92,9 +94,11 @@ impl BrowserRequest {
         let mut parameters = auth.client().parameters.clone();
         parameters.extend(extra_parameters);
         let scopes = auth.scopes(supported_scopes(&flow.metadata).as_deref());
+
         let (authorization_url, flow_state) = flow
             .begin(scopes, &parameters, nonce)
             .map_err(|error| login_failed(error, "/"))?;
+
         let (cookie_name, mut response) = (
             flow_state.state.clone(),
             Redirect::to(authorization_url.as_str()).into_response(),
@@ -152,6 +156,7 @@ impl BrowserRequest {
             ))
         });
         let links = link_to_login(current_path) + &provider_logout_link.unwrap_or_default();
+
         let message = match cookie::get(&self.context.head.headers, cookie::NOT_REVOKED) {
             None => {
                 "you are logged out of this cluster in this browser, but you may still be logged \

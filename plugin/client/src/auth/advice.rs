@@ -25,6 +25,7 @@ pub fn for_session(session: &Session, idp: &PinnedIdp) -> Option<(String, String
     } else {
         return None;
     };
+
     let lifetime = session.id_token_lifetime();
     let limit = match lifetime.cmp(&idp.max_token_age()) {
         Ordering::Less => "the provider's ID token lifetime",
@@ -33,6 +34,7 @@ pub fn for_session(session: &Session, idp: &PinnedIdp) -> Option<(String, String
     };
     let age = lifetime.min(idp.max_token_age()).whole_seconds();
     let age = duration(age.try_into().unwrap_or_default());
+
     let consequence = format!("so you must log in each time the ID token is {age} old");
     let problem = format!("the identity provider returned no {missing}, {consequence}");
     let hint = format!("ask your platform team to {fix}, or to raise {limit}");

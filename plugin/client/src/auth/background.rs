@@ -128,6 +128,7 @@ pub(crate) async fn warn_before_login(ctx: &TrustedContext<'_>) {
         };
         (count > 0).then(|| format!("{count} in cluster {}", Escaped(&trusted.cluster_name)))
     };
+
     let counts = stream::iter(&issuers)
         .map(count_open)
         .buffered(MAX_CONCURRENCY);
@@ -137,6 +138,7 @@ pub(crate) async fn warn_before_login(ctx: &TrustedContext<'_>) {
         .into_iter()
         .flatten()
         .collect();
+
     if !counts.is_empty() {
         ctx.say(&format!(
             "this login replaces your session, so its open shells, port forwards and watches will \

@@ -128,6 +128,7 @@ impl Batch {
         // Skip the scope check here, because `credential` checks each cluster's scopes separately.
         let mut without_scopes = trusted.clone();
         without_scopes.identity_provider.scopes.clear();
+
         let clone_session = async |session: &Session| Ok(session.clone());
         let loaded = with_session(&ctx.with_pins(without_scopes), clone_session).await;
         let session = loaded.map_err(|error| match error {
@@ -141,6 +142,7 @@ impl Batch {
                 hint: error.hint(),
             },
         })?;
+
         let login = session.fingerprint();
         let idp = &trusted.identity_provider;
         let is_unrecorded = |issuer: &TrustedIssuer| {
@@ -155,6 +157,7 @@ impl Batch {
                 }
             });
         }
+
         Ok(session)
     }
 

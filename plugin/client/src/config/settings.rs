@@ -416,6 +416,7 @@ impl Extension {
             "certificateAuthorityData",
             "profile",
         ];
+
         let place = "the cluster's exec extension in the kubeconfig";
         if let Some(name) = value
             .as_object()
@@ -426,6 +427,7 @@ impl Extension {
                 name: name.clone(),
             });
         }
+
         serde_path_to_error::deserialize(value).map_err(|error| SettingsError::InvalidValue {
             name: place.into(),
             problem: error.to_string(),

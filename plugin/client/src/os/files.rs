@@ -108,6 +108,7 @@ pub fn persist(mut file: NamedTempFile, path: &Path) -> io::Result<()> {
         )]
         thread::sleep(Duration::from_millis(10));
     }
+
     sync_parent_dir(path);
     Ok(())
 }

@@ -92,6 +92,7 @@ pub(crate) fn check_private_dir(path: &Path) -> Result<(), PathsError> {
             fault,
         })
     };
+
     let metadata = fs::symlink_metadata(path).map_err(|source| unusable(path, source))?;
     if metadata.is_symlink() {
         return untrusted("it is a symbolic link");

@@ -76,6 +76,7 @@ impl<T: Default + Serialize + DeserializeOwned> StateFile<T> {
             // A concurrent update may then be lost.
             locked => locked.ok(),
         };
+
         let mut content = match self.read() {
             Err(error)
                 if matches!(
@@ -88,6 +89,7 @@ impl<T: Default + Serialize + DeserializeOwned> StateFile<T> {
             content => content?,
         };
         let outcome = change(&mut content);
+
         let mut file = tempfile::NamedTempFile::new_in(dir)?;
         file.write_all(&serde_json::to_vec_pretty(&content)?)?;
         file.as_file().sync_all()?;

@@ -11,6 +11,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
              7d or 1d12h"
         )
     };
+
     let (mut rest, mut seconds) = (text, 0_i64);
     while !rest.is_empty() {
         let digit_count = rest.bytes().take_while(u8::is_ascii_digit).count();
@@ -29,6 +30,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
             .ok_or_else(invalid)?;
         rest = &suffix[1..];
     }
+
     match seconds {
         0 => Err(format!("the duration {text:?} must be greater than zero")),
         seconds => Ok(Duration::seconds(seconds)),

@@ -46,6 +46,7 @@ pub(crate) fn for_code(code: &Code) -> (&'static str, &'static str) {
     const LOG_IN_AGAIN: &str = "log in again: kubectl gatepass login";
     const RETRY_LATER: &str =
         "try again in a minute; if that does not help, send this message to your platform team";
+
     match code {
         Code::MalformedRequest
         | Code::MalformedProof

@@ -66,11 +66,13 @@ impl EmergencySessionStore {
         let path = self.path(session);
         let json =
             serde_json::to_vec_pretty(session).expect("an emergency session serializes to JSON");
+
         // Write the session before its key, so that a killed process leaves no orphaned key.
         write_atomically(&path, &json).map_err(|source| EmergencySessionError::File {
             path: path.clone(),
             source,
         })?;
+
         let lifetime = MAX_LIFETIME.unsigned_abs();
         let saved = store
             .map_err(Clone::clone)
@@ -98,6 +100,7 @@ impl EmergencySessionStore {
                 return sessions;
             }
         };
+
         let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
         paths.sort();
         for path in paths.iter().filter(|path| is_session_file(path)) {
@@ -124,6 +127,7 @@ impl EmergencySessionStore {
                 }
             }
         }
+
         sessions.open.sort_by_key(|session| Reverse(session.opened));
         sessions
     }
@@ -171,6 +175,7 @@ impl EmergencySessionStore {
         // Delete the key file first, because an unresponsive keyring blocks for seconds and the
         // user may press Ctrl-C during that time.
         let file_deletion = delete(&self.file_store);
+
         // The keyring may also have the key, if an earlier write to it timed out but completed
         // later.
         let keyring_deletion = store.map_err(Clone::clone).and_then(delete);
@@ -178,6 +183,7 @@ impl EmergencySessionStore {
             Ok(true) => Ok(true),
             other => keyring_deletion.and(other),
         };
+
         let path = self.path(session);
         if let Err(source) = fs::remove_file(&path)
             && source.kind() != io::ErrorKind::NotFound

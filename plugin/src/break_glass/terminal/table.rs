@@ -49,6 +49,7 @@ fn wrap_line(value: &str) -> Vec<String> {
             column += display_width(grapheme);
         }
     }
+
     lines.push(line);
     lines
 }

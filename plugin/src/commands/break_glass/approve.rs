@@ -30,8 +30,10 @@ pub(super) fn approve(
 ) -> Result<(), BreakGlassError> {
     let terminal = &ctx.terminal;
     let shares = available_shares(args, ctx)?;
+
     terminal.say("Paste the request, from its BEGIN line to its END line.");
     let (request, kit, share_files) = read_request(&shares, ctx)?;
+
     terminal.say("\nYou are asked to approve:");
     terminal.print_table(&request.describe(kit));
     let requester = &request.terms().by;
@@ -39,6 +41,7 @@ pub(super) fn approve(
         ctx.log_event(Event::Declined(request.clone()));
         return Err(BreakGlassError::Declined);
     }
+
     let (share, share_files) = shares::decrypt(share_files, terminal)?;
     if let Err(error) = KitStore::new(ctx.paths).save_share_files(kit, &share_files) {
         terminal.say(&format!(
@@ -46,6 +49,7 @@ pub(super) fn approve(
              time: {error}"
         ));
     }
+
     let banner = drill_banner(&request);
     let (response, signers) = match approve_request(share, request.clone(), &mut OsRng)? {
         Approval::Signed(response) => {
@@ -70,6 +74,7 @@ pub(super) fn approve(
             sign_round_two(*pending, &request, ctx)?
         }
     };
+
     if let Some(share) = response.share {
         ctx.log_event(Event::Signed {
             request: request.clone(),
@@ -78,6 +83,7 @@ pub(super) fn approve(
             share,
         });
     }
+
     terminal.say(&format!(
         "\n{banner}Send this message to {requester} to finish:\n"
     ));
@@ -94,6 +100,7 @@ fn available_shares(
         let share_files = shares::share_files(path.clone(), &args.identities);
         return Ok(vec![(shares::read_kit(path)?, share_files)]);
     }
+
     let kits = KitStore::new(ctx.paths);
     let stored_kits = kits.usable()?.into_iter();
     let mut shares: Vec<_> = stored_kits
@@ -107,6 +114,7 @@ fn available_shares(
             share_files.identities.clone_from(&args.identities);
         }
     }
+
     if shares.is_empty() {
         Err(BreakGlassError::NoShare)
     } else {
@@ -176,6 +184,7 @@ fn confirm_validity(
     let Some((not_before, not_after)) = request.validity() else {
         return Ok(true);
     };
+
     let problem = if not_after <= now {
         "has already expired"
     } else if not_before - now > MAX_CLOCK_SKEW {
@@ -183,6 +192,7 @@ fn confirm_validity(
     } else {
         return Ok(true);
     };
+
     let not_before = format_time(not_before);
     ctx.terminal.say(&format!(
         "\nAccording to this machine's clock, the requested certificate {problem}:\
@@ -193,6 +203,7 @@ fn confirm_validity(
         format_time(not_after),
         format_time(now)
     ));
+
     loop {
         let input = ctx.terminal.prompt_line(
             "If the certificate's validity period is correct, type its start time (YYYY-MM-DD \

@@ -18,6 +18,7 @@ pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> 
     for warning in &stored.warnings {
         ctx.terminal.say(&format!("kubectl-gatepass: {warning}"));
     }
+
     let store = ctx.settings.store(ctx.paths);
     let (mut any_closed, mut any_failed) = (false, false);
     let mut to_report = Vec::new();
@@ -37,14 +38,17 @@ pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> 
             to_report.extend(key.ok().map(|key| (session, key)));
         }
     }
+
     for expired in &stored.expired {
         let _ = sessions.close(expired, store.as_ref());
     }
+
     // Contact the servers only after deleting all stored keys, because a request may hang until it
     // times out.
     for (session, key) in &to_report {
         probe::trigger_audit_event(session, key);
     }
+
     match (any_failed, any_closed) {
         (true, _) => Err(BreakGlassError::NotClosed),
         (false, true) => Ok(()),

@@ -33,10 +33,12 @@ impl ClusterEntry {
         let issuer = config.only_issuer();
         let [NamedCluster { name, cluster }] = <[NamedCluster; 1]>::try_from(config.clusters)
             .map_err(|_| invalid("the context has no cluster"))?;
+
         let issuer = issuer.or_else(|| cluster.issuer().map(str::to_owned));
         let is_gateway = issuer
             .as_ref()
             .is_some_and(|issuer| cluster.is_behind(issuer));
+
         let server_ca = match (
             cluster.certificate_authority_data,
             cluster.certificate_authority,
@@ -58,6 +60,7 @@ impl ClusterEntry {
             }
             _ => server_ca,
         };
+
         Ok(Self {
             name,
             server: Server {

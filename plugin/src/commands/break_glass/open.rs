@@ -253,6 +253,7 @@ fn clock_offset(route: &Route, ctx: &BreakGlassContext<'_>) -> Duration {
         ));
         return Duration::ZERO;
     };
+
     let offset = server_time - now;
     if offset.abs() >= Duration::minutes(1) {
         ctx.terminal.say(&format!(
@@ -262,6 +263,7 @@ fn clock_offset(route: &Route, ctx: &BreakGlassContext<'_>) -> Duration {
             format_time(now)
         ));
     }
+
     // Ignore a small offset, because the `Date` header has a resolution of one second.
     if offset.abs() < Duration::seconds(2) {
         Duration::ZERO
@@ -293,6 +295,7 @@ fn run_ceremony(
     let terminal = &ctx.terminal;
     let now = ctx.clock.now();
     let server_time = now.checked_add(offset).unwrap_or(now);
+
     let begin_ceremony = |shares: &[Share]| {
         Ceremony::begin(
             kit,
@@ -304,10 +307,12 @@ fn run_ceremony(
             &mut OsRng,
         )
     };
+
     terminal.say("You are requesting:");
     // This first ceremony has no shares. It serves only to show the request before any holder
     // decrypts a share.
     terminal.print_table(&begin_ceremony(&[])?.request().describe(kit));
+
     let mut ceremony = begin_ceremony(&collect_local_shares(kit, requester, args, ctx)?)?;
     let request = ceremony.request().clone();
     let banner = drill_banner(&request);
@@ -323,6 +328,7 @@ fn run_ceremony(
         ));
         terminal.print_table(&[("words", request.words().to_string())]);
     }
+
     loop {
         match ceremony.step() {
             NextStep::Finish => break,
@@ -343,8 +349,10 @@ fn run_ceremony(
             }
         }
     }
+
     let grant = ceremony.finish()?;
     ctx.log_event(Event::from(&grant));
+
     let now = ctx.clock.now() + offset;
     match request.validity() {
         Some((_, not_after)) if not_after <= now => Err(BreakGlassError::CertificateExpired),
@@ -373,6 +381,7 @@ fn collect_local_shares(
         ));
         queue.push_back(files);
     }
+
     let mut shares: Vec<Share> = Vec::new();
     while shares.len() < kit.threshold() {
         let files = match queue.pop_front() {
@@ -437,6 +446,7 @@ fn read_response(
 ) -> Result<(), BreakGlassError> {
     let response: HolderResponse = ctx.terminal.read_message()?;
     let mut result = ceremony.add_response(&response);
+
     let question = match &result {
         Err(CeremonyError::ConflictingResponse(holder)) => Some(format!(
             "{holder} already sent a different response. Anyone in the chat could have written \
@@ -457,6 +467,7 @@ fn read_response(
             return Ok(());
         }
     }
+
     if let Err(error) = result {
         ctx.log_event(Event::Refused(error.to_string()));
         ctx.terminal

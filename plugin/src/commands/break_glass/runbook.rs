@@ -20,10 +20,12 @@ pub(super) fn render(kit: &Kit, now: OffsetDateTime) -> String {
             )
         })
         .collect();
+
     let words = kit.words().to_string();
     let words: Vec<_> = words.split(' ').collect();
     let divider = "=".repeat(78);
     let fingerprint = fingerprint(kit);
+
     format!(
         "{divider}\nBREAK GLASS: {cluster}\n\
          Use this when normal login is down and you need access to the cluster.\n\

@@ -28,6 +28,7 @@ pub(super) fn status(
     let now = ctx.clock.now();
     let kit_statuses = block_on(check_online(&ctx.settings, ctx.env, ctx.paths))??;
     let sessions = EmergencySessionStore::new(ctx.paths).list(now);
+
     let value = json!({
         "kits": kit_statuses.iter().map(|health| json!({
             "file": health.path,
@@ -57,6 +58,7 @@ pub(super) fn status(
             render_text(&kit_statuses, &sessions, now).trim_end()
         )
     })?;
+
     let findings = kit_statuses.iter().flat_map(|health| health.findings(now));
     match findings
         .filter(|finding| finding.severity == Severity::Failed)
@@ -94,6 +96,7 @@ fn render_text(
                 .to_owned(),
         );
     }
+
     for health in kit_statuses {
         lines.push(format!("kit  {}", escape::path(&health.path)));
         if let Ok(kit) = &health.kit {
@@ -131,6 +134,7 @@ fn render_text(
             lines.push(format!("    next:     {}", finding.remedy));
         }
     }
+
     for session in &sessions.open {
         lines.push(format!(
             "emergency session OPEN  {} as break-glass:{} until {} UTC\n  credential ID {}",
@@ -146,6 +150,7 @@ fn render_text(
     if sessions.open.is_empty() {
         lines.push("No emergency session is open.".into());
     }
+
     for warning in &sessions.warnings {
         lines.push(format!("NOTE  {}", escape::message(warning)));
     }

@@ -81,6 +81,7 @@ fn describe(kit: &Kit) -> String {
             )
         ),
     };
+
     let mut lines = vec![
         format!(
             "The kit's signature is valid, but anyone can create a kit. To confirm that it is the \
@@ -109,6 +110,7 @@ fn describe(kit: &Kit) -> String {
             Escaped(&keys)
         ));
     }
+
     lines.push(String::new());
     lines.join("\n")
 }

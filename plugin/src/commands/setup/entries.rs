@@ -44,11 +44,13 @@ pub(super) fn entries(
     for (key, value) in server.as_object().into_iter().flatten() {
         cluster[key] = value.clone();
     }
+
     let ca = trusted.certificate_authority.as_ref();
     cluster["extensions"] = json!([{"name": EXTENSION, "extension": {
         "issuer": trusted.url,
         "certificateAuthorityData": ca.map(|ca| BASE64.encode(ca.as_bytes())),
     }}]);
+
     let mut entries = entries_with_issuer(&names.cluster, &cluster, program, &trusted.url);
     // Add `--gateway` only if the issuer already accepts a certificate alone. Otherwise, during a
     // later upgrade, a client library could get only a certificate from a new replica, and the old
@@ -63,6 +65,7 @@ pub(super) fn entries(
             args.extend([PROFILE_FLAG.into(), profile.into()]);
         }
     }
+
     entries["users"][0]["name"] = names.user.as_str().into();
     entries["contexts"] = json!([context_entry(&names.context, names)]);
     entries

@@ -28,6 +28,7 @@ pub(super) async fn command(env: &Environment) -> String {
         .map(|dir| dir.join(format!("{PROGRAM_NAME}{EXE_SUFFIX}")))
         .filter(|path| path.is_file())
         .collect();
+
     // A shim may have put the versioned directory first in `PATH`, so look at every entry.
     for path in &candidates {
         if !is_this_program(path) && starts_this_program(path).await {
@@ -41,6 +42,7 @@ pub(super) async fn command(env: &Environment) -> String {
         Some(path) => Some(path),
         None => current_exe().ok(),
     };
+
     // The bare name is enough for `/usr/bin`, which is in every `PATH`.
     path.filter(|path| path.parent() != Some(Path::new("/usr/bin")))
         .map_or(PROGRAM_NAME.into(), |path| path.to_string_lossy().into())

@@ -156,6 +156,7 @@ impl FleetSetup<'_> {
             ..
         } = self.command.fleet;
         let (new, changed) = (report.count(Action::Add), report.count(Action::Change));
+
         if self.command.yes {
             let new = if is_first_run || allow_new { 0 } else { new };
             let changed = if allow_changed { 0 } else { changed };
@@ -164,6 +165,7 @@ impl FleetSetup<'_> {
                 _ => Err(FleetError::NeedsConsent { new, changed }.into()),
             };
         }
+
         let question = match new + changed {
             0 if report.files.is_empty() => return Ok(false),
             0 => "Update the kubeconfig?",
@@ -195,11 +197,13 @@ async fn contact_issuer(
             path.map(read_pem).transpose()?
         }
     };
+
     let unknown_ca = ClusterError::UnknownCa.into();
     let (issuer, discovery) = proxy::propose_pins(ctx, ca, idp, old_pins, unknown_ca).await?;
     let mut server =
         (discovery.cluster.api_server.as_ref()).map_or_else(Default::default, server_settings);
     proxy::add_proxy_ca(ctx, &mut server).await;
+
     Ok(ContactedIssuer {
         issuer,
         discovery,

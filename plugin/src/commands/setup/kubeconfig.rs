@@ -22,11 +22,13 @@ fn kube_dir_file(env: &Environment, name: &str) -> PathBuf {
     let drive = drive.map(|(drive, path)| format!("{drive}{path}"));
     let homes = [env.var("HOME"), drive.as_deref(), env.var("USERPROFILE")];
     let homes = if cfg!(windows) { &homes } else { &homes[..1] };
+
     let directories = homes
         .iter()
         .flatten()
         .map(|home| Path::new(home).join(".kube"));
     let directories: Vec<_> = directories.collect();
+
     let with_config = directories.iter().find(|kube| kube.join("config").exists());
     let fallback = match env.var("HOME") {
         Some(_) => directories.first(),
@@ -82,6 +84,7 @@ impl Kubeconfig {
         if paths.is_empty() {
             paths.push(kube_dir_file(env, "config"));
         }
+
         let files = paths.iter().map(|path| YamlFile::read(path));
         let files: Vec<_> = files.collect::<Result<_, _>>()?;
         match files.iter().find(|file| !is_kubeconfig(&file.documents[0])) {
@@ -204,6 +207,7 @@ impl Kubeconfig {
             };
             is_own.then_some((context, cluster, has_own_user.then_some(user)))
         });
+
         let best = own_contexts.min_by_key(|&(context, cluster, _)| {
             (
                 context != name,
@@ -402,6 +406,7 @@ pub(super) fn allow_plugin(kuberc: &mut Value, program: &str) {
     let Some(Value::Array(allowlist)) = kuberc.get_mut("credentialPluginAllowlist") else {
         return;
     };
+
     // The field is `name` in Kubernetes 1.35 and `command` in later versions.
     let key = if allowlist.iter().any(|entry| entry.get("name").is_some()) {
         "name"

@@ -31,6 +31,7 @@ pub(super) fn copy_to_arguments(kubeconfig: &mut Kubeconfig, issuers: &HashSet<&
             .as_str()
             .zip(settings["profile"].as_str())
     };
+
     let contexts = kubeconfig.entries(List::Contexts);
     let mut updates = Vec::new();
     for &(context_name, context) in &contexts {
@@ -70,6 +71,7 @@ pub(super) fn copy_to_arguments(kubeconfig: &mut Kubeconfig, issuers: &HashSet<&
             "contexts": [{"name": context_name, "context": {"user": name}}],
         }));
     }
+
     for update in updates {
         kubeconfig.merge(&update);
     }

@@ -31,10 +31,12 @@ pub(super) async fn propose_pins(
         idp,
         ..LoginOptions::default()
     };
+
     let proposal = login::propose_pins(ctx, ca.clone(), &args, previous_pins).await;
     let Err(Error::Issuer(error)) = &proposal else {
         return proposal;
     };
+
     if !ctx.issuer.path().is_empty()
         && (error.is_unknown_ca() || error.code() == Some(&Code::NotFound))
     {
@@ -43,6 +45,7 @@ pub(super) async fn propose_pins(
     if !error.is_unknown_ca() {
         return proposal;
     }
+
     let interception = Interception::detect(ctx.issuer.as_str(), ca.as_deref()).await;
     Err(interception.map_or(unknown_ca, Error::from))
 }
@@ -63,12 +66,14 @@ pub(super) fn show_proxy_ca(settings: &Settings, ui: &dyn Ui) {
 /// which an inspecting proxy cannot forward.
 pub(super) async fn add_proxy_ca(ctx: &AuthContext<'_>, cluster: &mut Value) {
     const KEY: &str = "certificate-authority-data";
+
     let Some(proxy_ca) = &ctx.settings.proxy_ca else {
         return;
     };
     if cluster["server"] != ctx.issuer.as_str() {
         return;
     }
+
     let bundle = match cluster[KEY].as_str() {
         Some(cluster_ca) => {
             let cluster_ca = BASE64.decode(cluster_ca.as_bytes()).unwrap_or_default();

@@ -85,6 +85,7 @@ impl YamlFile {
         // If the path is a link, write the file that it points to, and keep the link.
         let path = fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
         let text = document::to_yaml(&self.documents)?;
+
         let dir = path.parent().ok_or(io::ErrorKind::NotFound)?;
         fs::create_dir_all(dir)?;
         if let Some(backup) = self.new_backup()
@@ -93,6 +94,7 @@ impl YamlFile {
         {
             return Err(error);
         }
+
         let write_temp_file = || {
             let mut file = NamedTempFile::new_in(dir)?;
             file.write_all(text.as_bytes())?;
@@ -107,6 +109,7 @@ impl YamlFile {
             Err(error) if self.exists() && is_not_replaceable(&error) => None,
             file => Some(file?),
         };
+
         // Fail early on a read-only file system, or if the file can be neither replaced nor
         // overwritten.
         if self.exists()
@@ -115,6 +118,7 @@ impl YamlFile {
         {
             return Err(error);
         }
+
         // Check for concurrent changes last, because the confirmation prompt may have been open for
         // minutes.
         if document::read_if_exists(&path)? == self.original_text {

@@ -16,6 +16,7 @@ pub(super) fn sessions(sessions: &[ActiveSession], viewer: &str, filter: &str) -
     let rows = users
         .filter(|sessions| sessions.iter().any(is_match))
         .map(|sessions| user_rows(sessions, viewer));
+
     let columns = [
         "User",
         "Client",
@@ -108,6 +109,7 @@ fn actions(sessions: &[ActiveSession], viewer: &str) -> String {
     if user == viewer {
         return r#"<span class="soft">You</span>"#.into();
     }
+
     // Revoking a break-glass user by name would have no effect, so show the command that revokes
     // each certificate instead.
     if user.starts_with(USER_PREFIX) {
@@ -117,6 +119,7 @@ fn actions(sessions: &[ActiveSession], viewer: &str) -> String {
         };
         return sessions.iter().map(command).collect();
     }
+
     let user = text(user);
     format!(
         r#"<form class="actions" method="post" action="/v1/people"><input type="hidden" name="user" value="{user}">

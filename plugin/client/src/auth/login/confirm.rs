@@ -28,12 +28,14 @@ pub async fn confirm<T>(
     let login_lock = lock_login(ctx, None).await?;
     let args = LoginOptions::default();
     let (ref ctx, mut idp, mut flow) = trust::refresh_pins(ctx, &args).await?;
+
     // Do not request a refresh token, because Dex would invalidate the stored session's refresh
     // token when it issues a new one.
     idp.scopes.retain(|scope| scope != "offline_access");
     idp.parameters
         .retain(|name, value| !asks_for_refresh_token(name, value));
     idp.parameters.extend(confirmation.parameters.clone());
+
     let input = FlowInput {
         context: ctx,
         provider: &discover(ctx).await?,
@@ -44,6 +46,7 @@ pub async fn confirm<T>(
         stage: &Cell::new(Stage::BeforePrompt),
         pending: None,
     };
+
     // Prefer the browser flow, because the device flow cannot send the required authorization
     // parameters.
     if SupportedFlow::Browser.is_in(&idp.flows) {
@@ -54,6 +57,7 @@ pub async fn confirm<T>(
     // stop clients such as k9s from opening a browser when they need a login.
     ctx.attempts().forget_browser_opened();
     drop(login_lock);
+
     let (tokens, pending_response) = login_result?;
     let result = send(tokens.id_token.token).await;
     if let Some(pending_response) = pending_response {

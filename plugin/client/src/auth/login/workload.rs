@@ -108,6 +108,7 @@ impl TokenSource {
             Self::Static(token) => Some(UnverifiedClaims::read(token)?),
             _ => None,
         };
+
         // Unless the identity provider was chosen explicitly, send a static token only if its
         // audience is this issuer. A malicious issuer could replay any other token to the service
         // that it was meant for.
@@ -116,6 +117,7 @@ impl TokenSource {
             let problem = format!("the audience (`aud`) of the job's token is not {url}");
             return Err(WorkloadError::Source(problem).into());
         }
+
         let matches_job = |offered: &&IdentityProvider| {
             offered.flows.contains(&Flow::Workload)
                 && requested_idp.is_none_or(|requested_idp| *requested_idp == offered.issuer)
@@ -124,6 +126,7 @@ impl TokenSource {
                     _ => static_token.is_none_or(|token| token.iss == offered.issuer),
                 }
         };
+
         let found = info.identity_providers.iter().find(matches_job);
         Ok(found.ok_or_else(|| TrustError::NoIdp {
             url: url.clone(),
@@ -229,6 +232,7 @@ async fn request_github_token(
 /// Runs the configured program without a shell. Its standard error is passed through.
 fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadError> {
     let source_error = |problem: String| WorkloadError::Source(format!("idTokenCommand {problem}"));
+
     // The audience contains the client ID, which the issuer controls. Restrict its characters, so
     // that a malicious issuer cannot inject an option, a parameter or a command.
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._~:/".contains(c);
@@ -237,6 +241,7 @@ fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadErro
             "was not run: the audience begins with `-` or contains unsupported characters".into(),
         ));
     }
+
     let [program, arguments @ ..] = command else {
         return Err(source_error("is empty".into()));
     };
@@ -253,6 +258,7 @@ fn run_command(command: &[String], audience: &str) -> Result<Token, WorkloadErro
         .stderr(Stdio::inherit())
         .output()
         .map_err(|error| source_error(format!("cannot run {program}: {error}")))?;
+
     match String::from_utf8(output.stdout) {
         _ if !output.status.success() => Err(source_error(format!(
             "failed: {program}: {}",
@@ -282,12 +288,14 @@ pub async fn credential(ctx: &AuthContext<'_>, source: &TokenSource) -> Result<C
 async fn log_in(ctx: &AuthContext<'_>, source: &TokenSource) -> Result<Credential, Error> {
     let ctx = &trust::trust_for_workload(ctx).await?;
     let idp = &ctx.pins.identity_provider;
+
     let mut login_time = ctx.issuer_time();
     if let TokenSource::Static(token) = source {
         // Backdate the login to the token's `iat`, because the issuer rejects a login that began
         // after its token was issued.
         login_time = login_time.min(UnverifiedClaims::read(token)?.iat);
     }
+
     let commitment = Commitment::new(login_time)?;
     let audience = format!("{}/{}", idp.client_id, commitment.nonce);
     let ca = idp.ca(ctx.settings)?;
@@ -295,6 +303,7 @@ async fn log_in(ctx: &AuthContext<'_>, source: &TokenSource) -> Result<Credentia
         .fetch(&audience, ctx.settings.trust(ca.as_deref()))
         .await?;
     let session = Session::from_id_token(&commitment, IdToken::new(token, "", login_time));
+
     let (key, previous) = exchange::choose_key(ctx, |cached| cached.origin() == Origin::Job)?;
     let response = exchange::certificate(ctx, &session, key.csr()?, Scope::Standard).await;
     let response = response.map_err(|error| match error {

@@ -34,6 +34,7 @@ impl Interception {
     pub async fn detect(url: &str, expected_ca: Option<&str>) -> Option<Self> {
         let response = http::get_unverified(&format!("{url}{}", path::AUTHORITY)).await;
         let published_ca = normalize_certificates(&String::from_utf8_lossy(&response.ok()?));
+
         let is_unchanged = match (expected_ca, published_ca) {
             // Either value may be a bundle of several certificates.
             (Some(expected_ca), Some(published_ca)) => {
@@ -45,6 +46,7 @@ impl Interception {
         if !is_unchanged {
             return None;
         }
+
         let probe = http::probe(url, None, Trust::only(expected_ca)).ok()?;
         Some(Self {
             url: url.to_owned(),
@@ -90,6 +92,7 @@ impl Target<'_> {
     pub async fn diagnose(&self, settings: &Settings) -> Result<Option<Diagnosis>, HttpError> {
         let trust = settings.trust(self.issuer.certificate_authority.as_deref());
         let probe = http::probe(&self.issuer.url, self.route, trust)?;
+
         let diagnosis = async {
             let Some(proxy) = probe.terminating_proxy().await? else {
                 return Ok(Diagnosis::Passthrough);
@@ -107,6 +110,7 @@ impl Target<'_> {
             problems.extend(probe.upgrade_problem().await?);
             Ok(Diagnosis::Terminated { signer, problems })
         };
+
         match diagnosis.await {
             Ok(diagnosis) => Ok(Some(diagnosis)),
             Err(probe::Error::Unsupported) => Ok(None),

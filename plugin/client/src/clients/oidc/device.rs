@@ -141,6 +141,7 @@ fn normalize(mut response: HttpResponse) -> HttpResponse {
     let Ok(Value::Object(mut members)) = serde_json::from_slice(response.body()) else {
         return response;
     };
+
     for name in ["expires_in", "interval"] {
         let seconds = members.remove(name).and_then(|value| match value {
             Value::String(quoted) => quoted.parse().ok(),
@@ -149,11 +150,13 @@ fn normalize(mut response: HttpResponse) -> HttpResponse {
         // Limited to `u32`, so that oauth2 cannot overflow when it adds these values to a time.
         members.extend(seconds.map(|seconds: f64| (name.into(), (seconds.ceil() as u32).into())));
     }
+
     // Drafts of the RFC used `verification_url`. oauth2 treats it as an alias, and rejects a
     // response with both names as a duplicate field.
     if members.contains_key("verification_uri") {
         members.remove("verification_url");
     }
+
     *response.body_mut() = Value::Object(members).to_string().into_bytes();
     response
 }
@@ -202,6 +205,7 @@ fn or_keep_polling<E>(response: Result<HttpResponse, E>) -> HttpResponse {
             return response;
         }
     }
+
     let error_code = match status {
         0 | 429 => "slow_down",
         _ => "authorization_pending",
@@ -211,6 +215,7 @@ fn or_keep_polling<E>(response: Result<HttpResponse, E>) -> HttpResponse {
         error_code,
         "transient failure while polling the identity provider"
     );
+
     let mut response = HttpResponse::new(format!(r#"{{"error": "{error_code}"}}"#).into_bytes());
     *response.status_mut() = StatusCode::BAD_REQUEST;
     response

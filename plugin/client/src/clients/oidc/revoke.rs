@@ -35,12 +35,14 @@ pub async fn revoke(
         |problem: &dyn ToString| OidcError::new(idp, ErrorKind::Metadata, problem.to_string());
     let endpoint =
         RevocationUrl::new(endpoint.to_owned()).map_err(|error| metadata_error(&error))?;
+
     let http = http::client(trust).map_err(|error| unreachable_error(idp, &error))?;
     let transport = Transport::new(idp, &http, "revocation response");
     let client = oauth_client(idp).set_revocation_url(endpoint);
     let request = client
         .revoke_token(RefreshToken::new(refresh_token.expose().to_owned()).into())
         .map_err(|error: ConfigurationError| metadata_error(&error))?;
+
     let send = |request| transport.send(request);
     match tokio::time::timeout(TIMEOUT, request.request_async(&send)).await {
         Ok(Ok(())) => Ok(()),

@@ -164,6 +164,7 @@ impl ConfigFile {
         {
             *path = directory.join(expand_tilde(path));
         }
+
         let commands = self
             .browser_command
             .iter_mut()

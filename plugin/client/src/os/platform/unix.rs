@@ -156,6 +156,7 @@ pub fn detach() {
     let _ = process::setsid();
     // Tell `spawn_detached`.
     let _ = rustix::io::write(io::stdout(), b"\n");
+
     let entries = fs::read_dir("/dev/fd").into_iter().flatten().flatten();
     let descriptors: Vec<i32> = entries
         .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
@@ -164,6 +165,7 @@ pub fn detach() {
         // The list includes the directory's own descriptor, which is already closed.
         let _ = nix::unistd::close(descriptor);
     }
+
     // Dropping the result would turn the dialogs on again.
     #[cfg(target_os = "macos")]
     std::mem::forget(
@@ -223,6 +225,7 @@ pub fn can_read_stdin() -> bool {
 fn has_unread_input(terminal: impl AsFd) -> bool {
     /// The idle time that marks the end of a paste, even over a slow connection.
     const PASTE_IDLE_TIMEOUT: Duration = Duration::from_millis(250);
+
     let mut poll_fds = [PollFd::new(&terminal, PollFlags::IN)];
     let timeout = Timespec::try_from(PASTE_IDLE_TIMEOUT).ok();
     let poll_result = retry_on_intr(|| poll(&mut poll_fds, timeout.as_ref()));
@@ -236,6 +239,7 @@ fn has_unread_input(terminal: impl AsFd) -> bool {
         )]
         thread::sleep(PASTE_IDLE_TIMEOUT);
     }
+
     // A terminal that has hung up has no pending input.
     poll_result.is_ok() && events.contains(PollFlags::IN) && !events.contains(PollFlags::HUP)
 }

@@ -114,6 +114,7 @@ pub(crate) fn spawn_detached(arguments: &[String]) -> io::Result<()> {
     let program = current_exe()?;
     let program = program.to_str().ok_or(io::ErrorKind::InvalidFilename)?;
     let command_line = format!("\"{program}\" {}", arguments.join(" "));
+
     let spawn = |flags| {
         let mut startup = STARTUPINFO::default();
         CreateProcess(
@@ -128,6 +129,7 @@ pub(crate) fn spawn_detached(arguments: &[String]) -> io::Result<()> {
             &mut startup,
         )
     };
+
     // Leave the terminal's job if it allows that, because other terminals' shells depend on the
     // process too.
     let flags = CREATE::DETACHED_PROCESS | CREATE::NEW_PROCESS_GROUP;

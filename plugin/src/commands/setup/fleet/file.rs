@@ -200,10 +200,12 @@ fn parse(text: &str) -> Result<Vec<Entry>, String> {
     else {
         return Err("it has no list of clusters; for an empty fleet, write `clusters: []`".into());
     };
+
     let entries: Vec<_> = raw
         .iter()
         .map(RawEntry::validate)
         .collect::<Result<_, _>>()?;
+
     let mut first_lines = HashMap::new();
     for (raw, entry) in raw.iter().zip(&entries) {
         // Compare names case-insensitively, because names that differ only in case are easy to
@@ -222,6 +224,7 @@ fn parse(text: &str) -> Result<Vec<Entry>, String> {
             }
         }
     }
+
     Ok(entries)
 }
 
@@ -234,6 +237,7 @@ impl RawEntry {
             parse_ca_hash(&hash.value)
                 .map_err(|error| error_at_line(hash, format!("caHash {error}")))
         });
+
         let mut labels = Labels::new();
         for (key, value) in self.labels.iter().flatten() {
             check_label_key(key)
@@ -249,6 +253,7 @@ impl RawEntry {
             }
             labels.insert(key.clone(), value.value.clone());
         }
+
         Ok(Entry {
             name: name.value.clone(),
             url: IssuerUrl::parse(&url.value).map_err(|error| error_at_line(url, error))?,

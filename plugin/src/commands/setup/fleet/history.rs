@@ -65,6 +65,7 @@ impl<'a> History<'a> {
             .and_then(|clusters| clusters.get(name));
         let own =
             own.filter(|record| record.exact_source || matches!(self.source, Source::Path(_)));
+
         // A record without `exact_source` may be another fleet's, so it must not justify moving
         // this fleet's context. Without a context, the cluster needs consent in any case, and the
         // record can only turn an `add` into a `change`.
@@ -76,6 +77,7 @@ impl<'a> History<'a> {
             !record.exact_source
                 && context_issuer.is_none_or(|url| record.pins.url.as_deref() == Some(url))
         };
+
         Some(&own.or_else(|| records.find(is_plausible))?.pins)
     }
 

@@ -56,12 +56,14 @@ impl<'a> Ownership<'a> {
             standalone: HashMap::new(),
             reserved: HashSet::new(),
         };
+
         for list in List::ALL {
             let entries = kubeconfig.entries(list).into_iter();
             ownership
                 .settings
                 .extend(entries.map(|(name, settings)| ((list, name), settings)));
         }
+
         for (name, context) in kubeconfig.entries(List::Contexts) {
             let [cluster, user] =
                 ["cluster", "user"].map(|key| context[key].as_str().unwrap_or_default());
@@ -129,6 +131,7 @@ impl<'a> Ownership<'a> {
             .standalone
             .get(entry.url.as_str())
             .map_or(&[][..], Vec::as_slice);
+
         let mut candidates: Vec<_> = contexts.iter().collect();
         candidates.sort_by_key(|names| names.context != names.cluster);
         candidates.into_iter().filter_map(move |names| {

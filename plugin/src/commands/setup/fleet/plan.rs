@@ -48,11 +48,13 @@ impl Plan {
         for (list, name) in &self.removals {
             kubeconfig.remove(*list, name);
         }
+
         let accepted_issuers = self
             .rows
             .iter()
             .filter_map(|row| row.pins.as_ref()?.url.as_deref());
         profile::copy_to_arguments(kubeconfig, &accepted_issuers.collect());
+
         if is_first_run
             && kubeconfig.current_context().is_none()
             && let Some(context) = self.first_added()
@@ -232,6 +234,7 @@ impl<'a> Planner<'a> {
                 other: other_url.clone(),
             });
         }
+
         self.cluster_ids
             .insert(issuer.cluster_id.clone(), issuer.url.clone());
         Ok(other_url)

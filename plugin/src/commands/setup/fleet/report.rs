@@ -161,6 +161,7 @@ impl Report<'_> {
             .clusters
             .iter()
             .filter(|row| self.dry_run || row.action != Action::Keep);
+
         let table_rows: Vec<_> = table_rows.map(Row::cells).collect();
         if !table_rows.is_empty() {
             let head = [
@@ -176,6 +177,7 @@ impl Report<'_> {
             table(head, table_rows.into_iter(), &mut text).expect("writing to memory cannot fail");
             lines.push(String::from_utf8_lossy(&text).into());
         }
+
         let rows_to_trust = self
             .rows_with(Action::Add)
             .chain(self.rows_with(Action::Change));
@@ -184,6 +186,7 @@ impl Report<'_> {
                 .filter_map(Row::describe_login)
                 .collect::<BTreeSet<_>>(),
         );
+
         for row in self
             .rows_with(Action::Add)
             .filter(|row| row.display_name() != row.name)
@@ -194,12 +197,14 @@ impl Report<'_> {
                 Escaped(row.display_name())
             ));
         }
+
         for row in self.clusters.iter().filter(|row| row.adopted) {
             lines.push(format!(
                 "the fleet adopts your existing context {}, and may update or prune it from now on",
                 Escaped(row.display_name())
             ));
         }
+
         for row in self.rows_with(Action::Fail) {
             let error = Escaped(row.error.as_deref().unwrap_or_default());
             lines.push(with_hint(
@@ -207,6 +212,7 @@ impl Report<'_> {
                 row.next.clone(),
             ));
         }
+
         for row in self.rows_with(Action::Change) {
             lines.push(format!(
                 "WARNING: {} has changed since you trusted it; continue only if your platform team \
@@ -224,6 +230,7 @@ impl Report<'_> {
                 ));
             }
         }
+
         let totals = [
             (Action::Add, "to add"),
             (Action::Change, "changed"),
@@ -234,6 +241,7 @@ impl Report<'_> {
         ];
         let totals = totals.map(|(action, label)| format!("{} {label}", self.count(action)));
         lines.push(format!("Clusters: {}", totals.join(", ")));
+
         if !self.files.is_empty() {
             let files: Vec<_> = self
                 .files

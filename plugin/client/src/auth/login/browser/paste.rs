@@ -15,6 +15,7 @@ pub(super) fn parse(text: &str, redirect_uri: &Url, state: &str) -> Result<Redir
     if text.contains("%25") {
         candidates.reverse();
     }
+
     let queries: Vec<_> = candidates
         .into_iter()
         .filter_map(|text| extract_query(text, redirect_uri))
@@ -24,6 +25,7 @@ pub(super) fn parse(text: &str, redirect_uri: &Url, state: &str) -> Result<Redir
             "this is not the redirect URL of this login, which begins with {redirect_uri}?"
         ));
     }
+
     let mut redirects = queries
         .iter()
         .filter_map(|query| Redirect::parse(query, state));
@@ -38,6 +40,7 @@ fn extract_query(text: &str, redirect_uri: &Url) -> Option<String> {
     let (_, rest) = text.split_once(redirect_uri.path())?;
     let rest = rest.strip_prefix('/').unwrap_or(rest).strip_prefix('?')?;
     let mut query = String::new();
+
     // Mail programs wrap long URLs, so a line with a single word is treated as a continuation.
     for line in rest.lines() {
         let mut words = line.split_whitespace();
@@ -51,6 +54,7 @@ fn extract_query(text: &str, redirect_uri: &Url) -> Option<String> {
             break;
         }
     }
+
     // Strip surrounding punctuation and the fragment, which a browser would not send.
     let ends_url = |c: char| !c.is_ascii_graphic() || "<>\"'`]#".contains(c);
     let query = query
