@@ -10,8 +10,6 @@ use gatepass_break_glass::event::Event;
 use gatepass_break_glass::kit::{Hash, Kit};
 use gatepass_break_glass::name::{Name, Reason};
 use gatepass_break_glass::request::RequestKind;
-use x509_parser::certificate::X509Certificate;
-use x509_parser::prelude::FromDer as _;
 
 use super::certificate::credential_id;
 use super::{GatewayCredential, Identity, Origin, ProofKind};
@@ -121,20 +119,6 @@ impl Cluster {
 
         Err(BreakGlassError::UnknownKit)
     }
-}
-
-/// Whether the first common name is a break-glass username. The certificate is not verified, so use
-/// this only to select how to verify it.
-pub(super) fn has_break_glass_name(der: &[u8]) -> bool {
-    let Ok((_, certificate)) = X509Certificate::from_der(der) else {
-        return false;
-    };
-    let Some(name) = certificate.subject().iter_common_name().next() else {
-        return false;
-    };
-
-    name.as_str()
-        .is_ok_and(|name| name.starts_with(USER_PREFIX))
 }
 
 impl GatewayCredential {

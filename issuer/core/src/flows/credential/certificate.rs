@@ -7,6 +7,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::HEXLOWER;
 use gatepass_api::revocation::CREDENTIAL_ID_PREFIX;
 use gatepass_api::{GROUP_PREFIX, Marker};
+use gatepass_break_glass::certificate::USER_PREFIX;
 use p256::ecdsa::Signature;
 use serde::{Deserialize, Serialize};
 use x509_cert::der::asn1::{BitString, Utf8StringRef};
@@ -17,7 +18,6 @@ use x509_parser::oid_registry::{OID_X509_COMMON_NAME, OID_X509_ORGANIZATION_NAME
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-use super::break_glass::has_break_glass_name;
 use super::{Claims, CredentialError, GatewayCredential, Identity, ProofKind, SigningKeys};
 use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
@@ -230,6 +230,20 @@ fn read_issuance_context(certificate: &X509Certificate<'_>) -> Option<IssuanceCo
     }
 
     context
+}
+
+/// Whether the first common name is a break-glass username. The certificate is not verified, so use
+/// this only to select how to verify it.
+fn has_break_glass_name(der: &[u8]) -> bool {
+    let Ok((_, certificate)) = X509Certificate::from_der(der) else {
+        return false;
+    };
+    let Some(name) = certificate.subject().iter_common_name().next() else {
+        return false;
+    };
+
+    name.as_str()
+        .is_ok_and(|name| name.starts_with(USER_PREFIX))
 }
 
 /// Whether the common name is [`PLACEHOLDER_NAME`]. The certificate is not verified, so use this
