@@ -115,7 +115,8 @@ async fn sign(
     })
 }
 
-/// Writes the audit record, without which the certificate must not leave the issuer.
+/// Writes the audit record, without which the certificate must not leave the issuer. Then
+/// remembers the user in memory, so that a revocation can report whom it matches.
 pub(super) async fn record_issuance(
     app: &App,
     context: &RequestContext,
@@ -239,6 +240,8 @@ async fn sign_bearer_token(
     Ok(Some(draft.finish(&signature)))
 }
 
+/// The protocol calls this token `pass`. By default it is a set of claims with a MAC. With a scope
+/// or an external signer, it is the signed certificate.
 fn issue_gateway_token(
     cluster: &Cluster,
     approved: &ApprovedCertificate,
@@ -249,7 +252,7 @@ fn issue_gateway_token(
         return None;
     }
 
-    if approved.is_gateway_token() {
+    if approved.serves_as_token() {
         Some(leaf.to_token(audited))
     } else {
         Some(cluster.issue_token(approved, &leaf.ids))

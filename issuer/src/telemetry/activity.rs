@@ -16,7 +16,7 @@ use gatepass_core::timestamp::Timestamp;
 
 use crate::sync::lock;
 
-/// Seconds without a request after which a session is forgotten.
+/// The time without a request after which a session is forgotten.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 /// The maximum number of addresses kept per session. A second address can indicate a stolen
 /// credential.

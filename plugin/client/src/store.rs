@@ -392,7 +392,8 @@ impl Store {
 }
 
 /// Returns the desktop keyring and the volatile backends. Encrypted files in memory hold whatever
-/// does not fit in the kernel keyring, or everything if that keyring may not be used.
+/// does not fit in the kernel keyring, or everything if that keyring may not be used. These files
+/// are on a tmpfs, and their key is in the state directory if that is writable.
 #[cfg(target_os = "linux")]
 fn keyrings(
     dir: &Path,

@@ -71,7 +71,7 @@ async fn start_session(ctx: AuthContext<'_>, args: &LoginOptions) -> Result<NewS
         credential
     } else {
         let logged_in = log_in(&ctx, login_lock, args, None).await?;
-        logged_in.credential().await?
+        logged_in.exchange_and_store().await?
     };
 
     // If the identity provider returned no ID token when the old session was refreshed, expect

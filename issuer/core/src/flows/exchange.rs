@@ -95,7 +95,7 @@ pub struct ApprovedCertificate {
     pub(crate) issued_at: Timestamp,
     pub(crate) claims_time: Timestamp,
     pub(crate) is_for_gateway: bool,
-    is_gateway_token: bool,
+    serves_as_token: bool,
     has_bearer_token: bool,
 }
 
@@ -214,14 +214,14 @@ impl Cluster {
         // `mac_tokens_until` is `ALWAYS` if the CA key is in a file. Unscoped tokens then use the
         // MAC format, because the oldest supported replicas cannot read a certificate as a token.
         let issues_mac_tokens = self.trust.mac_tokens_until == TrustedKeys::ALWAYS;
-        let is_gateway_token = scope.is_some() || (self.has_gateway && !issues_mac_tokens);
+        let serves_as_token = scope.is_some() || (self.has_gateway && !issues_mac_tokens);
 
         Ok(ApprovedCertificate {
             provider: caller.id_token.issuer().to_owned(),
             issued_at: now,
             claims_time: caller.id_token.claims_time(),
             is_for_gateway: self.has_gateway || scope.is_some(),
-            is_gateway_token,
+            serves_as_token,
             has_bearer_token,
             is_workload: caller.is_workload(),
             identity,
@@ -364,8 +364,8 @@ impl ApprovedCertificate {
     }
 
     /// Whether the certificate itself serves as the gateway token.
-    pub fn is_gateway_token(&self) -> bool {
-        self.is_gateway_token
+    pub fn serves_as_token(&self) -> bool {
+        self.serves_as_token
     }
 
     pub fn has_bearer_token(&self) -> bool {

@@ -216,6 +216,7 @@ impl<'a> AuthContext<'a> {
 #[derive(Clone)]
 pub struct TrustedContext<'a> {
     context: AuthContext<'a>,
+    /// What the user has agreed to trust: the issuer's CA, cluster ID and identity provider.
     pub pins: TrustedIssuer,
 }
 

@@ -25,7 +25,10 @@ pub enum Scope<'a> {
 }
 
 /// Obtains the user's credential for kubectl.
-pub async fn credential(ctx: &TrustedContext<'_>, session: &Session) -> Result<Credential, Error> {
+pub async fn request_credential(
+    ctx: &TrustedContext<'_>,
+    session: &Session,
+) -> Result<Credential, Error> {
     let origin = Origin::Login(&session.fingerprint());
     let (key, previous) = choose_key(ctx, |cached| cached.origin() == origin)?;
 
@@ -58,6 +61,7 @@ pub(super) async fn send(
     csr: String,
     scope: Scope<'_>,
 ) -> Result<Issued, Error> {
+    // The protocol calls the terms of `lend` a `purpose`.
     let (purpose, sudo) = match scope {
         Scope::Standard => (None, None),
         Scope::Delegated(delegation) => (Some(delegation.clone()), None),

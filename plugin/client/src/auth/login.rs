@@ -184,15 +184,15 @@ pub enum LoggedIn<'a> {
 
 impl LoggedIn<'_> {
     /// Obtains and stores the first credential.
-    pub async fn credential(self) -> Result<Credential, Error> {
+    pub async fn exchange_and_store(self) -> Result<Credential, Error> {
         let login = match self {
             Self::Session(login) => login,
             Self::Credential(credential) => return Ok(*credential),
         };
 
-        let issued = exchange::credential(&login.ctx, &login.session).await;
+        let issued = exchange::request_credential(&login.ctx, &login.session).await;
         if let Ok(credential) = &issued {
-            store::credential(&login.ctx, credential);
+            store::keep_credential(&login.ctx, credential);
         }
 
         login.finish(issued).await
@@ -327,7 +327,8 @@ async fn discover(ctx: &TrustedContext<'_>) -> Result<Provider, Error> {
     Ok(Provider::discover(idp, ctx.settings.trust(ca.as_deref())).await?)
 }
 
-/// Chooses the session key: the configured key in the SSH agent, or else a new one.
+/// Chooses the session key: the configured key in the SSH agent, or else a new one. The result has
+/// the nonce that binds the ID token to this key.
 async fn commit_to_key(ctx: &TrustedContext<'_>) -> Result<Commitment, Error> {
     let key = match &ctx.settings.file.session_key {
         Some(fingerprint) => ctx

@@ -49,8 +49,8 @@ pub async fn replace(
     started: OffsetDateTime,
     _lock: LockGuard,
 ) -> Result<Credential, Error> {
-    let request = async |session: &Session| exchange::credential(ctx, session).await;
-    let save = |credential: &Credential| store::credential(ctx, credential);
+    let request = async |session: &Session| exchange::request_credential(ctx, session).await;
+    let save = |credential: &Credential| store::keep_credential(ctx, credential);
     let renewed = request_and_save(ctx, started, request, save).await;
 
     // The background process may have an outdated environment, so a waiting command must make its

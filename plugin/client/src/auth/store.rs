@@ -15,7 +15,7 @@ pub(crate) enum Stored {
 }
 
 /// Stores the credential, and starts the background process if the gateway requires renewals.
-pub fn credential(ctx: &AuthContext<'_>, credential: &Credential) {
+pub fn keep_credential(ctx: &AuthContext<'_>, credential: &Credential) {
     ctx.save_credential(credential);
     if credential.requires_renewal() {
         background::start(ctx);

@@ -25,7 +25,7 @@ pub(super) async fn renew_or_log_in(
 ) -> Result<Credential, Error> {
     match try_renew(ctx, fallback).await? {
         Refreshed::Credential(renewed) => Ok(renewed),
-        Refreshed::LoginNeeded(need) => login::once(need).await?.credential().await,
+        Refreshed::LoginNeeded(need) => login::once(need).await?.exchange_and_store().await,
     }
 }
 

@@ -77,7 +77,7 @@ pub async fn retry_after_login<T>(
         reason,
         old_fingerprint,
     };
-    once(need).await?.credential().await?;
+    once(need).await?.exchange_and_store().await?;
     request().await
 }
 

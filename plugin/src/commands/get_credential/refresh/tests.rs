@@ -14,7 +14,7 @@ async fn log_in(ctx: &TrustedContext<'_>) -> Result<Credential, Error> {
         reason: "there is no session".into(),
         old_fingerprint: None,
     };
-    login::once(need).await?.credential().await
+    login::once(need).await?.exchange_and_store().await
 }
 
 async fn obtain(ctx: &AuthContext<'_>) -> Result<Credential, Error> {
