@@ -218,11 +218,18 @@ fn run_login(args: &LoginArgs, env: &Environment) -> Result<(), Error> {
 }
 
 fn run_logout(args: &LogoutArgs, context: Option<&str>, env: &Environment) -> Result<(), Error> {
-    let (target, _) = select_target(context, args.target(), env)?;
+    let (target, route) = select_target(context, args.target(), env)?;
     let (paths, settings) = paths_and_settings(&target, env)?;
 
     let ui = &Terminal::INTERACTIVE;
-    block_on(logout::logout(args, &settings, &paths, &SystemClock, ui))?
+    block_on(logout::logout(
+        args,
+        route.as_ref(),
+        &settings,
+        &paths,
+        &SystemClock,
+        ui,
+    ))?
 }
 
 fn run_status(args: &StatusArgs, env: &Environment, out: &mut impl Write) -> Result<(), Error> {

@@ -11,6 +11,7 @@ use gatepass_client::clients::oidc;
 use gatepass_client::config::settings::Settings;
 use gatepass_client::config::trusted_issuers::{PinnedIdp, TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::{CommandError, Error};
+use gatepass_client::http::Route;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::os::terminal::Ui;
@@ -53,6 +54,7 @@ impl CommandError for LogoutError {
 /// all failures.
 pub async fn logout(
     command: &LogoutArgs,
+    route: Option<&Route>,
     settings: &Settings,
     paths: &Paths,
     clock: &dyn Clock,
@@ -82,6 +84,7 @@ pub async fn logout(
 
     let mut ctx = LogoutContext {
         settings,
+        route,
         store: &store,
         issuers: &issuers,
         issuers_file,
@@ -118,6 +121,8 @@ fn describe_session(session: &SessionName) -> String {
 /// The dependencies of a logout, and the failures so far.
 struct LogoutContext<'a> {
     settings: &'a Settings,
+    /// The selected context's proxy or tunnel. It leads only to the issuer in `settings`.
+    route: Option<&'a Route>,
     store: &'a Store,
     issuers: &'a [TrustedIssuer],
     issuers_file: TrustedIssuersFile,

@@ -1,6 +1,8 @@
 //! Selecting a cluster with `--context`.
 
 use harness::client::machine::kubeconfig;
+use harness::net::addresses::PROXY_ONLY_HOST;
+use harness::net::proxy::Proxy;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;
@@ -39,6 +41,25 @@ fn context_selects_issuer_and_profile() {
     alice
         .gatepass(&["who"])
         .expect_refused(&["permission to list revocations"]);
+}
+
+#[test]
+fn logout_takes_the_route_of_its_context() {
+    let world = World::with_setup(&DIRS, "route", |issuer| {
+        issuer.enable_gateway();
+        let url = issuer.url().replace("localhost", PROXY_ONLY_HOST);
+        issuer.edit(|config| config["cluster"]["url"] = json!(url));
+    });
+    let proxy = Proxy::start();
+    let mut entry = world.issuer.gateway_entry("proxied");
+    entry["cluster"]["proxy-url"] = format!("http://{}", proxy.address).into();
+    let alice = world.machine_without_desktop("alice");
+    alice.write_kubeconfig(&kubeconfig(vec![entry]));
+    alice.gatepass(&["login", "--context=proxied"]).expect_ok();
+
+    let logout = alice.gatepass(&["logout", "--context=proxied"]).expect_ok();
+
+    assert!(logout.stderr.contains("the session is revoked"));
 }
 
 #[test]

@@ -40,15 +40,19 @@ pub(super) async fn revoke_everywhere(
         ui: ctx.ui,
     };
     let request_timeout = REQUEST_TIMEOUT + extra_timeout(ctx.settings);
+    let selected_issuer = ctx.settings.issuer.as_ref().map(IssuerUrl::as_str);
 
     let calls = for_each_cluster(&session_uses, async |usage| {
+        let is_selected = selected_issuer == Some(&usage.trusted.url);
+        let route = if is_selected { ctx.route } else { None };
+
         let mut outcome = Ok(());
         for session in &usage.sessions {
             // After a rejection, continue with the next session. After a timeout, skip this
             // issuer's remaining sessions.
             let result = timeout(
                 request_timeout,
-                revoke_at(session, &usage.trusted, None, ctx.clock, &agent, None),
+                revoke_at(session, &usage.trusted, route, ctx.clock, &agent, None),
             )
             .await?;
             outcome = outcome.and(result);

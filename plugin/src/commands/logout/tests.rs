@@ -109,6 +109,7 @@ impl Home {
         };
         let result = logout(
             &command,
+            None,
             &self.machine.settings,
             &self.machine.paths,
             &SystemClock,
@@ -251,7 +252,7 @@ async fn abandoned_login_does_not_block_logout() {
         profile: None,
         all: true,
     };
-    logout(&command, settings, paths, &SystemClock, ui)
+    logout(&command, None, settings, paths, &SystemClock, ui)
         .await
         .unwrap();
     assert!(store.load(&home.entry()).unwrap().is_none());
