@@ -355,6 +355,8 @@ fn mistyped_target_needs_exact() {
         ),
         (&["--group=\u{feff}dev"], "U+FEFF"),
         (&["--uid=7 "], "ends with a space"),
+        (&["--user=lena,omar"], "looks like a list"),
+        (&["--user=lena@a.test;omar@a.test"], "looks like a list"),
         (
             &["--subject=s\u{200b}", "--subject-issuer=https://i"],
             "U+200B",
@@ -383,6 +385,14 @@ fn mistyped_target_needs_exact() {
         );
         let (_, value) = flags[0].split_once('=').unwrap();
         assert!(home.read("document").contains(&json!(value).to_string()));
+    }
+}
+
+#[test]
+fn real_names_may_contain_commas() {
+    for flag in ["--user=Doe, Jane", "--group=CN=dev,DC=example"] {
+        let run = OperatorHome::new().run(&["revoke", "--dry-run", flag]);
+        assert_eq!(run.code, Some(0), "{}", run.stderr);
     }
 }
 

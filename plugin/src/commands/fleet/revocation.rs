@@ -13,7 +13,7 @@ use gatepass_api::revocation::verdict::{
 };
 use gatepass_api::revocation::{Revocation, Target, UNKNOWN_NAME};
 use gatepass_client::error::Error;
-use gatepass_client::text::escape::Escaped;
+use gatepass_escape::{Escaped, check_typed_name};
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize as _, Serialize};
 use serde_json::{Value, json};
@@ -362,6 +362,10 @@ pub fn unrevoke(
     fleet: &Fleet<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
+    for name in &command.names {
+        check_typed_name(name).map_err(RevocationError::MistypedTarget)?;
+    }
+
     let targets = targets(&command.target)?;
     let wanted: Vec<_> = targets.iter().map(|target| json!(target)).collect();
     let matches = |name: &String, item: &Value| {

@@ -40,9 +40,24 @@ pub fn refusal(command: &RevokeArgs, targets: &[Target]) -> Option<String> {
 pub fn check_targets(targets: &[Target]) -> Result<(), String> {
     for target in targets {
         check_typed_name(target.value())?;
+        check_single_name(target.value())?;
         if let Target::Subject(subject) = target {
             check_provider(&subject.issuer)?;
         }
+    }
+    Ok(())
+}
+
+/// Refuses `alice,bob`. Real names have a separator too, but before a space, as in `Doe, Jane`, or
+/// between the parts of an LDAP name, as in `CN=dev,DC=example`.
+fn check_single_name(name: &str) -> Result<(), String> {
+    let is_ldap_name = name.contains('=');
+    let mut later_parts = name.split([',', ';']).skip(1);
+    if !is_ldap_name && later_parts.any(|part| !part.starts_with(' ')) {
+        return Err(format!(
+            "\"{}\" looks like a list, but each name needs its own command",
+            Escaped(name)
+        ));
     }
     Ok(())
 }
