@@ -5,6 +5,7 @@ use std::path::Path;
 
 use gatepass_api::{Binding, Flow, is_entra};
 use gatepass_core::cluster::JwtAuthenticator;
+use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::mapping::{
     Condition, Expression, Mapping, NameSource, PrefixedClaim, RequiredClaim, Rule,
 };
@@ -144,11 +145,15 @@ fn check_examples(
         };
         if username != example.username.as_deref() || groups != example.groups.iter().collect() {
             let actual = match &result {
-                Ok(identity) => format!(
-                    "username {:?} with groups {:?}",
-                    identity.username(),
-                    identity.groups()
-                ),
+                Ok(identity) => {
+                    let quote = |name: &str| format!("\"{}\"", sanitize(name, usize::MAX));
+                    let groups: Vec<_> = identity.groups().iter().map(|name| quote(name)).collect();
+                    format!(
+                        "username {} with groups [{}]",
+                        quote(identity.username()),
+                        groups.join(", ")
+                    )
+                }
                 Err(error) => format!("no user (the login is rejected: {error})"),
             };
             return Err(InvalidSetting::new(

@@ -1,12 +1,15 @@
 //! A revocation by username finds the user's other spellings, and a block follows their account.
 
+use std::fs;
+use std::process::Command;
+
 use harness::client::machine::{CommandOutput, Machine, kubeconfig};
 use harness::fleet::{fleet_entry, write_fleet};
 use harness::idp::Idp;
 use harness::issuer::IssuerSetup;
 use harness::kubernetes::cluster::Cluster;
 use harness::operator::Operator;
-use harness::system::paths::released;
+use harness::system::paths::{binary, released};
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -26,6 +29,31 @@ fn machine_as(world: &World, account: &str, username: &str) -> Machine {
 
 fn rename(world: &World, account: &str, username: &str) {
     world.idp.set_user(account, &json!({"username": username}));
+}
+
+#[test]
+fn backslash_in_a_name_is_shown_once() {
+    const NAME: &str = r"CORP\omar";
+    let world = World::behind_gateway(&DIRS, "backslash");
+    let omar = machine_as(&world, "omar", NAME);
+    world
+        .idp
+        .set_user("omar", &json!({"groups": ["domain-admins"]}));
+    allow_revoking(&world.cluster, "domain-admins");
+    let claims =
+        json!({"iss": world.idp.issuer, "sub": "omar", "preferred_username": NAME, "groups": []});
+    let claims_file = world.issuer.dir().join("claims.json");
+    fs::write(&claims_file, claims.to_string()).expect("the directory is writable");
+
+    let who = omar.kubectl(&["gatepass", "who"]).expect_ok().stdout;
+    let mut whois = Command::new(binary("gatepass-issuer"));
+    whois
+        .args(["whois", "--config=issuer.yaml", "claims.json"])
+        .current_dir(world.issuer.dir());
+    let whois = omar.run(&mut whois).expect_ok().stdout;
+
+    assert!(who.contains(NAME), "{who}");
+    assert!(whois.contains(NAME), "{whois}");
 }
 
 #[test]
@@ -200,6 +228,8 @@ fn fleet_block_follows_the_account_where_it_was_never_seen() {
     south.0.shut_down();
     let second = bob.gatepass(&block);
     south.0.start_again();
+    bob.gatepass(&["unrevoke", &name(&first), "other\r", "--all-contexts"])
+        .expect_refused(&["nothing was deleted", "U+000D"]);
     bob.gatepass(&["unrevoke", &name(&first), "--all-contexts"])
         .expect_ok();
     assert_eq!(

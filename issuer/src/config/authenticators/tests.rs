@@ -134,6 +134,11 @@ fn rejects_mismatched_example() {
              \"alice\" with groups [\"staff\"]",
         ),
         (
+            "claims",
+            json!({"email": r"CORP\bob@example.com", "email_verified": true, "hd": "example.com"}),
+            r#"examples[0]: the example does not match the mapping: these claims map to username "CORP\bob""#,
+        ),
+        (
             "groups",
             json!([]),
             "examples[0]: the example does not match the mapping: these claims map to username \
