@@ -204,9 +204,10 @@ pub fn write_data(lines: &mut Vec<u8>, time: f64, stream: StdStream, bytes: &[u8
         write_line(lines, &(time, Kind::Stderr, ""));
     }
 
-    let text = str::from_utf8(bytes)
-        .ok()
-        .filter(|_| !is_smaller_in_base64(bytes));
+    let text = match str::from_utf8(bytes) {
+        Ok(text) if !is_smaller_in_base64(bytes) => Some(text),
+        _ => None,
+    };
     if text.is_none() {
         // Base64 needs no escaping, so encode it in place. Copies of large files spend most of
         // their time here.

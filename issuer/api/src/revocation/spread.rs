@@ -31,11 +31,18 @@ impl Spread {
         given: &'a [ReportedAccount],
         clusters: impl Iterator<Item = (&'a str, &'a Report)>,
     ) -> Self {
+        if !spec.blocks_username() {
+            return Self {
+                reports: Vec::new(),
+            };
+        }
+
         let given = given.iter().map(|given| ("--account", given.account()));
         let found = clusters
             .flat_map(|(name, report)| report.accounts.iter().map(move |account| (name, account)));
+
         let mut reports = Vec::<(String, ReportedAccount)>::new();
-        for (source, account) in given.chain(found).filter(|_| spec.blocks_username()) {
+        for (source, account) in given.chain(found) {
             // An equal subject is not enough, or a cluster could displace another's report by
             // adding a wrong UID to that subject.
             let is_equal =

@@ -328,7 +328,8 @@ impl Drop for Recorder {
     fn drop(&mut self) {
         self.shared.state.send_modify(|state| {
             let error = self.error(state);
-            let exit_code = take(&mut state.status).code().filter(|_| self.is_exec);
+            let status = take(&mut state.status);
+            let exit_code = if self.is_exec { status.code() } else { None };
             state.transcript.now = self.started.elapsed();
             state.transcript.end(exit_code, error);
             state.is_ended = true;

@@ -39,9 +39,12 @@ impl RevocationObject {
         };
         let spec = serde_json::from_value(take("spec")).map_err(|error| format!("spec: {error}"));
 
-        let reported = metadata.annotations.unwrap_or_default().remove(ANNOTATION);
-        let reported =
-            reported.filter(|_| spec.as_ref().is_ok_and(RevocationSpec::blocks_username));
+        let blocks_username = spec.as_ref().is_ok_and(RevocationSpec::blocks_username);
+        let reported = if blocks_username {
+            metadata.annotations.unwrap_or_default().remove(ANNOTATION)
+        } else {
+            None
+        };
 
         Self {
             name: metadata.name.unwrap_or_default(),
