@@ -9,7 +9,7 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | [`flows`] | the operations: certificate exchange, browser login, gateway authentication, sudo and logout |
+//! | [`flows`] | the operations: certificate exchange, login to the issuer's web pages, gateway authentication, sudo and logout |
 //! | [`cluster`] | the configuration that decisions depend on |
 //! | [`refusal`], [`audit_context`] | why a request failed, with its error code; the facts for its audit record |
 //! | [`shell`] | `exec` and `attach`: their URLs and their WebSocket protocol |

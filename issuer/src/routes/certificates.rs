@@ -76,14 +76,14 @@ async fn decide(
     let config = &context.config;
     let role_request = load_role_request(app, &config.cluster, &verified).await?;
     let now = (app.clock)();
-    let supported_scopes = audit_context
+    let oauth_scopes = audit_context
         .idp
         .and_then(|idp| config.jwks.supported_scopes(idp));
 
     let decision = config.cluster.decide(
         verified,
         role_request.as_ref(),
-        supported_scopes.as_deref(),
+        oauth_scopes.as_deref(),
         &app.revocations,
         config.signer.ca().validity(),
         now,

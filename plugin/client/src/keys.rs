@@ -96,7 +96,7 @@ impl SessionKey {
 }
 
 /// The P-256 key of a credential. Only its CSR leaves the machine. Each certificate has its own
-/// key, except in gateway mode, where all certificates of one session share a key.
+/// key, except in gateway mode, where all certificates of one session at one cluster share a key.
 pub struct CredentialKey(KeyPair);
 
 impl CredentialKey {

@@ -181,8 +181,8 @@ impl CredentialRequest<'_> {
     /// Whether the gateway would accept the session's certificate. An operator can add a kit to the
     /// gateway or remove it during an emergency, so the result of the probe is not cached.
     fn works_at_gateway(&self, session: &EmergencySession, issuer: &str) -> bool {
-        // Skip the probe if the kubeconfig specifies a tunnel or a proxy. The probe cannot use
-        // either, so it would only time out.
+        // Skip the probe if the kubeconfig specifies a tunnel or a proxy. This probe connects
+        // directly, so it would only time out.
         let gateway_accepts = || {
             let has_custom_route = self.tls_server_name.is_some() || self.proxy_url.is_some();
             if has_custom_route {

@@ -18,8 +18,8 @@ use crate::token::idp::Client;
 use crate::token::ids;
 use crate::token::proof::{self, UnverifiedProof, VerifiedProof};
 
-/// A user or workload whose ID token is verified. Except for a browser login, the request's proof
-/// is verified too.
+/// A user or workload whose ID token is verified. Except for a login to the issuer's web pages, the
+/// request's proof is verified too.
 #[derive(Debug)]
 pub(crate) struct Caller<'a> {
     pub(crate) authenticator: &'a JwtAuthenticator,

@@ -142,7 +142,7 @@ fn check_login_time(
 }
 
 impl Binding {
-    /// A browser login that the issuer, as the OIDC client, has just completed. It is unbound,
+    /// A login to the issuer's web pages, in which the issuer is the OIDC client. It is unbound,
     /// because a browser has no session key.
     pub(crate) fn for_browser(nonce: &str, max_session_age: Duration, now: Timestamp) -> Self {
         Self {

@@ -1,5 +1,5 @@
 //! Login: obtains tokens from the identity provider through one of the login flows, then validates
-//! and stores them.
+//! and stores them. [`LoggedIn::exchange_and_store`] then obtains the first credential.
 //!
 //! The ID token is bound to a session key: its nonce is a digest of the public key and a salt. A
 //! stolen token is useless without the private key, which never leaves this machine.

@@ -449,7 +449,6 @@ fn has_desktop(env: &Environment) -> bool {
     } else {
         // WSL opens the Windows browser. The VS Code terminal sets `BROWSER` to open the browser on
         // the client.
-
         has_local_display
             || ["WAYLAND_DISPLAY", "WSL_DISTRO_NAME", "BROWSER"]
                 .iter()

@@ -203,7 +203,6 @@ pub fn show_error(text: &str) {
         // k9s shows only a plugin's exit code, so draw the error directly on its screen. Write near
         // the bottom, where its tables are usually empty and are not redrawn, then restore the
         // cursor.
-
         let lines: String = wrap_words(&text, 76)
             .iter()
             .map(|line| format!("\x1b[3G{line}\x1b[B"))

@@ -1,4 +1,6 @@
 //! Parses durations entered by users.
+//!
+//! The issuer's configuration has its own parser, which also accepts forms such as `2 hours`.
 
 use time::Duration;
 

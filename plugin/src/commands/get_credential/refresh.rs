@@ -23,13 +23,13 @@ pub(super) async fn renew_or_log_in(
     ctx: &AuthContext<'_>,
     fallback: Option<Credential>,
 ) -> Result<Credential, Error> {
-    match try_renew(ctx, fallback).await? {
+    match trust_and_renew(ctx, fallback).await? {
         Refreshed::Credential(renewed) => Ok(renewed),
         Refreshed::LoginNeeded(need) => login::once(need).await?.exchange_and_store().await,
     }
 }
 
-async fn try_renew<'a>(
+async fn trust_and_renew<'a>(
     ctx: &AuthContext<'a>,
     fallback: Option<Credential>,
 ) -> Result<Refreshed<'a>, Error> {

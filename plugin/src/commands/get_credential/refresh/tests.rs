@@ -18,7 +18,7 @@ async fn log_in(ctx: &TrustedContext<'_>) -> Result<Credential, Error> {
 }
 
 async fn obtain(ctx: &AuthContext<'_>) -> Result<Credential, Error> {
-    match try_renew(ctx, cache::load(ctx).valid()).await? {
+    match trust_and_renew(ctx, cache::load(ctx).valid()).await? {
         Refreshed::Credential(credential) => Ok(credential),
         Refreshed::LoginNeeded(need) => panic!("a login would start: {}", need.reason),
     }
