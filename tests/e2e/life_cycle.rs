@@ -264,6 +264,8 @@ fn reinstall(installation: &Installation) {
 
     let keys = installation.keys();
     installation.run_twice(&block_with("docs/uninstalling.md", "helm uninstall"));
+    assert_eq!(installation.get("pods")["items"], json!([]));
+
     installation.run(&block_with("docs/quick-start.md", "helm install"));
     assert_eq!(installation.keys(), keys);
     installation.assert_guarantees("a reinstallation");
