@@ -559,3 +559,18 @@ IORWAiAsma5fzVzyWxMOnFibfEYYb3BzR3KhqJWYYiw5P5pxGA==
         ["ca.m3ad6da6zaqpctctqfdpxxxevgueuplfxkqamptclsofx4fitr6q"]
     );
 }
+
+#[test]
+fn key_managers_are_the_writers_of_signing_keys() {
+    let managed = json!([
+        {"manager": "helm", "fieldsV1": {"f:metadata": {"f:labels": {}}}},
+        {"manager": "cert-manager", "fieldsV1": {"f:data": {"f:webhooks.crt": {}}}},
+        {"manager": "pipeline", "fieldsV1": {"f:data": {"f:marker.key": {}}}},
+        {"manager": "kubectl", "fieldsV1": {"f:stringData": {"f:ca.key": {}}}},
+    ]);
+    let secret = serde_json::from_value(json!({"metadata": {"managedFields": managed}})).unwrap();
+
+    let managers: Vec<_> = key_managers(&secret).collect();
+
+    assert_eq!(managers, ["pipeline", "kubectl"]);
+}
