@@ -18,7 +18,8 @@ const MAX_DISPLAY_NAME_BYTES: usize = 256;
 /// set, `identityProvider` comes from a token whose signature has not been checked.
 #[derive(Debug, Default, Serialize)]
 pub struct AuditContext {
-    /// The index of the identity provider in the configuration.
+    /// The index of the identity provider in the configuration. If the token does not verify, the
+    /// issuer refreshes that provider's keys.
     #[serde(skip)]
     pub idp: Option<usize>,
     /// Whether the ID tokens were bound to the session key, once that is known.

@@ -57,7 +57,7 @@ async fn exchange(
         .verify_with_proof(app, audit_context, Cluster::verify)
         .await?;
 
-    let (approved, now) = decide(app, context, verified, audit_context).await?;
+    let (approved, now) = decide(app, context, verified).await?;
 
     let signed = sign(context, &approved).await?;
 
@@ -71,14 +71,11 @@ async fn decide(
     app: &App,
     context: &RequestContext,
     verified: VerifiedRequest<'_>,
-    audit_context: &AuditContext,
 ) -> Result<(ApprovedCertificate, Timestamp), Refusal> {
     let config = &context.config;
     let role_request = load_role_request(app, &config.cluster, &verified).await?;
     let now = (app.clock)();
-    let oauth_scopes = audit_context
-        .idp
-        .and_then(|idp| config.jwks.supported_scopes(idp));
+    let oauth_scopes = config.jwks.supported_scopes(verified.provider());
 
     let decision = config.cluster.decide(
         verified,

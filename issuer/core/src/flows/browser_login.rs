@@ -64,6 +64,7 @@ impl BrowserAuth {
 
         let binding = Binding::for_browser(login.nonce, cluster.lifetimes.session, now);
         let caller = Caller {
+            provider: self.provider,
             authenticator: &self.authenticator,
             id_token: login.token,
             binding,

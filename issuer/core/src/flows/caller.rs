@@ -18,10 +18,20 @@ use crate::token::idp::Client;
 use crate::token::ids;
 use crate::token::proof::{self, UnverifiedProof, VerifiedProof};
 
+/// The identity provider that a token names as its issuer.
+pub(crate) struct Provider<'a, 'k> {
+    /// The index in [`Cluster::authenticators`].
+    pub(crate) index: usize,
+    pub(crate) authenticator: &'a JwtAuthenticator,
+    pub(crate) keys: Option<&'k KeySet>,
+}
+
 /// A user or workload whose ID token is verified. Except for a login to the issuer's web pages, the
 /// request's proof is verified too.
 #[derive(Debug)]
 pub(crate) struct Caller<'a> {
+    /// The index of `authenticator` in [`Cluster::authenticators`].
+    pub(crate) provider: usize,
     pub(crate) authenticator: &'a JwtAuthenticator,
     pub(crate) id_token: Claims,
     pub(crate) binding: Binding,
@@ -62,8 +72,9 @@ impl Cluster {
         let now = expected.now;
 
         let id_token = UnverifiedToken::parse(id_token.expose())?;
-        let (authenticator, keys) = self.authenticator_for(&id_token, keys, audit)?;
-        let idp = &authenticator.idp;
+        let provider = self.find_provider(&id_token, keys, audit)?;
+        let authenticator = provider.authenticator;
+        let (idp, keys) = (&authenticator.idp, provider.keys);
 
         let id_token = id_token::verify(id_token, idp, keys, TokenUse::Fresh, now)?;
         let subject_kind = if is_workload(authenticator, &id_token) {
@@ -92,6 +103,7 @@ impl Cluster {
         audit.add("loginTime", &binding.login_time().to_rfc3339());
 
         let caller = Caller {
+            provider: provider.index,
             authenticator,
             id_token,
             binding,
@@ -110,6 +122,7 @@ impl Cluster {
             authenticator,
             id_token,
             binding,
+            ..
         } = caller;
         let (issuer, subject) = (id_token.issuer(), id_token.subject());
 
@@ -136,24 +149,28 @@ impl Cluster {
         Ok((identity, user))
     }
 
-    /// Finds the authenticator and the published keys for the token's `iss`.
-    pub(crate) fn authenticator_for<'a, 'k>(
+    /// Finds the identity provider by the token's `iss`, which is not yet verified.
+    pub(crate) fn find_provider<'a, 'k>(
         &'a self,
         token: &UnverifiedToken<'_>,
         keys: &'k KeySets,
         audit: &mut AuditContext,
-    ) -> Result<(&'a JwtAuthenticator, Option<&'k KeySet>), id_token::Error> {
-        let position = self
+    ) -> Result<Provider<'a, 'k>, id_token::Error> {
+        let index = self
             .authenticators
             .iter()
             .position(|authenticator| authenticator.idp.issuer == token.issuer())
             .ok_or(id_token::Error::UnknownIdp)?;
-        let authenticator = &self.authenticators[position];
+        let authenticator = &self.authenticators[index];
 
-        audit.idp = Some(position);
+        audit.idp = Some(index);
         audit.add("identityProvider", &authenticator.idp.issuer);
 
-        Ok((authenticator, keys.get(position).and_then(Option::as_deref)))
+        Ok(Provider {
+            index,
+            authenticator,
+            keys: keys.get(index).and_then(Option::as_deref),
+        })
     }
 
     /// The expected claims of the proof for a POST request to `path`.

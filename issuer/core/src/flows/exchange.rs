@@ -54,6 +54,11 @@ pub struct VerifiedRequest<'a> {
 }
 
 impl VerifiedRequest<'_> {
+    /// The index of the caller's identity provider in [`Cluster::authenticators`].
+    pub fn provider(&self) -> usize {
+        self.caller.provider
+    }
+
     /// The ID of the role request, if the client asks for a `sudo` token. Load that role request
     /// and pass it to [`Cluster::decide`].
     pub fn sudo_request_id(&self) -> Option<&str> {

@@ -71,13 +71,14 @@ impl Cluster {
         let request = request_body::parse_logout(raw_request.body)?;
 
         let token = UnverifiedToken::parse(request.token.expose())?;
-        let (authenticator, keys) = self.authenticator_for(&token, keys, audit)?;
-        let token = id_token::verify(token, &authenticator.idp, keys, TokenUse::Login, now)?;
+        let provider = self.find_provider(&token, keys, audit)?;
+        let idp = &provider.authenticator.idp;
+        let token = id_token::verify(token, idp, provider.keys, TokenUse::Login, now)?;
         audit.add_token(&token, SubjectKind::User);
 
         // Refuse workloads. They have no session to revoke, and anyone who can get tokens from a
         // public CI platform could create unlimited revocations.
-        let client = authenticator.idp.client(token.client_id());
+        let client = idp.client(token.client_id());
         if client.is_none_or(Client::is_for_workloads) {
             return Err(id_token::Error::WrongAudience.into());
         }
@@ -147,21 +148,21 @@ impl Cluster {
         audit: &mut AuditContext,
     ) -> Result<NewRevocation, Refusal> {
         let token = UnverifiedToken::parse(token)?;
-        let (authenticator, keys) = self.authenticator_for(&token, keys, audit)?;
+        let provider = self.find_provider(&token, keys, audit)?;
 
         // The token may also be addressed to the browser client, which is configured separately
         // from the provider's other clients.
-        let mut idp = authenticator.idp.clone();
+        let mut idp = provider.authenticator.idp.clone();
         if let Some(browser_auth) = &self.browser_auth
             && browser_auth.authenticator.idp.issuer == idp.issuer
         {
             idp.clients.push(browser_auth.client().clone());
         }
 
-        let token = LogoutToken::verify(token, &idp, keys, now)?;
+        let token = LogoutToken::verify(token, &idp, provider.keys, now)?;
         audit.add_logout_token(&token);
 
-        let issuer = authenticator.idp.issuer.clone();
+        let issuer = idp.issuer;
         // The revocation expires after the last session that it denies, with leeway for a slow
         // clock.
         let expires_at =

@@ -68,7 +68,7 @@ impl Cluster {
         }
 
         let authenticator = caller.authenticator;
-        let keys = audit.idp.and_then(|idp| keys.get(idp)?.as_deref());
+        let keys = keys.get(caller.provider).and_then(Option::as_deref);
         let confirmation = match call.confirmation {
             Some(token) => Some(verify_confirmation(token, authenticator, keys, now)?),
             None => None,

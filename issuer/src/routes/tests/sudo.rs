@@ -344,6 +344,29 @@ async fn rejects_weak_stale_or_unrelated_confirmation() {
 }
 
 #[tokio::test]
+async fn only_the_users_provider_can_confirm() {
+    let issuer = TestIssuer::configured(|yaml| {
+        let groups = "prefix: 'other:'}\n      groups: {claim: groups, prefix: 'other:'}";
+        let roles = "\ngateway: {}\nsudo: [{role: admin, for: ['other:dev']}]";
+        with_second_provider(&yaml).replace("prefix: 'other:'}", groups) + roles
+    });
+    let mut alice = test_user(&issuer, "alice", &["dev"]);
+    alice.session.claims["iss"] = OTHER_ISSUER.into();
+    alice.session.token = Some(OTHER_IDP.sign("ES256", &alice.session.claims));
+    let action = role_request(json!({}));
+    let terms = alice.send_action(&action).await.body;
+    let claims = alice.confirmation_claims(&terms);
+
+    let forged = IDP.sign("ES256", &claims);
+    let response = alice.send_confirmation(&action, &forged).await;
+    response.assert_denied(StepUpError::Token(id_token::Error::BadSignature));
+
+    let genuine = OTHER_IDP.sign("ES256", &claims);
+    let response = alice.send_confirmation(&action, &genuine).await;
+    assert_eq!(response.status, StatusCode::OK, "{}", response.body);
+}
+
+#[tokio::test]
 async fn accepts_provider_variations_in_confirmation() {
     for (role, claims) in [
         ("admin", json!({"acr": "phr"})),
