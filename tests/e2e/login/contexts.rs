@@ -63,6 +63,28 @@ fn logout_takes_the_route_of_its_context() {
 }
 
 #[test]
+fn logout_keeps_other_issuers_off_the_route() {
+    let world = World::behind_gateway(&DIRS, "other-route");
+    let other = world.another_issuer("other", &world.cluster);
+    let proxy = Proxy::start();
+    let mut entry = world.issuer.gateway_entry("proxied");
+    entry["cluster"]["proxy-url"] = format!("http://{}", proxy.address).into();
+    let alice = world.machine_without_desktop("alice");
+    alice.trust_issuer(&other);
+    alice.write_kubeconfig(&kubeconfig(vec![entry]));
+    alice.gatepass(&["login", "--context=proxied"]).expect_ok();
+    alice.get_credential(&other).expect_ok();
+
+    let logout = alice.gatepass(&["logout", "--context=proxied"]).expect_ok();
+
+    assert!(logout.stderr.contains("other"), "{}", logout.stderr);
+    assert_eq!(
+        proxy.take_targets(),
+        [world.issuer.url.trim_start_matches("https://")]
+    );
+}
+
+#[test]
 fn context_cannot_make_issuer_trusted() {
     let world = World::new(&DIRS, "untrusted");
     let alice = world.machine_without_desktop("alice");
