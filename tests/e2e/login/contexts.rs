@@ -63,8 +63,8 @@ fn logout_takes_the_route_of_its_context() {
 }
 
 #[test]
-fn logout_keeps_other_issuers_off_the_route() {
-    let world = World::behind_gateway(&DIRS, "other-route");
+fn logout_reaches_other_issuers_without_the_proxy() {
+    let world = World::behind_gateway(&DIRS, "second-issuer");
     let other = world.another_issuer("other", &world.cluster);
     let proxy = Proxy::start();
     let mut entry = world.issuer.gateway_entry("proxied");
@@ -77,7 +77,13 @@ fn logout_keeps_other_issuers_off_the_route() {
 
     let logout = alice.gatepass(&["logout", "--context=proxied"]).expect_ok();
 
-    assert!(logout.stderr.contains("other"), "{}", logout.stderr);
+    let is_revoked_at_other =
+        |line: &str| line.contains("the session is revoked") && line.contains(" other");
+    assert!(
+        logout.stderr.lines().any(is_revoked_at_other),
+        "{}",
+        logout.stderr
+    );
     assert_eq!(
         proxy.take_targets(),
         [world.issuer.url.trim_start_matches("https://")]
