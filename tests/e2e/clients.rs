@@ -1,5 +1,6 @@
 //! Client setup, and use from other tools, libraries, hosts and operating systems.
 
+mod context_table;
 pub(crate) mod k9s;
 pub(crate) mod libraries;
 mod setup;

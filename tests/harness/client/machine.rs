@@ -193,6 +193,11 @@ impl Machine {
         machine
     }
 
+    /// Sets a variable for all later commands.
+    pub fn set_env(&mut self, name: &str, value: &str) {
+        self.environment.insert(name.into(), value.into());
+    }
+
     /// Changes the plugin's configuration file.
     pub fn configure(&self, change: impl FnOnce(&mut Value)) {
         let path = self.dir.join("config/gatepass/config.yaml");
