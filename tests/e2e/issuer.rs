@@ -3,6 +3,7 @@
 mod check;
 mod detection;
 mod false_positives;
+pub(crate) mod init;
 mod outages;
 mod reload;
 mod signers;

@@ -1,7 +1,7 @@
 //! The files that the kube-apiserver flags refer to.
 
 use super::OutputFile;
-use super::cluster::PreparedCluster;
+use super::cluster::Cluster;
 use crate::cli::InitArgs;
 
 const AUTHORIZATION: &str = include_str!("../../../../deploy/chart/apiserver/authorization.yaml");
@@ -18,7 +18,7 @@ const DEFAULT_DIRECTORY: &str = "/etc/kubernetes/gatepass";
 /// The `client-ca.crt` bundle is not among these files: the operator assembles it on the control
 /// plane nodes. If it were built here, anyone with write access to the ConfigMap in which
 /// Kubernetes publishes client CAs could add a CA to it.
-pub(super) fn files(options: &InitArgs, cluster: Option<&PreparedCluster>) -> Vec<OutputFile> {
+pub(super) fn files(options: &InitArgs, cluster: Option<&Cluster>) -> Vec<OutputFile> {
     let authorization = |is_before_1_34: bool| {
         let lines = AUTHORIZATION.split_inclusive('\n');
         // The substring matches both `cacheAuthorizedRequests` and `cacheUnauthorizedRequests`.
@@ -38,7 +38,7 @@ pub(super) fn files(options: &InitArgs, cluster: Option<&PreparedCluster>) -> Ve
         }
     };
 
-    let is_before_1_34 = cluster.is_some_and(|cluster| cluster.is_before_1_34);
+    let is_before_1_34 = cluster.is_some_and(|cluster| cluster.minor_version < 34);
     let mut files = vec![
         OutputFile::public(
             "apiserver/authorization.yaml",

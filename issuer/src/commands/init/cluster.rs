@@ -22,6 +22,7 @@ use kube::core::GroupVersionKind;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
+use crate::ca::keys::OutputFile;
 use crate::ca::pki;
 use crate::cli::InitArgs;
 use crate::https::error_chain;
@@ -85,84 +86,129 @@ pub enum ClusterError {
     ShortTokenLifetime(Duration),
 }
 
-pub(super) struct PreparedCluster {
-    /// The issuer's kubeconfig.
-    pub(super) kubeconfig: Zeroizing<String>,
-    /// The API server from the administrator's kubeconfig.
-    pub(super) api_server: ApiServer,
-    /// Whether the API server is older than 1.34 and so rejects some keys of `authorization.yaml`.
-    pub(super) is_before_1_34: bool,
+/// The current cluster of an administrator's kubeconfig.
+pub(super) struct Cluster {
+    client: Client,
+    entry: KubeconfigCluster,
+    pub(super) minor_version: u32,
+    /// Describes each object that this run has created or updated.
+    pub(super) applied: Vec<String>,
+}
+
+pub(super) struct Prepared {
+    /// The token of the issuer's service account.
+    pub(super) token: Zeroizing<String>,
     /// The groups that this run bound to `cluster-admin`.
     pub(super) admin_groups: Vec<&'static str>,
 }
 
-/// Prepares the current cluster of `admin_kubeconfig`. A repeated call updates the objects and
-/// issues another token; earlier tokens stay valid.
-pub(super) async fn prepare(
-    admin_kubeconfig: &Path,
-    options: &InitArgs,
-    now: Timestamp,
-) -> Result<PreparedCluster, ClusterError> {
-    let kubeconfig = kubeconfig::read(admin_kubeconfig)?;
-    let cluster = current_cluster(&kubeconfig)?;
-    let ca = cluster
-        .certificate_authority_data
-        .as_deref()
-        .unwrap_or_default();
-    let ca = BASE64.decode(ca.as_bytes()).unwrap_or_default();
-    let api_server = ApiServer {
-        url: cluster.server.clone().unwrap_or_default(),
-        certificate_authority: pki::extract_certificates(&ca),
-    };
+impl Cluster {
+    /// Reads the API server's version, and changes nothing.
+    pub(super) async fn connect(admin_kubeconfig: &Path) -> Result<Self, ClusterError> {
+        let kubeconfig = kubeconfig::read(admin_kubeconfig)?;
+        let entry = current_cluster(&kubeconfig)?;
 
-    let config = api_server::config_from_kubeconfig(kubeconfig).await?;
-    let client = api_server::client(&config).map_err(|error| {
-        if error_chain(&error).contains("UnsupportedCertVersion") {
-            ClusterError::V1Certificate(admin_kubeconfig.to_owned())
-        } else {
-            error.into()
+        let config = api_server::config_from_kubeconfig(kubeconfig).await?;
+        let client = api_server::client(&config).map_err(|error| {
+            if error_chain(&error).contains("UnsupportedCertVersion") {
+                ClusterError::V1Certificate(admin_kubeconfig.to_owned())
+            } else {
+                error.into()
+            }
+        })?;
+
+        Ok(Self {
+            minor_version: api_server::minor_version(&client).await?,
+            client,
+            entry,
+            applied: Vec::new(),
+        })
+    }
+
+    pub(super) fn api_server(&self) -> ApiServer {
+        let ca = self.entry.certificate_authority_data.as_deref();
+        let ca = BASE64.decode(ca.unwrap_or_default().as_bytes());
+        ApiServer {
+            url: self.entry.server.clone().unwrap_or_default(),
+            certificate_authority: pki::extract_certificates(&ca.unwrap_or_default()),
         }
-    })?;
-
-    let minor = api_server::minor_version(&client).await?;
-    // Keep existing impersonation permissions, because another issuer that shares this service
-    // account may be the cluster's gateway.
-    let is_gateway = options.gateway || issuer_can_impersonate(&client).await?;
-    let is_constrained = options.constrained_impersonation.unwrap_or(minor >= 36);
-    let gateway_rule_set = is_gateway.then_some(if is_constrained {
-        "gateway"
-    } else {
-        "gatewayBefore136"
-    });
-
-    for object in manifests(gateway_rule_set) {
-        apply(&client, object).await?;
     }
 
-    let mut admin_groups = Vec::from_iter(is_gateway.then_some(SUDO_GROUP));
-    // Bind the break-glass group, so that the operator can enable emergency access by editing only
-    // issuer.yaml. An existing binding may grant fewer permissions on purpose.
-    if is_gateway && !is_break_glass_bound(&client).await? {
-        let binding = serde_saphyr::from_str(BREAK_GLASS_BINDING).expect("the file is YAML");
-        apply(&client, binding).await?;
-        admin_groups.push(BREAK_GLASS_GROUP);
+    pub(super) fn issuer_kubeconfig(&self, token: &str) -> OutputFile {
+        let kubeconfig = json!({
+            "apiVersion": "v1", "kind": "Config", "current-context": ISSUER_NAME,
+            "clusters": [{"name": "cluster", "cluster": self.entry}],
+            "users": [{"name": ISSUER_NAME, "user": {"token": token}}],
+            "contexts": [{"name": ISSUER_NAME, "context": {"cluster": "cluster", "user": ISSUER_NAME}}],
+        });
+        OutputFile::secret("issuer.kubeconfig", format!("{kubeconfig:#}\n"))
     }
 
-    wait_for_crd(&client).await?;
-    let token = request_token(client, now).await?;
-    let kubeconfig = json!({
-        "apiVersion": "v1", "kind": "Config", "current-context": ISSUER_NAME,
-        "clusters": [{"name": "cluster", "cluster": cluster}],
-        "users": [{"name": ISSUER_NAME, "user": {"token": *token}}],
-        "contexts": [{"name": ISSUER_NAME, "context": {"cluster": "cluster", "user": ISSUER_NAME}}],
-    });
+    /// Creates the issuer's objects. A repeated call updates them and issues another token; earlier
+    /// tokens stay valid.
+    pub(super) async fn prepare(
+        &mut self,
+        options: &InitArgs,
+        now: Timestamp,
+    ) -> Result<Prepared, ClusterError> {
+        // Keep existing impersonation permissions, because another issuer that shares this service
+        // account may be the cluster's gateway.
+        let is_gateway = options.gateway || issuer_can_impersonate(&self.client).await?;
+        let is_constrained = options
+            .constrained_impersonation
+            .unwrap_or(self.minor_version >= 36);
+        let gateway_rule_set = is_gateway.then_some(if is_constrained {
+            "gateway"
+        } else {
+            "gatewayBefore136"
+        });
 
-    Ok(PreparedCluster {
-        kubeconfig: Zeroizing::new(format!("{kubeconfig:#}\n")),
-        api_server,
-        is_before_1_34: minor < 34,
-        admin_groups,
-    })
+        // Request the token first, so that nothing is granted in a cluster that limits its lifetime.
+        for object in account_manifests() {
+            self.apply(object).await?;
+        }
+        let token = request_token(self.client.clone(), now).await?;
+
+        for object in manifests(gateway_rule_set) {
+            self.apply(object).await?;
+        }
+
+        let mut admin_groups = Vec::from_iter(is_gateway.then_some(SUDO_GROUP));
+        // Bind the break-glass group, so that the operator can enable emergency access by editing
+        // only issuer.yaml. An existing binding may grant fewer permissions on purpose.
+        if is_gateway && !is_break_glass_bound(&self.client).await? {
+            let binding = serde_saphyr::from_str(BREAK_GLASS_BINDING).expect("the file is YAML");
+            self.apply(binding).await?;
+            admin_groups.push(BREAK_GLASS_GROUP);
+        }
+
+        wait_for_crd(&self.client).await?;
+        Ok(Prepared {
+            token,
+            admin_groups,
+        })
+    }
+
+    async fn apply(&mut self, object: Value) -> Result<(), kube::Error> {
+        let description = describe(&object);
+        let result = server_side_apply(&self.client, object).await;
+
+        // After a timeout or a server error, the object may exist.
+        let is_refused = matches!(&result, Err(kube::Error::Api(status)) if status.code < 500);
+        if !is_refused {
+            self.applied.push(description);
+        }
+        result
+    }
+}
+
+fn describe(object: &Value) -> String {
+    let kind = object["kind"].as_str().unwrap_or_default();
+    let name = object["metadata"]["name"].as_str().unwrap_or_default();
+    match object["roleRef"]["name"].as_str() {
+        Some(role) => format!("{kind} {name}, which grants {role}"),
+        None => format!("{kind} {name}"),
+    }
 }
 
 /// Returns the cluster of the current context, with its CA file inlined.
@@ -191,8 +237,22 @@ async fn issuer_can_impersonate(client: &Client) -> Result<bool, kube::Error> {
     Ok(verbs.any(|verb| verb.starts_with("impersonate")))
 }
 
-/// Builds the CRDs, the service account and the RBAC objects. `gateway_rule_set` selects an
-/// additional rule set from `rules.yaml`.
+/// Builds the service account and its namespace.
+fn account_manifests() -> [Value; 2] {
+    [
+        json!({
+            "apiVersion": "v1", "kind": "Namespace",
+            "metadata": {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}},
+        }),
+        json!({
+            "apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": ISSUER_NAME, "namespace": NAMESPACE},
+            "automountServiceAccountToken": false,
+        }),
+    ]
+}
+
+/// Builds the CRDs and the RBAC objects. `gateway_rule_set` selects an additional rule set from
+/// `rules.yaml`.
 fn manifests(gateway_rule_set: Option<&str>) -> Vec<Value> {
     let parse_yaml =
         |text| serde_saphyr::from_str::<Value>(text).expect("the chart's files are YAML");
@@ -210,15 +270,7 @@ fn manifests(gateway_rule_set: Option<&str>) -> Vec<Value> {
     };
 
     let mut objects = vec![
-        json!({
-            "apiVersion": "v1", "kind": "Namespace",
-            "metadata": {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}},
-        }),
         parse_yaml(REVOCATION_CRD),
-        json!({
-            "apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": ISSUER_NAME, "namespace": NAMESPACE},
-            "automountServiceAccountToken": false,
-        }),
         role(ISSUER_NAME, issuer_rules),
         json!({
             "apiVersion": format!("{rbac}/v1"), "kind": "ClusterRoleBinding", "metadata": {"name": ISSUER_NAME},
@@ -248,7 +300,7 @@ async fn is_break_glass_bound(client: &Client) -> Result<bool, kube::Error> {
     Ok(subjects.any(|subject| subject.kind == "Group" && subject.name == BREAK_GLASS_GROUP))
 }
 
-async fn apply(client: &Client, object: Value) -> Result<(), ClusterError> {
+async fn server_side_apply(client: &Client, object: Value) -> Result<(), kube::Error> {
     let object: DynamicObject =
         serde_json::from_value(object).expect("the manifest is a Kubernetes object");
     let types = object.types.as_ref().expect("the manifest has a kind");

@@ -147,7 +147,7 @@ fn prefix_pattern(prefix: &str) -> String {
 /// Renders the `jwt` section, or returns `None` if no identity provider was specified.
 fn jwt_section(options: &InitArgs, discovered: &Discovered) -> Option<String> {
     let client = quoted(options.client_id.as_ref()?);
-    let ca = discovered.idp_ca.as_ref().map_or(String::new(), |pem| {
+    let ca = discovered.idp_ca.as_ref().map_or(NO_IDP_CA.into(), |pem| {
         let lines: String = pem
             .lines()
             .map(|line| format!("\n        {line}"))
@@ -230,11 +230,14 @@ webhooks:
     )
 }
 
+const NO_IDP_CA: &str = "
+      # If the provider has a private CA, add `certificateAuthority: |` here, and below it the indented PEM certificate.";
+
 const NO_PROVIDER: &str = "  # Users cannot log in until you add an identity provider. `gatepass-issuer init --idp` generates this section.
   jwt: []
 ";
 
-pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line: &str) -> String {
+pub(super) fn next_steps(options: &InitArgs, admin_groups: &[&str], setup_line: &str) -> String {
     let (dir, apiserver_dir) = (options.dir.display(), options.apiserver_dir.display());
     let config_arg = argument(&options.dir.join("issuer.yaml").to_string_lossy(), "FILE");
     let apiserver_dir_arg = argument(&options.apiserver_dir.to_string_lossy(), "DIRECTORY");
@@ -243,7 +246,7 @@ pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line
         ("authentication.jwt", options.idp.is_none()),
         (
             "cluster.apiServer",
-            discovered.api_server.is_none() && !options.gateway,
+            options.api_server.is_none() && options.kubeconfig.is_none(),
         ),
         ("revocation.kubeconfig", options.kubeconfig.is_none()),
     ];
@@ -260,8 +263,7 @@ pub(super) fn next_steps(options: &InitArgs, discovered: &Discovered, setup_line
         )
     };
 
-    let bindings: String = discovered
-        .admin_groups
+    let bindings: String = admin_groups
         .iter()
         .map(|group| format!("Bound the group {group} to the ClusterRole cluster-admin.\n"))
         .collect();

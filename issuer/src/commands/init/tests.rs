@@ -1,3 +1,4 @@
+use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use aws_lc_rs::rand::SystemRandom;
@@ -199,6 +200,31 @@ fn removes_only_own_files_on_invalid_options() {
         "{error}"
     );
     assert_eq!(fs::read_dir(&link).unwrap().count(), 0);
+}
+
+#[test]
+fn failed_write_keeps_another_programs_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut directory = OutputDirectory::new(dir.path()).unwrap();
+    let file = |name| OutputFile::public(name, "ours".to_owned());
+    directory.write(&file("apiserver/first")).unwrap();
+    fs::write(dir.path().join("second"), "theirs").unwrap();
+
+    directory.write(&file("second")).unwrap_err();
+    drop(directory);
+
+    assert!(!dir.path().join("apiserver").exists());
+    assert_eq!(fs::read(dir.path().join("second")).unwrap(), b"theirs");
+}
+
+#[test]
+fn recognizes_an_interrupted_run() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join(UNFINISHED_CONFIG), "").unwrap();
+
+    let error = run_init(dir.path(), &[]).unwrap_err();
+
+    assert!(matches!(error, InitError::Interrupted(_)), "{error}");
 }
 
 #[test]
