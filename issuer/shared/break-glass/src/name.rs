@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-pub(crate) use gatepass_escape::is_one_line;
+use gatepass_escape::JOINERS;
 use serde::{Deserialize, Serialize};
 
 /// An untrusted string in an error value. It is escaped when displayed.
@@ -35,6 +35,12 @@ pub enum NameError {
          or invisible characters; got: {0}"
     )]
     Reason(Escaped),
+}
+
+/// Like [`gatepass_escape::is_one_line`], but rejects every joiner. Holders with an earlier release
+/// do so, and they must be able to read each kit and request.
+pub(crate) fn is_one_line(text: &str) -> bool {
+    gatepass_escape::is_one_line(text) && !text.contains(JOINERS)
 }
 
 impl Name {
@@ -148,6 +154,7 @@ mod tests {
             "a\u{1b}[2J",
             "a\u{202e}b",
             "a\u{200b}",
+            "نمی\u{200c}شود",
             "a  gives        nothing",
             "a \u{2003}b",
             "a ",

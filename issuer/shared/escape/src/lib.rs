@@ -4,6 +4,7 @@
 //! `gatepass-core` uses this crate, so it may depend only on libraries that do no I/O, and on no
 //! other Gatepass crate.
 
+mod joiner;
 mod sanitize;
 mod typed;
 pub mod yaml;
@@ -14,6 +15,7 @@ use icu_properties::props::{
     DefaultIgnorableCodePoint, Emoji, GeneralCategory, NoncharacterCodePoint,
 };
 use icu_properties::{CodePointMapData, CodePointSetData};
+pub use joiner::JOINERS;
 pub use sanitize::sanitize;
 pub use typed::check_typed_name;
 use unicode_width::UnicodeWidthStr as _;
@@ -122,8 +124,9 @@ pub fn is_one_line(text: &str) -> bool {
 const MAX_MARKS: usize = 4;
 
 /// Yields each character with a flag that is true if the character is safe to display unescaped. A
-/// safe character satisfies [`is_plain`], or is the variation selector of an emoji. A combining
-/// mark must also follow a non-space character, with at most four marks in a row.
+/// safe character satisfies [`is_plain`], is the variation selector of an emoji, or is a joiner
+/// that a word's spelling needs. A combining mark must also follow a non-space character, with at
+/// most four marks on one letter.
 pub fn classify_chars(text: &str) -> impl Iterator<Item = (char, bool)> {
     let (mut previous, mut mark_count) = (None, 0);
     text.char_indices().map(move |(offset, c)| {
@@ -143,6 +146,7 @@ pub fn classify_chars(text: &str) -> impl Iterator<Item = (char, bool)> {
                     });
                 has_base_char && mark_count <= MAX_MARKS && (is_emoji_selector || is_plain(c))
             }
+            _ if JOINERS.contains(&c) => joiner::affects_shape(text, offset),
             _ => {
                 mark_count = 0;
                 is_plain(c)

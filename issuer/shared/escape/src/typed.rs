@@ -7,6 +7,8 @@ const MAX_QUOTED_BYTES: usize = 200;
 const SPACES: [char; 2] = [' ', '\u{3000}'];
 /// The quotes and separators that surround the items of a list.
 const DELIMITERS: &str = "\"'`‘’“”„<>,;";
+/// Quotes that can close each other. Languages differ in which of them opens.
+const QUOTE_STYLES: [&str; 5] = ["\"", "'", "`", "“”„", "‘’‚"];
 
 /// Checks a name that is compared exactly, so that a stray character would make it match nothing.
 /// The error quotes the name, identifies the character, and is safe to display.
@@ -33,19 +35,31 @@ pub fn check_typed_name(name: &str) -> Result<(), String> {
         }
     }
 
-    for (side, edge) in [
-        ("starts", name.chars().next()),
-        ("ends", name.chars().next_back()),
-    ] {
-        match edge {
+    let is_delimiter = |c| DELIMITERS.contains(c);
+    let is_enclosed = name.starts_with(is_delimiter) && name.ends_with(is_delimiter);
+    let reversed: String = name.chars().rev().collect();
+    for (side, inwards) in [("starts", name), ("ends", &reversed)] {
+        match inwards.chars().next() {
             Some(c) if c.is_whitespace() => return error(format!("{side} with a space")),
-            Some(c) if DELIMITERS.contains(c) => {
+            Some(c) if is_delimiter(c) && (is_enclosed || !starts_with_quoted_words(inwards)) => {
                 return error(format!("{side} with a quote or separator ({c})"));
             }
             _ => {}
         }
     }
     Ok(())
+}
+
+/// Whether the first character is a quote that is closed at the end of a word, as in
+/// `"Atlas" team`, and all quotes of its style are balanced.
+fn starts_with_quoted_words(text: &str) -> bool {
+    QUOTE_STYLES.iter().any(|quotes| {
+        let parts: Vec<_> = text.split(|c| quotes.contains(c)).collect();
+        let ["", _quoted, after, rest @ ..] = parts.as_slice() else {
+            return false;
+        };
+        after.starts_with(|c: char| !c.is_alphanumeric()) && rest.len().is_multiple_of(2)
+    })
 }
 
 #[cfg(test)]
@@ -67,6 +81,15 @@ mod tests {
             (" lena", "starts with a space"),
             ("lena\u{3000}", "ends with a space"),
             ("“lena”", "starts with a quote"),
+            (r#""lena" "omar""#, "starts with a quote"),
+            (r#"lena" "omar""#, "ends with a quote"),
+            (r#""Project "Atlas"""#, "starts with a quote"),
+            ("'o'neil", "starts with a quote"),
+            ("o'neil'", "ends with a quote"),
+            (
+                "Lena <lena@example.com>",
+                "ends with a quote or separator (>)",
+            ),
             ("lena;", "ends with a quote or separator (;)"),
         ] {
             let error = check_typed_name(name).unwrap_err();
@@ -80,6 +103,10 @@ mod tests {
             "idp:o'neil@example.com",
             r"CORP\Domain Admins",
             "CN=Zoë,DC=a",
+            r#"Project "Atlas""#,
+            r#""Atlas" team"#,
+            "O'Neil's “Night Shift”",
+            "idp:„Atlas“",
             "山田\u{3000}花子",
         ] {
             assert_eq!(check_typed_name(name), Ok(()));

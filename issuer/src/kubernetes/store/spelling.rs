@@ -1,11 +1,12 @@
 //! Compares a revoked name with the names that an issuer has seen.
 
+use gatepass_escape::JOINERS;
 use strsim::osa_distance;
 
 /// The characters that end a prefix, as in `oidc:bob` or `https://idp.example.com#bob`.
 const PREFIX_ENDS: [char; 3] = [':', '/', '#'];
 
-/// A name without its letter case and prefix.
+/// A name without its letter case, joiners and prefix.
 pub(super) struct Spelling {
     /// The name before its `@domain`: once whole, and once without each configured prefix that it
     /// has.
@@ -19,7 +20,7 @@ pub(super) struct Spelling {
 impl Spelling {
     /// `prefixes` are the configured username and group prefixes, in lower case.
     pub(super) fn new<'a>(name: &str, prefixes: impl IntoIterator<Item = &'a String>) -> Self {
-        let name = name.to_lowercase();
+        let name = name.to_lowercase().replace(JOINERS, "");
         let (local, domain) = match name.rsplit_once('@') {
             Some((local, domain)) if !local.is_empty() => (local, Some(domain.to_owned())),
             _ => (name.as_str(), None),
@@ -101,6 +102,12 @@ mod tests {
         let [name, other] = [name, other].map(|name| Spelling::new(name, &prefixes));
         assert_eq!(name.matches(&other), other.matches(&name));
         name.matches(&other)
+    }
+
+    #[test]
+    fn missing_joiner_is_another_spelling() {
+        let seen = Spelling::new("برنامه\u{200c}نویسان", []);
+        assert!(seen.matches(&Spelling::new("برنامهنویسان", [])));
     }
 
     #[test]

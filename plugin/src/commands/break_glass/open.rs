@@ -232,6 +232,9 @@ fn probe<'a>(
 }
 
 fn parse_reason(input: &str) -> Result<Reason, BreakGlassError> {
+    // Holders with an earlier release reject a request that contains a joiner.
+    let input = input.replace(gatepass_escape::JOINERS, "");
+
     // Collapse repeated spaces, and trim leading and trailing ones.
     let words: Vec<_> = input.split(' ').filter(|word| !word.is_empty()).collect();
     if words.is_empty() {

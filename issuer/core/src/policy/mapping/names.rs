@@ -183,6 +183,7 @@ mod tests {
             "alice",
             "idp:alice@example.com",
             "Zoë van Dam",
+            "برنامه\u{200c}نویسان",
             "systemd",
             "a\u{a0}b",
             "system",
