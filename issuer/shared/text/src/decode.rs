@@ -27,6 +27,12 @@ impl Encoding {
 }
 
 pub(crate) fn decode(bytes: &[u8], is_lossy: bool) -> io::Result<Zeroizing<String>> {
+    if looks_like_der(bytes) {
+        let message = "it is binary (DER or PKCS #12), not PEM text; to convert a DER certificate, \
+                       run: openssl x509 -inform DER -in FILE -out FILE.pem";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+    }
+
     let decoded = match Encoding::detect(bytes) {
         Encoding::Utf8 if is_lossy => from_utf8(bytes, char::REPLACEMENT_CHARACTER),
         Encoding::Utf8 => from_utf8(bytes, INVALID),
@@ -41,6 +47,15 @@ pub(crate) fn decode(bytes: &[u8], is_lossy: bool) -> io::Result<Zeroizing<Strin
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
     Ok(text)
+}
+
+/// Certificates and keys start with an ASN.1 sequence that has a multi-byte length or, in short
+/// keys, a version number. No text starts that way.
+fn looks_like_der(bytes: &[u8]) -> bool {
+    matches!(
+        bytes,
+        [0x30, 0x80..=0x83, ..] | [0x30, 1..=0x7f, 0x02, 0x01, ..]
+    )
 }
 
 fn from_utf8(bytes: &[u8], replacement: char) -> Zeroizing<String> {

@@ -40,6 +40,19 @@ fn error_names_the_undecodable_line() {
 }
 
 #[test]
+fn error_names_der() {
+    for (form, start) in [
+        ("certificate", b"\x30\x82\x03\x19\x30"),
+        ("P-256 key", b"\x30\x77\x02\x01\x01"),
+    ] {
+        for reader in [Reader::SMALL, Reader::SMALL.lossy()] {
+            let error = reader.decode(start).unwrap_err().to_string();
+            assert!(error.contains("-inform DER"), "{form}: {error}");
+        }
+    }
+}
+
+#[test]
 fn only_lossy_reader_accepts_legacy_encoding() {
     let latin1 = b"a\n# F\xfcr\n";
     let error = Reader::SMALL.decode(latin1).unwrap_err();
