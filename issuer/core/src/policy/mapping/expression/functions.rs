@@ -234,8 +234,25 @@ fn format_like_go(number: f64) -> String {
 
 /// Compiles a pattern for `matches`. As in Go, classes such as `\d` match only ASCII.
 pub(super) fn compile_pattern(text: &str) -> std::result::Result<Regex, String> {
-    let regex = RegexBuilder::new(text).size_limit(MAX_PATTERN_SIZE).build();
+    let regex = RegexBuilder::new(&escape_like_go(text))
+        .size_limit(MAX_PATTERN_SIZE)
+        .build();
     regex.map_err(|error| format!("the pattern {text:?} is invalid: {error}"))
+}
+
+/// Rewrites `\<`, `\>` and the brace of `\b{start}`. They are literal characters in Go, but denote
+/// word boundaries in `regex-lite`.
+fn escape_like_go(pattern: &str) -> String {
+    let rewrite = |part: &str| {
+        part.replace(r"\<", r"\x3c")
+            .replace(r"\>", r"\x3e")
+            .replace(r"\b{start", r"\b\{start")
+            .replace(r"\b{end", r"\b\{end")
+    };
+
+    // An escaped backslash does not escape the character after it.
+    let parts: Vec<_> = pattern.split(r"\\").map(rewrite).collect();
+    parts.join(r"\\")
 }
 
 pub(super) fn string_arg<'a>(arg: &'a CowVal<'_, '_>) -> &'a str {

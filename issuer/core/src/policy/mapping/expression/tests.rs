@@ -382,3 +382,19 @@ fn compares_expressions_by_source() {
         ["claims.a", "claims.a", "claims.b"].map(|text| Expression::new(text, "claims").unwrap());
     assert!(original == same && original != different);
 }
+
+#[test]
+fn escapes_have_the_same_meaning_as_in_go() {
+    for (pattern, input, found) in [
+        (r"\<[^>]+\>", "Alice <a@example.com>", "<a@example.com>"),
+        (r"[^\<\>]+", "<alice>", "alice"),
+        (r"\\<", r"a\<b", r"\<"),
+        (r"\\\<", r"a\<b", r"\<"),
+        (r"\b{start}a", "a", ""),
+        (r"a\b{end}", "a{end}", "a{end}"),
+    ] {
+        let expression = format!("claims.input.find(r'{pattern}')");
+        let value = value_of(&expression, &json!({"input": input}));
+        assert_eq!(value, Some(Value::from(found)), "{pattern}");
+    }
+}
