@@ -1,6 +1,7 @@
 //! Terminal interaction during a ceremony: prompts the users and extracts armored messages from
 //! pasted input.
 
+mod path;
 mod table;
 
 use std::collections::VecDeque;
@@ -104,17 +105,13 @@ impl CeremonyTerminal {
         }
     }
 
-    /// Prompts for a file path, and expands a leading `~/` as a shell does. Returns `None` for an
-    /// empty line.
+    /// Prompts for a file path. Returns `None` for an empty line.
     pub fn prompt_path(&self, question: &str) -> Result<Option<PathBuf>, BreakGlassError> {
         let answer = self.prompt_line(question)?;
         if answer.is_empty() {
             return Ok(None);
         }
-        Ok(Some(match (answer.strip_prefix("~/"), &self.home) {
-            (Some(relative), Some(home)) => home.join(relative),
-            _ => answer.into(),
-        }))
+        Ok(Some(path::parse(&answer, self.home.as_deref())))
     }
 
     /// Prompts until the answer is yes or no, so that a typo does not abort a ceremony.
