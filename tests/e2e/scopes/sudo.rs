@@ -209,7 +209,7 @@ fn role_is_limited_to_its_shell() {
     alice
         .kubectl(&["get", "secrets"])
         .expect_refused(&["Forbidden"]);
-    shell.type_line(r#"at=${KUBECONFIG%/*}; cp -r $at copy; sed -i "s|$at/||g" copy/config; ln -s $at link; echo copied $?"#);
+    shell.type_line(r#"at=${KUBECONFIG%/*}; cp -R "$at" copy && sed "s|$at/||g" "$KUBECONFIG" >copy/config && ln -s "$at" link; echo copied $?"#);
     shell.wait_for("copied 0");
     let get_secrets_with_copy =
         || alice.kubectl_without_terminal(&["--kubeconfig=copy/config", "get", "secrets"]);

@@ -25,7 +25,7 @@ use crate::net::http::Http;
 use crate::net::pki::Identity;
 use crate::system::clock::Clock;
 use crate::system::kernel_keyring;
-use crate::system::paths::{binary, control_plane, env_var, program};
+use crate::system::paths::{binary, control_plane, env_var, program, utilities_path};
 use crate::system::process::write_atomically;
 
 /// One user's machine. Dropping it stops its keyring.
@@ -155,7 +155,10 @@ impl Machine {
             .unwrap_or_default();
         let path_of = |name: &str| dir.join(name).display().to_string();
         environment.extend([
-            ("PATH".into(), format!("{}:/usr/bin:/bin", path_of("bin"))),
+            (
+                "PATH".into(),
+                format!("{}:{}", path_of("bin"), utilities_path()),
+            ),
             ("HOME".into(), path_of("home")),
             ("XDG_CONFIG_HOME".into(), path_of("config")),
             ("XDG_STATE_HOME".into(), path_of("state")),

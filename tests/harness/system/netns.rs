@@ -16,6 +16,12 @@ use crate::system::process::{ManagedProcess, StopSignal, within};
 /// runs inside the namespace.
 const ISOLATED_DIR_VAR: &str = "GATEPASS_E2E_ISOLATED_DIR";
 
+/// A kernel with tunnel drivers, such as that of WSL 2, puts these into every new namespace. They
+/// are down and lead nowhere.
+const FALLBACK_TUNNELS: [&str; 9] = [
+    "erspan0", "gre0", "gretap0", "ip6_vti0", "ip6gre0", "ip6tnl0", "ip_vti0", "sit0", "tunl0",
+];
+
 /// Brings up the loopback interface, which is down in a new namespace, mounts the test's `hosts`
 /// file if there is one, and executes its arguments. It uses Python because Debian does not install
 /// `ip` by default.
@@ -120,6 +126,7 @@ fn assert_isolated() {
         .lines()
         .filter_map(|line| line.split_once(':'))
         .map(|(name, _)| name.trim())
+        .filter(|name| !FALLBACK_TUNNELS.contains(name))
         .collect();
     assert_eq!(
         interfaces,

@@ -151,6 +151,16 @@ pub fn search_path() -> OsString {
     path
 }
 
+/// A `PATH` with the standard utilities, which NixOS does not keep in the usual directories.
+pub fn utilities_path() -> String {
+    let mut path = "/usr/bin:/bin".to_owned();
+    for mut dir in ["cat", "grep", "sed"].into_iter().filter_map(find_program) {
+        dir.pop();
+        path += &format!(":{}", dir.display());
+    }
+    path
+}
+
 /// An optional program on the [`search_path`]. Without it, the test is skipped.
 pub fn program(name: &str) -> PathBuf {
     find_program(name).unwrap_or_else(|| skip(name))
@@ -264,20 +274,15 @@ fn require_installed(path: PathBuf) -> PathBuf {
     path
 }
 
-/// A Gatepass binary: from `GATEPASS_BIN` if set, otherwise from the running test's build
-/// directory. `make bench` and `make storm` set the variable to use the release binaries.
+/// A Gatepass binary: from `GATEPASS_BIN` if set, otherwise from Cargo's debug build. `make bench`
+/// and `make storm` set the variable to use the release binaries.
 pub fn binary(name: &str) -> PathBuf {
+    let target_dir = env_var("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
     let dir = match env_var("GATEPASS_BIN") {
         Some(dir) => std::path::absolute(dir).expect("a path"),
-        None => {
-            let executable = std::env::current_exe().expect("a running program has a path");
-            let dir = executable
-                .ancestors()
-                .skip(1)
-                .find(|dir| !dir.ends_with("deps"));
-            dir.expect("the binary has a parent directory").to_owned()
-        }
+        None => root().join(target_dir).join("debug"),
     };
+
     let path = dir.join(name);
     assert!(
         path.is_file(),

@@ -14,6 +14,7 @@ use std::time::Instant;
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 
 use crate::system::output_buffer::OutputBuffer;
+use crate::system::paths::utilities_path;
 use crate::system::process::{HANG_TIMEOUT, poll_delay, until};
 use crate::system::pty;
 
@@ -50,7 +51,8 @@ impl Terminal {
     /// Starts `program` with all standard streams on the terminal. It does not inherit the test's
     /// environment.
     pub fn start(program: &Command) -> Self {
-        let defaults = [("PATH", "/usr/bin:/bin"), ("TERM", "xterm-256color")];
+        let path = utilities_path();
+        let defaults = [("PATH", path.as_str()), ("TERM", "xterm-256color")];
         let (keyboard, mut command) = pty::attach(program, &defaults);
         set_size(&keyboard, COLUMNS.get(), ROWS.get());
         let child = command.spawn().expect("Python starts");
