@@ -3,7 +3,7 @@
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help prerequisites build-tests demo playground drill cluster check test test-extended test-release static-packages e2e lint advisories bench storm fuzz release image clean
+.PHONY: help prerequisites build-tests demo playground drill cluster check test test-remaining test-extended test-release static-packages e2e lint advisories bench storm fuzz release image clean
 
 export CARGO_TARGET_DIR := $(CURDIR)/target
 # Debug builds take half the time.
@@ -45,6 +45,10 @@ e2e: prerequisites ## the whole standard tier, or selected end-to-end tests, as 
 	$(if $(T),$(build) --test main,@$(MAKE) build-tests)
 	tests/run $(or $(T),standard)
 
+# For .ci/run: the part of the standard tier that `make test` leaves out.
+test-remaining:
+	@$(MAKE) e2e T=remaining
+
 # Goes on after an incomplete setup. The tests that need the missing components then fail.
 test-extended: prerequisites ## all other tests: a node, Helm, Chromium, signers, client libraries, Windows, fuzzing (needs root)
 	-tests/setup
@@ -80,7 +84,9 @@ fuzz: ## fuzz each parser of untrusted input in turn: MINUTES=60 per target
 release: ## build both static release binaries into target/dist
 	deploy/release/build
 
-image: release ## build the issuer's container image with podman, buildah or docker: IMAGE=name:tag
+image: ## build the issuer's container image on Linux, with podman, buildah or docker: IMAGE=name:tag
+	@test "$$(uname -s)" = Linux || { echo "The image needs a Linux binary: run make image on Linux, for example in a virtual machine" >&2; exit 1; }
+	@$(MAKE) release
 	deploy/release/image
 
 clean: ## remove target/, including the Kubernetes build of the extended tier

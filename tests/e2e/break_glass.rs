@@ -8,5 +8,6 @@ mod gateway;
 mod key_exposure;
 mod maintenance;
 mod offline;
+mod outage;
 mod prompts;
 mod runbook;

@@ -5,6 +5,8 @@ use data_encoding::{BASE32_NOPAD, HEXLOWER};
 use harness::client::machine::{Machine, groups};
 use harness::issuer::Issuer;
 use harness::net::pki::openssl_bytes;
+use harness::system::paths::unix_time;
+use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::{Value, json};
@@ -123,6 +125,31 @@ fn stored_session_renews_until_logout() {
     alice
         .kubectl_without_terminal(&["auth", "whoami"])
         .expect_refused(&["kubectl gatepass login"]);
+}
+
+/// Unlike the tests in `sessions::renewal`, this uses the real clock.
+#[test]
+fn refresh_picks_up_a_changed_group() {
+    const ID_TOKEN_SECONDS: i64 = 20;
+    let world = World::behind_gateway(&DIRS, "refresh");
+    world
+        .idp
+        .set(&json!({"ttl": {"IdToken": ID_TOKEN_SECONDS}}));
+    let alice = world.machine_via_gateway("alice");
+    assert_eq!(
+        groups(&alice.whoami()),
+        ["dev", "ops", "system:authenticated"]
+    );
+
+    world.idp.set_user("alice", &json!({"groups": ["dev"]}));
+    let refresh_is_due = unix_time() + ID_TOKEN_SECONDS / 2;
+    until("the ID token has passed half of its lifetime", || {
+        (unix_time() > refresh_is_due).then_some(())
+    });
+    alice.forget_credential();
+
+    assert_eq!(groups(&alice.whoami()), ["dev", "system:authenticated"]);
+    assert_eq!(alice.opened_urls().len(), 1, "the renewal is silent");
 }
 
 #[test]
