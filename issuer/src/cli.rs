@@ -85,8 +85,8 @@ pub enum Command {
     /// Preview the username and groups that a configuration maps a user to, and the result of each
     /// rule.
     ///
-    /// The issuer does not need to be running. Without a file, this opens your browser to log in at
-    /// the identity provider.
+    /// The issuer does not need to be running. Without a file, this prints a URL at which you log
+    /// in with a browser on the same machine.
     Whois {
         #[command(flatten)]
         from: ConfigArgs,
@@ -167,8 +167,8 @@ pub struct InitArgs {
     /// Name of the cluster. The cluster ID is this name plus a random suffix.
     #[arg(long, value_name = "NAME", default_value = "demo")]
     pub cluster: String,
-    /// The HTTPS URL at which users reach the issuer. Without it, the issuer is reachable only from
-    /// this machine.
+    /// The HTTPS URL at which users reach the issuer. Without it, the issuer and its gateway are
+    /// at `https://localhost:8443`, and reachable only from this machine.
     #[arg(long, value_name = "URL")]
     pub url: Option<Url>,
     /// Address and port to listen on for clients. Defaults to 0.0.0.0 and the port of --url, or to

@@ -13,5 +13,6 @@ mod recording;
 mod release;
 mod rotation;
 mod routes;
+mod trial;
 mod userlands;
 mod values;

@@ -198,7 +198,7 @@ pub struct InitArgs {
     /// holders or replace lost shares
     #[arg(long)]
     pub rotate: bool,
-    /// Directory to write the share files and the kit to
+    /// Existing directory to write the share files and the kit to
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub out: PathBuf,
 }
