@@ -18,6 +18,9 @@ jobs:
         - {platform: darwin-arm64, system: macos-latest, target: aarch64-apple-darwin}
         - {platform: windows-amd64, system: windows-latest, target: x86_64-pc-windows-msvc, suffix: .exe}
     runs-on: ${{ matrix.system }}
+    # Linux binaries also depend on the C compiler and library, so they are built in an image that others can run.
+    container: ${{ !matrix.target && 'rust:1.95.0-bookworm' || '' }}
+    env: {RUSTUP_TOOLCHAIN: 1.95.0}
     steps:
     - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       with: {persist-credentials: false}
@@ -26,13 +29,14 @@ jobs:
       run: |
         grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml # fail if the tag does not match the version
         make release
+        sha256sum target/dist/{gatepass-issuer,kubectl-gatepass}
     - name: Build the plugin
       if: matrix.target
       env:
         AWS_LC_SYS_PREBUILT_NASM: 1 # the runner has no NASM
         RUSTFLAGS: -C target-feature=+crt-static # so that Windows users need no Visual C++ Redistributable; ignored on macOS
       run: |
-        rustup target add ${{ matrix.target }}
+        rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update --target ${{ matrix.target }}
         cargo build --locked --profile plugin --target ${{ matrix.target }} -p kubectl-gatepass
         mkdir target/dist
         mv target/${{ matrix.target }}/plugin/kubectl-gatepass${{ matrix.suffix }} target/dist/
