@@ -11,6 +11,7 @@ pub(crate) mod output_buffer;
 pub mod paths;
 pub mod process;
 pub(crate) mod pty;
+pub mod releases;
 pub mod terminal;
 pub mod test_dirs;
 pub mod timing;

@@ -8,6 +8,7 @@ use harness::client::library::Library::{Node, Python};
 use harness::client::machine::Machine;
 use harness::issuer::Replica;
 use harness::system::paths::{binary, released};
+use harness::system::releases;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;
@@ -18,7 +19,8 @@ static DIRS: TestDirs = TestDirs::new("version_skew");
 
 const PLUGIN: &str = "kubectl-gatepass";
 const FIRST_RELEASE: &str = "2d50dcc";
-const PREVIOUS_RELEASE: &str = "850432c";
+/// The last release whose `setup` wrote one user entry for all clusters.
+const SHARED_USER_RELEASE: &str = "850432c";
 
 fn install_plugin(user: &Machine, program: &Path) {
     let link = user.dir.join("bin").join(PLUGIN);
@@ -34,13 +36,37 @@ fn start_old_replica(world: &World, release: &str) -> Replica {
 }
 
 #[test]
+#[ignore = "extended: needs git history"]
+fn login_survives_plugin_upgrade_and_rollback() {
+    let world = World::behind_gateway(&DIRS, "plugin-upgrade");
+    let user = world.machine("alice");
+    fs::remove_file(user.dir.join("kubeconfig")).expect("the harness wrote a kubeconfig");
+    let previous_plugin = released(releases::previous(), PLUGIN);
+    install_plugin(&user, &previous_plugin);
+    set_up(&user, &world.issuer.url);
+
+    // From here on, only the pins that `setup` stored make the issuer trusted.
+    user.configure(|config| config["issuers"] = json!([]));
+    for plugin in [binary(PLUGIN), previous_plugin] {
+        let cached = user.whoami();
+        install_plugin(&user, &plugin);
+        assert_eq!(user.whoami(), cached);
+
+        user.forget_credential();
+        assert_ne!(user.whoami()["extra"], cached["extra"]);
+    }
+
+    assert_eq!(user.opened_urls().len(), 1);
+}
+
+#[test]
 #[ignore = "extended: needs git history and client libraries"]
 fn old_plugin_works_with_new_issuer() {
     let world = World::with_setup(&DIRS, "old-plugin", |issuer| {
         issuer.edit(|config| config["gateway"] = json!({"bearerTokens": "always"}));
     });
     let user = admin_machine(&world, "skew-old-plugin");
-    install_plugin(&user, &released(PREVIOUS_RELEASE, PLUGIN));
+    install_plugin(&user, &released(SHARED_USER_RELEASE, PLUGIN));
     set_up(&user, &world.issuer.url);
 
     install_plugin(&user, &binary(PLUGIN));
@@ -53,7 +79,7 @@ fn old_plugin_works_with_new_issuer() {
     Python.start(&user).expect_list();
     assert!(!user.gatepass(&["doctor"]).stdout.contains(&setup_hint));
 
-    install_plugin(&user, &released(PREVIOUS_RELEASE, PLUGIN));
+    install_plugin(&user, &released(SHARED_USER_RELEASE, PLUGIN));
     install_issuer_kubeconfig(&world, &user);
     user.whoami();
     assert_eq!(user.opened_urls().len(), 1);
@@ -64,7 +90,8 @@ fn old_plugin_works_with_new_issuer() {
 fn old_kubeconfig_survives_rolling_upgrade() {
     for (release, name) in [
         (FIRST_RELEASE, "skew-first"),
-        (PREVIOUS_RELEASE, "skew-previous"),
+        (SHARED_USER_RELEASE, "skew-shared-user"),
+        (releases::previous(), "skew-previous"),
     ] {
         let mut world = World::behind_gateway(&DIRS, name);
         let user = admin_machine(&world, name);
@@ -96,7 +123,8 @@ fn old_kubeconfig_survives_rolling_upgrade() {
 fn new_kubeconfig_works_with_old_replicas() {
     for (release, name) in [
         (FIRST_RELEASE, "rollback-first"),
-        (PREVIOUS_RELEASE, "rollback-previous"),
+        (SHARED_USER_RELEASE, "rollback-shared-user"),
+        (releases::previous(), "rollback-previous"),
     ] {
         let mut world = World::behind_gateway(&DIRS, name);
         let user = admin_machine(&world, name);
@@ -106,7 +134,7 @@ fn new_kubeconfig_works_with_old_replicas() {
         world.issuer.shut_down();
         user.whoami();
         assert_eq!(old_replica.issued_count(), 0);
-        // An old replica does not advertise `certificateAlone`, so the library gets both the
+        // If the replica does not advertise `certificateAlone`, the library gets both the
         // certificate and the gateway token.
         user.gatepass(&["login"]).expect_ok();
         Node.start(&user).expect_list();

@@ -9,6 +9,7 @@ use harness::system::process::combined_output;
 use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
 
+use super::release::extract_chart;
 use super::values::{Rendered, expect_rejected, run_helm};
 
 static DIRS: TestDirs = TestDirs::new("config_values");
@@ -201,21 +202,13 @@ fn effective_values_cause_no_warning() {
 
 #[test]
 #[ignore = "extended: needs Helm and the git history"]
-fn values_of_f24d16de_render_the_same_objects() {
-    let dir = DIRS.dir("f24d16de");
-    let mut extract = Command::new("sh");
-    extract.args([
-        "-c",
-        r#"git -c safe.directory="$PWD" archive f24d16de deploy/chart | tar -xC "$0""#,
-    ]);
-    assert!(
-        extract
-            .arg(&dir)
-            .current_dir(root())
-            .status()
-            .expect("sh runs")
-            .success()
-    );
+fn earlier_chart_renders_the_same_objects() {
+    let dir = DIRS.dir("earlier-chart");
+    let earlier_chart = extract_chart("f24d16de", &dir);
+    // The version appears in labels and in the image's tag.
+    let metadata = root().join("deploy/chart/Chart.yaml");
+    fs::copy(metadata, earlier_chart.join("Chart.yaml")).expect("the test directory is writable");
+
     let mut providers = ci_providers();
     providers[0]["claimMappings"]["extra"] =
         json!([{"key": "example.com/job", "valueExpression": "claims.job"}]);

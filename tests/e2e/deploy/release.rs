@@ -8,6 +8,7 @@ use harness::client::client_go::GoClient;
 use harness::kubernetes::node::ISSUER_IMAGE;
 use harness::system::paths::{binary, node_program, registry, released, root};
 use harness::system::process::{ManagedProcess, StopSignal, combined_output, until};
+use harness::system::releases;
 use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
 
@@ -16,12 +17,11 @@ use super::values::Rendered;
 
 static DIRS: TestDirs = TestDirs::new("release");
 
-const PREVIOUS_RELEASE: &str = "850432c";
 const CHECK_COMMAND: &str =
     "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
 
 /// Extracts the chart of a commit into `dir`, and returns its path.
-fn extract_chart(commit: &str, dir: &Path) -> PathBuf {
+pub(super) fn extract_chart(commit: &str, dir: &Path) -> PathBuf {
     let script = r#"git -c safe.directory="$PWD" archive "$0" deploy/chart | tar -xC "$1""#;
     let mut extract = Command::new("bash");
     extract
@@ -36,7 +36,7 @@ fn extract_chart(commit: &str, dir: &Path) -> PathBuf {
 #[ignore = "extended: needs Helm and git history"]
 fn earlier_values_render_the_same_release() {
     let current = Rendered::new(&json!({}));
-    for commit in ["2d50dcc", PREVIOUS_RELEASE] {
+    for commit in releases::all() {
         let chart = extract_chart(commit, &DIRS.dir(commit));
         let earlier = Rendered::try_new(&chart, &json!({}), &[]).expect("valid values");
         let selector = |rendered: &Rendered| rendered.get("Deployment")["spec"]["selector"].clone();
@@ -60,19 +60,20 @@ fn earlier_values_render_the_same_release() {
 
 #[test]
 #[ignore = "extended: needs a node, Helm and git history"]
-fn upgrade_from_previous_chart_has_no_downtime() {
+fn upgrade_and_rollback_have_no_downtime() {
     let release = prepare("upgrade", 30_470);
-    let old_chart = extract_chart(PREVIOUS_RELEASE, &DIRS.dir("upgrade"))
+    let old_chart = extract_chart(releases::previous(), &DIRS.dir("upgrade"))
         .display()
         .to_string();
     let (old_image, old_issuer) = (
         "gatepass-issuer:previous",
-        released(PREVIOUS_RELEASE, "gatepass-issuer"),
+        released(releases::previous(), "gatepass-issuer"),
     );
     release
         .node
         .load_issuer_as(old_image, &old_issuer, &release.idp.ca_file);
     let old_values = format!("--values {old_chart}/values.yaml {}", release.values());
+
     // Install the current CRDs, because the old chart's CRDs would affect the other tests on the
     // shared node.
     release.shell("kubectl apply --server-side --force-conflicts -f deploy/chart/crds");
@@ -80,19 +81,10 @@ fn upgrade_from_previous_chart_has_no_downtime() {
         "helm install gatepass {old_chart} --namespace upgrade --wait --skip-crds {old_values} \
          --set image={old_image}"
     ));
+
     release.kubectl("create clusterrolebinding upgrade-users --clusterrole=view --user=uma");
     release.idp.set_user("uma", &json!({"groups": []}));
-    // The previous release's `check` prints a different line before the setup command, so
-    // substitute the one that `set_up_user` expects.
-    let check_output = release.kubectl(CHECK_COMMAND);
-    let setup_command = &check_output[check_output
-        .find("kubectl gatepass setup")
-        .expect("`check` prints the setup command")..];
-    let uma = set_up_user(
-        &release,
-        "uma",
-        &format!("Each user runs this once:\n  {setup_command}"),
-    );
+    let uma = set_up_user(&release, "uma", &release.kubectl(CHECK_COMMAND));
     until("the binding takes effect", || {
         uma.kubectl(&["get", "pods"]).ok.then_some(())
     });
@@ -100,10 +92,14 @@ fn upgrade_from_previous_chart_has_no_downtime() {
 
     let clients = GoClient::start(&uma, &["10"]);
     // The first upgrade changes only the chart, and the second one only the image.
-    for (flags, image) in [("--reuse-values", old_image), (&old_values, ISSUER_IMAGE)] {
-        release.shell(&format!(
-            "helm upgrade gatepass deploy/chart --namespace upgrade --wait {flags}"
-        ));
+    let upgrade = "upgrade gatepass deploy/chart";
+    for (command, image) in [
+        (format!("{upgrade} --reuse-values"), old_image),
+        (format!("{upgrade} {old_values}"), ISSUER_IMAGE),
+        ("rollback gatepass 1".to_owned(), old_image),
+    ] {
+        release.shell(&format!("helm {command} --namespace upgrade --wait"));
+
         release.wait_for_pods(2);
         let pods = release.get("pods --selector helm.sh/chart");
         for replica in 0..2 {
@@ -113,6 +109,7 @@ fn upgrade_from_previous_chart_has_no_downtime() {
             );
         }
     }
+
     clients.expect_no_failure();
     assert_eq!(release.keys(), keys);
     assert_eq!(uma.opened_urls().len(), 1, "one login is enough");
