@@ -1,5 +1,6 @@
 //! Fleets: `setup --fleet`, and the operator commands across contexts.
 
+use std::path::Path;
 use std::{fs, thread};
 
 use harness::client::machine::{CommandOutput, Context, Machine};
@@ -14,6 +15,8 @@ use harness::system::terminal::{Input, Terminal};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::{Value, json};
+
+use crate::assertions::assert_contains;
 
 static DIRS: TestDirs = TestDirs::new("fleet");
 
@@ -110,6 +113,27 @@ fn open_requests(operator: &Machine, user: &str) -> Vec<usize> {
         .collect()
 }
 
+/// Starts a cluster and its gateway. `eu` uses bearer tokens, and `us` has a role that may revoke.
+fn start_site(dir: &Path, name: &str, idp: &Idp) -> (Issuer, Cluster) {
+    let cluster = Cluster::start(&dir.join(name).join("cluster"));
+    let setup = IssuerSetup::init(&dir.join(name).join("issuer"), name, idp).for_cluster(&cluster);
+    setup.enable_gateway();
+
+    if name == "eu" {
+        setup.edit(|config| config["gateway"]["bearerTokens"] = "always".into());
+    }
+    if name == "us" {
+        let role =
+            json!({"role": "revoker", "for": ["dev"], "longest": "10m", "login": {"maxAge": "5m"}});
+        setup.edit(|config| config["sudo"] = json!([role]));
+        allow_revoking(&cluster, "gatepass:sudo:revoker");
+    }
+
+    cluster.allow_list_pods("dev");
+    allow_revoking(&cluster, "security");
+    (setup.serve(), cluster)
+}
+
 #[test]
 #[ignore = "extended: needs three control planes"]
 fn one_command_onboards_and_offboards_in_three_clusters() {
@@ -117,25 +141,9 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     let dir = DIRS.dir("three");
     let idp = Idp::start(&dir.join("idp"));
     idp.set_user("bob", &json!({"groups": ["security"]}));
-    let start_site = |name: &str| -> (Issuer, Cluster) {
-        let cluster = Cluster::start(&dir.join(name).join("cluster"));
-        let setup =
-            IssuerSetup::init(&dir.join(name).join("issuer"), name, &idp).for_cluster(&cluster);
-        setup.enable_gateway();
-        if name == "eu" {
-            setup.edit(|config| config["gateway"]["bearerTokens"] = "always".into());
-        }
-        if name == "us" {
-            let role = json!({"role": "revoker", "for": ["dev"], "longest": "10m", "login": {"maxAge": "5m"}});
-            setup.edit(|config| config["sudo"] = json!([role]));
-            allow_revoking(&cluster, "gatepass:sudo:revoker");
-        }
-        cluster.allow_list_pods("dev");
-        allow_revoking(&cluster, "security");
-        (setup.serve(), cluster)
-    };
+
     let mut sites = thread::scope(|scope| {
-        let threads = NAMES.map(|name| scope.spawn(|| start_site(name)));
+        let threads = NAMES.map(|name| scope.spawn(|| start_site(&dir, name, &idp)));
         threads.map(|thread| thread.join().expect("the cluster starts"))
     });
     let labels = ["--label=env=dev", "--label=env=prod", "--label=env=prod"];
@@ -172,10 +180,11 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
         outcomes(&run(&bob, list)),
         "dev=login-required eu=login-required us=login-required"
     );
+
     sites[0].0.shut_down();
     let listed = run_in_terminal(&bob, list);
     assert_eq!(outcomes(&listed), "dev=unreachable eu=listed us=listed");
-    assert!(listed.stdout.contains("mallory"), "{}", listed.stdout);
+    assert_contains(&listed.stdout, "mallory");
     sites[0].0.start_again();
 
     // From here on, the operator reaches one gateway through a tunnel.
@@ -199,6 +208,8 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
         until("the watch is closed", || watch.exit_status());
     }
     run(&bob, revoke).expect_ok();
+
+    // One command lifts the block in every cluster.
     let unrevoke = "kubectl gatepass unrevoke --user alice --all-contexts -o json";
     assert_eq!(
         outcomes(&run(&bob, unrevoke)),
@@ -220,7 +231,8 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     let partial = run(&bob, &format!("{revoke} -o json"));
     assert_eq!(outcomes(&partial), "dev=revoked eu=unreachable us=revoked");
     let retry = text(&partial.json()["retry"]).to_owned();
-    assert!(partial.stderr.contains(&retry), "{}", partial.stderr);
+    assert_contains(&partial.stderr, &retry);
+
     sites[1].0.start_again();
     alice
         .kubectl(&["--context", "eu", "get", "pods"])
@@ -251,6 +263,16 @@ fn one_command_onboards_and_offboards_in_three_clusters() {
     }
 }
 
+/// Writes a new serving CA and certificate, which the issuer uses after a restart.
+fn replace_serving_ca(issuer: &Issuer) {
+    let (dir, ca) = (issuer.dir(), TestCa::new("another serving CA"));
+    let serving_identity = ca.server_with_validity_of(&issuer.serving_ca);
+
+    write_atomically(&dir.join("serving.crt"), &serving_identity.certificate);
+    write_secret(&dir.join("serving.key"), &serving_identity.key);
+    write_atomically(&dir.join("serving-ca.crt"), &ca.pem());
+}
+
 #[test]
 fn direct_mode_fleet_confirms_new_ca_and_ignores_other_contexts() {
     let world = World::with_setup(&DIRS, "direct", |issuer| {
@@ -260,6 +282,8 @@ fn direct_mode_fleet_confirms_new_ca_and_ignores_other_contexts() {
         .idp
         .set_user("bob", &json!({"groups": ["fleet-operators"]}));
     allow_revoking(&world.cluster, "fleet-operators");
+
+    // Bob already has an unrelated context with the cluster's name.
     let bob = Machine::new(&world.dir.join("bob"), "bob", &world.idp);
     let unrelated_server = LoadBalancer::start(world.cluster.port());
     bob.write_kubeconfig(&json!({
@@ -271,6 +295,7 @@ fn direct_mode_fleet_confirms_new_ca_and_ignores_other_contexts() {
     write_fleet(&bob, &[fleet_entry(&world.issuer, &["--label=env=prod"])]);
     let unattended_setup = "kubectl gatepass setup --fleet fleet.yaml --prune --yes";
     run(&bob, unattended_setup).expect_ok();
+
     // kubectl keeps the fleet's extensions when it rewrites the file.
     run(&bob, "kubectl config set-context --current --namespace web").expect_ok();
     let kubeconfig =
@@ -279,6 +304,7 @@ fn direct_mode_fleet_confirms_new_ca_and_ignores_other_contexts() {
     run(&bob, unattended_setup).expect_ok();
     assert_eq!(kubeconfig(), before);
 
+    // Fleet commands use the new context, and never the unrelated one.
     let revoke = "kubectl gatepass revoke --user left-the-fleet --all-contexts --dry-run -o json";
     assert_eq!(
         outcomes(&run_in_terminal(&bob, revoke)),
@@ -292,6 +318,7 @@ fn direct_mode_fleet_confirms_new_ca_and_ignores_other_contexts() {
     );
     run(&bob, "kubectl gatepass who --contexts direct").expect_refused(&["no context direct"]);
     assert_eq!(unrelated_server.connections(), 0);
+
     // A wrapped plugin is still used. A context whose plugin arguments are hidden fails.
     let with_command = |command: &str, args: &[&str]| {
         let mut config: Value = serde_saphyr::from_str(&before).expect("valid YAML");
@@ -315,6 +342,7 @@ fn direct_mode_fleet_confirms_new_ca_and_ignores_other_contexts() {
         "direct-gatepass=validated"
     );
     assert_eq!(with_command("./login.sh", &[]), "direct-gatepass=failed");
+
     // A program under `lend` must not get the user's full permissions. The plugin recognizes `lend`
     // by an ancestor process's arguments, so `sh lend --read` can stand in for it.
     let script_named_lend = bob.dir.join("home/lend");
@@ -322,19 +350,13 @@ fn direct_mode_fleet_confirms_new_ca_and_ignores_other_contexts() {
     run(&bob, "sh lend --read").expect_refused(&["runs under `kubectl gatepass lend`"]);
 
     // The issuer gets a new CA, and the fleet file lists its hash.
-    let (dir, ca) = (
-        world.issuer.dir().to_owned(),
-        TestCa::new("another serving CA"),
-    );
-    let serving_identity = ca.server_with_validity_of(&world.issuer.serving_ca);
-    write_atomically(&dir.join("serving.crt"), &serving_identity.certificate);
-    write_secret(&dir.join("serving.key"), &serving_identity.key);
-    write_atomically(&dir.join("serving-ca.crt"), &ca.pem());
+    replace_serving_ca(&world.issuer);
     let issuer = world.issuer.restart_with(|_| {});
     write_fleet(&bob, &[fleet_entry(&issuer, &[])]);
     run(&bob, unattended_setup).expect_refused(&["issuer's CA", "--allow-changed"]);
     assert!(setup_with_answer(&bob, "no").contains("WARNING"));
     assert_eq!(kubeconfig(), before);
+
     setup_with_answer(&bob, "yes");
     bob.forget_credential();
     assert_eq!(bob.whoami()["username"], "bob");

@@ -20,6 +20,7 @@
 //! - `life_cycle`: the manual's procedures, from installation to a restore
 //! - `pods`: features that need running pods, such as exec, logs and pod certificates
 
+mod assertions;
 mod break_glass;
 mod clients;
 mod deploy;

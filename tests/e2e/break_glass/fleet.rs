@@ -20,6 +20,8 @@ use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
 
+use crate::assertions::assert_contains;
+
 static DIRS: TestDirs = TestDirs::new("break_glass_fleet");
 
 pub(super) fn start_gateway(dir: &Path, name: &str, idp: &Idp, cluster: &Cluster) -> Issuer {
@@ -126,6 +128,45 @@ fn sessions_without_evidence(issuer: &Issuer) -> String {
     String::from_utf8(output.stdout).expect("UTF-8")
 }
 
+/// The certificate and key that the plugin gives kubectl for this gateway.
+fn identity_at(gateway: &Issuer, machine: &Machine) -> Identity {
+    let mut command = machine.get_credential_command_at_gateway(gateway);
+    let credential = machine.run(&mut command).expect_ok().json();
+    let field = |name: &str| {
+        credential["status"][name]
+            .as_str()
+            .expect("a string")
+            .to_owned()
+    };
+
+    Identity {
+        certificate: field("clientCertificateData"),
+        key: field("clientKeyData"),
+        pin: String::new(),
+    }
+}
+
+/// Alice and Bob open an emergency session that replaces her current one.
+fn replace_session(quorum: &Quorum, selection: &[&str]) {
+    let mut requester = quorum.start_with_share("alice", &open_args(selection));
+    requester.wait_for("to replace it? [yes/no]");
+    requester.send("yes");
+
+    let (_approver, response) = quorum.approve_request("bob", &requester.next_message());
+    requester.send(&response);
+    requester.finish().expect_ok();
+}
+
+fn run_printed_revoke_command(machine: &Machine, opened: &CommandOutput) {
+    let revoke = opened
+        .stderr
+        .lines()
+        .find_map(|line| line.strip_prefix("  to revoke it"));
+    let mut shell = machine.command("sh");
+    shell.args(["-c", revoke.expect("a command")]);
+    machine.run(&mut shell).expect_ok();
+}
+
 #[test]
 #[ignore = "extended: needs three control planes and jq"]
 fn one_ceremony_opens_two_of_three_clusters() {
@@ -140,6 +181,8 @@ fn one_ceremony_opens_two_of_three_clusters() {
         let threads = ["eu", "us", "dev"].map(|name| scope.spawn(|| start_site(name)));
         threads.map(|thread| thread.join().expect("the cluster starts"))
     });
+
+    // All three gateways trust the fleet's kit. Then the identity provider goes down.
     let quorum = create_fleet(&dir, &idp, &[(&eu, "prod"), (&us, "prod"), (&dev, "dev")]);
     for issuer in [&eu, &us, &dev] {
         opt_in(issuer, &quorum);
@@ -161,6 +204,7 @@ fn one_ceremony_opens_two_of_three_clusters() {
     requester.send(&approver.next_message());
     let opened = requester.finish().expect_ok();
 
+    // Both selected gateways give access, and record the evidence.
     let alice = quorum.participant("alice");
     let id = emergency_sessions(alice)[0]["credentialId"].clone();
     let mut listed = [&eu.url, &us.url];
@@ -192,22 +236,8 @@ fn one_ceremony_opens_two_of_three_clusters() {
         "{}",
         refused.stderr
     );
-    let credential = alice
-        .machine
-        .run(&mut alice.machine.get_credential_command_at_gateway(&eu))
-        .expect_ok()
-        .json();
-    let field = |name: &str| {
-        credential["status"][name]
-            .as_str()
-            .expect("a string")
-            .to_owned()
-    };
-    let identity = Identity {
-        certificate: field("clientCertificateData"),
-        key: field("clientKeyData"),
-        pin: String::new(),
-    };
+
+    let identity = identity_at(&eu, &alice.machine);
     let present_to = |issuer: &Issuer| {
         present(
             &identity,
@@ -219,13 +249,13 @@ fn one_ceremony_opens_two_of_three_clusters() {
     };
     assert_eq!(present_to(&eu), Ok(()));
     let error = present_to(&dev).expect_err("the certificate does not list this gateway");
-    assert!(error.contains("for other clusters"), "{error}");
+    assert_contains(&error, "for other clusters");
     assert_eq!(grants(&dev), Vec::<Value>::new());
 
     // A listed gateway refuses the certificate unless it has opted in.
     us.trust_kits(&json!([]));
     let error = present_to(&us).expect_err("the gateway has not opted in");
-    assert!(error.contains("is not listed"), "{error}");
+    assert_contains(&error, "is not listed");
     opt_in(&us, &quorum);
 
     // An API server rejects the certificate although it trusts the CA.
@@ -246,25 +276,8 @@ fn one_ceremony_opens_two_of_three_clusters() {
     });
 
     // In a second session, the printed command revokes the first certificate in both clusters.
-    let mut requester = quorum.start_with_share("alice", &open_args(&["-l", "env=prod"]));
-    requester.wait_for("to replace it? [yes/no]");
-    requester.send("yes");
-    let (_approver, response) = quorum.approve_request("bob", &requester.next_message());
-    requester.send(&response);
-    requester.finish().expect_ok();
-    let revoke = opened
-        .stderr
-        .lines()
-        .find_map(|line| line.strip_prefix("  to revoke it"));
-    alice
-        .machine
-        .run(
-            alice
-                .machine
-                .command("sh")
-                .args(["-c", revoke.expect("a command")]),
-        )
-        .expect_ok();
+    replace_session(&quorum, &["-l", "env=prod"]);
+    run_printed_revoke_command(&alice.machine, &opened);
     for issuer in [&eu, &us] {
         until("the certificate is revoked", || {
             present_to(issuer)

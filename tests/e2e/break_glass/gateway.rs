@@ -3,7 +3,6 @@
 mod commands;
 
 use std::fs::{self, File};
-use std::process::Command;
 
 use fakes::quorum::Quorum;
 use gatepass_break_glass::event::Event;
@@ -12,7 +11,7 @@ use harness::issuer::findings::findings_for;
 use harness::issuer::{Issuer, IssuerSetup};
 use harness::kubernetes::cluster::Cluster;
 use harness::net::http::{Http, HttpResponse, wait_until_closed};
-use harness::system::paths::{node_program, root, unix_time};
+use harness::system::paths::unix_time;
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -336,116 +335,4 @@ fn init_does_not_widen_an_existing_binding() {
         bindings.contains("gatepass-issuer") && !bindings.contains("break-glass"),
         "{bindings}"
     );
-}
-
-#[test]
-#[ignore = "extended: needs Helm"]
-fn chart_configures_kit_with_its_binding() {
-    let dir = DIRS.dir("chart");
-    let kit = Quorum::new("https://gatepass.example.com", None)
-        .kit
-        .file_contents();
-    fs::write(dir.join("prod.kit"), &kit).expect("the directory is writable");
-    fs::write(
-        dir.join("alice.share"),
-        format!("{kit}-----BEGIN AGE ENCRYPTED FILE-----\n"),
-    )
-    .expect("the directory is writable");
-    let render = |values: &[&str]| {
-        let mut helm = Command::new(node_program("helm"));
-        helm.current_dir(&dir)
-            .args(["template", "gatepass"])
-            .arg(root().join("deploy/chart"));
-        helm.arg(
-            "--set=url=https://gatepass.example.com,idp.issuer=https://idp.example.com,idp.clientId=gatepass",
-        );
-        let output = helm.args(values).output().expect("Helm runs");
-        let [stdout, stderr] =
-            [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("UTF-8"));
-        if output.status.success() {
-            Ok(stdout)
-        } else {
-            Err(stderr)
-        }
-    };
-    assert!(!render(&[]).expect("valid values").contains("break-glass"));
-
-    let kit_flag = "--set-file=breakGlass[0].kit=prod.kit";
-    let objects: Vec<Value> =
-        serde_saphyr::from_multiple(&render(&[kit_flag]).expect("valid values")).expect("YAML");
-    let binding = objects
-        .iter()
-        .find(|object| object["subjects"][0]["name"] == "gatepass:break-glass");
-    assert_eq!(
-        binding.expect("a binding")["roleRef"]["name"],
-        "cluster-admin"
-    );
-    let config_map = objects
-        .iter()
-        .find(|object| object["kind"] == "ConfigMap")
-        .expect("a ConfigMap");
-    let config = config_map["data"]["issuer.yaml"]
-        .as_str()
-        .expect("a string");
-    let config: Value = serde_saphyr::from_str(config).expect("YAML");
-    assert_eq!(
-        config_map["data"][config["breakGlass"][0]["kit"]
-            .as_str()
-            .expect("a file name")],
-        kit
-    );
-
-    // An operator may copy a kit from its BEGIN line, without the sentence that says what it is
-    // for.
-    for (name, text) in [
-        ("fleet.kit", Quorum::for_fleet().kit.file_contents()),
-        ("prod.kit", kit),
-    ] {
-        let copied = &text[text.find("-----BEGIN").expect("a kit")..];
-        fs::write(dir.join(name), copied.replace('\n', "\r\n")).expect("the directory is writable");
-    }
-    let [fleet_kit_flag, opt_in] = [
-        "--set-file=breakGlass[0].kit=fleet.kit",
-        "--set=breakGlass[0].fleet=true",
-    ];
-    let objects = render(&[fleet_kit_flag, opt_in]).expect("valid values");
-    assert!(objects.contains("- fleet: true\n"), "{objects}");
-
-    // The manual's values for joining a fleet keep the cluster's own kit.
-    let page = fs::read_to_string(root().join("docs/break-glass.md")).expect("the page exists");
-    let mut blocks = page
-        .split("```")
-        .filter_map(|block| block.strip_prefix("yaml\n"));
-    let mut values = blocks
-        .find(|block| block.contains("fleet: true"))
-        .expect("values")
-        .to_owned();
-    for (placeholder, file) in [
-        ("FLEET-KIT-FILE-CONTENTS", "fleet.kit"),
-        ("KIT-FILE-CONTENTS", "prod.kit"),
-    ] {
-        let kit = fs::read_to_string(dir.join(file)).expect("the file exists");
-        values = values.replace(placeholder, &kit.trim().replace('\n', "\n    "));
-    }
-    fs::write(dir.join("values.yaml"), values).expect("the directory is writable");
-    let objects = render(&["--values=values.yaml"]).expect("valid values");
-    assert_eq!(
-        objects.matches("BEGIN GATEPASS KIT").count(),
-        2,
-        "{objects}"
-    );
-
-    for (values, expected) in [
-        (&[fleet_kit_flag][..], "is for a fleet"),
-        (&[kit_flag, opt_in], "is for a single cluster"),
-        (&["--set=breakGlass[0].kit=prod.kit"], "paste them"),
-        (&["--set-file=breakGlass[0].kit=alice.share"], "share file"),
-        (
-            &[kit_flag, "--set=apiServer=https://api.example.com"],
-            "needs the gateway",
-        ),
-    ] {
-        let error = render(values).expect_err("invalid values");
-        assert!(error.contains(expected), "{error}");
-    }
 }

@@ -23,6 +23,8 @@ use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
+use crate::assertions::assert_contains;
+
 static DIRS: TestDirs = TestDirs::new("offline");
 /// The URL of an issuer that is down.
 const UNREACHABLE_ISSUER: &str = "https://localhost:1";
@@ -77,12 +79,14 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     if !run_isolated(&DIRS.dir("local-netns")) {
         return;
     }
+
     let dir = DIRS.dir("local");
     let cluster = Cluster::start(&dir.join("cluster"));
     let clock = Clock::new(&dir, 0);
     let machine = Machine::without_idp(&dir.join("alice"), Some(&clock), None);
     let alice = Participant::on_machine(machine, "alice", KeyKind::X25519);
     alice.configure_cluster(&cluster, UNREACHABLE_ISSUER);
+
     let holders = vec![
         Participant::new(
             &dir,
@@ -92,6 +96,7 @@ fn local_quorum_grants_access_until_expiry_or_close() {
         Participant::new(&dir, "carol", KeyKind::SshRsa),
         Participant::new(&dir, "erin", KeyKind::Passphrase),
     ];
+
     // The cluster name, API server and issuer come from Alice's kubeconfig.
     let quorum = Quorum::create(&alice, holders, &[]);
     quorum.grant_access_to(&cluster);
@@ -109,46 +114,32 @@ fn local_quorum_grants_access_until_expiry_or_close() {
             Input::Secret("correct horse battery"),
         ),
     ];
-    let open_result = alice
-        .start_in_terminal(&open_args)
-        .answer_prompts(&answers)
-        .expect_ok();
+    let open_session = || {
+        let terminal = alice.start_in_terminal(&open_args);
+        terminal.answer_prompts(&answers).expect_ok().output
+    };
+    let has_stored_key = || contains_private_key(&alice.machine.dir.join("state"));
+
+    // Carol and Bob approve at Alice's machine, so there are no messages to exchange.
+    let output = open_session();
     for expected in [
         "why          \"IdP down, ticket 4711\"",
         "gives        user break-glass:alice, group gatepass:break-glass",
         "carol: do you agree",
         "bob: do you agree",
         "you are break-glass:alice until ",
+        "kubectl --context=here auth whoami",
     ] {
-        assert!(
-            open_result.output.contains(expected),
-            "{expected}: {}",
-            open_result.output
-        );
+        assert_contains(&output, expected);
     }
-    assert!(
-        !open_result.output.contains("BEGIN GATEPASS"),
-        "{}",
-        open_result.output
-    );
-    assert!(
-        open_result
-            .output
-            .contains("kubectl --context=here auth whoami"),
-        "{}",
-        open_result.output
-    );
+    assert!(!output.contains("BEGIN GATEPASS"), "{output}");
     assert_access(&alice);
-    assert!(contains_private_key(&alice.machine.dir.join("state")));
+    assert!(has_stored_key());
+
+    // Closing the session ends access.
     let close_result = alice.run(&["close"]).expect_ok();
-    assert!(
-        close_result
-            .stderr
-            .contains("is closed, and its key is deleted"),
-        "{}",
-        close_result.stderr
-    );
-    assert!(!contains_private_key(&alice.machine.dir.join("state")));
+    assert_contains(&close_result.stderr, "is closed, and its key is deleted");
+    assert!(!has_stored_key());
     assert_no_access(&alice);
     alice
         .run(&["close"])
@@ -159,48 +150,26 @@ fn local_quorum_grants_access_until_expiry_or_close() {
     let mut kubelogin_kubeconfig = original_kubeconfig.clone();
     kubelogin_kubeconfig["users"][0]["user"]["exec"]["command"] = json!("kubelogin");
     alice.machine.write_kubeconfig(&kubelogin_kubeconfig);
-    let open_result = alice
-        .start_in_terminal(&open_args)
-        .answer_prompts(&answers)
-        .expect_ok();
-    alice.run_suggested_command(&open_result.output);
+    alice.run_suggested_command(&open_session());
     alice.machine.write_kubeconfig(&original_kubeconfig);
 
     // A second emergency session replaces the first, and the output shows the first session's
     // credential ID.
     let first_id = emergency_sessions(&alice)[0]["credentialId"].clone();
-    let open_result = alice
-        .start_in_terminal(&open_args)
-        .answer_prompts(&answers)
-        .expect_ok();
-    let replace_prompt = "to replace it? [yes/no]";
-    assert!(
-        open_result.output.contains(replace_prompt)
-            && open_result
-                .output
-                .contains(first_id.as_str().expect("a string")),
-        "{}",
-        open_result.output
-    );
+    let output = open_session();
+    assert_contains(&output, "to replace it? [yes/no]");
+    assert_contains(&output, first_id.as_str().expect("a string"));
     assert_eq!(emergency_sessions(&alice).len(), 1);
 
     // The session expires after an hour.
     clock.set(HOUR);
     assert_no_access(&alice);
     assert_eq!(emergency_sessions(&alice), [Value::Null; 0]);
-    assert!(!contains_private_key(&alice.machine.dir.join("state")));
+    assert!(!has_stored_key());
 
     // Validity follows the API server's clock, not the client's.
     clock.set(-2 * HOUR);
-    let open_result = alice
-        .start_in_terminal(&open_args)
-        .answer_prompts(&answers)
-        .expect_ok();
-    assert!(
-        open_result.output.contains("Using the API server's clock"),
-        "{}",
-        open_result.output
-    );
+    assert_contains(&open_session(), "Using the API server's clock");
     // kubectl uses the real clock, so it considers the credential expired and runs the plugin more
     // than once. The session's notice may therefore repeat, which `assert_access` would reject.
     assert_eq!(alice.machine.whoami()["username"], "break-glass:alice");
@@ -234,15 +203,95 @@ pub(crate) fn decrypt_share(participant: &Participant) -> Share {
     Share::decrypt(&file, &keys, prompter.as_ref()).expect("the share is encrypted to that key")
 }
 
+fn assert_messages_contain_no_secrets(messages: [String; 2], holders: [&Participant; 2]) {
+    let messages = messages.map(|text| {
+        let body: String = text.lines().filter(|line| !line.starts_with('-')).collect();
+        let bytes = data_encoding::BASE64
+            .decode(body.as_bytes())
+            .expect("base64");
+        format!("{text}{}", String::from_utf8_lossy(&bytes))
+    });
+
+    let secrets = holders.map(|participant| {
+        let scalar = decrypt_share(participant).key().signing_share().serialize();
+        let encoded = [
+            data_encoding::HEXLOWER.encode(&scalar),
+            data_encoding::BASE64.encode(&scalar),
+        ];
+        [
+            &encoded[..],
+            &[participant.key_file_contents().trim().to_owned()],
+        ]
+        .concat()
+    });
+    let secrets = leaks::fragments(secrets.concat());
+
+    assert_eq!(
+        leaks::in_text("the exchanged messages", &messages.concat(), &secrets),
+        Vec::<String>::new()
+    );
+}
+
+fn assert_report_verifies_both_ceremonies(alice: &Participant, bob: &Participant) {
+    let bob_log = path_arg(&log_file(bob));
+    let report = alice.run(&["report", &bob_log]).expect_ok().stdout;
+
+    assert_eq!(
+        report.matches("verified: signed by alice, bob").count(),
+        2,
+        "{report}"
+    );
+    assert_eq!(
+        report.matches("; verified: signed by bob").count(),
+        2,
+        "{report}"
+    );
+}
+
+/// Edits a copy of Bob's log to claim that Carol signed.
+fn assert_report_detects_forged_signer(alice: &Participant, bob: &Participant) {
+    let log = fs::read_to_string(log_file(bob)).expect("Bob's log exists");
+    let forged_log = alice.file("forged.log");
+    fs::write(
+        &forged_log,
+        log.replace(r#""holder":"bob""#, r#""holder":"carol""#),
+    )
+    .expect("the home directory is writable");
+
+    let forged_report = alice
+        .run(&["report", &path_arg(&forged_log)])
+        .expect_refused(&[]);
+    assert!(
+        forged_report.stdout.starts_with("NEEDS INVESTIGATION: "),
+        "{}",
+        forged_report.stdout
+    );
+}
+
+fn assert_report_needs_kit_to_verify(auditor: &Participant, quorum: &Quorum) {
+    let bob_log = path_arg(&log_file(quorum.participant("bob")));
+    let output = auditor.run(&["report", &bob_log]).expect_ok().stdout;
+    assert_contains(
+        &output,
+        "not verified, because its kit is not on this machine",
+    );
+
+    install_kit(auditor, &quorum.file);
+    let output = auditor.run(&["report", &bob_log]).expect_ok().stdout;
+    assert_contains(&output, "; verified: signed by bob");
+}
+
 #[test]
 fn last_remote_holder_needs_one_round_trip() {
     if !run_isolated(&DIRS.dir("remote-netns")) {
         return;
     }
+
     let dir = DIRS.dir("remote");
     let cluster = Cluster::start(&dir.join("cluster"));
     let creator = Participant::new(&dir, "creator", KeyKind::X25519);
     creator.configure_cluster(&cluster, UNREACHABLE_ISSUER);
+
     // Bob has no network access. His messages could be relayed by telephone.
     let holders = vec![
         Participant::new(&dir, "alice", KeyKind::X25519),
@@ -253,6 +302,7 @@ fn last_remote_holder_needs_one_round_trip() {
     quorum.grant_access_to(&cluster);
     let (alice, bob) = (quorum.participant("alice"), quorum.participant("bob"));
     alice.configure_cluster(&cluster, UNREACHABLE_ISSUER);
+
     // Delete Bob's stored kit. In the first ceremony he needs only the path of his share file, as
     // the runbook says.
     fs::remove_dir_all(bob.machine.dir.join("config/gatepass/break-glass"))
@@ -266,13 +316,8 @@ fn last_remote_holder_needs_one_round_trip() {
     let approve_result = approver.finish().expect_ok();
     requester.send(&response);
     let open_result = requester.finish().expect_ok();
-    assert!(
-        open_result
-            .stderr
-            .contains("you are break-glass:alice until "),
-        "{}",
-        open_result.stderr
-    );
+
+    assert_contains(&open_result.stderr, "you are break-glass:alice until ");
     for stderr in [&approve_result.stderr, &open_result.stderr] {
         assert!(
             !stderr.contains("[yes/no]"),
@@ -296,8 +341,9 @@ fn last_remote_holder_needs_one_round_trip() {
         "Using your share file",
         "Approvals so far: 1 of 2",
     ] {
-        assert!(shown.contains(expected), "{expected}: {shown}");
+        assert_contains(&shown, expected);
     }
+
     requester.send("");
     let request = requester.next_message();
     let mut approver = bob.start_piped(&["approve"]);
@@ -307,68 +353,10 @@ fn last_remote_holder_needs_one_round_trip() {
     requester.wait_for("you are break-glass:alice until ");
     requester.finish().expect_ok();
 
-    // The exchanged messages contain no secrets.
-    let messages = [request, response].map(|text| {
-        let body: String = text.lines().filter(|line| !line.starts_with('-')).collect();
-        let bytes = data_encoding::BASE64
-            .decode(body.as_bytes())
-            .expect("base64");
-        format!("{text}{}", String::from_utf8_lossy(&bytes))
-    });
-    let secrets = [alice, bob].map(|participant| {
-        let scalar = decrypt_share(participant).key().signing_share().serialize();
-        let encoded = [
-            data_encoding::HEXLOWER.encode(&scalar),
-            data_encoding::BASE64.encode(&scalar),
-        ];
-        [
-            &encoded[..],
-            &[participant.key_file_contents().trim().to_owned()],
-        ]
-        .concat()
-    });
-    let secrets = leaks::fragments(secrets.concat());
-    assert_eq!(
-        leaks::in_text("the exchanged messages", &messages.concat(), &secrets),
-        Vec::<String>::new()
-    );
+    assert_messages_contain_no_secrets([request, response], [alice, bob]);
+    assert_report_verifies_both_ceremonies(alice, bob);
+    assert_report_detects_forged_signer(alice, bob);
 
-    let bob_log = path_arg(&log_file(bob));
-    let report = alice.run(&["report", &bob_log]).expect_ok().stdout;
-    assert_eq!(
-        report.matches("verified: signed by alice, bob").count(),
-        2,
-        "{report}"
-    );
-    assert_eq!(
-        report.matches("; verified: signed by bob").count(),
-        2,
-        "{report}"
-    );
-    // A forged log claims that Carol signed.
-    let log = fs::read_to_string(log_file(bob)).expect("Bob's log exists");
-    let forged_log = alice.file("forged.log");
-    fs::write(
-        &forged_log,
-        log.replace(r#""holder":"bob""#, r#""holder":"carol""#),
-    )
-    .expect("the home directory is writable");
-    let forged_report = alice
-        .run(&["report", &path_arg(&forged_log)])
-        .expect_refused(&[]);
-    assert!(
-        forged_report.stdout.starts_with("NEEDS INVESTIGATION: "),
-        "{}",
-        forged_report.stdout
-    );
-    // Without the kit, the report says what it could not verify.
     let auditor = Participant::new(&dir, "auditor", KeyKind::X25519);
-    let output = auditor.run(&["report", &bob_log]).expect_ok().stdout;
-    assert!(
-        output.contains("not verified, because its kit is not on this machine"),
-        "{output}"
-    );
-    install_kit(&auditor, &quorum.file);
-    let output = auditor.run(&["report", &bob_log]).expect_ok().stdout;
-    assert!(output.contains("; verified: signed by bob"), "{output}");
+    assert_report_needs_kit_to_verify(&auditor, &quorum);
 }

@@ -129,8 +129,10 @@ fn a_bearer_token_goes_only_to_the_gateway() {
             user.run(get_credential_command(&world, &user).env("KUBERNETES_EXEC_INFO", exec_info)),
         )
     };
+
     let credential = credential_for(&world.issuer.url);
     assert!(credential["token"].is_string() && credential["clientKeyData"].is_null());
+
     assert_eq!(credential_for(&world.cluster.url)["token"], Value::Null);
 }
 

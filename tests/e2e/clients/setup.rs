@@ -13,6 +13,8 @@ use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::{Value, json};
 
+use crate::assertions::assert_contains;
+
 static DIRS: TestDirs = TestDirs::new("setup");
 
 #[test]
@@ -109,6 +111,7 @@ fn migration_from_kubelogin_keeps_old_context() {
         "users": [{"name": "oidc", "user": {"token": "kept"}}],
     });
     alice.write_kubeconfig(&original);
+
     let run_setup = || -> CommandOutput {
         let mut command = alice.command("kubectl");
         command
@@ -132,6 +135,8 @@ fn migration_from_kubelogin_keeps_old_context() {
             .stdout
     };
     assert_eq!(kubectl_config(&["current-context"]).trim(), "old");
+
+    // The new context logs in with Gatepass.
     let names = kubectl_config(&["get-contexts", "-o", "name"]);
     let new_context = names
         .lines()
@@ -142,6 +147,8 @@ fn migration_from_kubelogin_keeps_old_context() {
         user.expect_ok().json()["status"]["userInfo"]["username"],
         "alice"
     );
+
+    // The old entries remain.
     let migrated: Value =
         serde_json::from_str(&kubectl_config(&["view", "--raw", "-o", "json"])).expect("JSON");
     for section in ["clusters", "contexts", "users"] {
@@ -166,6 +173,27 @@ fn migration_from_kubelogin_keeps_old_context() {
     );
 }
 
+/// Runs `doctor`, and returns its check of the only context.
+fn kubeconfig_check(user: &Machine) -> Value {
+    let checks = user.gatepass(&["doctor", "-o", "json"]).json();
+    let checks = checks.as_array().expect("a list").clone();
+    let mut kubeconfig_checks = checks
+        .into_iter()
+        .filter(|check| check["check"] == "kubeconfig");
+
+    let check = kubeconfig_checks.next().expect("a check for the context");
+    assert_eq!(kubeconfig_checks.next(), None);
+    check
+}
+
+#[track_caller]
+fn assert_check(check: &Value, state: &str, expected: &str) {
+    let has_text = check["says"]
+        .as_str()
+        .is_some_and(|text| text.contains(expected));
+    assert!(check["state"] == state && has_text, "{check}");
+}
+
 #[test]
 fn doctor_diagnoses_kubectl_failures() {
     let world = World::new(&DIRS, "doctor");
@@ -174,53 +202,44 @@ fn doctor_diagnoses_kubectl_failures() {
         .idp
         .set_user("diagnosed-user", &json!({"groups": ["diagnosed"]}));
     let user = world.machine("diagnosed-user");
-    let kubeconfig_check = || {
-        let checks = user.gatepass(&["doctor", "-o", "json"]).json();
-        let checks = checks.as_array().expect("a list").clone();
-        let mut kubeconfig_checks = checks
-            .into_iter()
-            .filter(|check| check["check"] == "kubeconfig");
-        let check = kubeconfig_checks.next().expect("a check for the context");
-        assert_eq!(kubeconfig_checks.next(), None);
-        check
-    };
-    let assert_check = |check: &Value, state: &str, expected: &str| {
-        let has_text = check["says"]
-            .as_str()
-            .is_some_and(|text| text.contains(expected));
-        assert!(check["state"] == state && has_text, "{check}");
-    };
-    assert_check(&kubeconfig_check(), "warning", "you are not logged in");
+
+    // `doctor` starts no login.
+    assert_check(&kubeconfig_check(&user), "warning", "you are not logged in");
     assert_eq!(user.opened_urls(), [] as [&str; 0]);
+
+    // The user logs in, but has no permissions yet.
     user.whoami();
     assert_check(
-        &kubeconfig_check(),
+        &kubeconfig_check(&user),
         "warning",
         "RBAC grants you no permissions",
     );
+
     world.cluster.allow_list_pods("diagnosed");
     until("the binding is in effect", || {
         user.kubectl(&["get", "pods"]).ok.then_some(())
     });
     assert_check(
-        &kubeconfig_check(),
+        &kubeconfig_check(&user),
         "ok",
         "authenticates you as diagnosed-user",
     );
 
+    // The API server cannot be reached.
     let mut kubeconfig = user.read_kubeconfig();
     kubeconfig["clusters"][0]["cluster"]["server"] = "https://localhost:1".into();
     user.write_kubeconfig(&kubeconfig);
-    assert_check(&kubeconfig_check(), "failed", "refused");
+    assert_check(&kubeconfig_check(&user), "failed", "refused");
 
+    // The API server does not trust the issuer's CA.
     let other_cluster = Cluster::start(&world.dir.join("other-cluster"));
     user.write_contexts(&[Context {
         name: "there",
         cluster: &other_cluster,
         issuer: &world.issuer,
     }]);
-    let check = kubeconfig_check();
+    let check = kubeconfig_check(&user);
     assert_check(&check, "failed", "Unauthorized");
     let next_step = check["next"].as_str().expect("a next step");
-    assert!(next_step.contains("trusts the issuer's CA"), "{next_step}");
+    assert_contains(next_step, "trusts the issuer's CA");
 }

@@ -36,6 +36,7 @@ fn demo_logs_in_then_revokes_access() {
         Store::Memory => ("in memory", "stored in memory"),
         Store::File => ("in a temporary file", "stored in the file store"),
     };
+
     let fragments = [
         announced_store,
         "$ kubectl gatepass setup https://",
@@ -59,6 +60,7 @@ fn demo_logs_in_then_revokes_access() {
         "$ kubectl gatepass login",
         "access was revoked: laptop stolen, ticket 4711",
     ];
+
     let started = unix_time();
     let output = assert_output(env!("CARGO_BIN_EXE_demo"), &fragments);
     let field = |name| {
@@ -101,5 +103,6 @@ fn make_drill_shows_emergency_access_during_outages() {
         "[gatepass:break-glass system:authenticated]",
         "verified: signed by alice, bob",
     ];
+
     assert_output(env!("CARGO_BIN_EXE_drill"), &fragments);
 }

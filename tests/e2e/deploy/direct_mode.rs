@@ -23,6 +23,7 @@ use harness::system::test_dirs::TestDirs;
 use serde_json::Value;
 
 use super::manual::block_with;
+use crate::assertions::assert_contains;
 
 const PAGE: &str = "docs/direct-mode.md";
 /// The arguments with which Alice and Bob sign on Alice's laptop.
@@ -257,6 +258,67 @@ impl Walkthrough<'_> {
     }
 }
 
+/// Gives the issuer's host the files that the page expects an operator to have.
+fn provide_operator_files(issuer: &UserHost<'_>, idp: &Idp, api_server: &Host) {
+    let home = issuer.host.dir.join("home");
+    fs::write(home.join("idp-ca.crt"), &idp.ca).expect("the test directory is writable");
+    fs::copy(
+        api_server.path("/etc/kubernetes/admin.conf"),
+        home.join("admin.kubeconfig"),
+    )
+    .expect("kubeadm wrote admin.conf");
+}
+
+/// Replaces `scp` and `ssh` with scripts, because the hosts have no SSH server.
+fn install_fake_ssh(issuer: &UserHost<'_>, alice: &UserHost<'_>, api_server: &Host) {
+    let node_root = api_server.path("").display().to_string();
+    let scp = format!(
+        r#"exec bash -c 'to=${{!#}}; cp "${{@:1:$#-1}}" "{node_root}${{to#*:}}"' scp "$@""#
+    );
+
+    issuer.install_command("scp", &scp);
+    alice.install_command("scp", &scp);
+    issuer.install_command(
+        "ssh",
+        &format!(r#"exec /usr/sbin/chroot {node_root} sh -c "$2""#),
+    );
+}
+
+fn assert_only_kubeadm_administrators_cause_findings(walkthrough: &mut Walkthrough<'_>) {
+    // The API server sends audit events in order, so the last kubeconfig's findings come last.
+    walkthrough.control_plane.run_block(
+        "for name in controller-manager scheduler kubelet admin super-admin; do kubectl \
+         --kubeconfig /etc/kubernetes/$name.conf auth whoami; done",
+    );
+
+    let expected = ["kubernetes-admin", "kubernetes-super-admin"].map(|user| {
+        ["foreign-certificate", "unexpected-group"].map(|finding| format!("{user} {finding}"))
+    });
+    let expected: BTreeSet<_> = expected.concat().into_iter().collect();
+    until("the issuer reports kubeadm's administrators", || {
+        walkthrough
+            .issuer
+            .findings()
+            .is_superset(&expected)
+            .then_some(())
+    });
+    assert_eq!(
+        walkthrough.issuer.findings(),
+        expected,
+        "the page lists these findings"
+    );
+}
+
+fn assert_break_glass_gives_access(alice: &UserHost<'_>) {
+    let emergency = format!(
+        "kubectl gatepass break-glass open --reason outage {SHARES}
+        kubectl create namespace repaired
+        kubectl gatepass break-glass close"
+    );
+    let output = alice.run_block(&emergency, None).expect_ok().output;
+    assert_contains(&output, "as break-glass:alice");
+}
+
 #[test]
 #[ignore = "extended: needs root, kubeadm and systemd-analyze"]
 fn documented_steps_work_from_install_to_removal() {
@@ -274,16 +336,12 @@ fn documented_steps_work_from_install_to_removal() {
     for host in [alice, bob] {
         host.trust(&idp.ca);
     }
+
     let control_plane = ControlPlane::start(api_server);
     let issuer = UserHost::new(issuer, None);
     issuer.prepare_for_issuer();
-    let home = issuer.host.dir.join("home");
-    fs::write(home.join("idp-ca.crt"), &idp.ca).expect("the test directory is writable");
-    fs::copy(
-        api_server.path("/etc/kubernetes/admin.conf"),
-        home.join("admin.kubeconfig"),
-    )
-    .expect("kubeadm wrote admin.conf");
+    provide_operator_files(&issuer, &idp, api_server);
+
     let alice = UserHost::new(alice, Some(("alice", &idp)));
     alice
         .run_block(
@@ -291,17 +349,8 @@ fn documented_steps_work_from_install_to_removal() {
             None,
         )
         .expect_ok();
-    // The hosts have no SSH server.
-    let node_root = api_server.path("").display().to_string();
-    let scp = format!(
-        r#"exec bash -c 'to=${{!#}}; cp "${{@:1:$#-1}}" "{node_root}${{to#*:}}"' scp "$@""#
-    );
-    issuer.install_command("scp", &scp);
-    alice.install_command("scp", &scp);
-    issuer.install_command(
-        "ssh",
-        &format!(r#"exec /usr/sbin/chroot {node_root} sh -c "$2""#),
-    );
+    install_fake_ssh(&issuer, &alice, api_server);
+
     let mut walkthrough = Walkthrough {
         issuer,
         alice,
@@ -312,9 +361,10 @@ fn documented_steps_work_from_install_to_removal() {
         transcript_file: dir.join("transcript.txt"),
     };
 
+    // The installation works, and `kubeadm upgrade` would not undo it.
     let no_pods = "No resources found in default namespace.";
     let output = walkthrough.run_section(PAGE, "Install");
-    assert!(output.contains(no_pods), "{output}");
+    assert_contains(&output, no_pods);
     assert_eq!(
         walkthrough
             .control_plane
@@ -330,10 +380,10 @@ fn documented_steps_work_from_install_to_removal() {
     repeat("scp /etc/gatepass");
     repeat("client-ca.new");
     let output = repeat("check --online");
-    assert!(output.contains("trusts these kits: prod-"), "{output}");
+    assert_contains(&output, "trusts these kits: prod-");
 
     let output = walkthrough.run_section("docs/quick-start.md", "Onboard users");
-    assert!(output.contains(no_pods), "{output}");
+    assert_contains(&output, no_pods);
     let whoami = "kubectl auth whoami -o 'jsonpath={.status.userInfo.username} \
         {.status.userInfo.groups[0]}'";
     assert_eq!(
@@ -341,55 +391,23 @@ fn documented_steps_work_from_install_to_removal() {
         "alice dev"
     );
 
+    // Alice loses access, and Bob keeps it.
     walkthrough.run_section("docs/revocation.md", "Offboard a user");
     let denial = walkthrough.alice.run_block("kubectl get pods", None);
-    assert!(
-        denial.output.contains("laptop stolen, ticket 4711"),
-        "{}",
-        denial.output
-    );
+    assert_contains(&denial.output, "laptop stolen, ticket 4711");
     let get_pods = "kubectl --kubeconfig prod.kubeconfig get pods";
     walkthrough.bob.run_block(get_pods, None).expect_ok();
 
-    // The API server sends audit events in order, so the last kubeconfig's findings come last.
-    walkthrough.control_plane.run_block(
-        "for name in controller-manager scheduler kubelet admin super-admin; do kubectl \
-         --kubeconfig /etc/kubernetes/$name.conf auth whoami; done",
-    );
-    let expected = ["kubernetes-admin", "kubernetes-super-admin"].map(|user| {
-        ["foreign-certificate", "unexpected-group"].map(|finding| format!("{user} {finding}"))
-    });
-    let expected: BTreeSet<_> = expected.concat().into_iter().collect();
-    until("the issuer reports kubeadm's administrators", || {
-        walkthrough
-            .issuer
-            .findings()
-            .is_superset(&expected)
-            .then_some(())
-    });
-    assert_eq!(
-        walkthrough.issuer.findings(),
-        expected,
-        "the page lists these findings"
-    );
+    assert_only_kubeadm_administrators_cause_findings(&mut walkthrough);
 
+    // Both the identity provider and the issuer go down.
     walkthrough
         .alice
         .run_block("kubectl gatepass logout", None)
         .expect_ok();
     drop(idp);
     walkthrough.issuer_process = None;
-    let emergency = format!(
-        "kubectl gatepass break-glass open --reason outage {SHARES}
-        kubectl create namespace repaired
-        kubectl gatepass break-glass close"
-    );
-    let output = walkthrough
-        .alice
-        .run_block(&emergency, None)
-        .expect_ok()
-        .output;
-    assert!(output.contains("as break-glass:alice"), "{output}");
+    assert_break_glass_gives_access(&walkthrough.alice);
 
     walkthrough.control_plane.remove_gatepass();
     let published = walkthrough.run_section(PAGE, "Remove a CA");

@@ -22,6 +22,7 @@ use serde_json::{Value, json};
 
 use super::direct_mode::section_blocks;
 use super::manual::{VALUES_FILE, block_with, write_quick_start_values};
+use crate::assertions::assert_contains;
 use crate::revocation::store::fixture::Webhook;
 
 static DIRS: TestDirs = TestDirs::new("helm");
@@ -449,6 +450,117 @@ fn service_account_has_least_privilege() {
     );
 }
 
+/// A pod from which a test runs commands and opens connections.
+struct Probe<'a> {
+    release: &'a Release<'a>,
+    namespace: &'a str,
+    name: &'a str,
+}
+
+impl<'a> Probe<'a> {
+    /// Simulates a compromised issuer: a pod from the issuer's template that has a shell.
+    fn attacker(release: &'a Release<'a>, pod: &Value) -> Self {
+        let mut attacker = json!({
+            "apiVersion": "v1", "kind": "Pod", "spec": pod["spec"],
+            "metadata": {"name": "attacker", "namespace": "pods", "labels": pod["metadata"]["labels"]},
+        });
+        attacker["spec"]["topologySpreadConstraints"].take();
+        let container = &mut attacker["spec"]["containers"][0];
+        for key in [
+            "args",
+            "lifecycle",
+            "livenessProbe",
+            "readinessProbe",
+            "startupProbe",
+        ] {
+            container[key].take();
+        }
+        container["image"] = "busybox:1".into();
+
+        release.node.apply(&attacker);
+        release.kubectl("wait --for=condition=Ready pod/attacker --timeout=60s");
+        Self {
+            release,
+            namespace: "pods",
+            name: "attacker",
+        }
+    }
+
+    /// Starts an unrelated workload.
+    fn bystander(release: &'a Release<'a>) -> Self {
+        release.shell("kubectl run deploy-bystander --image=busybox:1");
+        release.shell("kubectl wait --for=condition=Ready pod/deploy-bystander --timeout=60s");
+        Self {
+            release,
+            namespace: "default",
+            name: "deploy-bystander",
+        }
+    }
+
+    fn exec(&self, command: &str) -> Output {
+        let (namespace, name) = (self.namespace, self.name);
+        self.release.try_shell(&format!(
+            "kubectl --namespace {namespace} exec {name} -- {command}"
+        ))
+    }
+
+    fn assert_reaches(&self, host: &str, port: u16, target: &str) {
+        let condition = format!("{} reaches {target}", self.name);
+        self.wait_for_connect_status(host, port, b"0\n", &condition);
+    }
+
+    fn assert_cannot_reach(&self, host: &str, port: u16, target: &str) {
+        let condition = format!("{} cannot reach {target}", self.name);
+        self.wait_for_connect_status(host, port, b"1\n", &condition);
+    }
+
+    /// The node's packet filter lags slightly behind every pod change.
+    fn wait_for_connect_status(&self, host: &str, port: u16, status: &[u8], condition: &str) {
+        let connect = format!("sh -c 'nc -w 3 {host} {port} -e true; echo $?'");
+        until(condition, || {
+            (self.exec(&connect).stdout == status).then_some(())
+        });
+    }
+}
+
+fn assert_egress_is_limited(release: &Release<'_>, attacker: &Probe<'_>, bystander: &Probe<'_>) {
+    let host_ip = host_address();
+    let listener = TcpListener::bind((&host_ip[..], 0)).expect("a free port");
+    let port = listener.local_addr().expect("the listener is bound").port();
+    bystander.assert_reaches(&host_ip, port, "a server on the host");
+    attacker.assert_cannot_reach(&host_ip, port, "a server on the host");
+
+    attacker.assert_reaches(&host_ip, 443, "the identity provider");
+    for (port, target) in [
+        (53, "a name server outside the cluster"),
+        (5353, "OpenShift's name servers"),
+        (6443, "the usual API server port"),
+        (16443, "MicroK8s's API server"),
+    ] {
+        // If binding fails, something else is already listening on the port.
+        let _listener = TcpListener::bind((&host_ip[..], port));
+        attacker.assert_reaches(&host_ip, port, target);
+    }
+
+    release.shell("kubectl run deploy-ingress --image=busybox:1 -- nc -ll -p 8443 -e true");
+    release.shell("kubectl expose pod deploy-ingress --port=443 --target-port=8443");
+    let target = "an identity provider behind this cluster's own load balancer";
+    attacker.assert_reaches("deploy-ingress.default", 443, target);
+    attacker.assert_reaches("kubernetes.default", 443, "the API server by name");
+}
+
+fn assert_ingress_is_limited(release: &Release<'_>, attacker: &Probe<'_>, bystander: &Probe<'_>) {
+    release.kubectl(
+        "wait pods --selector pod-template-hash '--for=jsonpath={.status.podIP}' --timeout=60s",
+    );
+    let issuer_ip = release
+        .kubectl("get pods --selector pod-template-hash -o 'jsonpath={.items[0].status.podIP}'");
+
+    bystander.assert_reaches(&issuer_ip, 8443, "the issuer");
+    attacker.assert_reaches(&issuer_ip, 8443, "the issuer");
+    bystander.assert_cannot_reach(&issuer_ip, 8081, "the metrics");
+}
+
 #[test]
 #[ignore = "extended: needs a node and Helm"]
 fn pods_are_confined() {
@@ -457,6 +569,7 @@ fn pods_are_confined() {
     let host_ip = host_address();
     let proxy = TcpListener::bind((&host_ip[..], 0)).expect("a free port");
     let address = proxy.local_addr().expect("the listener is bound");
+
     // The proxy never responds, so the issuer cannot reach the identity provider and does not
     // become ready.
     let proxy_flags = format!("--set idp.proxy=http://{address} --wait --timeout=10s");
@@ -464,11 +577,11 @@ fn pods_are_confined() {
     let output = release.try_shell(&format!(
         "helm install gatepass deploy/chart --namespace pods {values} {proxy_flags}"
     ));
-    assert!(
-        combined_output(&output).contains("Deployment/pods/gatepass not ready"),
-        "{}",
-        combined_output(&output)
+    assert_contains(
+        &combined_output(&output),
+        "Deployment/pods/gatepass not ready",
     );
+
     let mut received = [0; 8];
     let (mut connection, _) = proxy.accept().expect("the issuer requests the JWKS");
     connection.read_exact(&mut received).expect("a request");
@@ -476,6 +589,7 @@ fn pods_are_confined() {
         &received, b"CONNECT ",
         "the identity provider is reached through the proxy"
     );
+
     let pod = release.get("deployment gatepass")["spec"]["template"].take();
     // After the preStop pause, the issuer waits up to `limits.shutdownTimeout` (30 s by default)
     // for requests to finish, and as long again for their audit records to be written.
@@ -483,120 +597,18 @@ fn pods_are_confined() {
     let grace = pod["spec"]["terminationGracePeriodSeconds"].as_u64();
     assert!(grace > pause.map(|pause| pause + 30 + 30));
 
-    // One pod simulates a compromised issuer pod. The other is an unrelated workload.
-    let mut attacker = json!({
-        "apiVersion": "v1", "kind": "Pod", "spec": pod["spec"],
-        "metadata": {"name": "attacker", "namespace": "pods", "labels": pod["metadata"]["labels"]},
-    });
-    attacker["spec"]["topologySpreadConstraints"].take();
-    let container = &mut attacker["spec"]["containers"][0];
-    for key in [
-        "args",
-        "lifecycle",
-        "livenessProbe",
-        "readinessProbe",
-        "startupProbe",
-    ] {
-        container[key].take();
-    }
-    container["image"] = "busybox:1".into();
-    release.node.apply(&attacker);
-    release.shell("kubectl run deploy-bystander --image=busybox:1");
-    release.kubectl("wait --for=condition=Ready pod/attacker --timeout=60s");
-    release.shell("kubectl wait --for=condition=Ready pod/deploy-bystander --timeout=60s");
-    let exec_in_attacker = |command: &str| {
-        release.try_shell(&format!(
-            "kubectl --namespace pods exec attacker -- {command}"
-        ))
-    };
-    let exec_in_bystander =
-        |command: &str| release.try_shell(&format!("kubectl exec deploy-bystander -- {command}"));
-    // The node's packet filter lags slightly behind every pod change.
-    let assert_connectivity =
-        |exec: &dyn Fn(&str) -> Output, host: &str, port: u16, expected: bool, condition: &str| {
-            until(condition, || {
-                let probe = exec(&format!("sh -c 'nc -w 3 {host} {port} -e true; echo $?'"));
-                (probe.stdout == if expected { b"0\n" } else { b"1\n" }).then_some(())
-            });
-        };
-    let assert_reachable =
-        |exec, host: &str, port, condition| assert_connectivity(exec, host, port, true, condition);
+    let attacker = Probe::attacker(&release, &pod);
+    let bystander = Probe::bystander(&release);
+    assert_egress_is_limited(&release, &attacker, &bystander);
+    assert_ingress_is_limited(&release, &attacker, &bystander);
 
-    let listener = TcpListener::bind((&host_ip[..], 0)).expect("a free port");
-    let port = listener.local_addr().expect("the listener is bound").port();
-    assert_reachable(
-        &exec_in_bystander,
-        &host_ip,
-        port,
-        "an unrelated pod reaches a server on the host",
-    );
-    assert_connectivity(
-        &exec_in_attacker,
-        &host_ip,
-        port,
-        false,
-        "the attacker's pod cannot reach the server on the host",
-    );
-    assert_reachable(
-        &exec_in_attacker,
-        &host_ip,
-        443,
-        "the identity provider is reachable",
-    );
-    for (port, condition) in [
-        (53, "a name server outside the cluster is reachable"),
-        (5353, "OpenShift's name servers are reachable"),
-        (6443, "the usual API server port is reachable"),
-        (16443, "MicroK8s's API server is reachable"),
-    ] {
-        // If binding fails, something else is already listening on the port.
-        let _listener = TcpListener::bind((&host_ip[..], port));
-        assert_reachable(&exec_in_attacker, &host_ip, port, condition);
-    }
-    release.shell("kubectl run deploy-ingress --image=busybox:1 -- nc -ll -p 8443 -e true");
-    release.shell("kubectl expose pod deploy-ingress --port=443 --target-port=8443");
-    let condition = "an identity provider behind this cluster's own load balancer is reachable";
-    assert_reachable(&exec_in_attacker, "deploy-ingress.default", 443, condition);
-    assert_reachable(
-        &exec_in_attacker,
-        "kubernetes.default",
-        443,
-        "the API server is reachable by name",
-    );
-    release.kubectl(
-        "wait pods --selector pod-template-hash '--for=jsonpath={.status.podIP}' --timeout=60s",
-    );
-    let issuer_ip = release
-        .kubectl("get pods --selector pod-template-hash -o 'jsonpath={.items[0].status.podIP}'");
-    assert_reachable(
-        &exec_in_bystander,
-        &issuer_ip,
-        8443,
-        "the issuer is reachable",
-    );
-    assert_reachable(
-        &exec_in_attacker,
-        &issuer_ip,
-        8443,
-        "a pod with the issuer's labels reaches the issuer",
-    );
-    assert_connectivity(
-        &exec_in_bystander,
-        &issuer_ip,
-        8081,
-        false,
-        "metrics are not public",
-    );
+    let output = combined_output(&attacker.exec("touch /bin/new"));
+    assert_contains(&output, "Read-only file system");
 
-    let output = combined_output(&exec_in_attacker("touch /bin/new"));
-    assert!(output.contains("Read-only file system"), "{output}");
     let output = combined_output(
         &release.try_shell("kubectl --namespace pods run unconfined --image=busybox:1"),
     );
-    assert!(
-        output.contains("violates PodSecurity \"restricted:"),
-        "{output}"
-    );
+    assert_contains(&output, "violates PodSecurity \"restricted:");
 }
 
 /// Policies that imitate OpenShift: they give each pod a UID and an `fsGroup` from the namespace's

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 
 use super::helm::{install, prepare, set_up_user};
 use super::manual::block_with;
+use crate::assertions::assert_contains;
 
 static DIRS: TestDirs = TestDirs::new("rotation");
 
@@ -110,6 +111,37 @@ impl Clients {
     }
 }
 
+/// Leaves a role request that the current keys authenticate.
+fn use_sudo(user: &Machine, reason: &str) {
+    let args = [
+        "gatepass", "sudo", "--reason", reason, "--", "kubectl", "version",
+    ];
+    let mut sudo = Terminal::start(user.command("kubectl").args(args));
+    sudo.wait_for("Server Version");
+    sudo.finish().expect_ok();
+}
+
+/// Java presents its certificate only if the handshake names the certificate's CA.
+fn assert_handshake_names_both_cas(release: &Release<'_>, url: &str) {
+    let address = url.trim_start_matches("https://");
+    let connect = format!("openssl s_client -connect {address} </dev/null");
+    let handshake = combined_output(&release.try_shell(&connect));
+
+    let (_, ca_names) = handshake
+        .split_once("client certificate CA names\n")
+        .expect(&handshake);
+    let ca_names = ca_names.lines().take_while(|line| line.starts_with("CN"));
+    assert_eq!(ca_names.count(), 2, "{handshake}");
+}
+
+fn apply_keys_as_secret_operator(release: &Release<'_>) {
+    let keys = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "gatepass-keys"}, "data": release.keys()});
+    release.shell(&format!(
+        "echo '{keys}' | kubectl --namespace rotation apply --server-side \
+        --field-manager=secret-operator -f -"
+    ));
+}
+
 #[test]
 #[ignore = "extended: needs a node and Helm"]
 fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
@@ -118,6 +150,8 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
     let pods = release.get("pods")["items"].take();
     let [survivor, victim] =
         [0, 1].map(|index| pods[index]["metadata"]["name"].as_str().expect("a name"));
+
+    // Send all requests and commands to the replica that will survive.
     let select_survivor = |value: &str| {
         release.kubectl(&format!(
             r#"patch service gatepass --patch '{{"spec": {{"selector": {{"survivor": {value}}}}}}}'"#
@@ -135,6 +169,7 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
     let check = format!("kubectl --namespace rotation {CHECK}");
     let rotate = block_with("docs/keys.md", "gatepass-issuer rotate");
 
+    // Rosa logs in, uses a role and opens a watch before the rotation.
     release
         .idp
         .set_user("rosa", &json!({"groups": ["rotators"]}));
@@ -145,14 +180,12 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
         url: format!("https://{}:{}", node_address(), release.port),
         serving_ca: entry(&old_keys, "serving-ca.crt"),
     };
+
     let rosa = &clients.machine;
     rosa.whoami();
-    let mut sudo = Terminal::start(rosa.command("kubectl").args([
-        "gatepass", "sudo", "--reason", "INC-42", "--", "kubectl", "version",
-    ]));
-    sudo.wait_for("Server Version");
-    sudo.finish().expect_ok();
+    use_sudo(rosa, "INC-42");
     let login_count = rosa.opened_urls().len();
+
     let expect_event = |watch: &mut Terminal, name: &str| {
         release.kubectl(&format!("create configmap {name}"));
         watch.wait_for(&format!("configmap/{name}"));
@@ -171,6 +204,8 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
             .contains(survivor)
     });
     assert_eq!(release.keys()["marker.key"], old_keys["marker.key"]);
+
+    // Once that replica has restarted, the old and new keys overlap.
     release.node.signal_pod(&pods[1], "KILL");
     let metrics = || {
         release.kubectl(&format!(
@@ -182,30 +217,18 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
     clients.work_until("the restarted replica lets the rotation continue", || {
         metrics().contains("gatepass_key_rotation_step{step=\"overlap\"} 1\n")
     });
+
     let (_, output) = in_survivor(&check);
-    assert!(
-        output.contains("Keys: 0 day(s) old, rotation is at the step `overlap` until 20"),
-        "{output}"
+    assert_contains(
+        &output,
+        "Keys: 0 day(s) old, rotation is at the step `overlap` until 20",
     );
     assert!(!metrics().contains("gatepass_key_age_seconds 0\n"));
     for name in ["ca.crt", "ca.key", "marker.key"] {
         assert_ne!(release.keys()[name], old_keys[name]);
     }
     expect_event(&mut first_watch, "overlap");
-    // Java presents its certificate only if the handshake names the certificate's CA.
-    let address = clients.url.trim_start_matches("https://");
-    let (_, handshake) = in_survivor(&format!("openssl s_client -connect {address} </dev/null"));
-    let (_, ca_names) = handshake
-        .split_once("client certificate CA names\n")
-        .expect(&handshake);
-    assert_eq!(
-        ca_names
-            .lines()
-            .take_while(|line| line.starts_with("CN"))
-            .count(),
-        2,
-        "{handshake}"
-    );
+    assert_handshake_names_both_cas(&release, &clients.url);
 
     // From here on, both replicas serve. When the overlap ends, every live credential is from the
     // new keys.
@@ -222,6 +245,7 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
         .json();
     assert_eq!(requests[0]["reason"], "INC-42", "{requests}");
 
+    // An emergency rotation ends credentials and watches, but Rosa needs no new login.
     let stolen = clients.certificate_client();
     assert!(clients.succeeds_with(&stolen));
     let (is_ok, output) = in_survivor(&format!("{rotate} --emergency"));
@@ -244,22 +268,22 @@ fn rotation_survives_a_killed_replica_and_emergency_ends_credentials() {
         is_ok && output.contains("The replicas remove the old keys at 20"),
         "{output}"
     );
-    let keys = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "gatepass-keys"}, "data": release.keys()});
-    release.shell(&format!(
-        "echo '{keys}' | kubectl --namespace rotation apply --server-side \
-        --field-manager=secret-operator -f -"
-    ));
+
+    // The issuer does not rotate keys that another controller writes.
+    apply_keys_as_secret_operator(&release);
     let (is_ok, output) = in_survivor(&format!("{rotate} --emergency"));
     assert!(
         !is_ok && output.contains("\"secret-operator\" writes the keys"),
         "{output}"
     );
+
+    // After the manual's command, only the unfinished rotation prevents a new one.
     let (is_ok, output) = in_survivor(&block_with("docs/reference/keys.md", "managedFields"));
     assert!(is_ok, "{output}");
     // Without its own record, Helm 4 refuses to change the Secret's labels in the next upgrade.
     let managers =
         release.kubectl("get secret gatepass-keys -o jsonpath={..manager} --show-managed-fields");
-    assert!(managers.contains("helm"), "{managers}");
+    assert_contains(&managers, "helm");
     let (is_ok, output) = in_survivor(&rotate);
     assert!(
         !is_ok && output.contains("is still at the step `overlap`"),

@@ -37,19 +37,16 @@ fn gateway_route() -> Value {
     json!({"enabled": true, "parentRefs": [{"name": "public"}]})
 }
 
+fn proxy_protocol_annotation() -> Value {
+    json!({"service.beta.kubernetes.io/aws-load-balancer-proxy-protocol": "*"})
+}
+
 #[test]
 #[ignore = "extended: needs Helm"]
-fn rejects_routes_that_cannot_work() {
+fn rejects_incomplete_terminating_proxy() {
     let (route, proxies) = (gateway_route(), json!({"trustedProxies": [POD_NETWORK]}));
-    let (ca, kit) = (TestCa::new("CA"), json!([{"kit": "BEGIN GATEPASS KIT"}]));
-    let proxy_protocol_annotation =
-        json!({"service.beta.kubernetes.io/aws-load-balancer-proxy-protocol": "*"});
-    let with_secret = |class, passthrough| {
-        let mut ingress = ingress(class, passthrough);
-        ingress["tlsSecret"] = "tls".into();
-        json!({"ingress": ingress})
-    };
-    let break_glass_service = |annotations: &Value| json!({"breakGlassService": {"enabled": true, "loadBalancerSourceRanges": ["192.0.2.0/24"], "annotations": annotations}});
+    let ca = TestCa::new("CA");
+
     for (values, expected) in [
         (
             json!({"httpRoute": route}),
@@ -71,10 +68,18 @@ fn rejects_routes_that_cannot_work() {
             json!({"config": {"listen": {"terminatingProxy": proxies}}}),
             "gateway.bearerTokens=always",
         ),
-        (
-            with_terminating_proxy(json!({"httpRoute": route, "tlsRoute": route})),
-            "enable only one",
-        ),
+    ] {
+        expect_rejected(&values, expected);
+    }
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn rejects_routes_unfit_for_break_glass() {
+    let (route, kit) = (gateway_route(), json!([{"kit": "BEGIN GATEPASS KIT"}]));
+    let break_glass_service = |annotations: &Value| json!({"breakGlassService": {"enabled": true, "loadBalancerSourceRanges": ["192.0.2.0/24"], "annotations": annotations}});
+
+    for (values, expected) in [
         (
             with_terminating_proxy(json!({"httpRoute": route, "breakGlass": kit})),
             "breakGlass",
@@ -98,17 +103,20 @@ fn rejects_routes_that_cannot_work() {
             "preserve_client_ip",
         ),
         (
-            break_glass_service(&proxy_protocol_annotation),
+            break_glass_service(&proxy_protocol_annotation()),
             "breakGlassService.annotations",
         ),
-        (
-            json!({"tlsRoute": route, "service": {"nodePort": 30443}}),
-            "service.nodePort",
-        ),
-        (
-            json!({"service": {"type": "ClusterIP", "externalTrafficPolicy": "Local"}}),
-            "service.externalTrafficPolicy",
-        ),
+    ] {
+        expect_rejected(&values, expected);
+    }
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn rejects_wrong_tls_values_behind_terminating_proxy() {
+    let ca = TestCa::new("CA");
+
+    for (values, expected) in [
         (
             with_terminating_proxy(json!({"terminatingProxy": {"backendName": "other"}})),
             "backendName",
@@ -127,6 +135,21 @@ fn rejects_routes_that_cannot_work() {
             with_terminating_proxy(json!({"tls": {"ca": ca.pem()}})),
             "tls.ca",
         ),
+    ] {
+        expect_rejected(&values, expected);
+    }
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn rejects_ingress_that_cannot_work() {
+    let with_secret = |class, passthrough| {
+        let mut ingress = ingress(class, passthrough);
+        ingress["tlsSecret"] = "tls".into();
+        json!({"ingress": ingress})
+    };
+
+    for (values, expected) in [
         (
             with_terminating_proxy(json!({"ingress": ingress("internal", false)})),
             "ingress.controller",
@@ -141,6 +164,29 @@ fn rejects_routes_that_cannot_work() {
         ),
         (with_secret("nginx", true), "tls.secret"),
         (json!({"ingress": ingress("alb", true)}), "NLB"),
+    ] {
+        expect_rejected(&values, expected);
+    }
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn rejects_routes_that_cannot_work() {
+    let route = gateway_route();
+
+    for (values, expected) in [
+        (
+            with_terminating_proxy(json!({"httpRoute": route, "tlsRoute": route})),
+            "enable only one",
+        ),
+        (
+            json!({"tlsRoute": route, "service": {"nodePort": 30443}}),
+            "service.nodePort",
+        ),
+        (
+            json!({"service": {"type": "ClusterIP", "externalTrafficPolicy": "Local"}}),
+            "service.externalTrafficPolicy",
+        ),
         (
             json!({"tlsRoute": {"enabled": true}}),
             "tlsRoute.parentRefs",
@@ -153,6 +199,15 @@ fn rejects_routes_that_cannot_work() {
             json!({"openshiftRoute": {"enabled": true}, "url": "https://[2001:db8::1]"}),
             "DNS name",
         ),
+    ] {
+        expect_rejected(&values, expected);
+    }
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn rejects_proxy_protocol_without_valid_trusted_proxies() {
+    for (values, expected) in [
         (
             json!({"proxyProtocol": {"trustedProxies": ["::/0"]}}),
             "::/0",
@@ -162,7 +217,7 @@ fn rejects_routes_that_cannot_work() {
             "/proxyProtocol/trustedProxies",
         ),
         (
-            json!({"service": {"annotations": proxy_protocol_annotation}}),
+            json!({"service": {"annotations": proxy_protocol_annotation()}}),
             "proxyProtocol.trustedProxies",
         ),
     ] {

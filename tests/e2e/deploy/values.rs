@@ -1,5 +1,7 @@
 //! The chart's workload values, as `helm template` renders them.
 
+mod break_glass;
+
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};

@@ -6,6 +6,7 @@ use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;
 
+use crate::assertions::assert_contains;
 use crate::gateway::open_requests;
 use crate::gateway::renewal::allow_watches;
 
@@ -18,6 +19,8 @@ fn certificate_alone_authenticates_until_it_is_revoked() {
     world.cluster.allow_list_pods("dev");
     let alice = world.machine_via_gateway("alice");
     let user = alice.whoami();
+
+    // Without the gateway token, the certificate identifies the same user.
     let (http, _) = alice.credential_at_gateway(&world.issuer);
     let url = &world.issuer.url;
     let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
@@ -29,6 +32,7 @@ fn certificate_alone_authenticates_until_it_is_revoked() {
         user
     );
 
+    // Revoking the certificate closes its watch.
     let _runtime_guard = runtime().enter();
     let watch = http.open(&format!("{url}{PODS}?watch=true"), &[]);
     assert!(watch.status().is_success(), "{watch:?}");
@@ -38,16 +42,15 @@ fn certificate_alone_authenticates_until_it_is_revoked() {
     until("the watch is closed", || {
         (open_requests(&world.issuer.metrics()) == 0).then_some(())
     });
+
     // An empty cache makes kubectl fail during discovery. It hides the body of a 401 there, so the
     // reason must come from the gateway's `Warning` header.
     let cache = format!("--cache-dir={}", alice.dir.join("empty-cache").display());
     let stderr = alice
         .kubectl_without_terminal(&["get", "pods", &cache])
         .stderr;
-    assert!(
-        stderr.contains("access was revoked: laptop stolen"),
-        "{stderr}"
-    );
+    assert_contains(&stderr, "access was revoked: laptop stolen");
+
     assert_ne!(
         alice.whoami()["extra"],
         user["extra"],

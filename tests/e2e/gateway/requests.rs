@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use harness::client::machine::{Machine, RunningCommand, groups};
 use harness::issuer::IssuerSetup;
+use harness::kubernetes::cluster::Cluster;
 use harness::net::http::{Http, runtime};
 use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
@@ -60,12 +61,14 @@ fn revocation_or_logout_closes_watches_on_all_replicas() {
     world.cluster.allow_list_pods("dev");
     let replica = world.issuer.replica("replica");
     let open_count = || open_requests(&world.issuer.metrics()) + open_requests(&replica.metrics());
+
     let alice = world.machine_via_gateway("alice");
     let user = alice.whoami();
     assert_eq!(
         (&user["username"], groups(&user)),
         (&json!("alice"), vec!["dev", "ops", "system:authenticated"])
     );
+
     // Connections go to the replicas round-robin, but kubectl opens several, so all watches may
     // land on one replica.
     let each_replica_has_watch =
@@ -82,6 +85,8 @@ fn revocation_or_logout_closes_watches_on_all_replicas() {
         }
     }
     assert!(each_replica_has_watch());
+
+    // An operator revokes Alice's session.
     let session = session_id(&alice);
     let revoked_at = Instant::now();
     let spec = json!({"target": {"session": session}, "reason": "laptop stolen"});
@@ -91,6 +96,7 @@ fn revocation_or_logout_closes_watches_on_all_replicas() {
         .kubectl_without_terminal(&["get", "pods"])
         .expect_refused(&["laptop stolen"]);
 
+    // Bob logs out.
     let bob = world.machine_via_gateway("bob");
     bob.kubectl(&["get", "pods"]).expect_ok();
     let watches = start_watches(&bob, 2, open_count);
@@ -157,6 +163,7 @@ fn headers_cannot_spoof_identity() {
     world.cluster.allow_list_pods("dev");
     let alice = world.machine_via_gateway("alice");
     let (http, token) = alice.credential_at_gateway(&world.issuer);
+
     let reviews = format!(
         "{}/apis/authentication.k8s.io/v1/selfsubjectreviews",
         world.issuer.url
@@ -173,6 +180,7 @@ fn headers_cannot_spoof_identity() {
         let response = response.expect("a response").json();
         response.pointer("/status/userInfo").cloned()
     };
+
     let baseline = whoami(("accept", "application/json"));
     assert_eq!(baseline.as_ref().expect("a user")["username"], "alice");
     for header in [
@@ -193,6 +201,8 @@ fn headers_cannot_spoof_identity() {
         assert_eq!(whoami(header), baseline, "{header:?}");
     }
     assert_eq!(whoami(("impersonate-user", "system:admin")), None);
+
+    // The API server's audit log has the client's real address.
     let events = until("the API server has written its audit log", || {
         let events = world.cluster.audit_events().into_iter();
         let events: Vec<_> = events
@@ -217,10 +227,30 @@ fn headers_cannot_spoof_identity() {
     alice.kubectl(&["get", "pods"]).expect_ok();
 }
 
+/// Creates a ClusterRole and binds it. `rule` and `subject` are flags of `kubectl create`.
+fn grant(cluster: &Cluster, name: &str, rule: [&str; 2], subject: &str) {
+    let [verbs, resources] = rule;
+    cluster.admin_ok(&["create", "clusterrole", name, verbs, resources]);
+
+    let role = format!("--clusterrole={name}");
+    cluster.admin_ok(&["create", "clusterrolebinding", name, &role, subject]);
+}
+
 #[test]
 fn authorized_impersonation_records_both_users() {
     let world = World::behind_gateway(&DIRS, "as");
     let alice = world.machine_via_gateway("alice");
+
+    alice
+        .kubectl(&["get", "pods", "--as=carol"])
+        .expect_refused(&["User \"alice\" cannot impersonate resource \"users\""]);
+
+    // With permission, Alice acts as Carol, and the API server learns both names.
+    let rule = [
+        "--verb=impersonate",
+        "--resource=users,groups,serviceaccounts",
+    ];
+    grant(&world.cluster, "gateway-as", rule, "--user=alice");
     let whoami = [
         "auth",
         "whoami",
@@ -229,24 +259,6 @@ fn authorized_impersonation_records_both_users() {
         "--as=carol",
         "--as-group=ops",
     ];
-    alice
-        .kubectl(&["get", "pods", "--as=carol"])
-        .expect_refused(&["User \"alice\" cannot impersonate resource \"users\""]);
-    let role = [
-        "create",
-        "clusterrole",
-        "gateway-as",
-        "--verb=impersonate",
-        "--resource=users,groups,serviceaccounts",
-    ];
-    world.cluster.admin_ok(&role);
-    world.cluster.admin_ok(&[
-        "create",
-        "clusterrolebinding",
-        "gateway-as",
-        "--clusterrole=gateway-as",
-        "--user=alice",
-    ]);
     let user = until("the role takes effect", || {
         let run = alice.kubectl(&whoami);
         run.ok.then(|| run.json()["status"]["userInfo"].take())
@@ -256,36 +268,28 @@ fn authorized_impersonation_records_both_users() {
         (&json!("carol"), vec!["ops", "system:authenticated"])
     );
     assert_eq!(user["extra"]["gatepass.dev/impersonator"], json!(["alice"]));
+
     // Impersonating a service account works only for `can-i`, and for the discovery with which
     // kubectl first resolves `deployments`.
     let as_builder = "--as=system:serviceaccount:default:builder";
-    let role = [
-        "create",
-        "clusterrole",
-        "gateway-builder",
-        "--verb=create",
-        "--resource=deployments.apps",
-    ];
-    world.cluster.admin_ok(&role);
-    world.cluster.admin_ok(&[
-        "create",
-        "clusterrolebinding",
-        "gateway-builder",
-        "--clusterrole=gateway-builder",
-        "--group=system:serviceaccounts:default",
-    ]);
+    let rule = ["--verb=create", "--resource=deployments.apps"];
+    let service_accounts = "--group=system:serviceaccounts:default";
+    grant(&world.cluster, "gateway-builder", rule, service_accounts);
     until("the service account's binding takes effect", || {
         let can_i = alice.kubectl(&["auth", "can-i", "create", "deployments", as_builder]);
         (can_i.stdout == "yes\n").then_some(())
     });
     let can_i = alice.kubectl(&["auth", "can-i", "delete", "nodes", as_builder]);
     assert_eq!(can_i.stdout, "no\n", "{can_i:?}");
+
     alice
         .kubectl(&["get", "pods", as_builder])
         .expect_refused(&["the API server's own address"]);
     alice
         .kubectl(&["get", "pods", "--as=system:admin"])
         .expect_refused(&["the API server's own address"]);
+
+    // The gateway's audit record names both users.
     alice
         .kubectl(&["create", "configmap", "x", "--as=carol"])
         .expect_refused(&["carol"]);
@@ -293,22 +297,11 @@ fn authorized_impersonation_records_both_users() {
         let mut records = world.issuer.audit().into_iter();
         records.find(|record| record["event"] == "gateway.passed")
     });
-    assert_eq!(
-        (
-            &record["username"],
-            &record["actingAs"],
-            &record["bound"],
-            &record["method"],
-            &record["status"]
-        ),
-        (
-            &json!("alice"),
-            &json!("carol"),
-            &json!(true),
-            &json!("POST"),
-            &json!(403)
-        )
-    );
+    assert_eq!(record["username"], "alice");
+    assert_eq!(record["actingAs"], "carol");
+    assert_eq!(record["bound"], true);
+    assert_eq!(record["method"], "POST");
+    assert_eq!(record["status"], 403);
 }
 
 #[test]
@@ -451,17 +444,12 @@ fn stale_revocation_list_blocks_new_requests() {
     let world = World::with_webhooks(&DIRS, "stale", IssuerSetup::enable_gateway);
     world.cluster.allow_list_pods("dev");
     let (http, token) = world.machine("alice").credential_at_gateway(&world.issuer);
-    let (pods_url, headers) = (
-        format!("{}{PODS}", world.issuer.url),
-        [("authorization", &*token)],
-    );
+    let pods_url = format!("{}{PODS}", world.issuer.url);
+    let headers = [("authorization", &*token)];
+
     let responds_with = |status| {
-        (http
-            .send("GET", &pods_url, &headers, Vec::new())
-            .ok()?
-            .status
-            == status)
-            .then_some(())
+        let response = http.send("GET", &pods_url, &headers, Vec::new()).ok()?;
+        (response.status == status).then_some(())
     };
     let set_issuer_verbs = |verbs: &[&str]| {
         let patch = json!([{"op": "replace", "path": "/rules/0/verbs", "value": verbs}]);
@@ -473,6 +461,7 @@ fn stale_revocation_list_blocks_new_requests() {
             &patch,
         ]);
     };
+
     let _runtime_guard = runtime().enter();
     let _watch = http.open(&format!("{pods_url}?watch=true"), &headers);
 

@@ -11,6 +11,8 @@ use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;
 
+use crate::assertions::assert_contains;
+
 static DIRS: TestDirs = TestDirs::new("backchannel_logout");
 /// The initial clock offset, in seconds. A login up to a minute after a logout is treated as
 /// preceding it, so the test starts in the past and later advances the clock.
@@ -47,18 +49,18 @@ fn provider_logout_revokes_session() {
     let refused = renew(&alice, issuer, START_OFFSET);
     refused.expect_refused(&Code::Revoked);
     let detail = refused.body["detail"].as_str().expect("a detail");
-    assert!(
-        detail.contains("logged out at the identity provider"),
-        "{detail}"
-    );
+    assert_contains(detail, "logged out at the identity provider");
     assert!(refused.body["loginAfter"].is_string(), "{}", refused.body);
     renew(&bob, issuer, START_OFFSET).expect_issued();
+
     // A login within the leeway for clock skew is treated as preceding the logout.
     renew(&login(idp, "alice", START_OFFSET), issuer, START_OFFSET).expect_refused(&Code::Revoked);
 
+    // Later, a new login works, and the old session stays revoked.
     world.clock.as_ref().expect("a clock").set(0);
     renew(&alice, issuer, 0).expect_refused(&Code::Revoked);
     renew(&login(idp, "alice", 0), issuer, 0).expect_issued();
+
     let audit = issuer.audit();
     let logout_record = audit
         .iter()

@@ -16,6 +16,7 @@ use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::{Value, json};
 
+use crate::assertions::assert_contains;
 use crate::idp::pipelines::merge;
 
 static DIRS: TestDirs = TestDirs::new("expressions");
@@ -426,11 +427,11 @@ fn gateway_forwards_extra_attributes() {
             .arg(world.issuer.dir().join("issuer.yaml"));
         String::from_utf8(check.output().expect("the program runs").stdout).expect("UTF-8")
     };
+
+    // The issuer may not impersonate the attribute yet.
     let report = check();
-    assert!(
-        report.contains("FAILED   extra example.com/mail"),
-        "{report}"
-    );
+    assert_contains(&report, "FAILED   extra example.com/mail");
+
     // The chart adds this rule to the issuer's role.
     let rule = json!({
         "apiGroups": ["authentication.k8s.io"], "resources": ["userextras/example.com/mail"],
@@ -451,6 +452,7 @@ fn gateway_forwards_extra_attributes() {
             .contains("ok       extra example.com/mail")
             .then_some(())
     });
+
     let alice = world.machine_via_gateway("alice").whoami();
     assert_eq!(
         alice["extra"]["example.com/mail"],

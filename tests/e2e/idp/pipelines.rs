@@ -14,6 +14,8 @@ use harness::system::paths::{root, unix_time};
 use harness::system::test_dirs::TestDirs;
 use serde_json::{Value, json};
 
+use crate::assertions::assert_contains;
+
 static DIRS: TestDirs = TestDirs::new("pipelines");
 
 /// The issuer URL in the documentation, which is also the client ID.
@@ -213,39 +215,28 @@ fn documented_github_job_works() {
 
     // Without `permissions`, GitHub sets no variables.
     run(&runner, &script, &[]).expect_refused(&["this job has no ID token", "id-token: write"]);
+
     let output = run(&runner, &script, &variables).expect_ok();
-    assert!(
-        output.stdout.contains("github:example/shop"),
-        "{}",
-        output.stdout
-    );
-    assert!(
-        output.stderr.contains("No resources found"),
-        "{}",
-        output.stderr
-    );
+    assert_contains(&output.stdout, "github:example/shop");
+    assert_contains(&output.stderr, "No resources found");
     assert!(fixture.has_issued("github:example/shop", true));
 
+    // Later steps of the job print no messages from the plugin.
     let whoami = run(&runner, WHOAMI, &variables).expect_ok();
     assert_eq!(
         (whoami.stdout.as_str(), whoami.stderr.as_str()),
         ("github:example/shop", "")
     );
-    let explicit_login = run(&runner, "kubectl gatepass login", &variables).expect_ok();
-    assert!(
-        explicit_login.stderr.contains("renews automatically"),
-        "{}",
-        explicit_login.stderr
-    );
 
+    let explicit_login = run(&runner, "kubectl gatepass login", &variables).expect_ok();
+    assert_contains(&explicit_login.stderr, "renews automatically");
+
+    // Even the most verbose log contains no token.
     runner.configure(|config| config["log"] = "trace".into());
     let trace = run(&runner, "kubectl get pods -v=10", &variables)
         .expect_ok()
         .stderr;
-    assert!(
-        trace.contains("received a response from the issuer"),
-        "{trace}"
-    );
+    assert_contains(&trace, "received a response from the issuer");
     // Every JWT starts with `eyJ`.
     assert!(
         !trace.contains(REQUEST_TOKEN) && !trace.contains("eyJ"),

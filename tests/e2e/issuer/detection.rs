@@ -4,8 +4,10 @@ use std::time::Instant;
 
 use gatepass_api::path;
 use harness::client::cert_client::CertClient;
+use harness::issuer::Issuer;
 use harness::issuer::findings::{credential_id, findings, findings_for, set_expected_users};
 use harness::issuer::interceptor::Interceptor;
+use harness::kubernetes::cluster::Cluster;
 use harness::net::http::Http;
 use harness::net::pki::{Identity, TestCa};
 use harness::net::tls::alert;
@@ -15,24 +17,19 @@ use harness::world::World;
 use rustls::AlertDescription;
 use serde_json::{Value, json};
 
+use crate::assertions::assert_contains;
+
 static DIRS: TestDirs = TestDirs::new("detection");
 
-#[test]
-fn detects_suspicious_certificates_at_first_use() {
-    let world = World::with_webhooks(&DIRS, "suspicious", |setup| setup.edit(set_expected_users));
-    let (cluster, issuer) = (&world.cluster, &world.issuer);
-    world.idp.set_user("alice", &json!({"groups": ["dev"]}));
-    let alice = world.machine("alice");
-    let user = alice.whoami();
-    let session_marker = user["groups"]
-        .as_array()
-        .expect("a list")
-        .iter()
-        .filter_map(Value::as_str)
-        .find(|group| group.starts_with("gatepass:session:"))
-        .expect("a marker");
+/// Uses certificates that the issuer did not sign. `session_marker` is from a login by Alice.
+fn assert_foreign_certificates_cause_findings(
+    cluster: &Cluster,
+    issuer: &Issuer,
+    session_marker: &str,
+) {
     let foreign = "foreign-certificate";
     let (bad_user, bad_group) = ("unexpected-username", "unexpected-group");
+
     for (username, groups, expected) in [
         ("alice", &["dev"][..], &[foreign][..]),
         ("alice", &["dev", "accounting"], &[foreign, bad_group]),
@@ -69,51 +66,19 @@ fn detects_suspicious_certificates_at_first_use() {
         let identity = cluster.issue_certificate(username, groups);
         let id = credential_id(&identity);
         let client = CertClient::new(identity, cluster);
+
         client.list_pods();
         until(
             &format!("{username} {groups:?} causes the expected findings"),
             || (findings_for(issuer, &id) == expected).then_some(()),
         );
+
         // A finding is reported once, however often the certificate is used.
         client.list_pods();
     }
+}
 
-    // Alice's own certificate causes no finding until it is revoked by credential ID.
-    cluster.allow_list_pods("dev");
-    let client = CertClient::from_machine(&alice, issuer, cluster);
-    client.wait_for_status(200, Instant::now());
-    let id = credential_id(&client.identity);
-    assert_eq!(findings_for(issuer, &id), [""; 0]);
-    let spec = json!({"target": {"credentialId": id}, "loggedInBefore": "2100-01-01T00:00:00Z"});
-    cluster.revoke("leaked", &spec);
-    client.wait_for_status(403, Instant::now());
-    until("the revoked credential causes a finding", || {
-        (findings_for(issuer, &id) == ["known-bad-credential"]).then_some(())
-    });
-    let records = findings(issuer);
-    let record = records
-        .iter()
-        .find(|record| record["credential_id"] == id)
-        .expect("the credential has an audit record");
-    assert_eq!(
-        (
-            &record["user"],
-            &record["session"],
-            &record["source_ips"],
-            &record["verb"]
-        ),
-        (
-            &json!("alice"),
-            &json!(client.certificate_info().session),
-            &json!("127.0.0.1"),
-            &json!("list")
-        )
-    );
-    assert!(
-        !record.to_string().contains(session_marker),
-        "the session marker's HMAC tag must not be logged"
-    );
-    // No finding is duplicated.
+fn assert_no_duplicate_findings(records: &[Value]) {
     let mut finding_keys: Vec<_> = records
         .iter()
         .map(|record| {
@@ -124,18 +89,64 @@ fn detects_suspicious_certificates_at_first_use() {
         })
         .collect();
     let count = finding_keys.len();
+
     finding_keys.sort_unstable();
     finding_keys.dedup();
     assert_eq!(finding_keys.len(), count, "{records:#?}");
+}
+
+#[test]
+fn detects_suspicious_certificates_at_first_use() {
+    let world = World::with_webhooks(&DIRS, "suspicious", |setup| setup.edit(set_expected_users));
+    let (cluster, issuer) = (&world.cluster, &world.issuer);
+    world.idp.set_user("alice", &json!({"groups": ["dev"]}));
+    let alice = world.machine("alice");
+    let user = alice.whoami();
+    let session_marker = user["groups"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .filter_map(Value::as_str)
+        .find(|group| group.starts_with("gatepass:session:"))
+        .expect("a marker");
+
+    assert_foreign_certificates_cause_findings(cluster, issuer, session_marker);
+
+    // Alice's own certificate causes no finding until it is revoked by credential ID.
+    cluster.allow_list_pods("dev");
+    let client = CertClient::from_machine(&alice, issuer, cluster);
+    client.wait_for_status(200, Instant::now());
+    let id = credential_id(&client.identity);
+    assert_eq!(findings_for(issuer, &id), [""; 0]);
+
+    let spec = json!({"target": {"credentialId": id}, "loggedInBefore": "2100-01-01T00:00:00Z"});
+    cluster.revoke("leaked", &spec);
+    client.wait_for_status(403, Instant::now());
+    until("the revoked credential causes a finding", || {
+        (findings_for(issuer, &id) == ["known-bad-credential"]).then_some(())
+    });
+
+    let records = findings(issuer);
+    let record = records
+        .iter()
+        .find(|record| record["credential_id"] == id)
+        .expect("the credential has an audit record");
+    assert_eq!(record["user"], "alice");
+    assert_eq!(record["session"], json!(client.certificate_info().session));
+    assert_eq!(record["source_ips"], "127.0.0.1");
+    assert_eq!(record["verb"], "list");
+    assert!(
+        !record.to_string().contains(session_marker),
+        "the session marker's HMAC tag must not be logged"
+    );
+    assert_no_duplicate_findings(&records);
+
     let metrics = issuer.metrics();
-    assert!(
-        metrics.contains("\ngatepass_findings_total{finding=\"known-bad-credential\"} 1\n"),
-        "{metrics}"
+    assert_contains(
+        &metrics,
+        "\ngatepass_findings_total{finding=\"known-bad-credential\"} 1\n",
     );
-    assert!(
-        metrics.contains("\ngatepass_audit_events_unreadable_total 0\n"),
-        "{metrics}"
-    );
+    assert_contains(&metrics, "\ngatepass_audit_events_unreadable_total 0\n");
 }
 
 #[test]

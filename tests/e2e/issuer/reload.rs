@@ -174,26 +174,22 @@ fn rotates_ca_without_restart() {
         }
         reload(&world.issuer, |_| {});
     });
+
+    // Bob logs in after the rotation.
     assert_eq!(bob.whoami()["username"], "bob");
-    assert!(is_signed_by(
-        &bob,
-        &world.issuer,
-        &new_setup.dir.join("ca.crt")
-    ));
+    let new_ca = new_setup.dir.join("ca.crt");
+    assert!(is_signed_by(&bob, &world.issuer, &new_ca));
     assert!(!is_signed_by(&bob, &world.issuer, &old_ca));
+
     assert_eq!(alice.whoami()["username"], "alice");
     assert!(
         is_signed_by(&alice, &world.issuer, &old_ca),
         "Alice keeps her cached certificate"
     );
-    assert_eq!(
-        world
-            .issuer
-            .log()
-            .matches(r#""message":"listening""#)
-            .count(),
-        1
-    );
+
+    let log = world.issuer.log();
+    let start_count = log.matches(r#""message":"listening""#).count();
+    assert_eq!(start_count, 1);
 }
 
 #[test]

@@ -11,6 +11,8 @@ use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::{Value, json};
 
+use crate::assertions::assert_contains;
+
 static DIRS: TestDirs = TestDirs::new("first_login");
 
 /// Computes an ID as the issuer does: the first 16 bytes of the SHA-256 hash of the length-prefixed
@@ -50,9 +52,12 @@ fn first_command_logs_in_with_mapped_identity() {
     assert_eq!(alice.opened_urls().len(), 1, "the browser opened once");
     assert_eq!(world.idp.stats().logins(), 1, "the user logged in once");
     assert_eq!(world.issuer.issued_count(), 1, "one certificate was issued");
+
     assert_eq!(user["username"], "alice");
     assert_eq!(user["uid"], hashed_id(&[&world.idp.issuer, "alice"]));
     assert_eq!(groups(&user), ["dev", "ops", "system:authenticated"]);
+
+    // One more group, the session marker, ties the certificate to Alice's session.
     let all_groups = user["groups"]
         .as_array()
         .expect("a list")
@@ -70,6 +75,7 @@ fn first_command_logs_in_with_mapped_identity() {
         "{marker_parts:?}"
     );
 
+    // The API server, `status` and the audit log show the same credential ID.
     let fingerprint = credential_id_by_openssl(&alice, &world.issuer);
     assert_eq!(fingerprint.len(), 64);
     assert_eq!(
@@ -77,10 +83,7 @@ fn first_command_logs_in_with_mapped_identity() {
         json!({"authentication.kubernetes.io/credential-id": [format!("X509SHA256={fingerprint}")]})
     );
     let status = alice.gatepass(&["status", "-o", "json"]).expect_ok().stdout;
-    assert!(
-        status.contains(&format!("\"X509SHA256={fingerprint}\"")),
-        "{status}"
-    );
+    assert_contains(&status, &format!("\"X509SHA256={fingerprint}\""));
     let record = world.issuer.audit().pop().expect("an audit record");
     assert_eq!(
         record["credentialId"],
@@ -94,13 +97,13 @@ fn cached_credential_needs_no_network() {
     let world = World::new(&DIRS, "cached");
     let alice = world.machine("alice");
     let first = alice.whoami();
-    let before = (world.issuer.connections(), world.idp.stats().connections());
+    let connections = || (world.issuer.connections(), world.idp.stats().connections());
+    let before = connections();
+
     let second = alice.whoami();
+
     assert_eq!(first, second, "the credential is reused");
-    assert_eq!(
-        before,
-        (world.issuer.connections(), world.idp.stats().connections())
-    );
+    assert_eq!(connections(), before);
 }
 
 #[test]
@@ -163,6 +166,7 @@ fn rbac_applies_to_mapped_groups() {
     world.idp.set_user("bob", &json!({"groups": ["guests"]}));
     world.cluster.allow_list_pods("pod-readers");
     let (alice, bob) = (world.machine("alice"), world.machine("bob"));
+
     alice.kubectl(&["get", "pods"]).expect_ok();
     bob.kubectl(&["get", "pods"])
         .expect_refused(&[r#"User "bob" cannot list resource "pods""#]);

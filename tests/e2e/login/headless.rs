@@ -294,6 +294,7 @@ fn device_flow_creates_renewable_session() {
     world
         .idp
         .set(&json!({"fail": {"/token": slow_down}, "failTimes": {"/token": 1}}));
+
     let alice = headless_machine(&world, "alice");
     let output = enter_user_code(&world, &alice, &[])
         .finish()
@@ -309,6 +310,8 @@ fn device_flow_creates_renewable_session() {
     );
     let polls = world.idp.stats().requests("/token");
     assert_eq!(polls, 2, "polling pauses for six seconds after slow_down");
+
+    // The session renews without another login.
     alice.forget_credential();
     assert_eq!(alice.whoami()["username"], "alice");
     assert_eq!(world.idp.stats().logins(), 1);

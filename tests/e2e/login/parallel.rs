@@ -34,15 +34,13 @@ fn assert_one_credential(runs: &[CommandOutput]) {
 fn concurrent_cold_starts_share_one_login() {
     let world = World::new(&DIRS, "cold");
     let alice = world.machine("alice");
+
     assert_one_credential(&run_fifty_whoami(&alice));
-    assert_eq!(
-        (alice.opened_urls().len(), world.idp.stats().logins()),
-        (1, 1)
-    );
-    assert_eq!(
-        (world.idp.stats().refreshes(), world.issuer.issued_count()),
-        (0, 1)
-    );
+
+    assert_eq!(alice.opened_urls().len(), 1);
+    assert_eq!(world.idp.stats().logins(), 1);
+    assert_eq!(world.idp.stats().refreshes(), 0);
+    assert_eq!(world.issuer.issued_count(), 1);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::path::Path;
 use std::time::Duration;
 
 use harness::client::library::Library;
@@ -40,11 +41,7 @@ fn open_shell(user: &Machine) -> Terminal {
     shell
 }
 
-#[test]
-#[ignore = "extended: needs a node, git history and client libraries"]
-fn streams_last_while_their_session_renews() {
-    let dir = DIRS.dir("streams");
-    let node = Node::shared();
+fn start_web_server_pod(node: &Node) {
     let script = "touch /tmp/index.html; httpd -f -p 8080 -h /tmp";
     node.admin_ok(&[
         "run",
@@ -61,6 +58,32 @@ fn streams_last_while_their_session_renews() {
         "pod/renewal",
         "--timeout=300s",
     ]);
+}
+
+fn install_plugin_without_background_renewal(user: &Machine) {
+    let plugin = user.dir.join("bin/kubectl-gatepass");
+    fs::remove_file(&plugin).expect("the harness installed the plugin");
+    symlink(released("7dd4154d", "kubectl-gatepass"), plugin)
+        .expect("the test directory is writable");
+}
+
+/// Counts the credentials that a replica issued to a user, other than delegated ones.
+fn renewal_count(audit_log: &Path, user: &str) -> usize {
+    let records = fs::read_to_string(audit_log).expect("the replica has an audit log");
+    let username = format!(r#""username":"{user}""#);
+    let is_renewal = |line: &&str| {
+        line.contains(&username) && line.contains("notAfter") && !line.contains("lentTo")
+    };
+    records.lines().filter(is_renewal).count()
+}
+
+#[test]
+#[ignore = "extended: needs a node, git history and client libraries"]
+fn streams_last_while_their_session_renews() {
+    let dir = DIRS.dir("streams");
+    let node = Node::shared();
+    start_web_server_pod(node);
+
     let idp = Idp::start(&dir.join("idp"));
     let setup = IssuerSetup::init(&dir.join("issuer"), "renewal", &idp);
     require_renewal(&setup);
@@ -70,6 +93,7 @@ fn streams_last_while_their_session_renews() {
         config["listen"]["replicas"] = json!([first_replica])
     });
     issuer.forward_only_to(issuer.direct_port());
+
     let machine = |name: &str| {
         idp.set_user(name, &json!({"groups": ["dev", "ops"]}));
         allow_watches(node, name);
@@ -83,6 +107,7 @@ fn streams_last_while_their_session_renews() {
         (user, shell)
     };
 
+    // One user keeps access throughout, and opens every kind of stream.
     let (entitled, mut shell) = with_shell(machine("entitled"));
     let port = free_port();
     let mut forward = Terminal::start(entitled.command("kubectl").args([
@@ -100,6 +125,7 @@ fn streams_last_while_their_session_renews() {
     );
     let mut python = Library::Python.start(&entitled);
     python.watch();
+
     let mut assert_streams_work = |name: &str| {
         node.admin_ok(&["create", "configmap", name]);
         watch.wait_for(name);
@@ -109,15 +135,14 @@ fn streams_last_while_their_session_renews() {
         assert!(Http::plain().responds_ok(&format!("http://127.0.0.1:{port}/")));
     };
     assert_streams_work("before-renewals");
+
+    // Each of the other users has a shell that will end for a different reason.
     let (_disabled, mut disabled_shell) = with_shell(machine("disabled"));
     let (_demoted, mut demoted_shell) = with_shell(machine("demoted"));
     let (killer, mut killer_shell) = with_shell(machine("killer"));
     let (leaver, mut leaver_shell) = with_shell(machine("leaver"));
     let outdated = machine("outdated");
-    let plugin = outdated.dir.join("bin/kubectl-gatepass");
-    fs::remove_file(&plugin).expect("the harness installed the plugin");
-    symlink(released("7dd4154d", "kubectl-gatepass"), plugin)
-        .expect("the test directory is writable");
+    install_plugin_without_background_renewal(&outdated);
     let (outdated, mut outdated_shell) = with_shell(outdated);
 
     // The streams stay with the first replica, and all renewals reach the other.
@@ -126,6 +151,7 @@ fn streams_last_while_their_session_renews() {
     idp.set_user("demoted", &json!({"groups": ["dev"]}));
     kill_background_processes(&killer);
     let since = unix_time();
+
     assert_eq!(
         close_reason(&issuer, "demoted", since),
         "permissions-changed"
@@ -142,6 +168,8 @@ fn streams_last_while_their_session_renews() {
     assert_eq!(outdated.whoami()["username"], "outdated");
 
     other.restart();
+
+    // The background process exits once its user has no more streams.
     let leaver_process = background_process(&leaver);
     assert_responds(&mut leaver_shell);
     leaver_shell.type_line("exit");
@@ -152,19 +180,11 @@ fn streams_last_while_their_session_renews() {
         || (!is_running(leaver_process)).then_some(()),
     );
 
+    let audit_log = issuer.dir().join("other.jsonl");
     within(
         Duration::from_secs(400),
         "the entitled user has renewed five times at the other replica",
-        || {
-            let records = fs::read_to_string(issuer.dir().join("other.jsonl"))
-                .expect("the replica has an audit log");
-            let is_renewal = |line: &&str| {
-                line.contains(r#""username":"entitled""#)
-                    && line.contains("notAfter")
-                    && !line.contains("lentTo")
-            };
-            (records.lines().filter(is_renewal).count() >= 5).then_some(())
-        },
+        || (renewal_count(&audit_log, "entitled") >= 5).then_some(()),
     );
     assert_streams_work("after-renewals");
     assert_eq!(entitled.opened_urls().len(), 1);

@@ -181,10 +181,12 @@ fn revoke_works_for_each_target_kind() {
     world.cluster.allow_list_pods("dev");
     let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, &world.cluster);
     let bob = CertClient::from_machine(&world.machine("bob"), &world.issuer, &world.cluster);
+
     let info = alice.certificate_info();
     alice.identity.write(&world.dir, "alice");
     let certificate = world.dir.join("alice.crt").display().to_string();
     alice.wait_for_status(200, Instant::now());
+
     let operator = Operator::new(&world);
     let mut max_latency = Duration::ZERO;
     for target_flags in [
@@ -201,6 +203,7 @@ fn revoke_works_for_each_target_kind() {
         operator
             .run(&[&["revoke", "--reason", &reason], target_flags].concat())
             .expect_ok();
+
         let (latency, response) = alice.wait_for_status(403, Instant::now());
         max_latency = max_latency.max(latency);
         let expected =
@@ -214,11 +217,13 @@ fn revoke_works_for_each_target_kind() {
             200,
             "{target_flags:?}: other users are unaffected"
         );
+
         operator
             .run(&[&["unrevoke"], target_flags].concat())
             .expect_ok();
         alice.wait_for_status(200, Instant::now());
     }
+
     assert_no_long_delay("the slowest first denial", max_latency);
 }
 

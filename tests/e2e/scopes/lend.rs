@@ -143,6 +143,7 @@ fn delegated_kubectl_reads_only_within_scope() {
     let run_delegated = |script: &str| {
         alice.gatepass(&["lend", "--read", "-n", "default", "--", "sh", "-c", script])
     };
+
     let output = run_delegated("kubectl get configmaps && kubectl auth whoami -o json").expect_ok();
     assert!(
         output.stderr.contains(
@@ -154,6 +155,7 @@ fn delegated_kubectl_reads_only_within_scope() {
         output.stdout.contains("greeting") && output.stdout.contains("\"alice\""),
         "{output:?}"
     );
+
     // The kubeconfig's paths must be absolute, because `kubernetes-mcp-server` resolves relative
     // paths against its working directory.
     let files = run_delegated(
@@ -161,6 +163,8 @@ fn delegated_kubectl_reads_only_within_scope() {
     )
     .expect_ok();
     assert!(files.stdout.contains("PRIVATE KEY"), "{files:?}");
+
+    // The gateway refuses Secrets, other namespaces, changes and impersonation.
     for (command, expected) in [
         (
             "kubectl get secrets",
@@ -182,6 +186,8 @@ fn delegated_kubectl_reads_only_within_scope() {
     ] {
         run_delegated(command).expect_refused(&[expected]);
     }
+
+    // `can-i` answers for the delegated access, not for Alice's own.
     for (action, expected) in [
         ("get pods", "yes"),
         ("list pods -n kube-system", "no"),
@@ -201,6 +207,8 @@ fn delegated_kubectl_reads_only_within_scope() {
         output.stderr.contains("listed permissions do not apply"),
         "{output:?}"
     );
+
+    // The audit log names both Alice and the program.
     let records = world.issuer.audit();
     assert!(
         records

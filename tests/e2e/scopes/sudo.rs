@@ -200,25 +200,33 @@ fn role_is_limited_to_its_shell() {
     // This API server also calls the issuer's webhook for each request, and keeps an audit log.
     let world = World::with_webhooks(&DIRS, "shell", with_role(json!({"approval": null})));
     let (alice, _) = alice_and_bob(&world);
+
     let mut shell = start_gatepass(&alice, "sudo --reason Störung");
     shell.wait_for("until sh exits");
     // The login was reading the terminal for a pasted redirect URL. It must have stopped reading,
     // so that this line reaches the shell.
     shell.type_line("kubectl --context here create configmap fixed");
     shell.wait_for("configmap/fixed created");
+
+    // Outside the shell, Alice does not have the role.
     alice
         .kubectl(&["get", "secrets"])
         .expect_refused(&["Forbidden"]);
+
+    // A copy of the shell's credentials works while the shell runs.
     shell.type_line(r#"at=${KUBECONFIG%/*}; cp -R "$at" copy && sed "s|$at/||g" "$KUBECONFIG" >copy/config && ln -s "$at" link; echo copied $?"#);
     shell.wait_for("copied 0");
     let get_secrets_with_copy =
         || alice.kubectl_without_terminal(&["--kubeconfig=copy/config", "get", "secrets"]);
     get_secrets_with_copy().expect_ok();
+
+    // Leaving the shell revokes the copy and deletes the original. Alice keeps her usual access.
     shell.type_line("exit 7");
     assert_eq!(shell.finish().status.code(), Some(7));
     get_secrets_with_copy().expect_refused(&["revoked"]);
     assert!(!alice.dir.join("home/link").exists());
     alice.kubectl(&["get", "pods"]).expect_ok();
+
     let extra = until("the API server's audit log has the reason", || {
         let mut events = world.cluster.audit_events().into_iter();
         events.find_map(|event| {

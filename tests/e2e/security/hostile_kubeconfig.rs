@@ -67,6 +67,8 @@ fn sends_no_credentials_to_untrusted_issuer() {
     let untrusted = LoadBalancer::start(fixture.issuer.direct_port());
     let url = format!("https://localhost:{}", untrusted.port);
     fixture.write_kubeconfig(|_, extension| extension["issuer"] = json!(url));
+
+    // Without a terminal, the plugin contacts no one.
     fixture
         .alice
         .kubectl_without_terminal(&["get", "--raw=/version"])

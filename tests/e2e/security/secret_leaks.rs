@@ -10,6 +10,8 @@ use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::{Value, json};
 
+use crate::assertions::assert_contains;
+
 static DIRS: TestDirs = TestDirs::new("secret_leaks");
 
 /// Exercises the steps of a session that handle secrets. Returns the credentials' private keys and
@@ -76,6 +78,30 @@ fn session_secrets(alice: &Machine) -> Vec<String> {
         .into()
 }
 
+/// Searches the output of every command that ran on the machine.
+fn in_transcript(machine: &Machine, secrets: &BTreeSet<String>) -> Vec<String> {
+    let mut leaks = Vec::new();
+    for (line, run) in machine.transcript() {
+        let label = format!("standard error of {line}");
+        leaks.extend(in_text(&label, &run.stderr, secrets));
+
+        // The plugin must print the private key for kubectl, so exclude that field from the search.
+        // Exclude the certificate too, because it contains the public key, which is also part of
+        // the private key's encoding.
+        let mut stdout = run.stdout;
+        if line.ends_with("kubectl-gatepass get-credential")
+            && let Ok(mut credential) = serde_json::from_str::<Value>(&stdout)
+        {
+            credential["status"]["clientKeyData"].take();
+            credential["status"]["clientCertificateData"].take();
+            stdout = credential.to_string();
+        }
+        let label = format!("standard output of {line}");
+        leaks.extend(in_text(&label, &stdout, secrets));
+    }
+    leaks
+}
+
 #[test]
 fn leaks_no_secrets_at_highest_verbosity() {
     let world = World::with_clock(&DIRS, "lifecycle", -6 * 3600);
@@ -100,37 +126,13 @@ fn leaks_no_secrets_at_highest_verbosity() {
     );
     let secrets = fragments(local_secrets.into_iter().chain(idp_secrets));
 
-    let mut leaks = Vec::new();
-    let mut all_stderr = String::new();
-    for (line, run) in alice.transcript() {
-        all_stderr.push_str(&run.stderr);
-        leaks.extend(in_text(
-            &format!("standard error of {line}"),
-            &run.stderr,
-            &secrets,
-        ));
-        // The plugin must print the private key for kubectl, so exclude that field from the search.
-        // Exclude the certificate too, because it contains the public key, which is also part of
-        // the private key's encoding.
-        let mut stdout = run.stdout;
-        if line.ends_with("kubectl-gatepass get-credential")
-            && let Ok(mut credential) = serde_json::from_str::<Value>(&stdout)
-        {
-            credential["status"]["clientKeyData"].take();
-            credential["status"]["clientCertificateData"].take();
-            stdout = credential.to_string();
-        }
-        leaks.extend(in_text(
-            &format!("standard output of {line}"),
-            &stdout,
-            &secrets,
-        ));
-    }
     let plugin_runs = command_lines
         .iter()
         .filter(|line| line.contains("kubectl-gatepass"))
         .count();
     assert!(plugin_runs > 0, "the monitor saw the plugin run");
+
+    let mut leaks = in_transcript(&alice, &secrets);
     for line in command_lines.iter().cloned().chain(alice.opened_urls()) {
         leaks.extend(in_text("arguments", &line, &secrets));
     }
@@ -146,12 +148,15 @@ fn leaks_no_secrets_at_highest_verbosity() {
     // Check that verbose logs were written. Otherwise the search would prove nothing.
     let log =
         std::fs::read_to_string(world.dir.join("issuer/issuer.log")).expect("the issuer logs");
-    assert!(log.contains(r#""level":"DEBUG""#), "{log}");
+    assert_contains(&log, r#""level":"DEBUG""#);
+
+    let transcript = alice.transcript().into_iter();
+    let all_stderr: String = transcript.map(|(_, run)| run.stderr).collect();
     for record in [
         "TRACE requesting a certificate",
         "DEBUG received a response from the issuer",
         "DEBUG received a response from the identity provider",
     ] {
-        assert!(all_stderr.contains(record), "{all_stderr}");
+        assert_contains(&all_stderr, record);
     }
 }

@@ -21,9 +21,11 @@ fn rejects_stolen_id_token_with_another_key() {
     let alice = ManualLogin::new(&idp, "alice");
     let request = alice.request(&issuer);
     request.send(&alice.keys.key, &issuer).expect_issued();
+
     request
         .send(&SessionKey::generate(), &issuer)
         .expect_refused(&Code::BindingMismatch);
+
     // The ID token's nonce is derived from the session key and a salt. The attack also fails with
     // the attacker's own key and salt.
     let attacker = fakes::ClientSession::new(unix_time().unsigned_abs());
@@ -31,6 +33,7 @@ fn rejects_stolen_id_token_with_another_key() {
     request
         .send(&attacker.key, &issuer)
         .expect_refused(&Code::BindingMismatch);
+
     // The salt contains the login time, so even the key's owner cannot change that time without
     // invalidating the nonce.
     let mut salt = alice.keys.salt;
@@ -79,6 +82,7 @@ fn replayed_request_gives_attacker_no_access() {
     let unrelated = serve("other", &|_| {});
     let same_id = serve("same-id", &|cluster| cluster["id"] = json!(id));
     let same_url = serve("same-url", &|cluster| cluster["url"] = json!(url));
+
     let replay_at = |issuer: &Issuer| {
         post(
             &issuer.http,
@@ -87,6 +91,7 @@ fn replayed_request_gives_attacker_no_access() {
             recorded.body.clone(),
         )
     };
+
     let response = replay_at(&unrelated);
     assert!(
         ["proof_wrong_url", "proof_wrong_cluster"].contains(&response.code.as_str()),
@@ -118,6 +123,7 @@ fn rejects_access_token_as_id_token() {
     let login = ManualLogin::new(&idp, "alice");
     let request = login.request(&issuer);
     request.send(&login.keys.key, &issuer).expect_issued();
+
     request
         .with_member("idToken", login.access_token.clone())
         .send(&login.keys.key, &issuer)

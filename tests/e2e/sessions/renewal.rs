@@ -38,8 +38,10 @@ fn advance_to_present(world: &World) {
 #[test]
 fn silent_renewal_picks_up_group_changes() {
     let (world, alice) = logged_in_hours_ago("renewal", 1);
+
     world.idp.set_user("alice", &json!({"groups": ["dev"]}));
     advance_to_present(&world);
+
     assert_eq!(groups(&alice.whoami()), ["dev", "system:authenticated"]);
     assert_eq!(
         alice.opened_urls().len(),
@@ -86,14 +88,9 @@ fn clusters_of_one_provider_share_login() {
 
     // Right after the login, the second cluster needs neither a login nor a refresh.
     alice.get_credential(&other_issuer).expect_ok();
-    assert_eq!(
-        (
-            alice.opened_urls().len(),
-            world.idp.stats().refreshes(),
-            other_issuer.issued_count()
-        ),
-        (1, 0, 1)
-    );
+    assert_eq!(alice.opened_urls().len(), 1);
+    assert_eq!(world.idp.stats().refreshes(), 0);
+    assert_eq!(other_issuer.issued_count(), 1);
 
     // Hours later, a new third cluster needs no login either, and one refresh serves all three.
     advance_to_present(&world);
@@ -108,6 +105,7 @@ fn clusters_of_one_provider_share_login() {
         "alice"
     );
     alice.get_credential(&third_issuer).expect_ok();
+
     assert_eq!(
         (alice.opened_urls().len(), world.idp.stats().logins()),
         (1, 1),
@@ -118,20 +116,16 @@ fn clusters_of_one_provider_share_login() {
         1,
         "all clusters share one refresh"
     );
-    assert_eq!(
-        (
-            world.issuer.issued_count(),
-            other_issuer.issued_count(),
-            third_issuer.issued_count()
-        ),
-        (2, 2, 1)
-    );
+    assert_eq!(world.issuer.issued_count(), 2);
+    assert_eq!(other_issuer.issued_count(), 2);
+    assert_eq!(third_issuer.issued_count(), 1);
 }
 
 #[test]
 fn session_expires_twelve_hours_after_login() {
     let (world, alice) = logged_in_hours_ago("session-end", 13);
     advance_to_present(&world);
+
     alice
         .kubectl_without_terminal(&["auth", "whoami"])
         .expect_refused(&["kubectl gatepass login"]);
@@ -140,6 +134,8 @@ fn session_expires_twelve_hours_after_login() {
         1,
         "the expired session obtained no certificate"
     );
+
+    // In a terminal, Alice logs in again.
     assert_eq!(alice.whoami()["username"], "alice");
     assert_eq!(alice.opened_urls().len(), 2);
 }
