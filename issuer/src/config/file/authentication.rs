@@ -136,11 +136,13 @@ pub enum AudienceMatchPolicy {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ClaimMappings {
-    /// The source of the username.
+    /// The source of the username, which must yield a string. If `claim` is `email`, then
+    /// `email_verified` must be true if present. For Entra ID, `email_verified` must be present.
     pub username: Names,
-    /// The source of the groups, which must yield a string or a list of strings. By default, users
-    /// have no groups. A group is dropped with a warning if its name is empty, is too long, has
-    /// leading or trailing whitespace, or contains an invisible character.
+    /// The source of the groups, which must yield a string or a list of strings, as the expression
+    /// `claims.realm_access.roles` does. By default, users have no groups. A group is dropped with
+    /// a warning if its name is empty, is too long, has leading or trailing whitespace, or contains
+    /// an invisible character.
     pub groups: Option<Names>,
     /// The source of the UID. Defaults to a hash of the OIDC issuer URL and the `sub` claim.
     pub uid: Option<Uid>,
@@ -157,15 +159,13 @@ pub struct ClaimMappings {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Names {
-    /// The name of a top-level claim in the ID token. If the username claim is `email`, then
-    /// `email_verified` must be true if present. For Entra ID, `email_verified` must be present.
+    /// The name of a top-level claim in the ID token.
     #[serde(default, deserialize_with = "values::claim")]
     pub claim: Option<String>,
     /// A prefix for the claim's value. Required with `claim`; set it to "" for no prefix.
     #[serde(default, deserialize_with = "values::prefix")]
     pub prefix: Option<String>,
-    /// A CEL expression over `claims` that returns the name or names, such as
-    /// `claims.realm_access.roles`. Mutually exclusive with `claim` and `prefix`.
+    /// A CEL expression over `claims`. Mutually exclusive with `claim` and `prefix`.
     pub expression: Option<CelExpression<CLAIMS>>,
 }
 
