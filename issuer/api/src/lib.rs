@@ -279,6 +279,16 @@ pub struct IdentityProvider {
 }
 
 /// A way to get an ID token.
+///
+/// ```
+/// use gatepass_api::Flow;
+///
+/// // A flow that a newer issuer adds does not break this client.
+/// let flows: Vec<Flow> = serde_json::from_str(r#"["browser", "passkey"]"#)?;
+///
+/// assert_eq!(flows, [Flow::Browser, Flow::Other("passkey".to_owned())]);
+/// # Ok::<(), serde_json::Error>(())
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -326,6 +336,22 @@ pub struct SessionLimits {
 }
 
 /// Body of `POST /v1/certificates`.
+///
+/// ```
+/// use gatepass_api::{CertificateRequest, Token};
+///
+/// let request = CertificateRequest {
+///     id_token: Token::new("ID-TOKEN".to_owned()),
+///     login_token: None,
+///     csr: "PEM".to_owned(),
+///     purpose: None,
+///     sudo: None,
+/// };
+///
+/// let body = serde_json::to_string(&request)?;
+/// assert_eq!(body, r#"{"idToken":"ID-TOKEN","csr":"PEM"}"#);
+/// # Ok::<(), serde_json::Error>(())
+/// ```
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CertificateRequest {
@@ -443,6 +469,24 @@ impl fmt::Debug for CertificateResponse {
 }
 
 /// An error response (RFC 9457).
+///
+/// ```
+/// use gatepass_api::{Code, Problem};
+///
+/// let body = r#"{
+///     "type": "urn:gatepass:problem:token_expired",
+///     "title": "The ID token has expired",
+///     "status": 401,
+///     "code": "token_expired",
+///     "detail": "the ID token expired an hour ago",
+///     "requestId": "42",
+///     "serverTime": "2027-01-31T12:00:00Z"
+/// }"#;
+///
+/// let problem: Problem = serde_json::from_str(body)?;
+/// assert_eq!(problem.code, Code::TokenExpired);
+/// # Ok::<(), serde_json::Error>(())
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Problem {

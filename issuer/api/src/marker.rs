@@ -12,6 +12,18 @@ const TAG_LEN: usize = 26;
 /// `gatepass:session:<session id>:<login time>:<not after>:<tag>`.
 ///
 /// Do not trust a marker until its tag is verified, which only an issuer can do.
+///
+/// ```
+/// use gatepass_api::Marker;
+///
+/// # let (subject, login, tag) = ("a".repeat(26), "b".repeat(26), "c".repeat(26));
+/// let group = format!("gatepass:session:{subject}-{login}:1790000000:1790000600:{tag}");
+/// let marker = Marker::parse(&group).expect("the group is a marker");
+///
+/// assert_eq!(marker.subject_id(), subject);
+/// assert_eq!(marker.not_after, 1_790_000_600);
+/// assert_eq!(Marker::parse("developers"), None);
+/// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker<'a> {
     /// The session ID.

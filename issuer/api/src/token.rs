@@ -5,6 +5,15 @@ use zeroize::Zeroizing;
 
 /// A secret token. It is redacted in `Debug`, zeroized on drop, and readable only through
 /// [`Token::expose`].
+///
+/// ```
+/// use gatepass_api::Token;
+///
+/// let token = Token::new("secret".to_owned());
+///
+/// assert_eq!(format!("{token:?}"), "Token(..)");
+/// assert_eq!(token.expose(), "secret");
+/// ```
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(transparent)]
 pub struct Token(Zeroizing<String>);
