@@ -14,8 +14,8 @@ pub const USER: &str = "gatepass";
 pub const GATEWAY_FLAG: &str = "--gateway";
 
 /// Setting this environment variable to `true` has the same effect as [`GATEWAY_FLAG`]. Use it in
-/// kubeconfigs that must also work with plugins before f0096f45, which refuse unknown arguments and
-/// unknown `GATEPASS_` variables.
+/// kubeconfigs that must also work with 0.1.0 plugins that lack the flag. They refuse unknown
+/// arguments and unknown `GATEPASS_` variables.
 pub const GATEWAY_VARIABLE: &str = "KUBECTL_GATEPASS_GATEWAY";
 
 /// A kubeconfig with one context, in which kubectl runs `program` to log in to `cluster`. The user

@@ -60,8 +60,8 @@ pub struct Metadata {
     /// Whether the process has a terminal.
     pub tty: bool,
     pub input_recorded: bool,
-    /// Whether [`Kind::Stderr`] precedes all data from standard error. Recordings from before
-    /// 87ec89ba lack that event.
+    /// Whether [`Kind::Stderr`] precedes all data from standard error. Some recordings from 0.1.0
+    /// lack that event.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stderr_marked: bool,
 }
@@ -256,8 +256,8 @@ mod tests {
         }
     }
 
-    /// Players, and readers before 87ec89ba, skip unknown events, and expect `b` directly before
-    /// its event.
+    /// Players, and 0.1.0 readers that do not distinguish standard error, skip unknown events, and
+    /// expect `b` directly before its event.
     #[test]
     fn standard_error_stays_an_output_event() {
         let mut lines = Vec::new();

@@ -36,8 +36,8 @@ pub fn render_kubeconfig(cluster: &Cluster) -> Option<String> {
 
     let exec = &mut document["users"][0]["user"]["exec"];
     if server.url == cluster.url {
-        // Select gateway mode with an environment variable, because a plugin before f0096f45 would
-        // reject an unknown flag.
+        // Select gateway mode with an environment variable, because a 0.1.0 plugin that lacks the
+        // flag would reject it.
         exec["env"] = json!([{"name": GATEWAY_VARIABLE, "value": "true"}]);
     }
     // kubectl shows this if it does not find the plugin.

@@ -28,14 +28,14 @@ pub struct Session {
     refreshed: Option<IdToken>,
     #[serde(with = "seconds")]
     login_token_iat: OffsetDateTime,
-    /// Absent in sessions from before 2d50dcc.
+    /// Some 0.1.0 plugins stored no expiry time.
     #[serde(default, with = "seconds")]
     login_token_exp: Option<OffsetDateTime>,
     /// The OAuth scopes requested at login.
     #[serde(default)]
     pub scopes: Vec<String>,
     /// Refreshes trust only this CA, because another issuer that shares the session may name
-    /// another. Absent before 51ad90d9.
+    /// another. Some 0.1.0 plugins stored no CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idp_ca: Option<LoginCa>,
     /// If this is set, the refresh token is kept only so that logout can revoke it.
@@ -62,8 +62,8 @@ pub enum LoginCa {
     Pem(String),
 }
 
-/// Why a refresh token is no longer used. The serialized sentences are a stored format, which
-/// release f24d16de compares.
+/// Why a refresh token is no longer used. The serialized sentences are a stored format, which some
+/// 0.1.0 plugins compare as text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CannotRefresh {
     #[error("the identity provider returns no ID token for a refresh token")]
@@ -104,7 +104,7 @@ pub struct IdToken {
     /// By the identity provider's clock.
     #[serde(with = "seconds")]
     pub iat: OffsetDateTime,
-    /// Absent in sessions from before 2d50dcc.
+    /// Some 0.1.0 plugins stored no expiry time.
     #[serde(default, with = "seconds")]
     pub exp: Option<OffsetDateTime>,
     pub subject: String,

@@ -34,7 +34,7 @@ struct Request {
     profile: String,
     /// Certificate signing request, PEM.
     csr: String,
-    /// Whether to fail instead of starting a login. Plugins before 076eaa3c do not send this field.
+    /// Whether to fail instead of starting a login. Some 0.1.0 plugins do not send this field.
     #[serde(default)]
     without_login: bool,
 }

@@ -94,10 +94,10 @@ pub struct Login {
     pub subject_id: String,
     pub session: String,
     pub login_time: Timestamp,
-    /// When the credential was issued. Absent in tokens from before eb8da2d0.
+    /// When the credential was issued. Some 0.1.0 issuers omit it from tokens.
     pub issued: Option<Timestamp>,
-    /// When the provider issued the ID token, which a client may reuse for minutes. Absent in
-    /// tokens from f24d16de and earlier.
+    /// When the provider issued the ID token, which a client may reuse for minutes. Some 0.1.0
+    /// issuers omit it from tokens.
     pub claims_time: Option<Timestamp>,
     pub not_after: Timestamp,
     /// The session marker, as the API server receives it.
@@ -118,7 +118,7 @@ struct Claims {
     identity: Identity,
     marker: String,
     credential_id: String,
-    /// Absent in tokens from before 8bdbab4f.
+    /// Absent in tokens from 0.1.0 issuers that do not support bearer tokens.
     alternate_id: Option<String>,
     bound: bool,
     #[serde(default)]

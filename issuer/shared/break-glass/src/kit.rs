@@ -412,8 +412,8 @@ pub fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<(), KitEr
         }
     }
 
-    // Release 850432c rejects a kit whose issuer and server URLs are equal, so holders who run it
-    // could not approve requests.
+    // Some 0.1.0 plugins reject a kit whose issuer and server URLs are equal, so holders who run
+    // them could not approve requests.
     if let Some(issuer) = &server.issuer
         && issuer.trim_end_matches('/') == server.url.trim_end_matches('/')
     {

@@ -73,8 +73,8 @@ impl LoadedKeys {
 
 impl Configuration {
     /// Reads the state of the rotation and the dropped keys from `directory`, which holds the copy
-    /// of the Secret. The configuration does not name those files, because replicas before 4af98a7a
-    /// must be able to read the same configuration.
+    /// of the Secret. The configuration does not name those files, because 0.1.0 replicas without
+    /// key rotation must be able to read the same configuration.
     pub(crate) fn read_rotation(&mut self, directory: &Path) -> Result<(), InvalidSetting> {
         self.dropped_keys = DroppedKeys::read(directory).map_err(at_key("dropped keys"))?;
         self.rotation = File::from(directory.join(entries::ROTATION));

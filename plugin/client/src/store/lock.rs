@@ -39,7 +39,7 @@ pub enum LockKind {
     Sign,
     /// Being one of the processes that renew a credential. Taken before any other lock.
     Slot(u8),
-    /// Being the working renewal process of release 9b9d6cfb or earlier.
+    /// Being the working renewal process of a 0.1.0 plugin that has no roster.
     Background,
 }
 

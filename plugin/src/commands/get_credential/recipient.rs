@@ -20,7 +20,7 @@ pub(super) struct Recipient {
     pub(super) is_client_go: bool,
     /// Whether the kubeconfig's user entry has `--gateway`, or the equivalent environment variable.
     /// Without it, the default is to return both the token and the certificate, because the issuer
-    /// may still have replicas from before 8bdbab4f, which require both.
+    /// may still have 0.1.0 replicas that require both.
     pub(super) declares_gateway: bool,
     /// The value of `--credential`.
     pub(super) requested: Option<CredentialForm>,

@@ -12,8 +12,8 @@ use crate::token::id_token::Claims;
 use crate::token::id_token::claims::numeric_date;
 
 /// An [`AuthnContext`] is stored as one of the user's groups, with this prefix. A new field would
-/// not work, because replicas before 723c59ff reject unknown fields, whereas they preserve groups.
-/// The request's MAC covers the groups, and no claim can map to a `gatepass:` group.
+/// not work, because 0.1.0 replicas reject unknown fields, whereas they preserve groups. The
+/// request's MAC covers the groups, and no claim can map to a `gatepass:` group.
 const GROUP_PREFIX: &str = "gatepass:authn:";
 
 /// The strength and age of a login, according to its ID token.
@@ -63,7 +63,7 @@ impl AuthnContext {
         user
     }
 
-    /// The context in a stored user record; `None` if it was stored before 723c59ff.
+    /// The context in a stored user record; `None` if a 0.1.0 replica stored the user without one.
     pub(super) fn stored_in(user: &UserSession) -> Option<Self> {
         let json = user
             .groups

@@ -140,7 +140,7 @@ impl StepUpRule {
     pub(super) fn was_met_by(&self, user: &UserSession) -> bool {
         match AuthnContext::stored_in(user) {
             Some(login) => self.check(&login).is_ok(),
-            // Replicas before 723c59ff do not record the login. Assume that it was recent enough,
+            // Some 0.1.0 replicas do not record the login. Assume that it was recent enough,
             // because nearly every role limits the age and all requests would otherwise fail during
             // an upgrade. Never assume that it used a second factor.
             None => self.acr.is_empty(),

@@ -23,9 +23,9 @@ type Fleets = BTreeMap<String, BTreeMap<String, Record>>;
 struct Record {
     #[serde(flatten)]
     pins: Pins,
-    /// Whether the user accepted the pins for exactly the source under which they are stored.
-    /// Plugins before 057d895e stored the records of all URLs that differ only in the query under
-    /// the first of those URLs.
+    /// Whether the user accepted the pins for exactly the source under which they are stored. Some
+    /// 0.1.0 plugins stored the records of all URLs that differ only in the query under the first
+    /// of those URLs.
     #[serde(default)]
     exact_source: bool,
 }
@@ -113,8 +113,8 @@ mod tests {
 
     use super::*;
 
-    /// Written by release 7dd4154d after it set up `?ref=staging` and then `?ref=prod`. The staging
-    /// fleet's key holds the pins of prod.
+    /// Written by a 0.1.0 plugin that ignored the query, after it set up `?ref=staging` and then
+    /// `?ref=prod`. The staging fleet's key holds the pins of prod.
     const SHARED_HISTORY: &str = include_str!("history/shared.json");
 
     #[test]

@@ -170,7 +170,7 @@ fn state_shows_failure_only_if_no_process_works() {
 }
 
 #[test]
-fn state_shows_process_of_9b9d6cfb() {
+fn state_shows_legacy_process_without_roster() {
     let home = home();
     let lock = roster(&home)
         .locks()
