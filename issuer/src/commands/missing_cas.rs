@@ -93,7 +93,8 @@ async fn new_signer_ca(
             KeyMatch::Same | KeyMatch::Unknown => Ok(None),
             KeyMatch::Different => Err(format!(
                 "the key `{name}` no longer matches its CA certificate: configure a new key or key \
-                 version, or remove this key's header line and certificate from {}",
+                 version, or stop all replicas and remove this key's header line and certificate \
+                 from {}",
                 path.display()
             )
             .into()),

@@ -47,6 +47,12 @@ impl ConfiguredLoader {
 
         let check = || {
             check_key_material(&configuration, now)?;
+            // The local copy shows the key service's key, unless the signer is being changed.
+            if let Ok(local) = configuration.signer.reload_certificates()
+                && local.own_section().is_some()
+            {
+                configuration.signer.check_successor_of(&local)?;
+            }
             if has_serving_key {
                 check_serving_keys(&configuration, now)?;
             }

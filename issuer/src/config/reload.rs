@@ -226,6 +226,10 @@ impl Reloader {
         if !self.signer.can_reload_to(&new.signer) {
             effective.signer = self.signer.reload_certificates().map_err(reject)?;
         }
+        effective
+            .signer
+            .check_successor_of(&self.signer)
+            .map_err(reject)?;
 
         let config = std::panic::catch_unwind(|| RuntimeConfig::new(&effective, now))
             .unwrap_or_else(|_| Err(reject(InvalidSetting::without_key(PANIC_MESSAGE))))?;

@@ -6,13 +6,14 @@ use std::process::Command;
 use std::time::Instant;
 
 use axum::http::HeaderMap;
+use data_encoding::BASE64;
 use harness::issuer::exchange::ManualLogin;
 use harness::issuer::{Issuer, IssuerSetup};
 use harness::net::http::runtime;
 use harness::signers::pkcs11::Pkcs11Token;
 use harness::signers::{Aws, Fault, KeyService, Vault};
 use harness::system::paths::binary;
-use harness::system::process::{combined_output, until, write_atomically};
+use harness::system::process::{combined_output, until, write_atomically, write_secret};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::Value;
@@ -98,6 +99,29 @@ fn hsm_signer_recovers_from_faults() {
         &hsm,
         "the issuer's SSH agent",
     );
+}
+
+#[test]
+#[ignore = "extended: needs external signers"]
+fn new_marker_key_ends_the_signers_credentials() {
+    let hsm = Pkcs11Token::softhsm(&DIRS.dir("theft-hsm"));
+    let world = world_with_signer("theft", &hsm);
+    let alice = world.machine_via_gateway("alice");
+    let request = || alice.kubectl(&["get", "--raw=/api"]);
+    request().expect_ok();
+
+    write_secret(
+        &world.issuer.dir().join("marker.key"),
+        &BASE64.encode(&[7; 32]),
+    );
+    world.issuer.send_sighup();
+    until("the issuer has reloaded", || {
+        world.issuer.log().contains("reloaded").then_some(())
+    });
+    request().expect_refused(&["logged in"]);
+
+    alice.forget_credential();
+    request().expect_ok();
 }
 
 #[test]

@@ -341,6 +341,30 @@ async fn reports_keys_that_need_restart() {
 }
 
 #[tokio::test]
+async fn key_service_takes_no_certificate_of_another_key() {
+    let fixture = Fixture::new();
+    let read = |name| std::fs::read_to_string(fixture.path(name)).unwrap();
+    let retired = read("ca.crt");
+    let own = crate::ca::pki::generate_ca("own", &[], NOW).unwrap().pem();
+    let mut config: serde_json::Value = serde_saphyr::from_str(&read("issuer.yaml")).unwrap();
+    config["signer"] =
+        serde_json::json!({"agent": {"certificate": "ca.crt", "socket": "s", "key": "a"}});
+    std::fs::write(fixture.path("issuer.yaml"), config.to_string()).unwrap();
+    std::fs::write(
+        fixture.path("ca.crt"),
+        format!("{retired}# gatepass signer: agent a\n{own}"),
+    )
+    .unwrap();
+    let mut fixture = Fixture::load(fixture.dir, "issuer.yaml");
+
+    for (file, is_refused) in [(&retired, true), (&own, false), (&retired, true)] {
+        std::fs::write(fixture.path("ca.crt"), file).unwrap();
+        fixture.settle().await;
+        assert_eq!(fixture.status().refused, is_refused);
+    }
+}
+
+#[tokio::test]
 async fn reports_expired_certificate_still_in_use() {
     let mut fixture = Fixture::new();
     let tls = fixture.reloader.targets.tls.load_full();

@@ -21,6 +21,7 @@ use serde::Deserialize;
 use x509_cert::Certificate;
 use x509_cert::der::Encode as _;
 
+use crate::ca::keys::secret::entries::fingerprints;
 use crate::ca::pki::{self, KEY_HEADER_PREFIX};
 use crate::ca::signer::{self, Agent, Aws, CaCertificate, KeyService, Vault};
 use crate::config::values::{File, FileKind};
@@ -197,16 +198,47 @@ impl SignerConfig {
     /// empty.
     pub(crate) fn certificates(&self) -> (&Path, Vec<String>, usize) {
         let File { path, text } = &self.certificates;
-        let sections: Vec<_> = text.split(KEY_HEADER_PREFIX).collect();
-        let current_index = self.external_key().and_then(|(name, _)| {
-            sections
-                .iter()
-                .rposition(|section| section.lines().next() == Some(&name))
-        });
-        let pems = sections
-            .iter()
+        let pems = text
+            .split(KEY_HEADER_PREFIX)
             .map(|section| pki::extract_certificates(section.as_bytes()).unwrap_or_default());
-        (path, pems.collect(), current_index.unwrap_or(0))
+        (path, pems.collect(), self.own_section().unwrap_or(0))
+    }
+
+    /// The index of the section whose header names the key in the key service.
+    pub(in crate::config) fn own_section(&self) -> Option<usize> {
+        let (name, _) = self.external_key()?;
+        let sections: Vec<_> = self.certificates.text.split(KEY_HEADER_PREFIX).collect();
+        sections
+            .iter()
+            .rposition(|section| section.lines().next() == Some(&name))
+    }
+
+    /// Fails if the key service's certificate, which `previous` had, is gone. The file's first
+    /// certificate would take its place, and its key, perhaps a retired one, would be trusted.
+    pub(in crate::config) fn check_successor_of(
+        &self,
+        previous: &Self,
+    ) -> Result<(), InvalidSetting> {
+        let Some((name, _)) = self.external_key() else {
+            return Ok(());
+        };
+
+        let certified_key = |signer: &Self| {
+            let (_, pems, current_index) = signer.certificates();
+            fingerprints(&pems[current_index]).into_iter().next()
+        };
+        if self.own_section().is_some() || certified_key(self) == certified_key(previous) {
+            return Ok(());
+        }
+
+        Err(InvalidSetting::new(
+            "signer",
+            format!(
+                "the certificate file has lost the section `{}`, and its first certificate is for \
+                 another key: keep that section, or follow docs/keys.md#change-the-signer",
+                key_header(&name)
+            ),
+        ))
     }
 
     pub(in crate::config) fn build(
@@ -255,7 +287,9 @@ impl SignerConfig {
             let mut chain = Certificate::load_pem_chain(pem.as_bytes()).unwrap_or_default();
             // The first section is for file-based keys, and lists several CAs during a rotation. In
             // a key service's section, only the first certificate belongs to that key.
-            if index > 0 {
+            let is_for_service =
+                index > 0 || (index == current_index && self.external_key().is_some());
+            if is_for_service {
                 chain.truncate(1);
             }
             chain
@@ -392,6 +426,19 @@ mod tests {
                 .unwrap(),
             "signer.switchedAt"
         );
+    }
+
+    #[test]
+    fn key_service_without_a_section_trusts_one_key() {
+        let mut signer =
+            parse(&json!({"agent": {"certificate": "ca.crt", "socket": "s"}})).unwrap();
+        let pems = ["own", "retired"].map(|name| pki::generate_ca(name, &[], NOW).unwrap().pem());
+        signer.files()[0].1.text = pems.concat().into();
+
+        let trust = signer.trusted_keys(Duration::from_mins(10), NOW).unwrap();
+
+        let own_key = signer.load_ca(NOW).unwrap().public_key().to_vec();
+        assert_eq!(trust.ca_keys, [(own_key, TrustedKeys::ALWAYS)]);
     }
 
     #[test]
