@@ -152,3 +152,71 @@ fn source_chart_installs_upgrades_and_rolls_back() {
         run("kubectl --namespace gatepass delete secret gatepass-keys");
     }
 }
+
+#[test]
+#[ignore = "extended: needs Helm and jq"]
+fn restore_overcomes_what_an_installation_left_behind() {
+    let dir = DIRS.dir("restore");
+    let cluster = Cluster::start(&dir.join("cluster"));
+    symlink(root().join("deploy"), dir.join("deploy")).expect("the test directory is new");
+    write_quick_start_values(&dir);
+    let [stop, restore_keys] =
+        ["replicas=0", "patch secret"].map(|text| block_with("docs/backup.md", text));
+
+    for helm in helm_versions() {
+        let run = |commands: &str| shell(&cluster, &helm, &dir, &format!("backup=.\n{commands}"));
+        let kubectl = |command: &str| run(&format!("kubectl --namespace gatepass {command}"));
+        run(&stop);
+
+        // An evicted pod, and a CRD that differs from this release's.
+        kubectl(
+            r#"run evicted --image=none --labels=app.kubernetes.io/instance=gatepass \
+            --overrides '{"spec": {"serviceAccountName": "gatepass"}}'"#,
+        );
+        kubectl(r#"patch pod evicted --subresource status -p '{"status": {"phase": "Failed"}}'"#);
+        kubectl(
+            r#"patch crd revocations.gatepass.dev --type json \
+            -p '[{"op": "remove", "path": "/spec/versions/0/additionalPrinterColumns"}]'"#,
+        );
+        run(&block_with("docs/uninstalling.md", "helm uninstall"));
+        run(&stop);
+
+        // The replicas would prefer this set to a backup that lacks an entry.
+        kubectl(r#"patch secret gatepass-keys-last-good -p '{"stringData": {"ca.key": "newer"}}'"#);
+        run(r#"echo '{"data": {"ca.key": "b2xk"}}' >keys.json"#);
+        run(&restore_keys);
+        assert_eq!(
+            kubectl("get secret gatepass-keys-last-good -o jsonpath={.data}"),
+            ""
+        );
+
+        run("helm uninstall gatepass --namespace gatepass");
+        kubectl("delete pod/evicted secret/gatepass-keys");
+    }
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn helm_4_overrides_kubectl_scale_with_the_documented_flag() {
+    let dir = DIRS.dir("scaled");
+    let cluster = Cluster::start(&dir.join("cluster"));
+    symlink(root().join("deploy"), dir.join("deploy")).expect("the test directory is new");
+    write_quick_start_values(&dir);
+    let [_, helm] = helm_versions();
+    let run = |commands: &str| shell(&cluster, &helm, &dir, &format!("backup=.\n{commands}"));
+    run(&block_with("docs/quick-start.md", "helm install"));
+
+    for (page, command, replicas) in [
+        ("docs/upgrades.md", "helm upgrade", "2"),
+        ("docs/upgrades.md", "helm rollback", "2"),
+        ("docs/backup.md", "helm upgrade", "0"),
+    ] {
+        run("kubectl --namespace gatepass scale deployment gatepass --replicas=3");
+
+        let block = block_with(page, command).replace("REVISION", "1");
+        run(&block.replace(command, &format!("{command} --force-conflicts")));
+
+        let query = "kubectl --namespace gatepass get deploy gatepass -o jsonpath={.spec.replicas}";
+        assert_eq!(run(query), replicas);
+    }
+}
