@@ -1,9 +1,13 @@
 # Prometheus alerting rules for the issuer's metrics. List this file in `rule_files`, or copy `groups` into a PrometheusRule.
+#
+# increase() misses what happens before a replica is first scraped, so the rules for single events also test gatepass_uptime_seconds.
 groups:
 - name: gatepass
   rules:
   - alert: GatepassFinding
-    expr: increase(gatepass_findings_total[10m]) > 0
+    expr: >-
+      increase(gatepass_findings_total[10m]) > 0
+      or gatepass_findings_total > 0 and ignoring (finding) gatepass_uptime_seconds < 600
     labels: {severity: critical}
     annotations:
       summary: "Suspicious certificate use detected: {{ $labels.finding }}"
@@ -29,13 +33,17 @@ groups:
       summary: Certificates are refused because their audit records cannot be written
       description: Check the disk of `audit.file`, or the program that reads the issuer's standard output.
   - alert: GatepassAuditRecordsLost
-    expr: increase(gatepass_audit_records_lost_total[10m]) > 0
+    expr: >-
+      increase(gatepass_audit_records_lost_total[10m]) > 0
+      or gatepass_audit_records_lost_total > 0 and gatepass_uptime_seconds < 600
     labels: {severity: critical}
     annotations:
       summary: Audit records were lost, so requests through the gateway, including break-glass, may be unrecorded
       description: Check the disk of `audit.file`, or the program that reads the issuer's standard output.
   - alert: GatepassShellUnrecorded
-    expr: increase(gatepass_recording_failures_total{outcome="continued"}[10m]) > 0
+    expr: >-
+      increase(gatepass_recording_failures_total{outcome="continued"}[10m]) > 0
+      or gatepass_recording_failures_total{outcome="continued"} > 0 and ignoring (outcome) gatepass_uptime_seconds < 600
     labels: {severity: critical}
     annotations:
       summary: A break-glass or best-effort shell continued although it could not be recorded
@@ -57,7 +65,9 @@ groups:
       summary: Gateway requests are not reaching the API server
       description: The API server is down or rejects the issuer's credentials. Check the issuer's log for the cause.
   - alert: GatepassNotificationsFailing
-    expr: increase(gatepass_notifications_total{outcome="failed"}[30m]) > 0
+    expr: >-
+      increase(gatepass_notifications_total{outcome="failed"}[30m]) > 0
+      or gatepass_notifications_total{outcome="failed"} > 0 and ignoring (outcome) gatepass_uptime_seconds < 1800
     labels: {severity: warning}
     annotations:
       summary: Notifications were lost, so approvers may be unaware of sudo requests or break-glass use
@@ -80,13 +90,72 @@ groups:
       description: >-
         The replicas reject them, but the same write may have restored a stolen serving CA. The issuer's log and `gatepass-issuer check`
         name the writer. See docs/reference/keys.md#dropped-keys.
+  - alert: GatepassKeysRefused
+    expr: time() - gatepass_refused_keys_seen_seconds < 3600
+    labels: {severity: critical}
+    annotations:
+      summary: The replicas undid a change to the issuer's Secret, so the previous keys are still trusted
+      description: The issuer's log and `gatepass-issuer check` give the reason. See docs/reference/keys.md#the-secret.
+  - alert: GatepassKeySyncFailing
+    expr: gatepass_key_sync_failing == 1
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: The issuer's Secret is missing, forbidden or unusable, so the keys cannot change and new pods may not start
+      description: Do not restart the pods. The issuer's log shows the cause. See docs/reference/keys.md#the-secret.
+  - alert: GatepassConfigurationRefused
+    expr: gatepass_configuration_refused == 1
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: An issuer cannot load its configuration or key files, and keeps using the previous ones
+      description: The issuer's log shows the cause. Correct it before the issuer restarts.
+  - alert: GatepassCertificateExpiring
+    expr: gatepass_expiring_certificates > 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: A serving or CA certificate expires soon, and the issuer does not renew it
+      description: Run `gatepass-issuer check`, which names it. See docs/keys.md.
+  - alert: GatepassCertificateExpired
+    expr: gatepass_certificate_expiry_seconds < time()
+    labels: {severity: critical}
+    annotations:
+      summary: A serving or CA certificate has expired
+      description: Run `gatepass-issuer check`, which names it. See docs/keys.md.
+  - alert: GatepassIdentityProviderFailing
+    expr: gatepass_identity_providers_failing > 0
+    for: 2m
+    labels: {severity: critical}
+    annotations:
+      summary: An identity provider is unavailable, so its users may be unable to log in or renew credentials
+      description: The issuer's log and `gatepass-issuer check --online` name the cause. For emergency access, see docs/break-glass.md.
+  - alert: GatepassImpersonationDenied
+    expr: gatepass_impersonation_denied == 1
+    for: 2m
+    labels: {severity: critical}
+    annotations:
+      summary: The API server does not let the gateway impersonate users, so it denies their requests
+      description: Run `gatepass-issuer check --online`, with a kubeconfig that does not depend on Gatepass.
   - alert: GatepassNotIssuing
     expr: >-
       absent(gatepass_build_info)
       or sum(increase(gatepass_certificates_total{outcome="issued"}[15m])) == 0
-      and sum(increase(gatepass_certificates_total[15m])) > 10
+      and sum(increase(gatepass_certificates_total{
+      outcome=~"internal|audit_unavailable|idp_unavailable|signer_unavailable|revocation_view_stale"}[15m])) > 10
     for: 5m
     labels: {severity: critical}
     annotations:
-      summary: No issuer is running, or all certificate requests are failing
+      summary: No issuer is running, or a fault in the issuer fails all certificate requests
       description: The `outcome` label of gatepass_certificates_total shows why requests are refused.
+  # One user can cause this alert while no other is active.
+  - alert: GatepassRequestsRefused
+    expr: >-
+      sum(increase(gatepass_certificates_total{outcome="issued"}[15m])) == 0
+      and sum(increase(gatepass_certificates_total{
+      outcome!~"revoked|session_ended|internal|audit_unavailable|idp_unavailable|signer_unavailable|revocation_view_stale"}[15m])) > 10
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: All certificate requests are refused
+      description: The `certificate.refused` audit records show the reason, and whether more than one user is affected.

@@ -3,7 +3,8 @@
 //! - `serve` starts the listeners and background tasks. Before that, `missing_cas` creates the CA
 //!   certificates that do not exist yet.
 //! - [`init`] writes an initial configuration with its keys.
-//! - [`check`] probes the services that logins depend on.
+//! - [`check`] probes the services that logins depend on. It shares `impersonation_probe` with
+//!   `serve`.
 //! - `rotate` starts a key rotation, and waits for the replicas.
 //! - `whois` previews the mapped username and groups.
 //! - `fleet_entry` prints the cluster's entry for a fleet file.
@@ -11,6 +12,7 @@
 
 pub mod check;
 mod fleet_entry;
+mod impersonation_probe;
 pub mod init;
 mod missing_cas;
 mod rotate;
@@ -113,7 +115,11 @@ pub fn run(
                 .chain(webhook.and_then(|webhook| webhook.read_secrets().err()))
                 .map(|problem| CheckResult::Failed(problem.to_string()))
                 .chain(rotate::check_schedule(&config.keys))
-                .chain(rotate::check_write_back(&config.keys, clock()))
+                .chain(check::keys::check_undone_changes(
+                    &config.keys.dropped,
+                    clock(),
+                ))
+                .chain(check::keys::check_expiries(&config.expiries, clock()))
                 .collect();
             let summary = format!(
                 "{} {}: cluster {}, {} identity provider(s)\n{}\nEach user runs this once:\n  {}\n",

@@ -18,6 +18,7 @@ mod authenticators;
 mod build;
 mod deserialize;
 mod error;
+pub mod expiry;
 mod file;
 pub(crate) mod headlamp;
 pub(crate) mod key_loader;

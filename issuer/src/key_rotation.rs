@@ -14,9 +14,9 @@ use aws_lc_rs::rand::SystemRandom;
 use gatepass_core::policy::key_rotation::{Action, KeySet, Keys, Step};
 use gatepass_core::timestamp::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Secret};
+use kube::Config;
 use kube::api::{Api, ListParams, ResourceExt as _};
 use kube::config::InClusterError;
-use kube::{Client, Config};
 use snapshot::Snapshot;
 use tokio::time::{Instant, sleep};
 
@@ -28,6 +28,7 @@ use crate::ca::keys::{GenerateError, generate_key_set};
 use crate::clock::Clock;
 use crate::config::active::SharedConfig;
 use crate::config::sections::key_rotation::{LoadedKeys, Unsupported};
+use crate::kubernetes::in_cluster;
 use crate::kubernetes::store::error_message;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -135,7 +136,7 @@ impl Installation {
         let mut config = Config::incluster()?;
         config.read_timeout = Some(REQUEST_TIMEOUT);
         config.connect_timeout = Some(REQUEST_TIMEOUT);
-        let client = Client::try_from(config)?;
+        let client = in_cluster::client(config)?;
         Ok(Self {
             secrets: Api::default_namespaced(client.clone()),
             pods: Api::default_namespaced(client.clone()),
@@ -248,6 +249,10 @@ impl Installation {
             snapshot.check_manager()?;
         }
         self.check_loaded(&snapshot).await
+    }
+
+    pub(crate) async fn stored_entries(&self) -> kube::Result<Entries> {
+        Ok(Entries::of(&self.secrets.get(&self.secret_name).await?))
     }
 
     /// Does this replica's part of every rotation. Never returns.

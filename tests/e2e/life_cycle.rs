@@ -39,6 +39,10 @@ fn documented_procedures_keep_access_intact() {
 
     reinstall(&installation);
     back_up_uninstall_and_restore(&installation);
+    delete_the_secret(&installation);
+
+    // This comes last, because `check` then warns for a day.
+    install_unusable_keys(&installation);
 }
 
 /// The shell blocks from a heading to the next one of the same level.
@@ -341,4 +345,37 @@ fn uninstall(installation: &Installation) {
     ));
     assert!(!objects.contains("gatepass"), "{objects}");
     laptop.gatepass(&["doctor"]).expect_ok();
+}
+
+fn delete_the_secret(installation: &Installation) {
+    let keys = installation.keys();
+    installation.run("kubectl --namespace gatepass delete secret gatepass-keys");
+    installation
+        .try_run(&block_with("docs/quick-start.md", "check --online"))
+        .expect_refused(&["checks failed"]);
+
+    installation.run(&format!(
+        "helm get values gatepass --namespace gatepass -o yaml >{VALUES_FILE}
+         helm upgrade gatepass deploy/chart --namespace gatepass --values {VALUES_FILE}"
+    ));
+    until("a replica restores the keys", || {
+        (installation.keys() == keys).then_some(())
+    });
+}
+
+fn install_unusable_keys(installation: &Installation) {
+    let keys = installation.keys();
+    installation.run(
+        r#"kubectl --namespace gatepass patch secret gatepass-keys -p '{"data": {"ca.key": ""}}'"#,
+    );
+
+    until("a replica restores the keys", || {
+        (installation.keys() == keys).then_some(())
+    });
+    until("the check reports it", || {
+        installation
+            .check()
+            .contains("refused a change")
+            .then_some(())
+    });
 }

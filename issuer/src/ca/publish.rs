@@ -13,13 +13,14 @@ use std::time::Duration;
 use gatepass_text::Reader;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use kube::Config;
 use kube::api::{Api, PostParams};
 use kube::config::InClusterError;
-use kube::{Client, Config};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::pki;
+use crate::kubernetes::in_cluster;
 use crate::kubernetes::store::error_message;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -57,7 +58,7 @@ impl CaPublisher {
     /// `name` is the name of both the Secret and the ConfigMap, in the pod's namespace.
     pub(crate) fn new(name: String, file: Option<PathBuf>) -> Result<Self, PublishError> {
         let file = file.ok_or(PublishError::NoCertificate)?;
-        let client = Client::try_from(Config::incluster()?)?;
+        let client = in_cluster::client(Config::incluster()?)?;
         Ok(Self {
             secrets: Api::default_namespaced(client.clone()),
             config_maps: Api::default_namespaced(client),

@@ -3,6 +3,7 @@
 
 mod direct;
 mod extra;
+pub(super) mod keys;
 mod kits;
 mod provider;
 mod proxy;
@@ -22,6 +23,7 @@ use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessR
 use kube::api::{Api, PostParams};
 use tokio_rustls::rustls;
 
+use super::impersonation_probe;
 use crate::ca::signer::Signer;
 use crate::clock::Clock;
 use crate::config::sections::recording::Recording;
@@ -85,7 +87,18 @@ pub async fn online(
         provider::check(format!("authentication.jwt[{position}]"), authenticator)
     });
 
-    let (recording, signer, providers, web_login, issuer, api_server, extra, store) = tokio::join!(
+    let (
+        recording,
+        signer,
+        providers,
+        web_login,
+        issuer,
+        api_server,
+        binding,
+        extra,
+        secret,
+        store,
+    ) = tokio::join!(
         check_recording(config.recording.as_deref(), clock()),
         check_signer(&config.signer),
         join_all(providers),
@@ -103,7 +116,9 @@ pub async fn online(
                 None => direct::check(configuration, cluster).await,
             }
         },
+        kits::check_binding(configuration, cluster),
         extra::check(configuration, cluster),
+        keys::check_secret(configuration, clock()),
         check_store(configuration, cluster, clock)
     );
 
@@ -111,7 +126,9 @@ pub async fn online(
         .into_iter()
         .chain(api_server)
         .chain(kits::check(cluster))
+        .chain(binding)
         .chain(extra)
+        .chain(secret)
         .chain(store)
         .chain(signer)
         .chain(recording);
@@ -184,15 +201,13 @@ async fn check_issuer(cluster: &Cluster) -> CheckResult {
 /// constrained impersonation if the API server supports it, and unrestricted impersonation
 /// otherwise.
 async fn check_gateway(configuration: &Configuration) -> CheckResult {
-    let clients = async {
+    let connection = async {
         let mut config = store::client_config(kubeconfig_path(configuration)).await?;
         config.read_timeout = config.connect_timeout;
-        let own_client = api_server::client(&config)?;
-        config.auth_info.impersonate = Some("gatepass-check".into());
-        Ok::<_, ConnectError>((own_client, api_server::client(&config)?))
+        Ok::<_, ConnectError>((api_server::client(&config)?, config))
     };
-    let (own_client, impersonating_client) = match clients.await {
-        Ok(clients) => clients,
+    let (own_client, config) = match connection.await {
+        Ok(connection) => connection,
         Err(error) => return Failed(format!("gateway: {error}")),
     };
 
@@ -200,20 +215,24 @@ async fn check_gateway(configuration: &Configuration) -> CheckResult {
         "impersonate:user-info",
         "authentication.k8s.io",
         "users",
-        "gatepass-check",
+        impersonation_probe::NAME,
     ];
     let masters_permission = ["impersonate", "", "groups", "system:masters"];
 
-    match api_server::minor_version(&impersonating_client).await {
-        Err(kube::Error::Api(status)) if status.code == 403 && is_allowed(&own_client, constrained_permission).await => Failed(
-            "gateway: the issuer's service account has only constrained impersonation permissions, \
-             but the API server does not honor them. The API server is older than 1.36, emulates \
-             an older version, or has the ConstrainedImpersonation feature gate off. Add \
-             `constrainedImpersonation: false` to your Helm values, or \
-             `--constrained-impersonation=false` to `init`, and follow \
-             docs/upgrades.md#upgrade-the-issuer"
-                .into(),
-        ),
+    match impersonation_probe::probe(&config, &[]).await {
+        Err(kube::Error::Api(status))
+            if status.code == 403 && is_allowed(&own_client, constrained_permission).await =>
+        {
+            Failed(format!(
+                "gateway: the issuer's service account has only constrained impersonation \
+                 permissions, and they do not suffice ({}). If the API server is older than 1.36, \
+                 emulates an older version, or has the ConstrainedImpersonation feature gate off, \
+                 add `constrainedImpersonation: false` to your Helm values, or \
+                 `--constrained-impersonation=false` to `init`. In any case, follow \
+                 docs/upgrades.md#upgrade-the-issuer",
+                status.message
+            ))
+        }
         Err(error) => Failed(format!(
             "gateway: an impersonated request to the API server failed ({}). To grant the issuer's \
              service account the required permissions, follow docs/upgrades.md#upgrade-the-issuer",

@@ -1,4 +1,4 @@
-//! The `rotate` command, and what `check` reports about the keys.
+//! The `rotate` command, and what `check` reports about rotations.
 
 use std::time::Duration;
 
@@ -72,19 +72,6 @@ pub(super) fn describe(keys: &LoadedKeys, now: Timestamp) -> String {
 pub(super) fn check_schedule(keys: &LoadedKeys) -> Option<CheckResult> {
     let (_, reason) = keys.timing.due_at.zip(keys.fingerprint.as_ref().err())?;
     Some(CheckResult::Failed(format!("keyRotation: {reason}")))
-}
-
-/// Warns for a day after dropped keys were written back.
-pub(super) fn check_write_back(keys: &LoadedKeys, now: Timestamp) -> Option<CheckResult> {
-    let (time, writer) = keys.dropped.last_write_back()?;
-    (now.since(time) < Duration::from_hours(24)).then(|| {
-        CheckResult::Warning(format!(
-            "keys: around {}, the Secret held keys that `rotate --emergency` dropped, written by \
-             {writer:?}. The replicas replaced them. Remove them from that writer's source: see \
-             docs/reference/keys.md#dropped-keys",
-            time.to_rfc3339()
-        ))
-    })
 }
 
 /// Names the replicas that a rotation waits for, and a tool that prevents a scheduled one.

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{CommandError, io_error, missing_cas};
+use super::{CommandError, impersonation_probe, io_error, missing_cas};
 use crate::app::App;
 use crate::ca::keys::secret::{self, KeySecret};
 use crate::ca::pods::PodSigner;
@@ -156,8 +156,17 @@ impl Replica {
             audit,
             clock,
         );
-        if targets.startup.gateway.is_none() {
-            let metrics = Arc::clone(&app.metrics);
+        let metrics = Arc::clone(&app.metrics);
+        if targets.startup.gateway.is_some() {
+            let active = Arc::clone(&app.config);
+            tasks.spawn(impersonation_probe::probe_forever(
+                client_config.clone(),
+                move || Arc::clone(&active.load().cluster),
+                move |is_denied| {
+                    metrics.state.impersonation_denied.set(is_denied.into());
+                },
+            ));
+        } else {
             app.store
                 .enable_probes(move |result| metrics.webhook_probed(result.label()));
         }
@@ -290,7 +299,10 @@ fn spawn_key_tasks(
     tasks: &mut JoinSet<()>,
 ) {
     if let Some(secret) = secret {
-        tasks.spawn(secret.sync_forever());
+        let gauge = app.metrics.state.key_sync_failing.clone();
+        tasks.spawn(secret.sync_forever(move |is_failing| {
+            gauge.set(is_failing.into());
+        }));
     }
     match Installation::of_this_pod() {
         Ok(installation) => {

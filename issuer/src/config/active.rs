@@ -8,6 +8,7 @@ use gatepass_core::cluster::Cluster;
 use gatepass_core::policy::detection::DetectionRules;
 
 use crate::ca::signer::Signer;
+use crate::config::expiry::Expiry;
 use crate::config::sections::key_rotation::LoadedKeys;
 use crate::config::sections::recording::Recording;
 use crate::config::{Notifications, RuntimeConfig, Web};
@@ -20,6 +21,7 @@ pub struct ActiveConfig {
     pub signer: Arc<Signer>,
     /// The age of the keys, and the state of their rotation.
     pub keys: LoadedKeys,
+    pub expiries: Vec<Expiry>,
     pub web: Arc<Web>,
     pub recording: Option<Arc<Recording>>,
     pub notifications: Option<Arc<Notifications>>,
@@ -38,6 +40,7 @@ impl ActiveConfig {
             cluster: Arc::new(config.cluster),
             signer: config.signer,
             keys: config.keys,
+            expiries: config.expiries,
             web: Arc::new(config.web),
             recording: config.recording,
             notifications: config.notifications,

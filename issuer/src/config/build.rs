@@ -21,6 +21,7 @@ use x509_cert::der::pem::LineEnding;
 use x509_cert::der::{Encode as _, EncodePem as _};
 
 use super::authenticators::build_authenticators;
+use super::expiry::{self, Expiry};
 use super::file::{self, Configuration, Expected};
 use super::sections::break_glass::verify_kits;
 use super::sections::key_rotation::LoadedKeys;
@@ -46,6 +47,7 @@ pub struct RuntimeConfig {
     pub signer: Arc<Signer>,
     /// The age of the keys, and the state of their rotation.
     pub keys: LoadedKeys,
+    pub expiries: Vec<Expiry>,
     /// Signs pod certificates.
     pub(crate) pod_ca: Option<PodCa>,
     pub web: Web,
@@ -136,6 +138,7 @@ impl RuntimeConfig {
             web: web.unwrap_or_default(),
             cluster,
             keys,
+            expiries: expiry::list(config, signer.ca().validity()),
             signer: Arc::new(signer),
             tls,
             validity,
@@ -573,11 +576,9 @@ impl ServingValidity {
         Ok(())
     }
 
-    /// Returns the expiry time if at most a tenth of the lifetime remains. The certificate should
-    /// have been renewed by then.
+    /// Returns the expiry time if the certificate should have been renewed by now.
     pub fn upcoming_expiry(&self, now: Timestamp) -> Option<String> {
         let Self(period) = self;
-        let lifetime = period.not_after.since(period.not_before);
-        (now >= period.not_after - lifetime / 10).then(|| period.not_after.to_rfc3339())
+        expiry::is_renewal_overdue(*period, now).then(|| period.not_after.to_rfc3339())
     }
 }

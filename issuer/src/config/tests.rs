@@ -1,3 +1,4 @@
+mod expiry;
 mod proxies;
 
 use std::os::unix::fs::PermissionsExt as _;

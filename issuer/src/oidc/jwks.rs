@@ -3,6 +3,7 @@
 mod fetch;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -47,6 +48,7 @@ struct Source {
     cache: ArcSwapOption<JwksCache>,
     /// Locked during a fetch, so that there is only one at a time.
     last_attempt: Mutex<Option<Attempt>>,
+    is_failing: AtomicBool,
 }
 
 /// The keys of all identity providers.
@@ -91,6 +93,7 @@ impl JwksSources {
                 fetcher: Fetcher::new(&idp.issuer, idp.certificate_authority.as_deref())?,
                 cache: ArcSwapOption::empty(),
                 last_attempt: Mutex::new(None),
+                is_failing: AtomicBool::new(false),
             }))
         };
 
@@ -161,6 +164,15 @@ impl JwksSources {
             .collect()
     }
 
+    /// The number of providers whose last fetch returned no usable key. Cached keys do not help
+    /// their users, who need the provider for each login and renewal.
+    pub(crate) fn failing_count(&self) -> usize {
+        self.sources
+            .iter()
+            .filter(|source| source.is_failing.load(Ordering::Relaxed))
+            .count()
+    }
+
     /// Fetches the keys of the provider at `index`, unless the last attempt was less than 10 s ago.
     /// Returns whether the last attempt succeeded, or `false` if there is no result within
     /// `REFRESH_TIMEOUT`.
@@ -226,6 +238,9 @@ impl Source {
             Ok((self.fetcher.keys(&metadata).await?, metadata))
         };
         let fetched: Result<_, FetchError> = fetched.await;
+
+        let has_keys = fetched.as_ref().is_ok_and(|(keys, _)| !keys.is_empty());
+        self.is_failing.store(!has_keys, Ordering::Relaxed);
 
         let succeeded = fetched.is_ok();
         *last_attempt = Some(Attempt {

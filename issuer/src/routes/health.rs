@@ -8,10 +8,12 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use gatepass_core::policy::revocation::{MAX_VIEW_AGE, Mode, RevocationCache};
+use gatepass_core::timestamp::Timestamp;
 use serde::Serialize;
 
 use crate::clock::Clock;
 use crate::config::active::SharedConfig;
+use crate::config::expiry::Expiry;
 use crate::config::reload::ConfigurationStatus;
 use crate::server::Readiness;
 use crate::telemetry::metrics::{self, Metrics};
@@ -131,13 +133,37 @@ async fn serve_readiness(State(health): State<Health>) -> Response {
 
 async fn serve_metrics(State(health): State<Health>) -> Response {
     let now = (health.clock)();
-    let keys = &health.config.load().keys;
-    health.metrics.set_keys(keys.age(now), &keys.rotation.step);
-    if let Some((time, _)) = keys.dropped.last_write_back() {
-        health.metrics.set_write_back(time);
-    }
+    update_gauges(&health, now);
     let text = health.metrics.render(&health.revocations, now);
     ([(header::CONTENT_TYPE, metrics::MEDIA_TYPE)], text).into_response()
+}
+
+/// Sets the gauges that describe the active configuration.
+fn update_gauges(health: &Health, now: Timestamp) {
+    let gauges = &health.metrics.state;
+    let active = health.config.load();
+
+    let keys = &active.keys;
+    gauges.key_age.set(keys.age(now).as_secs().cast_signed());
+    gauges.set_rotation_step(&keys.rotation.step);
+    if let Some((time, _)) = keys.dropped.last_write_back() {
+        gauges.write_back.set(time.to_unix());
+    }
+    if let Some((time, _)) = keys.dropped.last_refusal() {
+        gauges.key_refusal.set(time.to_unix());
+    }
+
+    let expiring = active.expiries.iter().filter(|expiry| expiry.is_near(now));
+    gauges.expiring_certificates.set(expiring.count() as i64);
+    if let Some(time) = active.expiries.iter().map(Expiry::time).min() {
+        gauges.certificate_expiry.set(time.to_unix());
+    }
+
+    let is_refused = health.config_status.load().refused;
+    gauges.configuration_refused.set(is_refused.into());
+
+    let failing_count = active.jwks.failing_count();
+    gauges.failing_providers.set(failing_count as i64);
 }
 
 #[cfg(test)]

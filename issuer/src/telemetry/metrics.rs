@@ -3,7 +3,7 @@
 //! Label values are always constants, never request data. Each value creates a time series, so an
 //! attacker could otherwise cause unbounded cardinality.
 
-use std::time::Duration;
+mod state;
 
 use gatepass_api::Code;
 use gatepass_core::flows::credential::AccessDenied;
@@ -20,6 +20,8 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
+use state::StateGauges;
+use tokio::time::Instant;
 
 pub const MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
@@ -74,9 +76,8 @@ pub struct Metrics {
     audit_events: Counter,
     unreadable_events: Counter,
     lost_records: Counter,
-    key_age: Gauge,
-    write_back: Gauge,
-    rotation_step: Family<[(&'static str, &'static str); 1], Gauge>,
+    started_at: Instant,
+    pub(crate) state: StateGauges,
 }
 
 impl Default for Metrics {
@@ -100,11 +101,10 @@ impl Default for Metrics {
             audit_events: Counter::default(),
             unreadable_events: Counter::default(),
             lost_records: Counter::default(),
-            key_age: Gauge::default(),
-            write_back: Gauge::default(),
-            rotation_step: Family::default(),
+            started_at: Instant::now(),
+            state: StateGauges::default(),
         };
-        metrics.set_keys(Duration::ZERO, &Step::Idle);
+        metrics.state.set_rotation_step(&Step::Idle);
         metrics
     }
 }
@@ -202,21 +202,6 @@ impl Metrics {
         });
     }
 
-    /// Sets the age of the keys and the step of their rotation.
-    pub fn set_keys(&self, age: Duration, step: &Step) {
-        self.key_age.set(age.as_secs().cast_signed());
-        for name in Step::NAMES {
-            self.rotation_step
-                .get_or_create(&[("step", name)])
-                .set((name == step.name()).into());
-        }
-    }
-
-    /// Sets the time at which dropped keys were last found in the Secret.
-    pub fn set_write_back(&self, time: Timestamp) {
-        self.write_back.set(time.to_unix());
-    }
-
     pub fn render(&self, revocations: &RevocationCache, now: Timestamp) -> String {
         let mut registry = Registry::with_prefix("gatepass");
 
@@ -287,17 +272,14 @@ impl Metrics {
             self.recording_failures.family.clone(),
         );
 
-        let help =
-            "Seconds since the client CA was created; a rotation replaces the marker key with it";
-        registry.register("key_age_seconds", help, self.key_age.clone());
+        self.state.register(&mut registry);
 
-        let help =
-            "1 for the step of the key rotation that this replica has loaded, and 0 for the others";
-        registry.register("key_rotation_step", help, self.rotation_step.clone());
-
-        let help = "Unix time at which the Secret last held keys that an emergency rotation had \
-                    dropped, or 0";
-        registry.register("dropped_keys_seen_seconds", help, self.write_back.clone());
+        let uptime = ConstGauge::new(self.started_at.elapsed().as_secs().cast_signed());
+        registry.register(
+            "uptime_seconds",
+            "Seconds since this replica started",
+            uptime,
+        );
 
         let count = ConstGauge::new(revocations.count() as i64);
         registry.register("revocations", "Revocations in this replica's cache", count);
@@ -360,7 +342,7 @@ mod tests {
     #[test]
     fn chart_references_only_existing_metrics() {
         let text = Metrics::default().render(&RevocationCache::new(Mode::Strict), NOW);
-        let metric_pattern = regex_lite::Regex::new(r"gatepass_\w+(\{[^}]*)?").unwrap();
+        let metric_pattern = regex_lite::Regex::new(r#"gatepass_\w+(\{\w+="[^}]*)?"#).unwrap();
         for manifest in [
             include_str!("../../../deploy/chart/alerts.yaml"),
             include_str!("../../../deploy/chart/templates/monitoring.yaml"),
@@ -374,6 +356,18 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn every_server_error_counts_as_an_outage() {
+        let faults = Code::ALL.iter().filter(|code| code.status() >= 500);
+        let faults: Vec<_> = faults.map(Code::as_str).collect();
+
+        let selector = format!(r#"outcome=~"{}""#, faults.join("|"));
+        assert!(
+            include_str!("../../../deploy/chart/alerts.yaml").contains(&selector),
+            "{selector}"
+        );
     }
 
     #[test]

@@ -1,12 +1,16 @@
 //! The output of `gatepass-issuer check --online` before the first login.
 
+mod alerts;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
+use fakes::quorum::Quorum;
 use harness::issuer::{IssuerSetup, client_config};
 use harness::system::paths::binary;
+use harness::system::process::{until, write_atomically};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::{Value, json};
@@ -134,6 +138,37 @@ fn online_check_reports_failures_with_fixes() {
         "FAILED   API server",
         &["--client-ca-file", "#trust-a-ca"],
     );
+}
+
+#[test]
+fn warns_if_break_glass_has_no_permissions() {
+    let world = World::behind_gateway_with(&DIRS, "break-glass-role", &[]);
+    let dir = world.issuer.dir();
+    let kit = Quorum::new("https://api.example.com", Some(&world.issuer.url)).kit;
+    write_atomically(&dir.join("prod.kit"), &kit.file_contents());
+    let output = || {
+        check(dir, |config| {
+            config["breakGlass"] = json!([{"kit": "prod.kit"}])
+        })
+        .1
+    };
+    let admin = |command: &str| {
+        world
+            .cluster
+            .admin_ok(&command.split(' ').collect::<Vec<_>>())
+    };
+
+    admin("delete clusterrolebinding gatepass-break-glass");
+    admin("create clusterrolebinding typo --clusterrole=responder --group=gatepass:break-glass");
+    let warning = until("the check names the role", || {
+        Some(output()).filter(|output| output.contains("responder"))
+    });
+    assert_line(&warning, "WARNING  break-glass", &["breakGlassClusterRole"]);
+
+    admin("create clusterrole responder --verb=delete --resource=pods");
+    until("a narrow role passes", || {
+        (!output().contains("WARNING")).then_some(())
+    });
 }
 
 #[test]

@@ -30,6 +30,7 @@ use tokio::time::{Instant, sleep};
 
 use super::GenerateError;
 use crate::clock::Clock;
+use crate::kubernetes::in_cluster;
 use crate::kubernetes::store::error_message;
 use crate::sync::lock;
 
@@ -124,7 +125,7 @@ impl KeySecret {
         loader: Box<dyn KeyLoader>,
         clock: Clock,
     ) -> Result<(Self, bool), SecretError> {
-        let client = Client::try_from(Config::incluster()?)?;
+        let client = in_cluster::client(Config::incluster()?)?;
         let keys = Self::new(client, name, DIRECTORY.into(), loader, clock);
         let is_new = keys.sync(Phase::Starting).await?;
         Ok((keys, is_new))
@@ -181,13 +182,17 @@ impl KeySecret {
         self.sync(Phase::Starting).await.map(drop)
     }
 
-    /// Polls the Secret and keeps the local copy up to date.
-    pub(crate) async fn sync_forever(self) {
+    /// Polls the Secret and keeps the local copy up to date. Tells `observer` whether each poll has
+    /// failed.
+    pub(crate) async fn sync_forever(self, observer: impl Fn(bool)) {
+        let sync = || async {
+            let result = self.sync(Phase::Running).await;
+            observer(result.is_err());
+            result
+        };
+
         // Poll separately, so that a write to the record that hangs does not delay the keys.
-        tokio::join!(
-            poll_forever(|| self.sync(Phase::Running)),
-            poll_forever(|| self.record.publish())
-        );
+        tokio::join!(poll_forever(sync), poll_forever(|| self.record.publish()));
     }
 
     /// Polls until the Secret and the local copy are equal. Returns whether the installation is
@@ -326,6 +331,10 @@ impl KeySecret {
                 "the Secret that holds the keys has missing or unusable entries; restoring the \
                  last good set. See docs/reference/keys.md#the-secret"
             ),
+        }
+
+        if let Some(Problem::Unusable(reason)) = &plan.problem {
+            self.record.add_refusal(reason, (self.clock)())?;
         }
         Ok(())
     }

@@ -170,6 +170,25 @@ async fn fetches_keys_through_discovery() {
 }
 
 #[tokio::test]
+async fn provider_is_failing_while_it_serves_no_key() {
+    let provider = FakeProvider::start().await;
+    let sources = provider.sources();
+    let keys = provider.idp.jwks().to_string();
+
+    for (status, body, count) in [
+        (200, &*keys, 0),
+        (503, "", 1),
+        (200, r#"{"keys": []}"#, 1),
+        (200, &*keys, 0),
+    ] {
+        provider.respond_with("/jwks", status, None, body);
+        advance_time(COOLDOWN).await;
+        sources.refresh(0).await;
+        assert_eq!(sources.failing_count(), count, "{status} {body}");
+    }
+}
+
+#[tokio::test]
 async fn caches_supported_scopes() {
     let provider = FakeProvider::start().await;
     let mut metadata = provider

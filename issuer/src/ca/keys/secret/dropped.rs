@@ -18,9 +18,10 @@ use super::{FIELD_MANAGER, SecretError};
 
 const LOCAL_COPY: &str = "..dropped-keys";
 const WRITE_BACK: &str = "written-back";
+const REFUSAL: &str = "refused";
 
-/// When each key was dropped, by fingerprint, and when and by whom one was last written back. Every
-/// value starts with its time.
+/// When each key was dropped, by fingerprint; when and by whom one was last written back; and when
+/// and why an unusable version of the Secret was last undone. Every value starts with its time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DroppedKeys(BTreeMap<String, String>);
 
@@ -45,8 +46,16 @@ impl DroppedKeys {
     }
 
     pub(crate) fn last_write_back(&self) -> Option<(Timestamp, &str)> {
-        let (time, writer) = self.0.get(WRITE_BACK)?.split_once(' ')?;
-        Some((Timestamp::parse_rfc3339(time)?, writer))
+        self.event(WRITE_BACK)
+    }
+
+    pub(crate) fn last_refusal(&self) -> Option<(Timestamp, &str)> {
+        self.event(REFUSAL)
+    }
+
+    fn event(&self, name: &str) -> Option<(Timestamp, &str)> {
+        let (time, detail) = self.0.get(name)?.split_once(' ')?;
+        Some((Timestamp::parse_rfc3339(time)?, detail))
     }
 }
 
@@ -123,12 +132,26 @@ impl Record {
         writer: &str,
         now: Timestamp,
     ) -> Result<DroppedKeys, SecretError> {
+        self.add_event(WRITE_BACK, writer, now)
+    }
+
+    pub(super) fn add_refusal(
+        &self,
+        reason: &str,
+        now: Timestamp,
+    ) -> Result<DroppedKeys, SecretError> {
+        self.add_event(REFUSAL, reason, now)
+    }
+
+    fn add_event(
+        &self,
+        name: &str,
+        detail: &str,
+        now: Timestamp,
+    ) -> Result<DroppedKeys, SecretError> {
         // Each change reloads every replica, so record at most one a minute.
         let minute = now.add_seconds(-now.to_unix() % 60);
-        self.merge([(
-            WRITE_BACK.into(),
-            format!("{} {writer}", minute.to_rfc3339()),
-        )])
+        self.merge([(name.into(), format!("{} {detail}", minute.to_rfc3339()))])
     }
 
     async fn fetch(&self) -> kube::Result<BTreeMap<String, String>> {

@@ -458,7 +458,7 @@ async fn running_replica_restores_a_deleted_record() {
     let (cluster, replica, old) = FakeCluster::running().await;
     cluster.drop_keys(&replica).await;
     cluster.0.state().delete(RECORD);
-    tokio::time::timeout(POLL_INTERVAL * 2, replica.secret.sync_forever())
+    tokio::time::timeout(POLL_INTERVAL * 2, replica.secret.sync_forever(drop))
         .await
         .unwrap_err();
     cluster.store(&old);
@@ -482,7 +482,7 @@ async fn hanging_write_to_the_record_does_not_delay_keys() {
         sleep(POLL_INTERVAL * 2).await;
     };
     tokio::select! {
-        () = replica.secret.sync_forever() => {}
+        () = replica.secret.sync_forever(drop) => {}
         () = replace_keys => {}
     }
     assert!(Entries::read(replica.directory.path()).unwrap() == new);

@@ -171,6 +171,71 @@ async fn unreachable_signer_needs_only_its_certificate() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn signer_without_its_section_needs_a_matching_certificate() {
+    let (cluster, replica, keys) = FakeCluster::running().await;
+    replica.configure(&CONFIG.replace("{file: {key: DIR/ca.key", "{agent: {socket: s, key: a"));
+    let retired = keys.text(CA_CERTIFICATE);
+    let own = new_keys().verifying.ca_certificate;
+    let with_section = |name| {
+        keys.with(
+            CA_CERTIFICATE,
+            &format!("{retired}# gatepass signer: agent {name}\n{own}"),
+        )
+    };
+    cluster.store(&with_section("a"));
+    let switched = replica.sync().await;
+
+    for damaged in [keys.clone(), keys.with_ca(&new_keys()), with_section("b")] {
+        cluster.store(&damaged);
+        assert!(replica.sync_after_grace().await == switched && cluster.last_good() == switched);
+    }
+
+    let matching = keys.with(CA_CERTIFICATE, &own);
+    cluster.store(&matching);
+    assert!(replica.sync_without_delay().await == matching);
+}
+
+#[tokio::test(start_paused = true)]
+async fn later_replica_knows_why_keys_were_refused() {
+    let (cluster, replica, keys) = FakeCluster::running().await;
+    cluster.store(&keys.with_ca(&new_keys()).without(&[MARKER_KEY]));
+    replica.sync().await;
+
+    let later = cluster.replica();
+    later.sync().await;
+
+    let reason = "marker.keys: the entry marker.key is missing";
+    assert_eq!(later.dropped_keys().last_refusal(), Some((NOW, reason)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn emptied_secret_is_not_a_refused_change() {
+    let (cluster, replica, _) = FakeCluster::running().await;
+
+    cluster.store(&Entries::default());
+    replica.sync().await;
+
+    assert_eq!(replica.dropped_keys().last_refusal(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn sync_fails_while_the_secret_is_missing() {
+    let (cluster, replica, _) = FakeCluster::running().await;
+    let (sender, mut is_failing) = tokio::sync::mpsc::unbounded_channel();
+    tokio::spawn(
+        replica
+            .secret
+            .sync_forever(move |result| sender.send(result).unwrap()),
+    );
+
+    cluster.0.state().delete("keys");
+    assert_eq!(is_failing.recv().await, Some(true));
+
+    cluster.store(&Entries::default());
+    assert_eq!(is_failing.recv().await, Some(false));
+}
+
+#[tokio::test(start_paused = true)]
 async fn new_replica_adds_a_missing_ca() {
     let (cluster, running, keys) = FakeCluster::running().await;
     let starting = cluster.replica_with(&format!("{CONFIG}{POD_CA}"));
