@@ -18,6 +18,9 @@ pub const ACCOUNTS_REVOKED: &str = "AccountsRevoked";
 /// The type of the condition that is `False` in direct mode, where open watches and shells outlast
 /// the revocation. It is absent otherwise.
 pub const STREAMS_CLOSED: &str = "StreamsClosed";
+/// The type of the condition that a replica adds in direct mode if it found an API server that did
+/// not call the webhook while the revocation was new. It is never removed.
+pub const PROBE_FAILED: &str = "ProbeFailed";
 /// The maximum number of accounts that one revocation extends to. A name with more accounts is
 /// shared by several users.
 pub const MAX_ACCOUNTS: usize = 20;
@@ -26,8 +29,8 @@ pub const MAX_ACCOUNTS: usize = 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Status {
-    /// [`ACCEPTED`] first, then [`OTHER_SPELLINGS`], [`ACCOUNTS_REVOKED`] and [`STREAMS_CLOSED`] if
-    /// they apply.
+    /// [`ACCEPTED`] first, then [`OTHER_SPELLINGS`], [`ACCOUNTS_REVOKED`], [`STREAMS_CLOSED`] and
+    /// [`PROBE_FAILED`] if they apply.
     pub conditions: Vec<Condition>,
     /// The accounts that were seen with the blocked username or the revoked UID. The revocation
     /// also applies to them.

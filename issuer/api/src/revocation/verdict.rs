@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::reported::ReportedAccount;
-use super::status::{ACCEPTED, ACCOUNTS_REVOKED, Account, STREAMS_CLOSED, Status};
+use super::status::{ACCEPTED, ACCOUNTS_REVOKED, Account, PROBE_FAILED, STREAMS_CLOSED, Status};
 use super::{CHECKED, Revocation, RevocationSpec, Target, is_credential_id};
 
 /// How long to wait for an issuer to write a revocation's [`ACCEPTED`] condition.
@@ -34,6 +34,8 @@ pub struct Report {
     pub account_report: AccountReport,
     /// Why open watches and shells outlast the revocation, if they do.
     pub open_streams: Option<String>,
+    /// Why an API server may ignore the revocation, although a replica has confirmed it.
+    pub enforcement_warning: Option<String>,
 }
 
 impl Report {
@@ -63,6 +65,10 @@ impl Report {
         let open_streams = statuses
             .iter()
             .find_map(|status| status.condition(STREAMS_CLOSED));
+        let failed_probe = statuses
+            .iter()
+            .filter(|status| status.is_enforced())
+            .find_map(|status| status.condition(PROBE_FAILED));
         Self {
             verdict: verdicts
                 .reduce(Verdict::and)
@@ -73,6 +79,7 @@ impl Report {
             account_report: AccountReport::new(&revocations[0].spec, last)
                 .with_reported(reported, last),
             open_streams: open_streams.map(|condition| condition.message.clone()),
+            enforcement_warning: failed_probe.map(|condition| condition.message.clone()),
         }
     }
 }
