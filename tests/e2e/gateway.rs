@@ -4,6 +4,8 @@
 mod audit;
 mod credentials;
 mod diagnosis;
+mod failover;
+mod flow_schema;
 pub(crate) mod proxies;
 pub(crate) mod renewal;
 mod requests;

@@ -225,6 +225,7 @@ spec:
                   that no issuer has seen the target; the message lists similar names. `OtherSpellings` lists, as JSON, other spellings of
                   the target that were not revoked as strictly. `AccountsRevoked` is `False` if there are too many accounts.
                   `StreamsClosed` is `False` in direct mode, where open watches and shells outlast the revocation.
+                  `ProbeFailed` records that an API server did not call the webhook while the revocation was new.
                 maxItems: 8
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys: [type]

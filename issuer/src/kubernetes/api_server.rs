@@ -3,12 +3,17 @@
 //! A request has exclusive use of a pooled HTTP/1.1 connection. Reads that the gateway marks,
 //! because too many are open, share a few HTTP/2 connections instead: see [`multiplex`]. HTTP/2
 //! cannot carry an upgraded connection such as a shell, and a write cannot be retried if a shared
-//! connection closes.
+//! connection closes. [`transport`] makes that choice, and [`expiring`] retires old connections.
 
 mod batch;
+mod dedicated;
+mod expiring;
 mod multiplex;
 mod read_ahead;
+mod sampling;
 mod shared_body;
+mod tcp;
+mod transport;
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -17,112 +22,104 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::uri::InvalidUri;
-use axum::http::{Request, Response, StatusCode, Uri};
+use axum::http::{Request, Response, StatusCode};
 pub(crate) use batch::batched;
 use gatepass_http::{CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, tls};
-use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
-use hyper_timeout::TimeoutConnector;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
-use hyper_util::client::legacy::{self as client, Client};
-use hyper_util::client::proxy::matcher::Matcher;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::client::legacy as client;
 use k8s_openapi::apimachinery::pkg::version::Info;
 use kube::Config;
 use kube::client::ConfigExt as _;
+use kube::client::middleware::{AuthLayer, ExtraHeadersLayer};
 use kube::config::{Cluster as KubeconfigCluster, KubeConfigOptions, Kubeconfig, KubeconfigError};
 pub(crate) use multiplex::AllowMultiplexing;
-use multiplex::Http2Pool;
-use read_ahead::ReadAhead;
 use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
-use tokio::net::TcpStream;
+pub(crate) use sampling::sample;
 use tower::util::{BoxCloneSyncService, option_layer};
 use tower::{BoxError, Layer as _, ServiceExt as _, service_fn};
+use transport::Transport;
 
 use crate::https;
-use crate::workers::PerWorker;
-
-/// Shorter than the API server's idle timeout of 90 seconds, because a request sent on a closing
-/// connection can be lost.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The maximum number of response bytes buffered for a slow reader. The response headers must fit.
-const MAX_BUFFER_LEN: usize = 64 * 1024;
-/// Maximum number of response headers. The API server sends one header per warning. It limits the
-/// total length of the warnings to 4,096 characters, but not their number.
-const MAX_HEADERS: usize = 2000;
-/// The idle time before TCP keepalive probes start. Firewalls drop connections that are idle for
-/// minutes.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
-/// The interval between keepalive probes. With `KEEPALIVE_RETRIES`, a dead API server is detected
-/// after a minute.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-const KEEPALIVE_RETRIES: u32 = 3;
-
-type TcpConnector = BoxCloneSyncService<Uri, TokioIo<ReadAhead<TcpStream>>, BoxError>;
 
 /// An HTTP client for the API server that authenticates with the configured credentials.
 #[derive(Clone)]
 pub(crate) struct ApiServer(BoxCloneSyncService<Request<Body>, Response<Body>, BoxError>);
 
-struct Pools<C> {
-    http1: PerWorker<Client<C, Body>>,
-    http2: Http2Pool,
+/// A source of clients, for callers that care which of several API servers they reach.
+pub(crate) trait Connections: Send + Sync {
+    /// A client that reuses connections.
+    fn client(&self) -> kube::Client;
+
+    /// Makes the next requests of [`Self::client`] use new connections. Open requests continue.
+    fn reconnect(&self);
+
+    /// A client that shares no connection with any other.
+    fn separate_client(&self) -> kube::Client;
+}
+
+/// The API server's address, with the issuer's credentials and connections for it.
+pub(crate) struct Endpoint {
+    config: Config,
+    tls: ClientConfig,
+    server_name: ServerName<'static>,
+    /// The service account token is rotated while the issuer runs, and this layer reloads it.
+    auth: Option<AuthLayer>,
+    extra_headers: ExtraHeadersLayer,
+    transport: Arc<Transport>,
+}
+
+impl Endpoint {
+    pub(crate) fn new(config: &Config) -> Result<Self, kube::Error> {
+        let (tls, server_name) = (tls_config(config)?, server_name(config)?);
+        Ok(Self {
+            config: config.clone(),
+            auth: config.auth_layer()?,
+            extra_headers: config.extra_headers_layer()?,
+            transport: Arc::new(Transport::new(config, &tls, &server_name)),
+            tls,
+            server_name,
+        })
+    }
+
+    fn api_server(&self, transport: Arc<Transport>) -> ApiServer {
+        let service = service_fn(move |request| {
+            let transport = Arc::clone(&transport);
+            // Box the future, which each layer would otherwise copy.
+            Box::pin(async move { transport.send(request).await })
+        });
+
+        let service = option_layer(self.auth.as_ref()).layer(service);
+        let service = self.extra_headers.layer(service);
+        let service = self.config.base_uri_layer().layer(service);
+        ApiServer(BoxCloneSyncService::new(service))
+    }
+}
+
+impl Connections for Endpoint {
+    fn client(&self) -> kube::Client {
+        self.api_server(Arc::clone(&self.transport)).into_client()
+    }
+
+    fn reconnect(&self) {
+        self.transport.http1.reconnect();
+    }
+
+    fn separate_client(&self) -> kube::Client {
+        let transport = Transport::new(&self.config, &self.tls, &self.server_name);
+        self.api_server(Arc::new(transport)).into_client()
+    }
 }
 
 impl ApiServer {
     pub(crate) fn new(config: &Config) -> Result<Self, kube::Error> {
-        let (tls, tls_name) = (tls_config(config)?, server_name(config)?);
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls.clone())
-            .https_or_http()
-            .with_server_name_resolver(FixedServerNameResolver::new(tls_name.clone()))
-            .enable_http1()
-            .wrap_connector(tcp_connector(config));
+        let endpoint = Endpoint::new(config)?;
+        Ok(endpoint.api_server(Arc::clone(&endpoint.transport)))
+    }
 
-        let mut connector = TimeoutConnector::new(connector);
-        connector.set_connect_timeout(config.connect_timeout);
-        connector.set_read_timeout(config.read_timeout);
-        // Restart the read timeout for each request. Otherwise, the time that a pooled connection
-        // was idle would count toward it.
-        connector.set_reset_reader_on_write(true);
-        // The client clones its connector for every request, so make that cheap.
-        let connector = Arc::new(connector);
-        let connector =
-            service_fn(move |url: Uri| Box::pin(TimeoutConnector::clone(&connector).oneshot(url)));
-
-        let mut builder = Client::builder(TokioExecutor::new());
-        builder
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            .http1_max_buf_size(MAX_BUFFER_LEN)
-            .http1_max_headers(MAX_HEADERS);
-        let pools = Arc::new(Pools {
-            http1: PerWorker::new(|| builder.build::<_, Body>(connector.clone())),
-            http2: Http2Pool::new(config, tls, tls_name),
-        });
-
-        let client = service_fn(move |request: Request<Body>| {
-            let pools = Arc::clone(&pools);
-            async move {
-                // Box the future, or that of every request would include kilobytes of handshake
-                // state.
-                if let Some(head) = multiplex::replayable_head(&request)
-                    && let Some(response) = Box::pin(pools.http2.send(head)).await
-                {
-                    return Ok::<_, BoxError>(response);
-                }
-                Ok(pools.http1.get().request(request).await?.map(Body::new))
-            }
-        });
-
-        // The service account token is rotated while the issuer runs, and this layer reloads it.
-        let client = option_layer(config.auth_layer()?).layer(client);
-        let client = config.extra_headers_layer()?.layer(client);
-        Ok(Self(BoxCloneSyncService::new(
-            config.base_uri_layer().layer(client),
-        )))
+    fn into_client(self) -> kube::Client {
+        let to_body = |request: Request<kube::client::Body>| request.map(Body::new);
+        kube::Client::new(self.0.map_request(to_body), "default")
     }
 
     /// An API server that is a function.
@@ -160,9 +157,7 @@ pub(crate) fn anonymous_config(url: &str, ca_bundle: Option<&str>) -> Result<Con
 }
 
 pub(crate) fn client(config: &Config) -> Result<kube::Client, kube::Error> {
-    let to_body = |request: Request<kube::client::Body>| request.map(Body::new);
-    let service = ApiServer::new(config)?.0.map_request(to_body);
-    Ok(kube::Client::new(service, "default"))
+    Ok(ApiServer::new(config)?.into_client())
 }
 
 /// Returns the API server's effective minor version, such as 36, or `u32::MAX` if it is unknown.
@@ -221,45 +216,6 @@ pub(crate) fn connect_timeout(config: &Config) -> Duration {
     } else {
         CONNECT_TIMEOUT
     }
-}
-
-/// Creates a connector that reaches the API server directly or through a proxy.
-fn tcp_connector(config: &Config) -> TcpConnector {
-    let mut connector = HttpConnector::new();
-    connector.enforce_http(false);
-    connector.set_nodelay(true);
-    // This timeout begins after the DNS lookup.
-    connector.set_connect_timeout(Some(HANDSHAKE_TIMEOUT));
-    connector.set_keepalive(Some(KEEPALIVE_IDLE));
-    connector.set_keepalive_interval(Some(KEEPALIVE_INTERVAL));
-    connector.set_keepalive_retries(Some(KEEPALIVE_RETRIES));
-    let connector = connector.map_response(|tcp| TokioIo::new(ReadAhead::new(tcp.into_inner())));
-
-    let proxy = config.proxy_url.as_ref().and_then(|url| {
-        let proxy = Matcher::builder().all(url.to_string()).build();
-        proxy.intercept(&config.cluster_url)
-    });
-    let Some(proxy) = proxy else {
-        return BoxCloneSyncService::new(connector.map_err(BoxError::from));
-    };
-
-    let url = proxy.uri().clone();
-    if url
-        .scheme_str()
-        .is_some_and(|scheme| scheme.starts_with("socks"))
-    {
-        let mut socks = SocksV5::new(url, connector);
-        if let Some((user, password)) = proxy.raw_auth() {
-            socks = socks.with_auth(user.to_owned(), password.to_owned());
-        }
-        return BoxCloneSyncService::new(socks.map_err(BoxError::from));
-    }
-
-    let mut tunnel = Tunnel::new(url, connector);
-    if let Some(credentials) = proxy.basic_auth() {
-        tunnel = tunnel.with_auth(credentials.clone());
-    }
-    BoxCloneSyncService::new(tunnel.map_err(BoxError::from))
 }
 
 pub(crate) fn current_cluster(kubeconfig: &Kubeconfig) -> Option<&KubeconfigCluster> {

@@ -35,8 +35,8 @@ pub(crate) use claim::Claim;
 use futures_util::TryStreamExt as _;
 use gatepass_api::revocation::KIND;
 use gatepass_core::policy::revocation::{RevocationCache, RevocationView};
+use kube::Config;
 use kube::api::{ListParams, WatchParams};
-use kube::{Client, Config};
 use probing::Probes;
 use report::{Observations, STATUS_QUEUE_SIZE, StatusQueue};
 pub(crate) use resource::{ResourceClient, WatchChange};
@@ -51,7 +51,7 @@ pub use write::WriteError;
 
 use crate::clock::Clock;
 use crate::https::error_chain;
-use crate::kubernetes::api_server;
+use crate::kubernetes::api_server::{self, Connections, Endpoint};
 use crate::sync::lock;
 
 /// The server-side timeout of each watch, in seconds.
@@ -81,6 +81,7 @@ pub(crate) const MAX_WRITE_ATTEMPTS: usize = 5;
 
 /// Gatepass's objects in the cluster.
 pub struct Store {
+    connections: Box<dyn Connections>,
     /// The client for `Revocation` objects.
     resource: ResourceClient,
     pub(crate) sudo_requests: SudoRequests,
@@ -144,15 +145,21 @@ impl Store {
     ) -> Result<Self, ConnectError> {
         config.connect_timeout = Some(api_server::connect_timeout(&config));
         config.read_timeout = Some(READ_TIMEOUT);
-        Ok(Self::with_client(
-            api_server::client(&config)?,
+        Ok(Self::with_connections(
+            Box::new(Endpoint::new(&config)?),
             revocations,
             clock,
         ))
     }
 
-    fn with_client(client: Client, revocations: Arc<RevocationCache>, clock: Clock) -> Self {
+    fn with_connections(
+        connections: Box<dyn Connections>,
+        revocations: Arc<RevocationCache>,
+        clock: Clock,
+    ) -> Self {
+        let client = connections.client();
         Self {
+            connections,
             resource: ResourceClient::gatepass(client.clone(), KIND),
             sudo_requests: SudoRequests::new(client),
             revocations,
@@ -192,6 +199,8 @@ impl Store {
                 if let Err(error) = self.list_and_watch(&status_queue, &mut retry).await {
                     self.revocations.mark_disconnected(user_message(&error));
                     retry.log_once(&error);
+                    // The idle connections may lead to the same failed API server.
+                    self.connections.reconnect();
                     // Add jitter, because all replicas lose the API server at the same time.
                     let jitter = lock(&self.jitter).next_f64().midpoint(1.0);
                     tokio::time::sleep(retry.delay.mul_f64(jitter)).await;
@@ -234,11 +243,14 @@ impl Store {
             let read_result = loop {
                 let mut watch = pin!(self.watch(&mut version, &mut invalid_names, status_queue));
                 tokio::select! {
-                    watch_result = &mut watch => watch_result?,
+                    // Start the read first, so that it takes the connection of the previous watch.
+                    // Otherwise, a healthy API server could keep vouching for one without etcd.
+                    biased;
                     read_result = &mut pending_read => {
                         watch.await?;
                         break read_result;
                     }
+                    watch_result = &mut watch => watch_result?,
                 }
             };
             match read_result {
@@ -254,7 +266,10 @@ impl Store {
                         tracing::info!("the revocations can be read from the API server again");
                     }
                 }
-                Err(error) => retry.log_once(&error),
+                Err(error) => {
+                    retry.log_once(&error);
+                    self.connections.reconnect();
+                }
             }
         }
     }

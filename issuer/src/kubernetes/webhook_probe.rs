@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use gatepass_api::gateway::MESSAGE_PREFIX;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::authorize::{AUTHENTICATED_GROUP, UserInfo};
@@ -14,6 +13,7 @@ use kube::Client;
 use kube::api::{Api, PostParams};
 use tower::util::rng::{HasherRng, Rng as _};
 
+use super::api_server::{Connections, sample};
 use crate::https::error_chain;
 
 const USER_PREFIX: &str = "gatepass:probe:";
@@ -53,6 +53,14 @@ pub(crate) enum ProbeFailure {
 }
 
 impl ProbeResult {
+    /// The failure, if an API server completed a review without the webhook's decision.
+    pub(crate) fn proven_failure(&self) -> Option<&ProbeFailure> {
+        match self {
+            Self::Passed | Self::NotTested | Self::Failed(ProbeFailure::NoReview(_)) => None,
+            Self::Failed(failure) => Some(failure),
+        }
+    }
+
     /// The value of the metric's label.
     pub(crate) fn label(&self) -> &'static str {
         match self {
@@ -69,7 +77,25 @@ pub(crate) fn is_probe(user: &UserInfo<'_>) -> bool {
     user.user.starts_with(USER_PREFIX) && user.credential_ids.is_empty()
 }
 
-pub(crate) async fn probe(client: &Client) -> ProbeResult {
+/// Probes on `count` new connections. One server's failure outweighs all other results.
+pub(crate) async fn probe(connections: &dyn Connections, count: usize) -> ProbeResult {
+    let test = || probe_server(connections.separate_client());
+    let results = match sample(count, TIMEOUT, test).await {
+        Ok(results) => results,
+        Err(error) => return no_review(&error),
+    };
+
+    let worst = results.into_iter().max_by_key(|result| match result {
+        ProbeResult::Passed => 0,
+        ProbeResult::NotTested => 1,
+        ProbeResult::Failed(ProbeFailure::NoReview(_)) => 2,
+        ProbeResult::Failed(_) => 3,
+    });
+    worst.expect("a sample is never empty")
+}
+
+/// Sends the reviews one after another, so that they reuse one connection. An error is temporary.
+async fn probe_server(client: Client) -> Result<ProbeResult, String> {
     // The API server can have no cached decision for a new name.
     let user = format!("{USER_PREFIX}{:016x}", HasherRng::new().next_u64());
 
@@ -77,21 +103,21 @@ pub(crate) async fn probe(client: &Client) -> ProbeResult {
     // RBAC. But the API server reports a webhook's error only if nothing allows the request.
     let unprivileged = ENTRIES.map(|(entry, group)| (entry, vec![group]));
     let authenticated = ENTRIES.map(|(entry, group)| (entry, vec![group, AUTHENTICATED_GROUP]));
-    let mut reviews = Vec::new();
     for (entry, groups) in unprivileged.iter().chain(&authenticated) {
-        reviews.push(review(client, entry, &user, groups));
+        let result = review(&client, entry, &user, groups).await?;
+        if result != ProbeResult::Passed {
+            return Ok(result);
+        }
     }
-
-    let Ok(results) = tokio::time::timeout(TIMEOUT, join_all(reviews)).await else {
-        return ProbeResult::Failed(ProbeFailure::NoReview("timed out".into()));
-    };
-    let problem = results
-        .into_iter()
-        .find(|result| *result != ProbeResult::Passed);
-    problem.unwrap_or(ProbeResult::Passed)
+    Ok(ProbeResult::Passed)
 }
 
-async fn review(client: &Client, entry: &'static str, user: &str, groups: &[&str]) -> ProbeResult {
+async fn review(
+    client: &Client,
+    entry: &'static str,
+    user: &str,
+    groups: &[&str],
+) -> Result<ProbeResult, String> {
     let mut review = SubjectAccessReview::default();
     review.spec.user = Some(user.into());
     review.spec.groups = Some(groups.iter().map(|&group| group.into()).collect());
@@ -101,14 +127,20 @@ async fn review(client: &Client, entry: &'static str, user: &str, groups: &[&str
     });
 
     let reviews = Api::all(client.clone());
-    let error = match reviews.create(&PostParams::default(), &review).await {
-        Ok(review) => return evaluate(entry, review.status.unwrap_or_default()),
-        Err(kube::Error::Api(status)) if status.code == 403 => return ProbeResult::NotTested,
-        Err(kube::Error::Api(status)) => status.message,
-        Err(error) => error_chain(&error),
-    };
+    match reviews.create(&PostParams::default(), &review).await {
+        Ok(review) => Ok(evaluate(entry, review.status.unwrap_or_default())),
+        Err(kube::Error::Api(status)) => match status.code {
+            403 => Ok(ProbeResult::NotTested),
+            429 | 500.. => Err(status.message),
+            _ => Ok(no_review(&status.message)),
+        },
+        Err(error) => Err(error_chain(&error)),
+    }
+}
+
+fn no_review(error: &str) -> ProbeResult {
     ProbeResult::Failed(ProbeFailure::NoReview(
-        sanitize(&error, MAX_ERROR_LEN).into(),
+        sanitize(error, MAX_ERROR_LEN).into(),
     ))
 }
 
@@ -129,9 +161,80 @@ fn evaluate(entry: &'static str, status: SubjectAccessReviewStatus) -> ProbeResu
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use serde_json::json;
 
     use super::*;
+    use crate::kubernetes::store::fake::FakeApiServer;
+
+    /// Sends each new connection to the next server.
+    struct RoundRobin(Vec<Client>, AtomicUsize);
+
+    impl Connections for RoundRobin {
+        fn client(&self) -> Client {
+            self.0[0].clone()
+        }
+
+        fn reconnect(&self) {}
+
+        fn separate_client(&self) -> Client {
+            self.0[self.1.fetch_add(1, Ordering::Relaxed) % self.0.len()].clone()
+        }
+    }
+
+    fn server(behavior: &str) -> Client {
+        let server = FakeApiServer::default();
+        match behavior {
+            "denies" => {
+                server.state().review_status =
+                    json!({"allowed": false, "denied": true, "reason": "Gatepass: forged"})
+            }
+            "allows" => server.state().review_status = json!({"allowed": true}),
+            "down" => server.set_cut_off(true),
+            "frozen" => {
+                let gate = std::sync::Arc::clone(&server.state().create_gate);
+                std::mem::forget(gate.try_lock_owned());
+            }
+            code => {
+                server.state().failures = [("subjectaccessreviews", code.parse().unwrap())].into()
+            }
+        }
+        server.client()
+    }
+
+    async fn probe_servers(behaviors: &str, count: usize) -> ProbeResult {
+        let servers = behaviors.split(' ').map(server).collect();
+        probe(&RoundRobin(servers, AtomicUsize::new(0)), count).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_wrong_response_fails_the_probe() {
+        for servers in [
+            "denies denies allows",
+            "allows 403 401",
+            "frozen allows 503",
+        ] {
+            let result = probe_servers(servers, 3).await;
+            assert!(result.proven_failure().is_some(), "{servers}: {result:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn retries_only_temporary_errors() {
+        assert_eq!(
+            probe_servers("down 429 503 denies", 1).await.label(),
+            "passed"
+        );
+        assert_eq!(probe_servers("allows denies", 1).await.label(), "failed");
+        assert_eq!(probe_servers("401 denies", 1).await.label(), "failed");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn needs_one_server_that_responds() {
+        assert_eq!(probe_servers("frozen denies", 2).await, ProbeResult::Passed);
+        assert_eq!(probe_servers("frozen", 2).await, no_review("timed out"));
+    }
 
     #[test]
     fn only_a_denial_with_our_reason_passes() {

@@ -80,7 +80,7 @@ impl Watcher {
 }
 
 /// Reads a watch until `name` appears, and returns the number of bytes read.
-fn read_until(watch: &mut Response, name: &str) -> usize {
+pub(super) fn read_until(watch: &mut Response, name: &str) -> usize {
     let mut received = String::new();
     // A name may span two chunks, so the search starts slightly before the new chunk.
     let mut search_start = 0;

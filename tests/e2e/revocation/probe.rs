@@ -5,7 +5,9 @@ use std::process::Command;
 use std::time::Instant;
 
 use harness::client::cert_client::CertClient;
+use harness::kubernetes::cluster::twin::Twin;
 use harness::net::link::Link;
+use harness::net::load_balancer::LoadBalancer;
 use harness::operator::Operator;
 use harness::system::paths::binary;
 use harness::system::process::{combined_output, until};
@@ -74,6 +76,40 @@ fn closed_port_fails_revoke_and_check_until_it_opens() {
         world.issuer.log().contains(r#""finding""#).then_some(())
     });
     assert!(!world.issuer.log().contains("gatepass:probe"));
+}
+
+#[test]
+fn reports_one_unconfigured_api_server_of_two() {
+    let world = World::with_webhooks(&DIRS, "two-servers", |_| {});
+    let twin = Twin::start(&world.cluster);
+    let load_balancer = LoadBalancer::start(world.cluster.port());
+    load_balancer.add_upstream(twin.port);
+    let use_both_servers = |config: &mut Value| {
+        let port = load_balancer.port;
+        config["revocation"]["kubeconfig"] = json!(world.cluster.issuer_kubeconfig_via(port));
+        config["cluster"]["apiServer"] = json!({
+            "url": format!("https://localhost:{port}"),
+            "certificateAuthority": world.cluster.ca_file(),
+        });
+    };
+
+    // The first replica reaches only the configured server, so it confirms revocations.
+    let _second_replica = world.issuer.replica_with("second", use_both_servers);
+    let operator = Operator::new(&world);
+    until("revoke succeeds with the second replica's warning", || {
+        let output = operator.run(&["revoke", "--user", "bob"]);
+        let has_warning = output.stderr.contains("access through some API servers");
+        (output.ok && has_warning).then_some(())
+    });
+
+    world.issuer.edit(use_both_servers);
+    let (ok, output) = check(&world);
+    assert!(!ok, "{output}");
+    assert!(
+        output.contains("does not accept the certificates"),
+        "{output}"
+    );
+    assert!(output.contains("does not call the issuer's"), "{output}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod bulk;
 mod client_ca;
+pub mod twin;
 
 use std::collections::HashSet;
 use std::fs::Permissions;
@@ -311,14 +312,20 @@ impl Cluster {
     /// through it.
     pub fn link(&self) -> (Link, PathBuf) {
         let link = Link::to(self.port());
+        let file = self.issuer_kubeconfig_via(link.port);
+        (link, file)
+    }
+
+    /// Returns an issuer kubeconfig that connects to another port, such as a load balancer's.
+    pub fn issuer_kubeconfig_via(&self, port: u16) -> PathBuf {
         let text =
             std::fs::read_to_string(self.issuer_kubeconfig()).expect("`init` wrote the file");
-        let file = self.dir.join(format!("link-{}.kubeconfig", link.port));
-        let url = format!("https://localhost:{}", link.port);
+        let file = self.dir.join(format!("via-{port}.kubeconfig"));
+        let url = format!("https://localhost:{port}");
         write_atomically(&file, &text.replace(&self.url, &url));
         std::fs::set_permissions(&file, Permissions::from_mode(0o600))
             .expect("the file was just written");
-        (link, file)
+        file
     }
 
     /// Applies a Revocation object.

@@ -121,6 +121,21 @@ impl<'a> RequestInfo<'a> {
 
         flag(self.query, "watch") || flag(self.query, "follow")
     }
+
+    /// Whether the API server treats the request as long-running, and so never times it out
+    /// (`BasicLongRunningRequestCheck` in k8s.io/apiserver). Every stream is included.
+    pub fn has_no_deadline(&self) -> bool {
+        if self.is_stream() {
+            return true;
+        }
+        let Some(resource) = &self.resource else {
+            return self.path.starts_with("/debug/pprof/");
+        };
+
+        let is_legacy_proxy = resource.resource == "proxy";
+        is_legacy_proxy
+            || ["attach", "exec", "log", "portforward", "proxy"].contains(&resource.subresource)
+    }
 }
 
 impl<'a> ResourceAttributes<'a> {

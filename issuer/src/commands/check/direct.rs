@@ -3,6 +3,7 @@
 
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use gatepass_api::ApiServer;
 use gatepass_core::cluster::Cluster;
@@ -17,27 +18,32 @@ use super::CheckResult::{self, Failed, Passed, Warning};
 use super::kubeconfig_path;
 use crate::config::Configuration;
 use crate::https::{self, root_cause};
-use crate::kubernetes::api_server;
+use crate::kubernetes::api_server::{self, Connections as _, Endpoint, sample};
 use crate::kubernetes::store::{self, ConnectError};
 use crate::kubernetes::webhook_probe::{self, ProbeFailure, ProbeResult, REMEDY};
 
 /// In the subject of a kit's CA, this precedes the cluster's name and the kit's ID.
 const KIT_SUBJECT_PREFIX: &str = "CN=Gatepass break-glass ";
+/// The number of new connections for each check. If a load balancer chooses among three API servers
+/// at random, about one check in 650 misses a given server.
+const CONNECTIONS: usize = 16;
+/// Leaves time for another attempt after a connection has timed out.
+const CA_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) async fn check(configuration: &Configuration, cluster: &Cluster) -> Vec<CheckResult> {
-    let (mut results, webhook) = tokio::join!(
-        check_cas(configuration, cluster),
-        check_webhook(configuration)
-    );
+    // If the checks ran at once, a round-robin load balancer could give each only some servers.
+    let mut results = check_cas(configuration, cluster).await;
+    let webhook = check_webhook(configuration).await;
     results.push(webhook.unwrap_or_else(|error| Failed(format!("webhook: {error}"))));
     results
 }
 
 async fn check_webhook(configuration: &Configuration) -> Result<CheckResult, ConnectError> {
     let config = store::client_config(kubeconfig_path(configuration)).await?;
-    let client = api_server::client(&config)?;
+    let endpoint = Endpoint::new(&config)?;
+    let client = endpoint.client();
 
-    Ok(match webhook_probe::probe(&client).await {
+    Ok(match webhook_probe::probe(&endpoint, CONNECTIONS).await {
         ProbeResult::Passed => Passed(
             "webhook: the API server calls it, so revocations take \
             effect"
@@ -76,40 +82,51 @@ async fn check_cas(configuration: &Configuration, cluster: &Cluster) -> Vec<Chec
         )];
     };
 
-    match trusted_cas(server).await {
+    let test = || async {
+        trusted_cas(server)
+            .await
+            .map_err(|error| root_cause(&*error).to_string())
+    };
+    match sample(CONNECTIONS, CA_TIMEOUT, test).await {
         Ok(trusted) => vec![
             check_client_ca(configuration, &server.url, &trusted),
             check_kits(&trusted),
         ],
         Err(error) => vec![Failed(format!(
-            "API server {}: {}. Check cluster.apiServer: `url` must also be reachable from users' \
+            "API server {}: {error}. Check cluster.apiServer: `url` must also be reachable from users' \
              machines, and `certificateAuthority` must be the API server's CA",
-            server.url,
-            root_cause(&*error)
+            server.url
         ))],
     }
 }
 
-fn check_client_ca(configuration: &Configuration, url: &str, trusted: &[Name]) -> CheckResult {
+/// `trusted` has the CAs that were listed on each connection.
+fn check_client_ca(configuration: &Configuration, url: &str, trusted: &[Vec<Name>]) -> CheckResult {
     let (_, pems, signing_index) = configuration.signer.certificates();
     let chain = Certificate::load_pem_chain(pems[signing_index].as_bytes()).unwrap_or_default();
 
     // The API server may trust a parent CA instead of this one.
-    let mut chain = chain.iter().map(Certificate::tbs_certificate);
-    if chain.any(|ca| trusted.contains(ca.subject()) || trusted.contains(ca.issuer())) {
+    let accepts = |names: &[Name]| {
+        let mut chain = chain.iter().map(Certificate::tbs_certificate);
+        chain.any(|ca| names.contains(ca.subject()) || names.contains(ca.issuer()))
+    };
+    let refusals = trusted.iter().filter(|names| !accepts(names)).count();
+    if refusals == 0 {
         return Passed(format!(
             "API server {url}: it accepts the certificates that this issuer signs"
         ));
     }
 
     Failed(format!(
-        "API server {url}: it does not accept the certificates that this issuer signs. Its \
-         --client-ca-file must be a separate bundle that includes the CA that `gatepass-issuer ca` \
-         prints. Do not edit the cluster's ca.crt: see docs/direct-mode.md#trust-a-ca"
+        "API server {url}: it does not accept the certificates that this issuer signs, on \
+         {refusals} of {} connections. On every control plane node, --client-ca-file must be a \
+         separate bundle that includes the CA that `gatepass-issuer ca` prints. Do not edit the \
+         cluster's ca.crt: see docs/direct-mode.md#trust-a-ca",
+        trusted.len()
     ))
 }
 
-fn check_kits(trusted: &[Name]) -> CheckResult {
+fn check_kits(trusted: &[Vec<Name>]) -> CheckResult {
     let kit_name = |ca: &Name| {
         Some(
             ca.to_string()
@@ -117,7 +134,16 @@ fn check_kits(trusted: &[Name]) -> CheckResult {
                 .replace(' ', "-"),
         )
     };
-    let kits: Vec<_> = trusted.iter().filter_map(kit_name).collect();
+    let is_missing_somewhere = |ca: &&Name| trusted.iter().any(|names| !names.contains(ca));
+    let mut partly_trusted = trusted.iter().flatten().filter(is_missing_somewhere);
+    if let Some(kit) = partly_trusted.find_map(kit_name) {
+        return Failed(format!(
+            "break-glass: only some API servers trust the kit {kit}. Give every control plane node \
+             the same --client-ca-file: see docs/direct-mode.md#trust-a-ca"
+        ));
+    }
+
+    let kits: Vec<_> = trusted[0].iter().filter_map(kit_name).collect();
     if kits.is_empty() {
         return Warning(
             "break-glass: the API server trusts no kit, so there is no emergency access. See \

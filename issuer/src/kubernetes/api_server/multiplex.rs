@@ -29,10 +29,12 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tower::{BoxError, ServiceExt as _};
 
-use super::{
-    KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_RETRIES, TcpConnector, connect_timeout,
-    shared_body, tcp_connector,
+use super::dedicated::MAX_BUFFER_LEN;
+use super::expiring::Expiring;
+use super::tcp::{
+    self, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_RETRIES, TcpConnector, USER_TIMEOUT,
 };
+use super::{connect_timeout, shared_body};
 use crate::https::error_chain;
 use crate::workers::PerWorker;
 
@@ -44,14 +46,14 @@ const WINDOW: u32 = 256 * 1024;
 /// The largest window that HTTP/2 allows.
 const CONNECTION_WINDOW: u32 = u32::MAX / 2;
 /// The same response header limit as on HTTP/1.1 connections.
-const MAX_HEADER_LEN: u32 = super::MAX_BUFFER_LEN as u32;
+const MAX_HEADER_LEN: u32 = MAX_BUFFER_LEN as u32;
 const H2: &[u8] = b"h2";
 
 /// Marks a request that should use a shared connection.
 #[derive(Clone, Copy)]
 pub(crate) struct AllowMultiplexing;
 
-/// The HTTP/2 connections to one API server. The API server closes those that are idle.
+/// The HTTP/2 connections that accept new requests.
 pub(super) struct Http2Pool {
     tcp: TcpConnector,
     tls: TlsConnector,
@@ -62,7 +64,7 @@ pub(super) struct Http2Pool {
     supports_http2: AtomicBool,
     /// Locked while a connection is being opened, so that a burst of requests opens no more
     /// connections than it needs.
-    connections: PerWorker<Mutex<Vec<Connection>>>,
+    connections: PerWorker<Mutex<Vec<Expiring<Connection>>>>,
 }
 
 /// A shared HTTP/2 connection. Each request holds a clone until its response ends.
@@ -72,19 +74,14 @@ struct Connection {
     ref_count: Arc<()>,
 }
 
-/// Copies the request head if the request may share a connection. Such a request is read-only and
-/// has no body, so it is safe to retry.
-pub(super) fn replayable_head(request: &Request<Body>) -> Option<Request<()>> {
-    let may_share = request.extensions().get::<AllowMultiplexing>().is_some()
+/// Whether the request may share a connection. Such a request is read-only and has no body, so it
+/// is safe to retry.
+pub(super) fn may_share(request: &Request<Body>) -> bool {
+    request.extensions().get::<AllowMultiplexing>().is_some()
         && request.method() == Method::GET
         && request.body().is_end_stream()
         && !request.headers().contains_key(UPGRADE)
-        && request.headers().keys().all(is_safe_header_name);
-    may_share.then(|| {
-        let mut head = Request::new(());
-        (*head.uri_mut(), *head.headers_mut()) = (request.uri().clone(), request.headers().clone());
-        head
-    })
+        && request.headers().keys().all(is_safe_header_name)
 }
 
 /// Whether a header name is safe to send on a shared connection. h2 accepts some names that Go's
@@ -104,7 +101,7 @@ impl Http2Pool {
         tls.alpn_protocols = vec![H2.into(), b"http/1.1".into()];
         let url = config.cluster_url.clone();
         Self {
-            tcp: tcp_connector(config),
+            tcp: tcp::connector(config, Some(USER_TIMEOUT)),
             tls: Arc::new(tls).into(),
             server_name,
             connect_timeout: connect_timeout(config),
@@ -132,12 +129,17 @@ impl Http2Pool {
 
     async fn connection_with_room(&self) -> Result<Connection, BoxError> {
         let mut connections = self.connections.get().lock().await;
-        connections.retain(Connection::is_usable);
-        if let Some(connection) = connections.iter().find(|connection| connection.has_room()) {
-            return Ok(connection.clone());
+        connections.retain(|entry| entry.get().is_some_and(|connection| connection.is_usable()));
+        if let Some(connection) = connections
+            .iter()
+            .filter_map(Expiring::get)
+            .find(|connection| connection.has_room())
+        {
+            return Ok(Connection::clone(&connection));
         }
+
         let connection = self.connect().await?;
-        connections.push(connection.clone());
+        connections.push(Expiring::new(Arc::new(connection.clone())));
         Ok(connection)
     }
 
@@ -253,8 +255,7 @@ mod tests {
     fn multiplexes_only_marked_plain_gets() {
         let watch = || Request::get("/api?watch=1").extension(AllowMultiplexing);
         let eligible_request = watch().header("impersonate-extra-example.com%2fid_2", "");
-        let head = replayable_head(&eligible_request.body(Body::empty()).unwrap());
-        assert_eq!(head.unwrap().uri(), "/api?watch=1");
+        assert!(may_share(&eligible_request.body(Body::empty()).unwrap()));
         for request in [
             Request::get("/api").body(Body::empty()),
             watch().method("POST").body(Body::empty()),
@@ -264,7 +265,7 @@ mod tests {
                 .header(HeaderName::from_lowercase(b"a\"b").unwrap(), "")
                 .body(Body::empty()),
         ] {
-            assert!(replayable_head(&request.unwrap()).is_none());
+            assert!(!may_share(&request.unwrap()));
         }
     }
 

@@ -23,6 +23,7 @@ use tower::util::rng::HasherRng;
 
 use super::{Store, WATCH_TIMEOUT};
 use crate::clock::Clock;
+use crate::kubernetes::api_server::Connections;
 
 /// A network link to the server. Clones share the link.
 #[derive(Clone, Default)]
@@ -244,6 +245,18 @@ fn failure_status(code: u16, reason: &str) -> (u16, Value) {
     (code, status)
 }
 
+impl Connections for FakeApiServer {
+    fn client(&self) -> Client {
+        self.client()
+    }
+
+    fn reconnect(&self) {}
+
+    fn separate_client(&self) -> Client {
+        self.client()
+    }
+}
+
 impl FakeApiServer {
     pub(crate) fn store(&self, revocations: &Arc<RevocationCache>, clock: Clock) -> Store {
         self.state().clock = Some(Arc::clone(&clock));
@@ -251,7 +264,7 @@ impl FakeApiServer {
         let jitter = HasherRng::with_hasher(BuildHasherDefault::<DefaultHasher>::new());
         Store {
             jitter: Mutex::new(Box::new(jitter)),
-            ..Store::with_client(self.client(), Arc::clone(revocations), clock)
+            ..Store::with_connections(Box::new(self.clone()), Arc::clone(revocations), clock)
         }
     }
 

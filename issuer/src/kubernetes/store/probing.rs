@@ -15,6 +15,8 @@ use crate::sync::lock;
 
 /// Also the delay of the first probe, because API servers cannot reach a pod that is not ready yet.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+/// The number of new connections that each probe tries.
+const PROBE_CONNECTIONS: usize = 8;
 
 type Observer = Box<dyn Fn(&ProbeResult) + Send + Sync>;
 
@@ -81,7 +83,7 @@ impl Store {
             )
             .await;
 
-            let result = webhook_probe::probe(&self.resource.client).await;
+            let result = webhook_probe::probe(&*self.connections, PROBE_CONNECTIONS).await;
             self.probes.record(&result);
             observer(&result);
 
@@ -91,7 +93,15 @@ impl Store {
                 self.mark_outdated(std::mem::take(&mut unconfirmed));
             }
 
-            for (read_at, object) in waiting {
+            for (read_at, mut object) in waiting {
+                // Another replica may have confirmed the revocation during the probe. The warning
+                // would then be lost in a conflict.
+                if result.proven_failure().is_some()
+                    && let Ok(current) = self.resource.api.get(&object.name).await
+                {
+                    object = RevocationObject::new(current);
+                }
+
                 if !has_passed && unconfirmed.len() < STATUS_QUEUE_SIZE {
                     unconfirmed.insert(object.name.clone());
                 }
@@ -106,7 +116,7 @@ mod tests {
     use std::sync::Arc;
 
     use gatepass_api::revocation::NOT_ASKED;
-    use gatepass_api::revocation::status::{STREAMS_CLOSED, Status};
+    use gatepass_api::revocation::status::{PROBE_FAILED, STREAMS_CLOSED, Status};
     use gatepass_core::policy::revocation::{Mode, RevocationCache};
     use gatepass_core::timestamp::Timestamp;
     use serde_json::json;
@@ -178,6 +188,27 @@ mod tests {
         fixture.open_port();
         sleep(PROBE_INTERVAL).await;
         assert!(fixture.status("early").await.is_enforced());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn warns_if_another_replica_confirms_during_a_failing_probe() {
+        let fixture = Fixture::start();
+        fixture.close_port();
+        let gate = Arc::clone(&fixture.api_server.state().create_gate);
+        let slow_probe = gate.lock().await;
+
+        let mut object = json!({"metadata": {"name": "r"}, "spec": {"target": {"user": "bob"}}});
+        fixture.api_server.state().insert("r", object.clone());
+        sleep(Duration::from_secs(1)).await;
+        object["status"] =
+            json!({"conditions": [{"type": "Accepted", "status": "True", "reason": "Checked"}]});
+        fixture.api_server.state().insert("r", object);
+        sleep(Duration::from_secs(1)).await;
+        drop(slow_probe);
+
+        let status = fixture.status("r").await;
+        assert!(status.is_enforced());
+        assert!(status.condition(PROBE_FAILED).is_some());
     }
 
     #[tokio::test(start_paused = true)]

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use gatepass_api::revocation::spread::ReportedAccount;
 use gatepass_api::revocation::status::{
-    ACCEPTED, ACCOUNTS_REVOKED, Account, Condition, MAX_ACCOUNTS, OTHER_SPELLINGS, STREAMS_CLOSED,
-    Status,
+    ACCEPTED, ACCOUNTS_REVOKED, Account, Condition, MAX_ACCOUNTS, OTHER_SPELLINGS, PROBE_FAILED,
+    STREAMS_CLOSED, Status,
 };
 use gatepass_api::revocation::{CHECKED, NOT_ASKED, Target, UNKNOWN_NAME};
 use gatepass_core::policy::revocation::{RevocationCache, ValidRevocation};
@@ -28,6 +28,8 @@ const STAGGER: Duration = Duration::from_secs(1);
 /// The maximum number of other spellings in a status. Together they must fit into one condition's
 /// message.
 const MAX_SPELLINGS: usize = 10;
+/// A failed probe is added only to revocations up to this age, so that it does not rewrite them all.
+const MAX_WARNING_AGE: Duration = Duration::from_mins(5);
 
 pub(super) struct Replica<'a> {
     pub(super) seen: &'a Seen,
@@ -80,6 +82,7 @@ impl Replica<'_> {
                 self.add_accounts(&mut draft, &revocation);
                 self.add_spellings(&mut draft, &revocation);
                 delay = self.accept(&mut draft, &revocation.spec().target);
+                self.add_probe_failure(&mut draft);
             }
             Err(problem) => {
                 let message = format!("The revocation is ignored: {problem}.");
@@ -161,6 +164,23 @@ impl Replica<'_> {
             return delay.max(STAGGER);
         }
         delay
+    }
+
+    /// Records a failure that a confirmation would hide. A probe that passes does not disprove it,
+    /// because that probe may have reached other API servers.
+    fn add_probe_failure(&self, draft: &mut Draft<'_>) {
+        let Some(failure) = self.probe.as_ref().and_then(ProbeResult::proven_failure) else {
+            return;
+        };
+        if draft.object.created_at.unwrap_or(self.now) < self.now - MAX_WARNING_AGE {
+            return;
+        }
+
+        let message = format!(
+            "The user may still have access through some API servers. A replica's latest test \
+             found that {failure}. {REMEDY}"
+        );
+        draft.set(PROBE_FAILED, true, NOT_ASKED, message);
     }
 
     fn add_spellings(&self, draft: &mut Draft<'_>, revocation: &ValidRevocation<'_>) {

@@ -6,6 +6,7 @@ use gatepass_core::token::ids::subject_id;
 use super::super::fake::merge_status;
 use super::super::seen::Sighting;
 use super::*;
+use crate::kubernetes::webhook_probe::ProbeFailure;
 
 const NOW: Timestamp = Timestamp::from_unix(1_790_000_000);
 const WEEK: i64 = 7 * 24 * 3600;
@@ -17,6 +18,7 @@ struct Fixture {
     replicas: [Seen; 2],
     is_enforcing: [bool; 2],
     is_direct: bool,
+    probes: [Option<ProbeResult>; 2],
     revocations: RevocationCache,
     has_old_crd: bool,
 }
@@ -46,6 +48,7 @@ impl Fixture {
             ],
             is_enforcing: [true; 2],
             is_direct: false,
+            probes: [None, None],
             revocations: RevocationCache::new(Mode::BestEffort),
             has_old_crd: false,
         }
@@ -86,7 +89,7 @@ impl Fixture {
             seen: &self.replicas[replica],
             is_enforcing: self.is_enforcing[replica],
             is_direct: self.is_direct,
-            probe: None,
+            probe: self.probes[replica].clone(),
             revocations: &self.revocations,
             now: NOW,
         };
@@ -165,6 +168,29 @@ fn one_replica_may_know_and_another_enforce() {
     assert_eq!(fixture.settle().reason(), NOT_ASKED);
     fixture.is_enforcing[1] = true;
     assert_eq!(fixture.verdict(), Verdict::Revoked);
+}
+
+#[test]
+fn confirmation_does_not_hide_a_failed_probe() {
+    for failing_replica in 0..2 {
+        let mut fixture = Fixture::block("bob");
+        fixture.probes[failing_replica] =
+            Some(ProbeResult::Failed(ProbeFailure::NotCalled("gatepass")));
+
+        let status = fixture.settle();
+        assert!(status.is_enforced());
+        assert!(status.condition(PROBE_FAILED).is_some());
+    }
+}
+
+#[test]
+fn failed_probe_leaves_old_revocations_alone() {
+    let mut fixture = Fixture::block("bob");
+    fixture.object["metadata"]["creationTimestamp"] = NOW.add_seconds(-3600).to_rfc3339().into();
+    fixture.settle();
+
+    fixture.probes[0] = Some(ProbeResult::Failed(ProbeFailure::NotCalled("gatepass")));
+    assert!(fixture.update(0).is_none());
 }
 
 #[test]

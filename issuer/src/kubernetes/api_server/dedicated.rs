@@ -1,0 +1,134 @@
+//! HTTP/1.1 connections, each of which carries one request at a time.
+
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{Request, Uri};
+use futures_util::TryFutureExt as _;
+use futures_util::future::BoxFuture;
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
+use hyper_timeout::TimeoutConnector;
+use hyper_util::client::legacy::{Builder, Client, ResponseFuture};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use kube::Config;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio::time::timeout;
+use tower::{BoxError, Service, ServiceExt as _};
+
+use super::expiring::Expiring;
+use super::tcp::{self, TcpConnector};
+use crate::sync::lock;
+use crate::workers::PerWorker;
+
+/// Shorter than the API server's idle timeout of 90 seconds, because a request sent on a closing
+/// connection can be lost.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The maximum number of response bytes buffered for a slow reader. The response headers must fit.
+pub(super) const MAX_BUFFER_LEN: usize = 64 * 1024;
+/// Maximum number of response headers. The API server sends one header per warning. It limits the
+/// total length of the warnings to 4,096 characters, but not their number.
+const MAX_HEADERS: usize = 2000;
+
+pub(super) struct Http1Pool {
+    connector: Connector,
+    /// hyper cannot limit a connection's age, so each client is replaced with all its connections.
+    clients: PerWorker<Mutex<Option<Expiring<Http1Client>>>>,
+    unpooled_client: Http1Client,
+}
+
+type Http1Client = Client<Connector, Body>;
+type TlsConnector = HttpsConnector<TimeoutConnector<TcpConnector>>;
+
+/// A client clones its connector for every request, so that must be cheap.
+#[derive(Clone)]
+struct Connector {
+    tls: Arc<TlsConnector>,
+    timeout: Duration,
+}
+
+impl Http1Pool {
+    pub(super) fn new(
+        config: &Config,
+        tls: &ClientConfig,
+        name: &ServerName<'static>,
+        user_timeout: Duration,
+    ) -> Self {
+        let connector = |user_timeout| {
+            // Below TLS, the read timeout also ends a handshake with a frozen server.
+            let mut tcp = TimeoutConnector::new(tcp::connector(config, user_timeout));
+            tcp.set_read_timeout(config.read_timeout);
+            // Restart the read timeout for each request. Otherwise, the time that a pooled
+            // connection was idle would count toward it.
+            tcp.set_reset_reader_on_write(true);
+
+            let tls = HttpsConnectorBuilder::new()
+                .with_tls_config(tls.clone())
+                .https_or_http()
+                .with_server_name_resolver(FixedServerNameResolver::new(name.clone()))
+                .enable_http1()
+                .wrap_connector(tcp);
+            Connector {
+                tls: Arc::new(tls),
+                timeout: config.connect_timeout.unwrap_or(Duration::MAX),
+            }
+        };
+
+        Self {
+            connector: connector(Some(user_timeout)),
+            clients: PerWorker::new(Mutex::default),
+            unpooled_client: client_builder()
+                .pool_max_idle_per_host(0)
+                .build(connector(None)),
+        }
+    }
+
+    pub(super) fn send(&self, request: Request<Body>) -> ResponseFuture {
+        let mut slot = lock(self.clients.get());
+        if let Some(client) = slot.as_ref().and_then(Expiring::get) {
+            return client.request(request);
+        }
+
+        let client = client_builder().build(self.connector.clone());
+        let response = client.request(request);
+        *slot = Some(Expiring::new(Arc::new(client)));
+        response
+    }
+
+    /// The connection is not reused, and has no `TCP_USER_TIMEOUT`.
+    pub(super) fn send_on_new_connection(&self, request: Request<Body>) -> ResponseFuture {
+        self.unpooled_client.request(request)
+    }
+
+    /// Stops reusing the connections of the calling worker, or else of the main runtime.
+    pub(super) fn reconnect(&self) {
+        *lock(self.clients.get()) = None;
+    }
+}
+
+fn client_builder() -> Builder {
+    let mut builder = Client::builder(TokioExecutor::new());
+    builder
+        .pool_timer(TokioTimer::new())
+        .pool_idle_timeout(IDLE_TIMEOUT)
+        .http1_max_buf_size(MAX_BUFFER_LEN)
+        .http1_max_headers(MAX_HEADERS);
+    builder
+}
+
+impl Service<Uri> for Connector {
+    type Response = <TlsConnector as Service<Uri>>::Response;
+    type Error = BoxError;
+    type Future = BoxFuture<'static, Result<Self::Response, BoxError>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, url: Uri) -> Self::Future {
+        let connection = timeout(self.timeout, TlsConnector::clone(&self.tls).oneshot(url));
+        Box::pin(connection.unwrap_or_else(|elapsed| Err(elapsed.into())))
+    }
+}

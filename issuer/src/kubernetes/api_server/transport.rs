@@ -1,0 +1,131 @@
+//! Chooses the connection for each request, and repeats a read that a frozen server has received.
+//!
+//! There is no general deadline, because a slow request cannot be told from a lost one.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody as _};
+use axum::http::header::UPGRADE;
+use axum::http::{Method, Request, Response};
+use futures_util::future::{Either, select_ok};
+use gatepass_core::policy::request_info::{DecodedPath, RequestInfo};
+use hyper_util::client::legacy::ResponseFuture;
+use kube::Config;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio::time::timeout;
+use tower::BoxError;
+
+use super::dedicated::Http1Pool;
+use super::multiplex::{self, Http2Pool};
+use super::tcp::USER_TIMEOUT;
+
+/// How long a read waits for response headers before it is sent once more. By default, a working
+/// API server responds within 60 seconds, if only with a timeout.
+const REPEAT_DELAY: Duration = Duration::from_secs(75);
+/// A body of this many bytes fits into the peer's socket buffer, even if nothing reads it.
+const SMALL_BODY_LEN: u64 = 16 * 1024;
+
+type Outcome = Result<Response<Body>, BoxError>;
+
+pub(super) struct Transport {
+    pub(super) http1: Http1Pool,
+    http2: Http2Pool,
+    /// The path of the API server's URL, which precedes that of every request.
+    base_path: String,
+}
+
+impl Transport {
+    pub(super) fn new(config: &Config, tls: &ClientConfig, name: &ServerName<'static>) -> Self {
+        Self {
+            http1: Http1Pool::new(config, tls, name, USER_TIMEOUT),
+            http2: Http2Pool::new(config, tls.clone(), name.clone()),
+            base_path: config.cluster_url.path().trim_end_matches('/').to_owned(),
+        }
+    }
+
+    pub(super) async fn send(&self, request: Request<Body>) -> Outcome {
+        if self.pod_may_stop_reading(&request) {
+            return receive(self.http1.send_on_new_connection(request)).await;
+        }
+
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+        if !is_read || !request.body().is_end_stream() {
+            return receive(self.http1.send(request)).await;
+        }
+
+        let head = copy_head(&request);
+        let mut first = pin!(if multiplex::may_share(&request) {
+            // Box the future, or that of every request would include kilobytes of handshake state.
+            Either::Left(Box::pin(self.send_shared(request)))
+        } else {
+            Either::Right(receive(self.http1.send(request)))
+        });
+        if let Ok(outcome) = timeout(REPEAT_DELAY, &mut first).await {
+            return outcome;
+        }
+        if self.has_no_deadline(&head) {
+            return first.await;
+        }
+
+        tracing::warn!(
+            "the API server has not responded to a read; repeating it on a new connection"
+        );
+        let second = self
+            .http1
+            .send_on_new_connection(head.map(|()| Body::empty()));
+        let second = pin!(receive(second));
+        let (response, _) = select_ok([Either::Left(first), Either::Right(second)]).await?;
+        Ok(response)
+    }
+
+    async fn send_shared(&self, request: Request<Body>) -> Outcome {
+        if let Some(response) = self.http2.send(copy_head(&request)).await {
+            return Ok(response);
+        }
+
+        // A pooled connection may lead to the server that has just failed, and nothing would end a
+        // watch there.
+        if self.has_no_deadline(&request) {
+            return receive(self.http1.send_on_new_connection(request)).await;
+        }
+        receive(self.http1.send(request)).await
+    }
+
+    /// Whether this is a shell or an upload, which the `TCP_USER_TIMEOUT` of a pooled connection
+    /// would close while its pod is busy.
+    fn pod_may_stop_reading(&self, request: &Request<Body>) -> bool {
+        if request.headers().contains_key(UPGRADE) {
+            return true;
+        }
+
+        let body = request.body();
+        let is_small =
+            body.is_end_stream() || matches!(body.size_hint().upper(), Some(..=SMALL_BODY_LEN));
+        !is_small && self.has_no_deadline(request)
+    }
+
+    fn has_no_deadline<B>(&self, request: &Request<B>) -> bool {
+        let url = request.uri();
+        let path = url.path().strip_prefix(&self.base_path);
+        let path = DecodedPath::new(path.unwrap_or(url.path()));
+        let query = url.query().unwrap_or_default();
+        RequestInfo::parse(request.method().as_str(), &path, query).has_no_deadline()
+    }
+}
+
+async fn receive(response: ResponseFuture) -> Outcome {
+    Ok(response.await?.map(Body::new))
+}
+
+fn copy_head(request: &Request<Body>) -> Request<()> {
+    let mut head = Request::new(());
+    *head.method_mut() = request.method().clone();
+    *head.uri_mut() = request.uri().clone();
+    *head.headers_mut() = request.headers().clone();
+    head
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,311 @@
+use std::sync::Arc;
+
+use axum::http::request::Builder;
+use futures_util::{StreamExt as _, stream};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::{Instant, advance};
+use tokio_rustls::TlsAcceptor;
+
+use super::super::{AllowMultiplexing, anonymous_config, client, server_name, tls_config};
+use super::*;
+
+const PODS: &str = "/api/v1/namespaces/a/pods";
+
+/// A transport, and a server whose responses the test writes.
+struct Fixture {
+    transport: Arc<Transport>,
+    url: String,
+    arrivals: mpsc::UnboundedReceiver<Arrival>,
+    closed_connections: mpsc::UnboundedReceiver<usize>,
+    _clock_guard: std::sync::mpsc::Sender<()>,
+}
+
+struct Arrival {
+    /// Connections are numbered from 0.
+    connection: usize,
+    request: Request<Incoming>,
+    responder: oneshot::Sender<Response<Body>>,
+}
+
+impl Arrival {
+    fn respond(self, body: impl Into<Body>) {
+        self.responder.send(Response::new(body.into())).unwrap();
+    }
+}
+
+fn acceptor_and_ca() -> (TlsAcceptor, String) {
+    drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
+    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let key = identity.signing_key.serialize_der().try_into().unwrap();
+
+    let tls = rustls::ServerConfig::builder().with_no_client_auth();
+    let mut tls = tls
+        .with_single_cert(vec![identity.cert.der().clone()], key)
+        .unwrap();
+    tls.alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
+    (Arc::new(tls).into(), identity.cert.pem())
+}
+
+async fn serve(
+    listener: TcpListener,
+    tls: TlsAcceptor,
+    arrivals: mpsc::UnboundedSender<Arrival>,
+    closed: mpsc::UnboundedSender<usize>,
+) {
+    for connection in 0.. {
+        let (tcp, _) = listener.accept().await.unwrap();
+        let io = TokioIo::new(tls.accept(tcp).await.unwrap());
+
+        let (arrivals, closed) = (arrivals.clone(), closed.clone());
+        let service = service_fn(move |request| {
+            let (responder, response) = oneshot::channel();
+            drop(arrivals.send(Arrival {
+                connection,
+                request,
+                responder,
+            }));
+            response
+        });
+        tokio::spawn(async move {
+            let server = auto::Builder::new(TokioExecutor::new());
+            drop(server.serve_connection_with_upgrades(io, service).await);
+            closed.send(connection)
+        });
+    }
+}
+
+async fn unless_hung<T>(future: impl Future<Output = T>) -> T {
+    timeout(Duration::from_secs(180), future).await.unwrap()
+}
+
+async fn text(call: JoinHandle<Outcome>) -> axum::body::Bytes {
+    let response = unless_hung(call).await.unwrap().unwrap();
+    axum::body::to_bytes(response.into_body(), 100)
+        .await
+        .unwrap()
+}
+
+impl Fixture {
+    async fn start(user_timeout: Duration) -> Self {
+        let (acceptor, ca) = acceptor_and_ca();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("https://{}/prefix", listener.local_addr().unwrap());
+        let (arrival_sender, arrivals) = mpsc::unbounded_channel();
+        let (closed_sender, closed_connections) = mpsc::unbounded_channel();
+        tokio::spawn(serve(listener, acceptor, arrival_sender, closed_sender));
+
+        let config = anonymous_config(&url, Some(&ca)).unwrap();
+        let (tls, name) = (tls_config(&config).unwrap(), server_name(&config).unwrap());
+        let transport = Arc::new(Transport {
+            http1: Http1Pool::new(&config, &tls, &name, user_timeout),
+            ..Transport::new(&config, &tls, &name)
+        });
+
+        // While a blocking task runs, a paused clock does not skip ahead during network waits.
+        let (_clock_guard, released) = std::sync::mpsc::channel();
+        spawn_blocking(move || released.recv_timeout(Duration::from_secs(60)));
+
+        Self {
+            transport,
+            url,
+            arrivals,
+            closed_connections,
+            _clock_guard,
+        }
+    }
+
+    fn get(&self, path: &str) -> Builder {
+        Request::get(format!("{}{path}", self.url))
+    }
+
+    async fn arrival(&mut self) -> Arrival {
+        unless_hung(self.arrivals.recv()).await.unwrap()
+    }
+
+    async fn send(
+        &mut self,
+        request: Builder,
+        body: impl Into<Body>,
+    ) -> (JoinHandle<Outcome>, Arrival) {
+        let request = request.body(body.into()).unwrap();
+        let transport = Arc::clone(&self.transport);
+        let call = tokio::spawn(async move { transport.send(request).await });
+        (call, self.arrival().await)
+    }
+
+    /// Completes a request, and returns the number of its connection.
+    async fn connection_of(&mut self, request: Builder) -> usize {
+        let (call, arrival) = self.send(request, ()).await;
+        let connection = arrival.connection;
+        arrival.respond(());
+        text(call).await;
+        connection
+    }
+}
+
+/// Moves the clock, and runs the tasks whose timers are then due.
+async fn pass(seconds: u64) {
+    advance(Duration::from_secs(seconds)).await;
+    tokio::task::yield_now().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn busy_connections_are_replaced_after_a_minute() {
+    let mut fixture = Fixture::start(USER_TIMEOUT).await;
+
+    for expected in [(0, 1), (0, 1), (0, 1), (2, 3), (2, 3)] {
+        let dedicated = fixture.connection_of(fixture.get(PODS)).await;
+        let shared = fixture.get(PODS).extension(AllowMultiplexing);
+        assert_eq!((dedicated, fixture.connection_of(shared).await), expected);
+        pass(21).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_connection_closes_with_its_last_response() {
+    let mut fixture = Fixture::start(USER_TIMEOUT).await;
+
+    for request in [
+        fixture.get(PODS),
+        fixture.get(PODS).extension(AllowMultiplexing),
+    ] {
+        let (call, arrival) = fixture.send(request, ()).await;
+        let connection = arrival.connection;
+        let (last_chunk, chunk) = oneshot::channel::<&str>();
+        arrival.respond(Body::from_stream(stream::once(chunk)));
+        let mut body = call.await.unwrap().unwrap().into_body().into_data_stream();
+
+        pass(61).await;
+        last_chunk.send("event").unwrap();
+        assert_eq!(body.next().await.unwrap().unwrap(), "event");
+        assert!(body.next().await.is_none());
+        drop(body);
+
+        let ended_at = Instant::now();
+        assert_eq!(
+            unless_hung(fixture.closed_connections.recv()).await,
+            Some(connection)
+        );
+        assert_eq!(ended_at.elapsed(), Duration::ZERO);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reconnect_discards_idle_connections() {
+    let mut fixture = Fixture::start(USER_TIMEOUT).await;
+    assert_eq!(fixture.connection_of(fixture.get(PODS)).await, 0);
+
+    fixture.transport.http1.reconnect();
+    assert_eq!(fixture.connection_of(fixture.get(PODS)).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeats_a_read_as_the_same_user_on_a_new_connection() {
+    let mut fixture = Fixture::start(USER_TIMEOUT).await;
+    let request = fixture.get(PODS).header("impersonate-user", "alice");
+    let (call, first) = fixture.send(request, ()).await;
+
+    pass(74).await;
+    assert_eq!(fixture.connection_of(fixture.get(PODS)).await, 1);
+    pass(2).await;
+
+    let second = fixture.arrival().await;
+    assert_eq!(second.connection, 2);
+    assert_eq!(second.request.uri(), first.request.uri());
+    assert_eq!(second.request.headers(), first.request.headers());
+    second.respond("second");
+    assert_eq!(text(call).await, "second");
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_read_outlasts_a_failed_repetition() {
+    let mut fixture = Fixture::start(USER_TIMEOUT).await;
+    let (call, first) = fixture.send(fixture.get(PODS), ()).await;
+
+    pass(76).await;
+    drop(fixture.arrival().await);
+    assert_eq!(fixture.closed_connections.recv().await, Some(1));
+
+    pass(3600).await;
+    first.respond("first");
+    assert_eq!(text(call).await, "first");
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_and_long_running_requests_are_neither_repeated_nor_cut() {
+    let mut fixture = Fixture::start(USER_TIMEOUT).await;
+    let mut requests = vec![
+        fixture.get(PODS).header(UPGRADE, "websocket"),
+        fixture.get("/debug/pprof/profile"),
+        fixture.get("/api/v1/proxy/nodes/a"),
+        fixture.get("/api/v1/pods?watch=1"),
+    ];
+    for method in ["POST", "PUT", "PATCH", "DELETE"] {
+        requests.push(fixture.get(PODS).method(method));
+    }
+    for subresource in ["attach", "exec", "log", "portforward", "%70roxy/page"] {
+        requests.push(fixture.get(&format!("{PODS}/b/{subresource}")));
+    }
+
+    for request in requests {
+        let (call, arrival) = fixture.send(request, ()).await;
+        pass(3600).await;
+
+        // A repetition would arrive before this request.
+        let (_, next) = fixture.send(fixture.get("/next").method("PUT"), ()).await;
+        assert_eq!(next.request.uri(), "/prefix/next");
+        arrival.respond("late");
+        assert_eq!(text(call).await, "late");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn only_shells_and_uploads_outlast_the_user_timeout() {
+    let mut fixture = Fixture::start(Duration::from_secs(1)).await;
+    let endless = || Body::from_stream(stream::repeat_with(|| std::io::Result::Ok(vec![0; 65536])));
+
+    let exec = fixture
+        .get(&format!("{PODS}/b/exec"))
+        .header(UPGRADE, "SPDY/3.1");
+    let (call, arrival) = fixture.send(exec, ()).await;
+    let switch = Response::builder().status(101).body(Body::empty());
+    arrival.responder.send(switch.unwrap()).unwrap();
+    let _unread_input = hyper::upgrade::on(arrival.request).await.unwrap();
+    let input = hyper::upgrade::on(call.await.unwrap().unwrap()).await;
+    let mut input = TokioIo::new(input.unwrap());
+    let shell =
+        tokio::spawn(async move { tokio::io::copy(&mut tokio::io::repeat(0), &mut input).await });
+
+    let proxy = fixture.get(&format!("{PODS}/b/proxy")).method("POST");
+    let (upload, _unread_upload) = fixture.send(proxy, endless()).await;
+
+    // Two timeouts in a row take longer than one of the shell or the upload would.
+    for _ in 0..2 {
+        let (write, _unread) = fixture
+            .send(fixture.get(PODS).method("POST"), endless())
+            .await;
+        assert!(unless_hung(write).await.unwrap().is_err());
+    }
+    assert!(!shell.is_finished());
+    assert!(!upload.is_finished());
+}
+
+#[tokio::test]
+async fn read_timeout_ends_a_handshake_with_a_frozen_server() {
+    let (_, ca) = acceptor_and_ca();
+    let frozen = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://{}", frozen.local_addr().unwrap());
+    let mut config = anonymous_config(&url, Some(&ca)).unwrap();
+    config.connect_timeout = None;
+    config.read_timeout = Some(Duration::from_millis(50));
+
+    let client = client(&config).unwrap();
+    assert!(unless_hung(client.apiserver_version()).await.is_err());
+}
