@@ -192,6 +192,9 @@ fn confirm(
         Verdict::Unconfirmed(why) => return Err(RevocationError::Unconfirmed { why, names }.into()),
         Verdict::Refused(why) => return Err(RevocationError::Refused(why).into()),
     };
+    if let Some(warning) = report.enforcement_warning {
+        ui.say(&format!("WARNING: {}", Escaped(warning)));
+    }
     match not_seen {
         Some(error) if command.require_known => return Err(error.into()),
         Some(warning) => ui.say(&format!("WARNING: {}", with_hint(&warning, warning.hint()))),

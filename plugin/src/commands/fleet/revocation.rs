@@ -286,6 +286,9 @@ fn reply(revocations: &[Revocation], report: Report) -> Reply<AffectedRevocation
         AccountReport::Warning(_) => {}
     }
     notes.extend(report.open_streams);
+    if let Some(warning) = report.enforcement_warning {
+        notes.insert(0, format!("WARNING: {warning}"));
+    }
 
     let (outcome, notes) = match report.verdict {
         Verdict::Revoked => (Outcome::Revoked, notes),
@@ -506,6 +509,7 @@ mod tests {
             let conditions = json!([
                 {"type": "Accepted", "reason": reason},
                 {"type": "StreamsClosed", "message": "not closed"},
+                {"type": "ProbeFailed", "message": "one replica disagrees"},
             ]);
             let status = serde_json::from_value(json!({"conditions": conditions})).unwrap();
             let reply = reply(
@@ -513,7 +517,8 @@ mod tests {
                 Report::new(&revocations(), &[status], &[], false),
             );
             assert_eq!(reply.outcome, Outcome::Revoked);
-            assert!(reply.message.unwrap().ends_with("not closed"));
+            let message = reply.message.unwrap();
+            assert!(message.ends_with("not closed") && message.contains("one replica disagrees"));
         }
     }
 
