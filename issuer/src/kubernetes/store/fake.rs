@@ -40,6 +40,8 @@ pub(crate) struct FakeState {
     /// The resource version of the last write.
     pub(crate) version: u64,
     pub(crate) requests: Vec<String>,
+    /// How often a client has discarded its connections.
+    pub(crate) reconnects: usize,
     /// Watch events, each with its resource version.
     events: Vec<(u64, Bytes)>,
     new_event: watch::Sender<()>,
@@ -250,7 +252,9 @@ impl Connections for FakeApiServer {
         self.client()
     }
 
-    fn reconnect(&self) {}
+    fn reconnect(&self) {
+        self.state().reconnects += 1;
+    }
 
     fn separate_client(&self) -> Client {
         self.client()

@@ -123,6 +123,21 @@ async fn cache_stays_fresh_without_events() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn reconnects_after_a_failed_read_or_watch() {
+    for fails_watches in [false, true] {
+        let fixture = Fixture::new();
+        tokio::spawn(Arc::clone(&fixture.store).watch_forever());
+        fixture.advance_clocks(10).await;
+        assert_eq!(fixture.api_server.state().reconnects, 0);
+
+        fixture.api_server.state().interrupts_watches = fails_watches;
+        fixture.api_server.state().broken = !fails_watches;
+        fixture.advance_clocks(5).await;
+        assert!(fixture.api_server.state().reconnects > 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn cache_goes_stale_without_etcd() {
     let fixture = Fixture::new();
     fixture.insert("r", json!({"target": {"user": "a"}}));
