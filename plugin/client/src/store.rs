@@ -74,6 +74,10 @@ trait Backend: Debug + Send + Sync {
     fn set(&self, key: &str, secret: &[u8], attributes: &Attributes) -> Result<(), StoreError>;
     /// Deletes a secret and returns whether it existed.
     fn delete(&self, key: &str) -> Result<bool, StoreError>;
+    /// Deletes what interrupted calls of [`Self::set`] have left behind.
+    fn delete_unfinished(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
     /// The keys of all secrets that Gatepass has stored in this backend.
     fn keys(&self) -> Result<Vec<String>, StoreError>;
 }
@@ -305,6 +309,13 @@ impl Store {
             Some(error) if is_session && !was_deleted => Err(error),
             _ => Ok(was_deleted),
         }
+    }
+
+    /// Deletes the secrets that killed processes were writing. They belong to no entry, so
+    /// [`Store::delete`] does not find them.
+    pub fn delete_unfinished(&self) -> Result<(), StoreError> {
+        let mut backends = self.persistent.iter().chain(&self.volatile);
+        backends.try_for_each(|backend| backend.delete_unfinished())
     }
 
     /// Lists the sessions of this home directory.

@@ -218,6 +218,10 @@ impl<B: Backend> Backend for Encrypted<B> {
         self.backend.delete(name)
     }
 
+    fn delete_unfinished(&self) -> Result<(), StoreError> {
+        self.backend.delete_unfinished()
+    }
+
     fn keys(&self) -> Result<Vec<String>, StoreError> {
         self.backend.keys()
     }

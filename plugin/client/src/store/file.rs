@@ -82,16 +82,20 @@ impl Backend for Files {
             delete_stale_temp_files(&self.dir, file.as_file());
             persist(file, &path)
         };
-        write().map_err(|error| io_error(&path, &error))
+        let written = match write() {
+            // A concurrent logout of another session has deleted the temporary file.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => write(),
+            written => written,
+        };
+        written.map_err(|error| io_error(&path, &error))
     }
 
     fn delete(&self, key: &str) -> Result<bool, StoreError> {
-        let path = self.path(key);
-        match fs::remove_file(&path) {
-            Ok(()) => Ok(true),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(io_error(&path, &error)),
-        }
+        delete_file(&self.path(key))
+    }
+
+    fn delete_unfinished(&self) -> Result<(), StoreError> {
+        temp_files(&self.dir).try_for_each(|file| delete_file(&file.path()).map(drop))
     }
 
     fn keys(&self) -> Result<Vec<String>, StoreError> {
@@ -161,6 +165,20 @@ fn read_private(path: &Path) -> Result<Option<Secret>, StoreError> {
     Ok(Some(content))
 }
 
+/// Deletes a file and returns whether it existed.
+fn delete_file(path: &Path) -> Result<bool, StoreError> {
+    match fs::remove_file(path) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(io_error(path, &error)),
+    }
+}
+
+fn temp_files(dir: &Path) -> impl Iterator<Item = fs::DirEntry> {
+    let files = fs::read_dir(dir).into_iter().flatten().flatten();
+    files.filter(|file| file.file_name().to_string_lossy().starts_with(TEMP_PREFIX))
+}
+
 /// Deletes temporary files that crashed writers left behind. Their age is measured against the
 /// modification time of `just_written`, because the file system's clock may differ from the system
 /// clock.
@@ -170,10 +188,9 @@ fn delete_stale_temp_files(dir: &Path, just_written: &File) {
         |metadata: io::Result<fs::Metadata>| metadata.and_then(|metadata| metadata.modified()).ok();
     let now = modified_at(just_written.metadata());
 
-    for file in fs::read_dir(dir).into_iter().flatten().flatten() {
-        let is_temporary = file.file_name().to_string_lossy().starts_with(TEMP_PREFIX);
+    for file in temp_files(dir) {
         let age = || now?.duration_since(modified_at(file.metadata())?).ok();
-        if is_temporary && age().is_some_and(|age| age > MAX_AGE) {
+        if age().is_some_and(|age| age > MAX_AGE) {
             // Another process may have deleted it already. If it stays, the next write tries again.
             let _ = fs::remove_file(file.path());
         }

@@ -29,6 +29,10 @@ impl Backend for InMemory {
         memory_dir::dir(false).map_or(Ok(false), |dir| Files::new(dir).delete(key))
     }
 
+    fn delete_unfinished(&self) -> Result<(), StoreError> {
+        memory_dir::dir(false).map_or(Ok(()), |dir| Files::new(dir).delete_unfinished())
+    }
+
     fn keys(&self) -> Result<Vec<String>, StoreError> {
         memory_dir::dir(false).map_or(Ok(Vec::new()), |dir| Files::new(dir).keys())
     }

@@ -72,6 +72,39 @@ fn recovers_from_crashed_writer() {
 }
 
 #[test]
+fn deletes_unfinished_files_but_no_entries() {
+    let (home, entry) = temp_entry();
+    entry.set_secret(b"kept").unwrap();
+    let unfinished = entry.store.dir.join(".unfinished-killed");
+    fs::write(&unfinished, b"half a secr").unwrap();
+
+    let store = crate::store::Store::files(home.path());
+    store.delete_unfinished().unwrap();
+
+    assert!(!unfinished.exists());
+    assert_eq!(entry.get_secret().unwrap().unwrap(), b"kept");
+}
+
+#[cfg(unix)]
+#[test]
+fn write_survives_deletion_of_its_unfinished_file() {
+    let (_home, entry) = temp_entry();
+    let secret = vec![7; 512 * 1024];
+
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| entry.set_secret(&secret).unwrap());
+        while !writer.is_finished() {
+            if let Some(file) = temp_files(&entry.store.dir).next() {
+                delete_file(&file.path()).unwrap();
+                break;
+            }
+        }
+    });
+
+    assert_eq!(entry.get_secret(), Ok(Some(secret)));
+}
+
+#[test]
 fn concurrent_writes_are_atomic() {
     let (_home, entry) = temp_entry();
     let secrets: Vec<_> = (0..8_u8).map(|byte| vec![byte; 8 * 1024]).collect();
