@@ -20,6 +20,7 @@ use gatepass_api::ClusterInfo;
 use gatepass_api::gateway::{BearerTokens, Discovery};
 use gatepass_client::auth::context::AuthContext;
 use gatepass_client::auth::login;
+use gatepass_client::config::ca_bundle::same_cas;
 use gatepass_client::config::settings::Environment;
 use gatepass_client::config::trusted_issuers::{self, TrustedIssuer};
 use gatepass_client::error::Error;
@@ -94,10 +95,6 @@ async fn contact_issuer(
     ctx: &AuthContext<'_>,
     old_pins: Option<&TrustedIssuer>,
 ) -> Result<(TrustedIssuer, Discovery), Error> {
-    if command.system_ca && ctx.settings.issuer_ca.is_some() {
-        return Err(SetupError::PrivateCaConfigured(ctx.issuer.clone()).into());
-    }
-
     let pinned_ca = old_pins.and_then(|pins| pins.certificate_authority.clone());
     let ca = match &command.ca_hash {
         Some(hash) => {
@@ -107,7 +104,9 @@ async fn contact_issuer(
         None if command.system_ca => None,
         None => ctx.settings.issuer_ca.clone().or(pinned_ca.clone()),
     };
-    let unknown_ca = if ca.is_some() && ca == pinned_ca {
+    ca::check_configured(ctx.issuer, ctx.settings.issuer_ca.as_deref(), ca.as_deref())?;
+
+    let unknown_ca = if ca.is_some() && same_cas(ca.as_deref(), pinned_ca.as_deref()) {
         SetupError::CaChanged(ctx.issuer.clone())
     } else {
         SetupError::UnknownCa(ctx.issuer.clone())

@@ -6,10 +6,25 @@ use std::iter::once;
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use gatepass_api::{ClusterInfo, path};
 use gatepass_client::clients::issuer::IssuerError;
+use gatepass_client::config::ca_bundle::same_cas;
 use gatepass_client::config::settings::{IssuerUrl, normalize_certificates};
 use gatepass_client::http;
 use pem::Pem;
 use x509_parser::parse_x509_certificate;
+
+use super::SetupError;
+
+/// Fails if the settings name other CAs than the new pin, because logins would then be refused.
+pub(super) fn check_configured(
+    issuer: &IssuerUrl,
+    configured: Option<&str>,
+    new_pin: Option<&str>,
+) -> Result<(), SetupError> {
+    if configured.is_some() && !same_cas(configured, new_pin) {
+        return Err(SetupError::OtherCaConfigured(issuer.clone()));
+    }
+    Ok(())
+}
 
 /// Returns the CA certificates that this hash covers, or `None` if the issuer sends none. The rest
 /// of the response is ignored, because it may come from an attacker.

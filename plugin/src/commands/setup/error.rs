@@ -22,9 +22,8 @@ pub enum SetupError {
     CaChanged(IssuerUrl),
     #[error("the CA of {0} does not match --ca-hash; nothing was written")]
     CaHashMismatch(IssuerUrl),
-    /// The setting would contradict the new pin, so every renewal would fail.
-    #[error("--system-ca conflicts with the CA in your settings for {0}; nothing was written")]
-    PrivateCaConfigured(IssuerUrl),
+    #[error("the new CA conflicts with the CA in your settings for {0}; nothing was written")]
+    OtherCaConfigured(IssuerUrl),
     /// The issuer's configuration lacks the API server's address.
     #[error(
         "the issuer {0} does not publish the address of the cluster's API server; nothing was \
@@ -66,7 +65,7 @@ impl CommandError for SetupError {
                 "ask your platform team for the current setup command; if it has the same \
                  --ca-hash, tell them that an attacker may be impersonating the issuer"
             }
-            Self::PrivateCaConfigured(_) => {
+            Self::OtherCaConfigured(_) => {
                 "remove the issuer's certificateAuthority from the plugin's config.yaml, unset \
                  GATEPASS_ISSUER_CA, then run the command again"
             }

@@ -184,19 +184,19 @@ async fn contact_issuer(
     idp: Option<String>,
     old_pins: Option<&TrustedIssuer>,
 ) -> Result<ContactedIssuer, Error> {
+    let settings = ctx.settings.file.issuer_settings(ctx.issuer);
+    let ca_file = settings.and_then(|settings| settings.certificate_authority.clone());
+    let configured_ca = ca_file.map(read_pem).transpose()?;
+
     // If the entry has no `caHash`, do not use the pinned CA, because the issuer may have moved to
     // a public CA.
     let ca = match &entry.ca_hash {
         Some(hash) => {
             Some((ca::fetch_by_hash(ctx.issuer, hash).await?).ok_or(ClusterError::CaHashMismatch)?)
         }
-        None => {
-            let issuer_settings = ctx.settings.file.issuer_settings(ctx.issuer);
-            let path = issuer_settings
-                .and_then(|issuer_settings| issuer_settings.certificate_authority.clone());
-            path.map(read_pem).transpose()?
-        }
+        None => configured_ca.clone(),
     };
+    ca::check_configured(ctx.issuer, configured_ca.as_deref(), ca.as_deref())?;
 
     let unknown_ca = ClusterError::UnknownCa.into();
     let (issuer, discovery) = proxy::propose_pins(ctx, ca, idp, old_pins, unknown_ca).await?;

@@ -264,6 +264,19 @@ async fn warns_about_changed_ca_before_prompt() {
 }
 
 #[tokio::test]
+async fn hash_must_agree_with_ca_in_settings() {
+    let (issuer, command) = issuer_and_args(2, |_| {});
+    let mut machine = Machine::new(&issuer);
+    machine.home.settings.issuer_ca = Some(issuer.ca.clone());
+    machine.setup(&command).await.unwrap();
+
+    machine.home.settings.issuer_ca = Some("another CA".into());
+    let error = machine.setup_error(&command).await;
+
+    assert!(error.contains("the CA in your settings"), "{error}");
+}
+
+#[tokio::test]
 async fn changed_client_id_needs_a_prompt() {
     let (issuer, mut command) = issuer_and_args(2, |_| {});
     let machine = Machine::new(&issuer);

@@ -9,6 +9,7 @@ use time::Duration;
 
 use super::{LoginOptions, SupportedFlow, choose_flow};
 use crate::auth::context::{AuthContext, TrustedContext};
+use crate::config::ca_bundle::same_cas;
 use crate::config::settings::{IssuerSettings, IssuerUrl, normalize_certificates, read_pem};
 use crate::config::trusted_issuers::{self, PinnedIdp, TrustError, TrustedIssuer};
 use crate::error::Error;
@@ -238,9 +239,25 @@ fn carry_over(existing: &TrustedIssuer, proposed: &mut TrustedIssuer) {
     proposed.longest_session = existing.longest_session;
 
     let idp = &mut proposed.identity_provider;
+    keep_order(
+        &existing.certificate_authority,
+        &mut proposed.certificate_authority,
+    );
+    keep_order(
+        &existing.identity_provider.certificate_authority,
+        &mut idp.certificate_authority,
+    );
+
     let is_same_idp = idp.issuer == existing.identity_provider.issuer;
     if is_same_idp && idp.certificate_authority.is_none() {
         idp.certificate_authority = existing.identity_provider.certificate_authority.clone();
+    }
+}
+
+/// A reordered CA bundle is not a change, so the pin stays exactly as it is.
+fn keep_order(pinned: &Option<String>, proposed: &mut Option<String>) {
+    if same_cas(pinned.as_deref(), proposed.as_deref()) {
+        proposed.clone_from(pinned);
     }
 }
 
@@ -364,7 +381,7 @@ fn configured_ca(
 
 fn check_ca(ctx: &AuthContext<'_>, current_ca: Option<&str>) -> Result<(), TrustError> {
     match ctx.settings.issuer_ca.as_deref() {
-        Some(requested_ca) if current_ca != Some(requested_ca) => {
+        Some(requested_ca) if !same_cas(current_ca, Some(requested_ca)) => {
             let was = current_ca.map_or("a system CA", |_| "a private CA");
             let now =
                 "a different CA, set by the kubeconfig, the configuration file or the command line";

@@ -1,11 +1,16 @@
 //! A cluster's pins: the settings that determine where the user's tokens and requests are sent. A
 //! pin changes only with the user's consent.
 
+use std::collections::HashMap;
+
 use data_encoding::{BASE64, HEXLOWER};
 use gatepass_api::ApiServer;
 use gatepass_api::kubeconfig::EXTENSION;
+use gatepass_client::config::ca_bundle;
+use gatepass_client::config::settings::normalize_certificates;
 use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::keys::sha256_hex;
+use pem::Pem;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -25,6 +30,9 @@ pub(super) struct Pins {
     pub(super) identity_provider_ca: Option<String>,
     pub(super) api_server: Option<String>,
     api_server_ca: Option<String>,
+    /// Maps each CA bundle's [`legacy_fingerprint`] to its current one.
+    #[serde(skip)]
+    aliases: HashMap<String, String>,
 }
 
 /// A pin whose value differs from the one that the user accepted.
@@ -59,7 +67,15 @@ impl Pins {
     }
 
     pub(super) fn from_cluster(trusted: &TrustedIssuer, server: &ApiServer) -> Self {
+        let bundles = [
+            &trusted.certificate_authority,
+            &trusted.identity_provider.certificate_authority,
+            &server.certificate_authority,
+        ];
+        let alias = |ca: &String| (legacy_fingerprint(ca), fingerprint(Some(ca)));
+
         Self {
+            aliases: bundles.into_iter().flatten().map(alias).collect(),
             api_server: Some(api_server_pin(&server.url, &trusted.url)),
             api_server_ca: Some(fingerprint(server.certificate_authority.as_deref())),
             ..Self::from_issuer(trusted)
@@ -89,10 +105,11 @@ impl Pins {
         let change = |(index, (pin, title, new_value)): (usize, Field<'_>)| {
             let new_value = new_value?;
             let mut earlier = earlier.iter().filter_map(|pins| pins.fields()[index].2);
+            let differs = |old: &&String| self.aliases.get(*old).unwrap_or(old) != new_value;
             Some(Change {
                 pin,
                 title,
-                from: earlier.find(|old_value| *old_value != new_value)?.clone(),
+                from: earlier.find(differs)?.clone(),
                 to: new_value.clone(),
             })
         };
@@ -139,15 +156,92 @@ fn api_server_pin(server: &str, issuer: &str) -> String {
     }
 }
 
-/// Returns the fingerprint of a CA bundle. It consists of the first certificate's public key hash,
-/// which users can compare with `caHash`, and a hash of the whole bundle.
+/// Returns the fingerprint of a CA bundle. It consists of the hash of its public keys, which users
+/// can compare with `caHash`, and a hash of the whole bundle.
 fn fingerprint(ca: Option<&str>) -> String {
     let Some(ca) = ca else {
         return SYSTEM_CAS.into();
     };
-    let key = pem::parse(ca).ok().and_then(|block| ca::key_hash(&[block]));
-    let key = key.map_or("invalid".into(), |hash| {
+    let blocks = pem::parse_many(ca).unwrap_or_default();
+
+    // Sorting drops all other text, in which kubectl's parser might find a further certificate.
+    let has_only_certificates = normalize_certificates(ca).is_some_and(|pem| pem == ca);
+    if has_only_certificates {
+        return format_fingerprint(&blocks, &ca_bundle::sorted(ca));
+    }
+    format_fingerprint(&blocks, ca)
+}
+
+/// The fingerprint that earlier versions recorded in the history. It depends on the bundle's order.
+fn legacy_fingerprint(ca: &str) -> String {
+    format_fingerprint(pem::parse(ca).ok().as_slice(), ca)
+}
+
+fn format_fingerprint(blocks: &[Pem], text: &str) -> String {
+    let keys = match ca::key_hash(blocks) {
+        Some(hash) if !blocks.is_empty() => format!("sha256:{}", HEXLOWER.encode(hash.as_ref())),
+        _ => "invalid".into(),
+    };
+    format!("{keys} (PEM {})", &sha256_hex(text.as_bytes())[..32])
+}
+
+#[cfg(test)]
+mod tests {
+    use gatepass_client::testing::fixtures::pinned;
+
+    use super::*;
+
+    fn new_ca() -> String {
+        let certificate = rcgen::generate_simple_self_signed([]).unwrap().cert;
+        normalize_certificates(&certificate.pem()).unwrap()
+    }
+
+    fn announced_hash(bundle: &str) -> String {
+        let hash = ca::key_hash(&pem::parse_many(bundle).unwrap()).unwrap();
         format!("sha256:{}", HEXLOWER.encode(hash.as_ref()))
-    });
-    format!("{key} (PEM {})", &sha256_hex(ca.as_bytes())[..32])
+    }
+
+    fn with_server_ca(bundle: &str) -> Pins {
+        let server = ApiServer {
+            url: "https://api".into(),
+            certificate_authority: Some(bundle.into()),
+        };
+        Pins::from_cluster(&pinned(), &server)
+    }
+
+    #[test]
+    fn added_ca_is_shown_with_the_announced_hash() {
+        let old = new_ca();
+        let both = format!("{old}{}", new_ca());
+
+        let changes = with_server_ca(&both).changes_from(&[&with_server_ca(&old)]);
+
+        assert!(changes[0].from.starts_with(&announced_hash(&old)));
+        assert!(changes[0].to.starts_with(&announced_hash(&both)));
+    }
+
+    #[test]
+    fn reordering_is_not_a_change_but_added_text_is() {
+        let (old, new) = (new_ca(), new_ca());
+        let accepted = with_server_ca(&format!("{old}{new}"));
+        let changes = |bundle: String| with_server_ca(&bundle).changes_from(&[&accepted]);
+
+        assert_eq!(changes(format!("{new}{old}")), []);
+        assert_eq!(changes(format!("{old}{new}text")).len(), 1);
+    }
+
+    #[test]
+    fn record_of_earlier_version_matches_only_its_bundle() {
+        let first = new_ca();
+        let bundle = format!("{first}{}", new_ca());
+        let text_hash = &sha256_hex(bundle.as_bytes())[..32];
+        let recorded = Pins {
+            api_server_ca: Some(format!("{} (PEM {text_hash})", announced_hash(&first))),
+            ..Pins::default()
+        };
+        let changes = |bundle: &str| with_server_ca(bundle).changes_from(&[&recorded]);
+
+        assert_eq!(changes(&bundle), []);
+        assert_eq!(changes(&format!("{first}{}", new_ca())).len(), 1);
+    }
 }

@@ -6,7 +6,7 @@ use crate::config::settings::TokenSource;
 use crate::os::clock::{Clock as _, SystemClock};
 use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
 use crate::testing::fake_issuer::{FakeServer, OWN_URL, fake_server};
-use crate::testing::fixtures::{idp, info, test_session, url};
+use crate::testing::fixtures::{idp, info, pinned, test_session, url};
 
 /// An issuer that describes its cluster once.
 fn fake_issuer(mut response: ClusterInfo) -> FakeServer {
@@ -178,4 +178,35 @@ async fn checks_existing_pins_against_configuration() {
     home.settings.file.issuers.clear();
     home.settings.issuer_ca = Some("OTHER".into());
     assert_eq!(changed_pin(&home).await, "its CA");
+}
+
+/// A bundle of two CAs, in both orders.
+fn reordered_bundles() -> [Option<String>; 2] {
+    let [old, new] = ["old", "new"].map(|name| pem::encode(&pem::Pem::new("CERTIFICATE", name)));
+    [Some(format!("{old}{new}")), Some(format!("{new}{old}"))]
+}
+
+#[test]
+fn kubeconfig_may_list_pinned_cas_in_any_order() {
+    let [pinned, reordered] = reordered_bundles();
+    let mut home = FakeHome::new(UNREACHABLE_URL, false);
+    home.settings.issuer_ca = reordered;
+
+    assert!(check_ca(&home.context(), pinned.as_deref()).is_ok());
+    assert!(check_ca(&home.context(), Some("another CA")).is_err());
+    assert!(check_ca(&home.context(), None).is_err());
+}
+
+#[test]
+fn reordered_cas_do_not_change_pins() {
+    let [existing, mut proposed] = reordered_bundles().map(|bundle| {
+        let mut pins = pinned();
+        pins.certificate_authority.clone_from(&bundle);
+        pins.identity_provider.certificate_authority = bundle;
+        pins
+    });
+
+    carry_over(&existing, &mut proposed);
+
+    assert_eq!(proposed, existing);
 }
