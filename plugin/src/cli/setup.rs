@@ -22,8 +22,8 @@ pub struct SetupArgs {
     /// Identity provider to use, if the cluster has several
     #[arg(long, value_name = "URL")]
     pub idp: Option<String>,
-    /// In direct mode (no gateway), copy the API server's address and CA from this context; the
-    /// context is not changed
+    /// Add a context with the namespace of this one, which is not changed; in direct mode (no
+    /// gateway), also copy its API server's address and CA
     #[arg(long, value_name = "CONTEXT", conflicts_with = "cluster")]
     pub from_kubelogin: Option<String>,
     /// In direct mode (no gateway), copy the API server's address and CA from this cluster entry in

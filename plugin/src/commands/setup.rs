@@ -47,7 +47,10 @@ pub async fn setup(
     let mut server = api_server(command, ctx, &discovery.cluster, &kubeconfig)?;
     proxy::add_proxy_ca(ctx, &mut server).await;
     let program = exec_command::command(env).await;
-    let names = kubeconfig.names(&discovery.cluster.name, &pins.url, &server);
+    let mut names = kubeconfig.names(&discovery.cluster.name, &pins.url, &server);
+    if let Some(source) = &command.from_kubelogin {
+        names.context = kubeconfig.migrated_context_name(source, &names)?;
+    }
     let profile = kubeconfig.user(&names.user).and_then(profile::argument);
     let mut entries = entries(&names, &server, &pins, &discovery, &program, profile);
     add_contexts(command, &kubeconfig, &names, &mut entries)?;

@@ -223,6 +223,33 @@ impl Kubeconfig {
         }
     }
 
+    /// Picks the context that takes the namespace of `source`. Users often have one context for
+    /// each namespace, so an existing context is reused only if it already has that namespace.
+    pub(super) fn migrated_context_name(
+        &self,
+        source: &str,
+        names: &Names,
+    ) -> Result<String, SetupError> {
+        let wanted = namespace(self.context(source)?);
+        let usual = self.context(&names.context).ok();
+        if usual.is_none_or(|context| namespace(context) == wanted) {
+            return Ok(names.context.clone());
+        }
+
+        for (name, context) in self.entries(List::Contexts) {
+            let is_own = context["cluster"] == names.cluster && context["user"] == names.user;
+            if is_own && namespace(context) == wanted {
+                return Ok(name.into());
+            }
+        }
+
+        let mut name = source.to_owned();
+        while self.context(&name).is_ok() {
+            name.push_str("-gatepass");
+        }
+        Ok(name)
+    }
+
     /// Picks the name of a cluster's user entry. Reuses an existing entry only if it runs this
     /// plugin for this issuer. Other entries are left alone, because other contexts may need them.
     fn available_user_name(&self, cluster: &str, issuer: &str) -> String {
@@ -298,6 +325,13 @@ impl Kubeconfig {
         let found = self.find("contexts", &name.into());
         let (_, entry) = found.ok_or_else(|| SetupError::NoEntry(format!("context {name}")))?;
         Ok(&entry["context"])
+    }
+}
+
+fn namespace(context: &Value) -> &str {
+    match context["namespace"].as_str() {
+        None | Some("") => "default",
+        Some(namespace) => namespace,
     }
 }
 

@@ -774,6 +774,43 @@ async fn copies_apiserver_from_existing_entry() {
     assert_eq!(&machine.read("config")["clusters"][1]["cluster"], copied);
 }
 
+#[tokio::test]
+async fn migrates_each_namespace_to_its_own_context() {
+    let (issuer, mut command) = issuer_and_args(6, |_| {});
+    let machine = Machine::new(&issuer);
+    let mut config = kubelogin_config();
+    let more_contexts = json!([
+        {"name": "db", "context": {"cluster": "prod", "user": "oidc", "namespace": "db"}},
+        {"name": "plain", "context": {"cluster": "prod", "user": "oidc"}},
+    ]);
+    merge(&mut config["contexts"], more_contexts);
+    machine.write("config", &config);
+
+    for source in ["prod", "db", "plain"].repeat(2) {
+        command.from_kubelogin = Some(source.into());
+        machine.setup(&command).await.unwrap();
+    }
+
+    let config = machine.read("config");
+    let added: Vec<_> = config["contexts"].as_array().unwrap()[3..]
+        .iter()
+        .map(|entry| {
+            (
+                entry["name"].as_str().unwrap(),
+                entry["context"]["namespace"].as_str(),
+            )
+        })
+        .collect();
+    assert_eq!(
+        added,
+        [
+            ("prod-gatepass", Some("web")),
+            ("db-gatepass", Some("db")),
+            ("plain-gatepass", None)
+        ]
+    );
+}
+
 #[cfg(unix)]
 #[tokio::test]
 async fn allowlists_absolute_plugin_path() {
