@@ -7,6 +7,7 @@ mod error;
 mod exec_command;
 pub mod fleet;
 pub mod kubeconfig;
+mod kuberc;
 mod profile;
 mod proxy;
 mod yaml_file;
@@ -56,12 +57,13 @@ pub async fn setup(
     add_contexts(command, &kubeconfig, &names, &mut entries)?;
     kubeconfig.merge(&entries);
     profile::copy_to_arguments(&mut kubeconfig, &[pins.url.as_str()].into());
-    let files = kubeconfig.into_changed_files(env, &program)?;
+    let mut files = kubeconfig.into_changed_files();
 
     login::show_pins(ctx, "the issuer", &pins);
     if let Some(old_pins) = &old_pins {
         warn_about_changes(command, ctx, old_pins, &pins, &discovery.cluster)?;
     }
+    files.extend(kuberc::propose_entry(env, &program, ctx.ui)?);
     show_entry(ctx, &names.context, &server, &program, &files);
     proxy::warn_if_incompatible(ctx, &pins, discovery.gateway.as_ref()).await;
     if command.dry_run {

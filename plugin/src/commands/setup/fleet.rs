@@ -32,7 +32,7 @@ use report::{Action, Report};
 use super::entries::server_settings;
 use super::kubeconfig::Kubeconfig;
 use super::yaml_file::{Prepared, YamlFile, prepare_all};
-use super::{ca, confirm, exec_command, proxy};
+use super::{ca, confirm, exec_command, kuberc, proxy};
 use crate::cli::{FleetArgs, OutputFormat, SetupArgs};
 use crate::output::print;
 use crate::parallel::for_each_cluster;
@@ -101,7 +101,8 @@ impl FleetSetup<'_> {
         }
         let plan = planner.finish();
         plan.apply_to(&mut kubeconfig, is_first_run);
-        let files = kubeconfig.into_changed_files(self.env, &program)?;
+        let mut files = kubeconfig.into_changed_files();
+        files.extend(kuberc::propose_entry(self.env, &program, self.ui)?);
         let paths: Vec<_> = files.iter().flat_map(YamlFile::paths_to_write).collect();
         let mut report = Report {
             source: source.as_str(),

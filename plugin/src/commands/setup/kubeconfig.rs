@@ -1,4 +1,4 @@
-//! Edits the kubeconfig and kubectl's preferences (kuberc), leaving unrelated entries unchanged.
+//! Edits the kubeconfig, leaving unrelated entries unchanged.
 
 use std::collections::HashSet;
 use std::env::split_paths;
@@ -17,7 +17,7 @@ use super::yaml_file::YamlFile;
 /// The path of a file in the `.kube` directory. On Windows, there are up to three home directories,
 /// and kubectl uses the first that contains a kubeconfig. If none does, kubectl prefers `HOME`,
 /// then `USERPROFILE`, because `HOMEDRIVE` may be a network drive that is not always reachable.
-fn kube_dir_file(env: &Environment, name: &str) -> PathBuf {
+pub(super) fn kube_dir_file(env: &Environment, name: &str) -> PathBuf {
     let drive = env.var("HOMEDRIVE").zip(env.var("HOMEPATH"));
     let drive = drive.map(|(drive, path)| format!("{drive}{path}"));
     let homes = [env.var("HOME"), drive.as_deref(), env.var("USERPROFILE")];
@@ -98,21 +98,11 @@ impl Kubeconfig {
         }
     }
 
-    /// The files to write, including kubectl's preferences if their credential plugin allowlist
-    /// lacks `program`. `KUBERC=off` needs no special case: it is read as a missing file, which has
-    /// no allowlist to edit.
-    pub(super) fn into_changed_files(
-        self,
-        env: &Environment,
-        program: &str,
-    ) -> Result<Vec<YamlFile>, SetupError> {
-        let path = env.var("KUBERC").map(PathBuf::from);
-        let mut kuberc = YamlFile::read(&path.unwrap_or_else(|| kube_dir_file(env, "kuberc")))?;
-        for document in &mut kuberc.documents {
-            allow_plugin(document, program);
-        }
-        let files = self.files.into_iter().chain([kuberc]);
-        Ok(files.filter(YamlFile::is_changed).collect())
+    pub(super) fn into_changed_files(self) -> Vec<YamlFile> {
+        self.files
+            .into_iter()
+            .filter(YamlFile::is_changed)
+            .collect()
     }
 
     /// Finds an entry by name in a list such as `clusters`, and returns it with the index of its
@@ -428,29 +418,5 @@ pub(super) fn merge(document: &mut Value, patch: Value) {
             *document = Value::Array(merged);
         }
         patch => *document = patch,
-    }
-}
-
-/// Adds this program to the credential plugin allowlist in kubectl's preferences, if there is one
-/// (Kubernetes 1.35 and later).
-pub(super) fn allow_plugin(kuberc: &mut Value, program: &str) {
-    if kuberc["credentialPluginPolicy"] != "Allowlist" {
-        return;
-    }
-    let Some(Value::Array(allowlist)) = kuberc.get_mut("credentialPluginAllowlist") else {
-        return;
-    };
-
-    // The field is `name` in Kubernetes 1.35 and `command` in later versions.
-    let key = if allowlist.iter().any(|entry| entry.get("name").is_some()) {
-        "name"
-    } else {
-        "command"
-    };
-    if !allowlist
-        .iter()
-        .any(|entry| entry["command"] == program || entry["name"] == program)
-    {
-        allowlist.push(json!({ key: program }));
     }
 }

@@ -9,7 +9,6 @@ use gatepass_client::testing::fixtures::info;
 use serde_json::json;
 use time::format_description::well_known::Rfc3339;
 
-use super::kubeconfig::allow_plugin;
 use super::*;
 
 /// A machine with all of kubectl's files in one directory, and a user who confirms every prompt.
@@ -835,23 +834,9 @@ async fn allowlists_absolute_plugin_path() {
         let allowlist = json!([{key: "aws"}, {key: program}]);
         assert_eq!(document["credentialPluginAllowlist"], allowlist);
     }
-}
 
-#[test]
-fn adds_plugin_once_and_only_to_existing_allowlist() {
-    let allow_twice = |mut kuberc: Value| {
-        allow_plugin(&mut kuberc, "p");
-        allow_plugin(&mut kuberc, "p");
-        kuberc
-    };
-    for without_allowlist in [Value::Null, json!({"credentialPluginPolicy": "DenyAll"})] {
-        assert_eq!(allow_twice(without_allowlist.clone()), without_allowlist);
-    }
-    let kuberc_with = |entries: Value| json!({"credentialPluginPolicy": "Allowlist", "credentialPluginAllowlist": entries});
-    // The format of Kubernetes 1.35.
-    let with_name_field = kuberc_with(json!([{"name": "aws"}]));
-    assert_eq!(
-        allow_twice(with_name_field),
-        kuberc_with(json!([{"name": "aws"}, {"name": "p"}]))
-    );
+    let output = machine.home.ui.output();
+    let (before_prompt, _) = output.split_once("Trust this issuer").unwrap();
+    let entry = format!("- command: {}", link.display());
+    assert!(before_prompt.contains(&entry), "{output}");
 }
