@@ -26,3 +26,6 @@ pub mod login;
 pub mod renewal;
 pub mod store;
 pub mod streams;
+
+#[cfg(test)]
+mod tests;

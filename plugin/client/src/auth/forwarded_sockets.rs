@@ -47,3 +47,30 @@ pub fn may_use_cached(dir: &Path, stored: &Credential) -> bool {
     !stored.is_forwarded()
         || sockets(dir).all(|(path, _)| stored.origin() == Origin::SshClient(&client_id(&path)))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixListener;
+
+    use super::*;
+    use crate::testing::fake_home::fresh_credential;
+
+    #[test]
+    fn forwarded_credential_is_unused_while_another_client_is_connected() {
+        let dir = tempfile::tempdir().unwrap();
+        let listen = |name| UnixListener::bind(dir.path().join(name)).unwrap();
+        let may_use = |origin| {
+            let mut credential = fresh_credential("alice");
+            credential.session = "session".into();
+            may_use_cached(dir.path(), &credential.with_origin(origin, None))
+        };
+
+        let _sockets = ["gatepass-a-1.sock", "other.sock", "gatepass-other"].map(listen);
+        fs::write(dir.path().join("gatepass-file.sock"), "").unwrap();
+        assert!(may_use(Origin::SshClient("a")));
+
+        let _second_client = listen("gatepass-b-1.sock");
+        assert!(!may_use(Origin::SshClient("a")));
+        assert!(may_use(Origin::Login("own")));
+    }
+}

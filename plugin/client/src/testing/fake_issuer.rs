@@ -73,12 +73,11 @@ fn decode_claims(proof: &str) -> Value {
     serde_json::from_slice(&BASE64URL_NOPAD.decode(claims.as_bytes()).unwrap()).unwrap()
 }
 
-/// Reads one request, including its body.
-fn read_request(stream: &mut impl std::io::Read) -> RecordedRequest {
+/// Reads one request, including its body. Returns `None` if the connection ends first.
+pub(super) fn read_request(stream: &mut impl std::io::Read) -> Option<RecordedRequest> {
     let (mut bytes, mut chunk) = (Vec::new(), [0; 4096]);
     loop {
-        let count = stream.read(&mut chunk).unwrap();
-        assert!(count > 0, "the request ended early");
+        let count = stream.read(&mut chunk).ok().filter(|count| *count > 0)?;
         bytes.extend_from_slice(&chunk[..count]);
         let Some(head_end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") else {
             continue;
@@ -92,23 +91,22 @@ fn read_request(stream: &mut impl std::io::Read) -> RecordedRequest {
         };
         let length = header("content-length").map_or(0, |length| length.parse().unwrap());
         if bytes.len() - head_end - 4 == length {
-            return RecordedRequest {
+            return Some(RecordedRequest {
                 path: head.split(' ').nth(1).unwrap().into(),
                 authorization: header("authorization"),
                 proof: header("dpop").map_or(Value::Null, |proof| decode_claims(&proof)),
                 body: bytes.split_off(head_end + 4),
-            };
+            });
         }
     }
 }
 
-/// Starts a server on a free port.
-pub fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
-    let key = KeyPair::generate().unwrap();
+/// Returns a TLS configuration for 127.0.0.1, and its self-signed certificate.
+pub(super) fn tls_config(key: &KeyPair) -> (Arc<ServerConfig>, String) {
     let mut params = CertificateParams::new(vec!["127.0.0.1".into()]).unwrap();
     // Mark the self-signed certificate as a CA, as `openssl req -x509` does.
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let certificate = params.self_signed(&key).unwrap();
+    let certificate = params.self_signed(key).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -119,12 +117,18 @@ pub fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
             PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der())),
         )
         .unwrap();
+
+    // Pins are stored with LF line endings on every platform.
+    (Arc::new(config), certificate.pem().replace("\r\n", "\n"))
+}
+
+/// Starts a server on a free port.
+pub fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
+    let key = KeyPair::generate().unwrap();
+    let (config, ca) = tls_config(&key);
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());
     let (sender, receiver) = mpsc::channel();
-    let config = Arc::new(config);
-    // Pins are stored with LF line endings on every platform.
-    let ca = certificate.pem().replace("\r\n", "\n");
     let (own_url, own_ca) = (url.clone(), ca.clone());
     thread::spawn(move || {
         let mut stalled_connections = Vec::new();
@@ -133,7 +137,7 @@ pub fn fake_server(responses: Vec<(u16, Value)>) -> FakeServer {
             let (mut tcp, _) = listener.accept().unwrap();
             let mut tls = ServerConnection::new(config.clone()).unwrap();
             let mut stream = Stream::new(&mut tls, &mut tcp);
-            let request = read_request(&mut stream);
+            let request = read_request(&mut stream).expect("the request is complete");
             // Respond to connectivity probes with 404, as an older issuer does, without consuming a
             // scripted response.
             let (status, body) = if request.path == probe::PATH {

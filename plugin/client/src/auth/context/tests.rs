@@ -1,7 +1,7 @@
 use super::*;
 use crate::os::clock::SystemClock;
 use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
-use crate::testing::fixtures::test_session;
+use crate::testing::fixtures::{FixedClock, test_session};
 
 #[test]
 fn ignores_session_superseded_by_other_account() {
@@ -22,4 +22,39 @@ fn ignores_session_superseded_by_other_account() {
     assert!(is_usable(&session(40, "bob")) && is_usable(&session(0, "alice")));
     ctx.session_attempts().record_login(&session(30, "alice"));
     assert!(is_usable(&alice_session), "the same account stays valid");
+}
+
+#[test]
+fn issuer_time_is_ahead_by_the_offset() {
+    let home = FakeHome::new(UNREACHABLE_URL, false);
+    home.trust(|trusted| trusted.measured_offset = Duration::HOUR);
+    let clock = &FixedClock(OffsetDateTime::UNIX_EPOCH);
+
+    let ctx = AuthContext {
+        clock,
+        ..home.context()
+    }
+    .pinned()
+    .unwrap();
+
+    assert_eq!(ctx.issuer_time().unix_timestamp(), 3600);
+}
+
+#[test]
+fn stores_changed_clock_offset_and_warns_about_large_one() {
+    for (measured, stored, warns) in [
+        (25, 20, false),
+        (26, 26, false),
+        (60, 60, false),
+        (61, 61, true),
+    ] {
+        let home = FakeHome::new(UNREACHABLE_URL, false);
+        let ctx = home.trusted(|trusted| trusted.measured_offset = Duration::seconds(20));
+
+        ctx.save_clock_offset(Duration::seconds(measured));
+
+        let pins = home.context().pinned().unwrap().pins;
+        assert_eq!(pins.measured_offset.whole_seconds(), stored);
+        assert_eq!(home.ui.output().contains("s behind the issuer's"), warns);
+    }
 }

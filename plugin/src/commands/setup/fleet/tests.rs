@@ -183,6 +183,19 @@ fn entry(name: &str, issuer: &FakeServer) -> Value {
 }
 
 #[tokio::test]
+async fn hash_must_agree_with_ca_in_settings() {
+    let (mut machine, a, other) = (Machine::new(), issuer("a"), issuer("other"));
+    let settings = json!([{"url": a.url, "certificateAuthority": machine.path("ca.crt")}]);
+    machine.home.settings.file.issuers = serde_json::from_value(settings).unwrap();
+
+    for (ca, action) in [(&other.ca, "fail"), (&a.ca, "add")] {
+        fs::write(machine.path("ca.crt"), ca).unwrap();
+        let run = machine.setup(&[entry("a", &a)], &[]).await;
+        assert_eq!(run.actions(), [action]);
+    }
+}
+
+#[tokio::test]
 async fn prompts_once_and_skips_failed_clusters() {
     let (machine, a, b) = (Machine::new(), issuer("a"), issuer("b"));
     let mut unreachable = entry("down", &a);
