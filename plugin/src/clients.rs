@@ -1,4 +1,5 @@
-//! [`kubectl`] runs kubectl, and [`kubeconfig`] uses it to read the merged kubeconfig.
+//! [`kubectl`] runs kubectl, and [`kubeconfig`] reads its configuration from its [`locations`].
 
 pub mod kubeconfig;
 pub mod kubectl;
+pub mod locations;
