@@ -79,6 +79,8 @@ struct Attempt {
     login: Option<LastLogin>,
     /// When the session was logged out or found revoked. The next login clears it.
     ended: Option<OffsetDateTime>,
+    /// The [`Session::fingerprint`] of the session that this cluster has refused as revoked.
+    revoked: Option<String>,
     /// When a process last tried to replace a credential that the cluster rejected.
     recovery: Option<OffsetDateTime>,
     /// When a process last asked the cluster whether it rejects the credential.
@@ -288,6 +290,14 @@ impl Attempts {
         Some(self.now - self.last().ended?)
     }
 
+    pub fn record_revoked(&self, session: &Session) {
+        self.update(|attempt| attempt.revoked = Some(session.fingerprint()));
+    }
+
+    pub fn is_revoked(&self, session: &Session) -> bool {
+        self.last().revoked == Some(session.fingerprint())
+    }
+
     /// Whether this process may ask the cluster if it rejects the credential.
     pub fn claim_probe(&self) -> bool {
         self.claim(Duration::seconds(10), |attempt| &mut attempt.probe)
@@ -316,11 +326,15 @@ impl Attempts {
         is_recorded && is_due(previous)
     }
 
-    /// Clears the last failure and the rejected login.
+    /// Clears the last failure, the rejected login and the revocation.
     pub(crate) fn record_success(&self) {
         let last = self.last();
-        if last.failure.is_some() || last.rejected_login.is_some() {
-            self.update(|attempt| (attempt.failure, attempt.rejected_login) = (None, None));
+        if last.failure.is_some() || last.rejected_login.is_some() || last.revoked.is_some() {
+            self.update(|attempt| {
+                attempt.failure = None;
+                attempt.rejected_login = None;
+                attempt.revoked = None;
+            });
         }
     }
 
