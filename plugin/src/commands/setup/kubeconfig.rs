@@ -1,45 +1,17 @@
 //! Edits the kubeconfig, leaving unrelated entries unchanged.
 
 use std::collections::HashSet;
-use std::env::split_paths;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use gatepass_api::kubeconfig::{GATEWAY_FLAG, GATEWAY_VARIABLE, USER, user_name};
 use gatepass_client::config::settings::Environment;
-use gatepass_client::text::document::expand_tilde;
 use serde_json::{Map, Value, json};
 
 use super::SetupError;
 use super::entries::{Names, PROFILE_FLAG};
 use super::yaml_file::YamlFile;
-
-/// The path of a file in the `.kube` directory. On Windows, there are up to three home directories,
-/// and kubectl uses the first that contains a kubeconfig. If none does, kubectl prefers `HOME`,
-/// then `USERPROFILE`, because `HOMEDRIVE` may be a network drive that is not always reachable.
-pub(super) fn kube_dir_file(env: &Environment, name: &str) -> PathBuf {
-    let drive = env.var("HOMEDRIVE").zip(env.var("HOMEPATH"));
-    let drive = drive.map(|(drive, path)| format!("{drive}{path}"));
-    let homes = [env.var("HOME"), drive.as_deref(), env.var("USERPROFILE")];
-    let homes = if cfg!(windows) { &homes } else { &homes[..1] };
-
-    let directories = homes
-        .iter()
-        .flatten()
-        .map(|home| Path::new(home).join(".kube"));
-    let directories: Vec<_> = directories.collect();
-
-    let with_config = directories.iter().find(|kube| kube.join("config").exists());
-    let fallback = match env.var("HOME") {
-        Some(_) => directories.first(),
-        None => directories.last(),
-    };
-    with_config
-        .or(fallback)
-        .cloned()
-        .unwrap_or_default()
-        .join(name)
-}
+use crate::clients::locations::kubeconfig_files;
 
 /// The lists of named entries in a kubeconfig.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -75,16 +47,7 @@ pub struct Kubeconfig {
 impl Kubeconfig {
     /// Reads the same files as kubectl. `path` is the value of `--kubeconfig`.
     pub fn read(path: Option<&Path>, env: &Environment) -> Result<Self, SetupError> {
-        let mut paths: Vec<_> = match path {
-            Some(path) => vec![expand_tilde(path)],
-            None => split_paths(env.var("KUBECONFIG").unwrap_or_default())
-                .filter(|path| !path.as_os_str().is_empty())
-                .collect(),
-        };
-        if paths.is_empty() {
-            paths.push(kube_dir_file(env, "config"));
-        }
-
+        let paths = kubeconfig_files(path, env);
         let files = paths.iter().map(|path| YamlFile::read(path));
         let files: Vec<_> = files.collect::<Result<_, _>>()?;
         match files.iter().find(|file| !is_kubeconfig(&file.documents[0])) {
