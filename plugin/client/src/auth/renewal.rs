@@ -168,6 +168,7 @@ fn handle_rejection(ctx: &TrustedContext<'_>, session: &Session, error: IssuerEr
             tracing::warn!(%error, "cannot delete a revoked credential");
         }
         ctx.session_attempts().record_session_ended();
+        ctx.attempts().record_revoked(session);
 
         // A new login can succeed if the revocation covers only earlier logins.
         let now = ctx.clock.now() + error.offset().unwrap_or(ctx.pins.clock_offset());
