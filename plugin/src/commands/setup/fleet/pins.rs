@@ -165,7 +165,8 @@ fn fingerprint(ca: Option<&str>) -> String {
     let blocks = pem::parse_many(ca).unwrap_or_default();
 
     // Sorting drops all other text, in which kubectl's parser might find a further certificate.
-    let has_only_certificates = normalize_certificates(ca).is_some_and(|pem| pem == ca);
+    let has_only_certificates = normalize_certificates(ca)
+        .is_some_and(|pem| pem.split_ascii_whitespace().eq(ca.split_ascii_whitespace()));
     if has_only_certificates {
         return format_fingerprint(&blocks, &ca_bundle::sorted(ca));
     }

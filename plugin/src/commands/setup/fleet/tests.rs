@@ -188,7 +188,7 @@ async fn hash_must_agree_with_ca_in_settings() {
     let settings = json!([{"url": a.url, "certificateAuthority": machine.path("ca.crt")}]);
     machine.home.settings.file.issuers = serde_json::from_value(settings).unwrap();
 
-    for (ca, action) in [(&other.ca, "fail"), (&a.ca, "add")] {
+    for (ca, action) in [(&a.ca, "add"), (&other.ca, "fail")] {
         fs::write(machine.path("ca.crt"), ca).unwrap();
         let run = machine.setup(&[entry("a", &a)], &[]).await;
         assert_eq!(run.actions(), [action]);
