@@ -14,6 +14,7 @@ use harness::demo::{print_line, run};
 use harness::idp::{CLIENT_ID, Idp, SCOPES};
 use harness::issuer::{Issuer, IssuerSetup};
 use harness::net::http::free_port;
+use harness::net::latency::distant_url;
 use harness::rounds::{alternate, quartiles};
 use harness::system::paths::{binary, kubelogin, programs_from_env};
 use harness::system::test_dirs::TestDirs;
@@ -22,12 +23,40 @@ use serde_json::json;
 static DIRS: TestDirs = TestDirs::new("hot-path");
 const CACHED_TABLE_DURATION: Duration = Duration::from_secs(15);
 const RENEWAL_TABLE_DURATION: Duration = Duration::from_secs(30);
+/// The round-trip time to both servers in the last table.
+const ROUND_TRIP: Duration = Duration::from_millis(50);
 /// The name of the row that is compared with all others.
 const GATEPASS: &str = "Gatepass";
 
 struct Servers {
     idp: Idp,
     issuer: Issuer,
+}
+
+impl Servers {
+    fn on_loopback() -> Self {
+        let idp = Idp::start(&DIRS.dir("idp"));
+        let issuer = IssuerSetup::init(&DIRS.dir("issuer"), "bench", &idp)
+            .for_cluster(DIRS.shared_cluster())
+            .serve();
+        Self { idp, issuer }
+    }
+
+    fn distant() -> Self {
+        let port = free_port();
+        let idp = Idp::start_behind(
+            &DIRS.dir("distant-idp"),
+            &distant_url(port, ROUND_TRIP),
+            port,
+        );
+
+        let setup = IssuerSetup::init(&DIRS.dir("distant-issuer"), "distant", &idp);
+        let direct_url = reqwest::Url::parse(&setup.direct_url()).expect("a valid URL");
+        let url = distant_url(direct_url.port().expect("a port"), ROUND_TRIP);
+        setup.edit(|config| config["cluster"]["url"] = url.into());
+        let issuer = setup.for_cluster(DIRS.shared_cluster()).serve();
+        Self { idp, issuer }
+    }
 }
 
 /// A row of a table: a program on a machine of its own.
@@ -53,15 +82,14 @@ enum Program {
 
 fn main() -> ExitCode {
     run(|| {
-        let idp = Idp::start(&DIRS.dir("idp"));
-        let issuer = IssuerSetup::init(&DIRS.dir("issuer"), "bench", &idp)
-            .for_cluster(DIRS.shared_cluster())
-            .serve();
-        let servers = Servers { idp, issuer };
+        let servers = Servers::on_loopback();
 
         print_line(format!("Gatepass's session store: {:?}", Store::best()))?;
         cached_credential(&servers)?;
-        renewal(&servers)?;
+        renewal("Renewal on loopback", &DIRS.dir("renewal"), &servers)?;
+
+        let title = format!("Renewal at a round-trip time of {ROUND_TRIP:?}");
+        renewal(&title, &DIRS.dir("distant-renewal"), &Servers::distant())?;
         Ok(())
     })
 }
@@ -98,7 +126,7 @@ fn cached_credential(servers: &Servers) -> io::Result<()> {
     print_table("Cached credential", &subjects, &rounds)
 }
 
-fn renewal(servers: &Servers) -> io::Result<()> {
+fn renewal(title: &str, dir: &Path, servers: &Servers) -> io::Result<()> {
     // The plugin refreshes an ID token after half of its lifetime, and a fake clock has no effect
     // on a static binary. So each new token is already 20 seconds old, and has 12 left. The issuer
     // accepts a login's token that is backdated by up to 30 seconds.
@@ -106,12 +134,12 @@ fn renewal(servers: &Servers) -> io::Result<()> {
         .idp
         .set(&json!({"iatLag": 20, "ttl": {"IdToken": 12}}));
 
-    let subjects = logged_in_plugins(&DIRS.dir("renewal"), servers)?;
+    let subjects = logged_in_plugins(dir, servers)?;
     let rounds = alternate(RENEWAL_TABLE_DURATION, &subjects, |subject| {
         subject.time_renewal(servers)
     });
 
-    print_table("Renewal", &subjects, &rounds)
+    print_table(title, &subjects, &rounds)
 }
 
 /// The first and last subjects run twice in a row when the order reverses. kubelogin gets that

@@ -131,6 +131,15 @@ impl Idp {
         Self::run(&host.dir, &host.command(&command))
     }
 
+    /// Starts a provider on `port`, to which `url` must forward.
+    pub fn start_behind(dir: &Path, url: &str, port: u16) -> Self {
+        let mut command = idp_command(dir);
+        command
+            .env("IDP_URL", url)
+            .env("IDP_PORT", port.to_string());
+        Self::run(dir, &command)
+    }
+
     /// Starts a provider that pods on a running Kubernetes node can also reach. Only one such
     /// provider can run at a time.
     pub fn start_for_pods(dir: &Path) -> Self {

@@ -4,6 +4,7 @@ pub mod addresses;
 pub mod http;
 pub mod ingress;
 pub mod lan;
+pub mod latency;
 pub mod link;
 pub mod load_balancer;
 pub mod pki;

@@ -4,6 +4,7 @@
 //                    IDP_PKI      directory with tls.crt, tls.key and signing.key (RSA)
 //                    IDP_CONFIG   initial values for `settings` below, as JSON (optional)
 //                    IDP_URL      the provider's https URL, whose host must be this machine; by default it listens on loopback
+//                    IDP_PORT     the loopback port to listen on, if IDP_URL names a forwarder instead
 //
 // Prints one JSON line when ready: {"issuer":…,"control":…,"pid":…}. `control` is a plain HTTP API on a port of its own:
 // POST /<op>, JSON in and out (see `ops`).
@@ -365,7 +366,8 @@ const control = http.createServer(async (req, res) => {
 });
 
 const configuredUrl = process.env.IDP_URL;
-server.listen(...(configuredUrl ? [443, new URL(configuredUrl).hostname] : [0, '127.0.0.1']), () => {
+const loopbackPort = Number(process.env.IDP_PORT ?? 0);
+server.listen(...(configuredUrl && !loopbackPort ? [443, new URL(configuredUrl).hostname] : [loopbackPort, '127.0.0.1']), () => {
   serverUrl = configuredUrl ?? `https://localhost:${server.address().port}`;
   rebuild();
   control.listen(0, '127.0.0.1', () => {
