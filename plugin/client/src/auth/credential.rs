@@ -498,4 +498,17 @@ mod tests {
         assert_eq!(parsed.not_after, original.not_after);
         assert!(Credential::read(b"{}").is_none());
     }
+
+    #[test]
+    fn is_stored_until_session_ends_only_with_gateway_token() {
+        let now = OffsetDateTime::UNIX_EPOCH;
+        let mut stored = credential(0, 0);
+        stored.not_after = now + Duration::minutes(10);
+        stored.session_end = "1970-01-01T01:00:00Z".into();
+
+        for (token, seconds) in [(None, 600), (Some("token".into()), 3600)] {
+            stored.pass = token;
+            assert_eq!(stored.storage_ttl(now).as_secs(), seconds);
+        }
+    }
 }

@@ -1,12 +1,14 @@
 use std::cell::Cell;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use gatepass_api::gateway::{Authentication, BearerTokens};
 use serde_json::{Value, json};
 
 use super::*;
 use crate::os::clock::Clock;
-use crate::testing::fake_home::FakeHome;
+use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
 use crate::testing::fake_issuer::{fake_server, problem};
+use crate::testing::fixtures::issuer_response;
 
 /// Stands still, except that it jumps ahead when the loop sleeps after a round.
 #[derive(Default)]
@@ -228,4 +230,22 @@ fn older_processes_wait_for_their_turn() {
     };
     let waits = [0, 1, 2].map(|rank| lease.clone().after_turns(rank).renew_at - due);
     assert_eq!(waits, [0, 5, 10].map(Duration::seconds));
+}
+
+#[test]
+fn held_lease_is_due_after_three_quarters_of_its_lifetime() {
+    let home = FakeHome::new(UNREACHABLE_URL, false);
+    let mut response = issuer_response("alice");
+    response.pass = Some("token".into());
+    response.server_time = "2026-01-01T00:00:00Z".into();
+    response.not_after = "2026-01-01T00:08:00Z".into();
+    let mut issued: Issued = serde_json::from_value(json!(response)).unwrap();
+    assert!(HeldLease::default().set(&home.context(), &issued).is_none());
+
+    let mut gateway = Authentication::new(true, BearerTokens::Always);
+    gateway.requires_renewal = true;
+    issued.gateway = Some(gateway);
+    let lease = HeldLease::default().set(&home.context(), &issued).unwrap();
+
+    assert_eq!(lease.expires - lease.renew_at, Duration::minutes(2));
 }

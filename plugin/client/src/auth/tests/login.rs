@@ -1,10 +1,17 @@
+use gatepass_api::gateway::{Authentication, BearerTokens, renewal};
+use serde_json::json;
+
 use super::{cluster_and_home, context};
+use crate::auth::background::roster::Roster;
 use crate::auth::context::TrustedContext;
 use crate::auth::credential::{Credential, Origin};
 use crate::auth::login::{self, LoginNeed, LoginOptions, lock_login, log_in};
+use crate::auth::streams::Progress;
+use crate::clients::oidc::{ErrorKind, account_name};
 use crate::error::Error;
 use crate::testing::fake_cluster::TOKEN_PATH;
 use crate::testing::fake_home::UNREACHABLE_URL;
+use crate::testing::fake_issuer::problem;
 
 #[cfg(unix)]
 mod browser;
@@ -32,7 +39,12 @@ async fn stores_session_and_credential() {
 
     automatic_login(&ctx).await.unwrap();
 
-    let fingerprint = ctx.session().unwrap().unwrap().fingerprint();
+    let session = ctx.session().unwrap().unwrap();
+    let fingerprint = session.fingerprint();
+    assert_eq!(
+        account_name(&ctx.pins.identity_provider, &session).unwrap(),
+        "alice"
+    );
     assert!(ctx.credential().unwrap().origin() == Origin::Login(&fingerprint));
     assert_eq!(context(&home).pins.logins, [fingerprint]);
     assert!(
@@ -202,5 +214,80 @@ async fn workload_caches_credential_only_if_allowed() {
             cluster.requests(gatepass_api::path::CERTIFICATES).len(),
             total_certificates
         );
+    }
+}
+
+#[tokio::test]
+async fn shows_no_device_code_for_another_site() {
+    let (cluster, home) = cluster_and_home();
+    let ctx = context(&home);
+    let own = cluster.url.as_str();
+
+    for (page, qr_code) in [
+        ("https://other.test", own),
+        (own, "https://other.test"),
+        ("http://127.0.0.1", own),
+    ] {
+        let code = json!({
+            "device_code": "d", "user_code": "u", "expires_in": 600,
+            "verification_uri": page, "verification_uri_complete": qr_code,
+        });
+        cluster.respond_once("/device", (200, code));
+
+        assert!(login_command(&ctx).await.is_err());
+        assert_eq!(home.ui.output(), "");
+    }
+}
+
+#[tokio::test]
+async fn tells_refused_scopes_from_refused_flow() {
+    let (cluster, home) = cluster_and_home();
+    let ctx = context(&home);
+
+    for (code, kind) in [
+        ("invalid_scope", ErrorKind::Scopes),
+        ("unauthorized_client", ErrorKind::Device),
+    ] {
+        // The second request is without PKCE.
+        cluster.respond_once("/device", (400, json!({"error": code})));
+        cluster.respond_once("/device", (400, json!({"error": code})));
+
+        let outcome = login_command(&ctx).await;
+
+        assert!(matches!(outcome, Err(Error::Oidc(error)) if error.kind == kind));
+    }
+}
+
+#[tokio::test]
+async fn warns_only_if_login_closes_streams() {
+    let (cluster, home) = cluster_and_home();
+    let ctx = context(&home);
+    let mut gateway = Authentication::new(true, BearerTokens::Always);
+    gateway.requires_renewal = true;
+    let mut credential = login_command(&ctx).await.unwrap();
+    credential.gateway = Some(gateway);
+
+    let mut process = Roster::new(ctx.store, ctx.credential_entry())
+        .join(None)
+        .unwrap();
+    process.report(&Progress {
+        open_requests: 7,
+        failure: None,
+    });
+    let open = |count| json!({"openRequests": count, "missingReplicas": 0, "graceSeconds": 30});
+
+    for (response, warns) in [
+        ((200, open(0)), false),
+        (problem(403, "revoked", ""), false),
+        ((200, open(2)), true),
+        (problem(429, "rate_limited", ""), true),
+    ] {
+        ctx.save_credential(&credential);
+        cluster.respond_once(renewal::PATH, response);
+        home.ui.output.lock().unwrap().clear();
+
+        login_command(&ctx).await.unwrap();
+
+        assert_eq!(home.ui.output().contains("will be closed"), warns);
     }
 }

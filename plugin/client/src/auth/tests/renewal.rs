@@ -314,3 +314,34 @@ async fn batch_leaves_curable_refusals_to_standard_renewal() {
         );
     }
 }
+
+#[tokio::test]
+async fn revocation_is_recorded_until_next_success() {
+    let (cluster, home) = cluster_and_home();
+    let ctx = context(&home);
+    let session = cluster.session(0);
+    ctx.save_session(&session, "session");
+    cluster.refuse_once("revoked");
+
+    assert!(renew(&ctx, None).await.is_err());
+    assert!(ctx.attempts().is_revoked(&session));
+
+    renew(&ctx, None).await.unwrap();
+    assert!(!ctx.attempts().is_revoked(&session));
+}
+
+#[tokio::test]
+async fn session_without_required_scope_is_not_sent() {
+    let (cluster, home) = cluster_and_home();
+    let ctx = context(&home);
+    let mut session = cluster.session(0);
+    session.scopes = vec!["openid".into()];
+    ctx.save_session(&session, "session");
+    let batch = Batch::new(ctx.trusted_issuers(), &[ctx.issuer]).unwrap();
+
+    assert!(matches!(batch.credential(&ctx).await, Ok(None)));
+    assert!(matches!(
+        renew(&ctx, None).await,
+        Err(Error::LoginRequired { .. })
+    ));
+}

@@ -289,3 +289,15 @@ fn says_why_id_token_is_unusable() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[tokio::test]
+async fn revocation_succeeds_only_with_success_status() {
+    for (status, is_revoked) in [(200, true), (204, true), (400, false), (503, false)] {
+        let server = fake_server(vec![(status, json!({}))]);
+        let trust = Trust::only(Some(&server.ca));
+
+        let result = revoke(&idp(), trust, &server.url, &Token::new("r".into())).await;
+
+        assert_eq!(result.is_ok(), is_revoked, "{status}");
+    }
+}
