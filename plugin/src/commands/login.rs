@@ -70,7 +70,7 @@ async fn start_session(ctx: AuthContext<'_>, args: &LoginOptions) -> Result<NewS
     {
         credential
     } else {
-        let logged_in = log_in(&ctx, login_lock, args, None).await?;
+        let logged_in = log_in(&ctx, login_lock, args, login::Trigger::LoginCommand).await?;
         logged_in.exchange_and_store().await?
     };
 

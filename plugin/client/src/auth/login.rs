@@ -75,6 +75,15 @@ pub enum LoginFlow {
     Device,
 }
 
+/// What has started a login.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Trigger<'a> {
+    /// The user ran `login`. Only this may switch the account that other clusters use.
+    LoginCommand,
+    /// Another command needs a login, and the prompt says why.
+    OnDemand { reason: &'a str },
+}
+
 /// Time allowed for a login's network requests, in addition to the time allowed for the user.
 const REQUESTS_TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -144,8 +153,7 @@ struct FlowInput<'a> {
     idp: &'a IdentityProvider,
     nonce: &'a str,
     args: &'a LoginOptions,
-    /// Why a login is needed, for the prompt. `None` if the user ran `login` explicitly.
-    reason: Option<&'a str>,
+    trigger: Trigger<'a>,
     stage: &'a Cell<Stage>,
     /// Publishes the login URL to waiting commands. `None` when the user re-authenticates to
     /// confirm an action, because other commands must not offer that login page.
@@ -167,9 +175,11 @@ impl FlowInput<'_> {
 
     /// The start of the login prompt.
     fn title(&self) -> String {
-        let reason = self.reason.map(|reason| format!(" ({reason})"));
         let cluster = Escaped(&self.context.pins.cluster_name);
-        format!("log in to cluster {cluster}{}", reason.unwrap_or_default())
+        match self.trigger {
+            Trigger::LoginCommand => format!("log in to cluster {cluster}"),
+            Trigger::OnDemand { reason } => format!("log in to cluster {cluster} ({reason})"),
+        }
     }
 }
 
@@ -210,13 +220,12 @@ pub struct Login<'a> {
     _login_lock: LockGuard,
 }
 
-/// Performs one login. `login_lock` comes from [`lock_login`], and `reason` is `None` if the user
-/// ran `login` explicitly.
+/// Performs one login. `login_lock` comes from [`lock_login`].
 pub async fn log_in<'a>(
     ctx: &TrustedContext<'a>,
     login_lock: LockGuard,
     args: &LoginOptions,
-    reason: Option<&str>,
+    trigger: Trigger<'_>,
 ) -> Result<LoggedIn<'a>, Error> {
     if let Some(source) = &ctx.settings.workload {
         let credential = workload_credential(ctx, source).await?;
@@ -241,7 +250,7 @@ pub async fn log_in<'a>(
             idp: &idp,
             nonce: &commitment.nonce,
             args,
-            reason,
+            trigger,
             stage: &stage,
             pending: Some(&pending),
         };
@@ -255,7 +264,7 @@ pub async fn log_in<'a>(
         .inspect_err(|error| ctx.session_attempts().record_failure_at(stage.get(), error))?;
 
     let account = tokens.id_token.display_name.clone();
-    match start_session(&ctx, &commitment, tokens, reason).await {
+    match start_session(&ctx, &commitment, tokens, trigger).await {
         Ok((session, credential_lock)) => Ok(LoggedIn::Session(Box::new(Login {
             ctx,
             session,
@@ -392,7 +401,7 @@ async fn start_session(
     ctx: &TrustedContext<'_>,
     commitment: &Commitment,
     tokens: Tokens,
-    reason: Option<&str>,
+    trigger: Trigger<'_>,
 ) -> Result<(Session, LockGuard), Error> {
     let timeout = ctx.settings.login_timeout();
     let login_time = commitment.login_time();
@@ -411,9 +420,8 @@ async fn start_session(
     let ca = ctx.pins.identity_provider.ca(ctx.settings)?;
     session.idp_ca = Some(ca.map_or(LoginCa::System, LoginCa::Pem));
 
-    // Only an explicit `login`, which has no reason to show, may switch accounts.
-    let is_explicit = reason.is_none();
-    if !is_explicit && would_replace_other_account(ctx, &session)? {
+    let may_switch_account = trigger == Trigger::LoginCommand;
+    if !may_switch_account && would_replace_other_account(ctx, &session)? {
         return Err(Error::AccountMismatch {
             account_name: account,
             issuer: ctx.issuer.clone(),

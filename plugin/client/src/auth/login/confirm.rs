@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use gatepass_api::{Token, asks_for_refresh_token};
 
-use super::{FlowInput, LoginOptions, SupportedFlow, browser, discover, lock_login, trust};
+use super::{
+    FlowInput, LoginOptions, SupportedFlow, Trigger, browser, discover, lock_login, trust,
+};
 use crate::auth::attempts::Stage;
 use crate::auth::context::TrustedContext;
 use crate::error::Error;
@@ -42,7 +44,9 @@ pub async fn confirm<T>(
         idp: &idp,
         nonce: confirmation.nonce,
         args: &args,
-        reason: Some(confirmation.reason),
+        trigger: Trigger::OnDemand {
+            reason: confirmation.reason,
+        },
         stage: &Cell::new(Stage::BeforePrompt),
         pending: None,
     };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{LoggedIn, LoginOptions, lock_login, log_in};
+use super::{LoggedIn, LoginOptions, Trigger, lock_login, log_in};
 use crate::auth::cache;
 use crate::auth::context::TrustedContext;
 use crate::auth::renewal::renew;
@@ -56,7 +56,10 @@ pub async fn once(need: LoginNeed<'_>) -> Result<LoggedIn<'_>, Error> {
         return Err(ctx.login_required(need.reason));
     }
 
-    log_in(ctx, lock, &LoginOptions::default(), Some(&need.reason)).await
+    let trigger = Trigger::OnDemand {
+        reason: &need.reason,
+    };
+    log_in(ctx, lock, &LoginOptions::default(), trigger).await
 }
 
 /// Calls `request`. If that needs a login, calls `announce`, logs in and calls `request` again.

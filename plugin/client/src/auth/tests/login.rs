@@ -5,7 +5,7 @@ use super::{cluster_and_home, context};
 use crate::auth::background::roster::Roster;
 use crate::auth::context::TrustedContext;
 use crate::auth::credential::{Credential, Origin};
-use crate::auth::login::{self, LoginNeed, LoginOptions, lock_login, log_in};
+use crate::auth::login::{self, LoginNeed, LoginOptions, Trigger, lock_login, log_in};
 use crate::auth::streams::Progress;
 use crate::clients::oidc::{ErrorKind, account_name};
 use crate::error::Error;
@@ -28,7 +28,7 @@ async fn automatic_login(ctx: &TrustedContext<'_>) -> Result<Credential, Error> 
 
 async fn login_command(ctx: &TrustedContext<'_>) -> Result<Credential, Error> {
     let lock = lock_login(ctx, None).await?;
-    let logged_in = log_in(ctx, lock, &LoginOptions::default(), None).await?;
+    let logged_in = log_in(ctx, lock, &LoginOptions::default(), Trigger::LoginCommand).await?;
     logged_in.exchange_and_store().await
 }
 
