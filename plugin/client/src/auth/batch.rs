@@ -108,7 +108,9 @@ impl Batch {
             return Ok(None);
         };
         let key = CredentialKey::generate()?;
-        let issued = match exchange::send(ctx, session, key.csr()?, Scope::Standard).await {
+        let client = ctx.client()?;
+        let issued = match exchange::send(ctx, &client, session, key.csr()?, Scope::Standard).await
+        {
             Err(Error::Issuer(error)) if Self::needs_standard_renewal(&error) => return Ok(None),
             issued => issued?,
         };

@@ -9,7 +9,7 @@ use time::Duration;
 use crate::auth::certificate::check;
 use crate::auth::context::{AuthContext, TrustedContext};
 use crate::auth::credential::{Credential, Origin};
-use crate::clients::issuer::{IssuerError, IssuerRequest, clock_offset};
+use crate::clients::issuer::{IssuerClient, IssuerError, IssuerRequest, clock_offset};
 use crate::error::Error;
 use crate::keys::{CredentialKey, KeyError, random};
 use crate::os::clock::from_rfc3339;
@@ -27,12 +27,14 @@ pub enum Scope<'a> {
 /// Obtains the user's credential for kubectl.
 pub async fn request_credential(
     ctx: &TrustedContext<'_>,
+    client: &IssuerClient<'_>,
     session: &Session,
 ) -> Result<Credential, Error> {
     let origin = Origin::Login(&session.fingerprint());
     let (key, previous) = choose_key(ctx, |cached| cached.origin() == origin)?;
 
-    let issued = certificate(ctx, session, key.csr()?, Scope::Standard).await?;
+    let issued = send(ctx, client, session, key.csr()?, Scope::Standard).await?;
+    record_lifetime(ctx, &issued, session);
     Ok(accept(ctx, issued, &key)?.with_origin(origin, previous))
 }
 
@@ -43,20 +45,24 @@ pub async fn certificate(
     csr: String,
     scope: Scope<'_>,
 ) -> Result<Issued, Error> {
-    let issued = send(ctx, session, csr, scope).await?;
+    let issued = send(ctx, &ctx.client()?, session, csr, scope).await?;
+    record_lifetime(ctx, &issued, session);
+    Ok(issued)
+}
 
-    let lifetime = session_lifetime(&issued, session);
+fn record_lifetime(ctx: &TrustedContext<'_>, issued: &Issued, session: &Session) {
+    let lifetime = session_lifetime(issued, session);
     if lifetime > ctx.pins.longest_session {
         ctx.update_issuer(|trusted| {
             trusted.longest_session = lifetime.max(trusted.longest_session)
         });
     }
-    Ok(issued)
 }
 
 /// Sends the request. The caller must record the [`session_lifetime`].
 pub(super) async fn send(
     ctx: &TrustedContext<'_>,
+    client: &IssuerClient<'_>,
     session: &Session,
     csr: String,
     scope: Scope<'_>,
@@ -90,7 +96,7 @@ pub(super) async fn send(
         offset = %ctx.pins.clock_offset(),
         "requesting a certificate"
     );
-    let (issued, offset) = ctx.client()?.request_certificate(&call).await?;
+    let (issued, offset) = client.request_certificate(&call).await?;
 
     ctx.save_clock_offset(offset);
     ctx.attempts().record_success();

@@ -200,7 +200,10 @@ impl LoggedIn<'_> {
             Self::Credential(credential) => return Ok(*credential),
         };
 
-        let issued = exchange::request_credential(&login.ctx, &login.session).await;
+        let issued = match login.ctx.client() {
+            Ok(client) => exchange::request_credential(&login.ctx, &client, &login.session).await,
+            Err(error) => Err(error.into()),
+        };
         if let Ok(credential) = &issued {
             store::keep_credential(&login.ctx, credential);
         }

@@ -5,6 +5,9 @@
 
 mod id_token;
 
+use std::convert::Infallible;
+use std::future::pending;
+
 use gatepass_api::Code;
 use time::OffsetDateTime;
 
@@ -25,34 +28,76 @@ pub async fn renew(
     ctx: &TrustedContext<'_>,
     held_lock: Option<LockGuard>,
 ) -> Result<Credential, Error> {
-    let started = ctx.clock.now();
-    // Read the session once before locking. If the keyring hangs, all processes then time out in
+    // Read the session before locking. If the keyring hangs, all processes then time out in
     // parallel instead of one after another.
-    if ctx.session()?.is_none() {
+    renew_from(ctx, ctx.session()?, held_lock).await
+}
+
+/// Like [`renew`], for a caller that has just read the `stored` session.
+pub async fn renew_from(
+    ctx: &TrustedContext<'_>,
+    stored: Option<Session>,
+    held_lock: Option<LockGuard>,
+) -> Result<Credential, Error> {
+    let started = ctx.clock.now();
+    if stored.is_none() {
         return Err(ctx.login_required(NO_SESSION.into()));
     }
 
-    let lock = match held_lock {
-        Some(held_lock) => held_lock,
-        None => ctx.lock_credential().await?,
+    let (lock, known_session) = match held_lock {
+        Some(held_lock) => (held_lock, stored),
+        // The user may log in or out during the wait.
+        None => (ctx.lock_credential().await?, None),
     };
     if let Some(outcome) = concurrent_result(ctx, started) {
         return outcome;
     }
 
-    replace(ctx, started, lock).await
+    share_failure(ctx, obtain(ctx, known_session, started, &lock).await)
 }
 
 /// Like [`renew`], even if the cached credential is fresh.
 pub async fn replace(
     ctx: &TrustedContext<'_>,
     started: OffsetDateTime,
-    _lock: LockGuard,
+    lock: LockGuard,
 ) -> Result<Credential, Error> {
-    let request = async |session: &Session| exchange::request_credential(ctx, session).await;
-    let save = |credential: &Credential| store::keep_credential(ctx, credential);
-    let renewed = request_and_save(ctx, started, request, save).await;
+    share_failure(ctx, obtain(ctx, None, started, &lock).await)
+}
 
+/// Obtains and stores a credential. Reads the session unless it is known.
+async fn obtain(
+    ctx: &TrustedContext<'_>,
+    known_session: Option<Session>,
+    started: OffsetDateTime,
+    _lock: &LockGuard,
+) -> Result<Credential, Error> {
+    let session = known_session.map_or_else(|| read_session(ctx), Ok)?;
+    let client = ctx.client()?;
+
+    // A request for public data leaves a connection in the client's pool, which saves two round
+    // trips after the refresh. Nothing waits for it: the client connects again if it has to.
+    let will_refresh = needs_refresh(ctx, &session) && session.can_refresh();
+    let connect_early = async {
+        let _ = client.discovery().await;
+        pending::<Infallible>().await
+    };
+
+    let request =
+        async |session: &Session| exchange::request_credential(ctx, &client, session).await;
+    let save = |credential: &Credential| store::keep_credential(ctx, credential);
+    tokio::select! {
+        biased;
+        renewed = request_and_save(ctx, session, started, request, save) => renewed,
+        never = connect_early, if will_refresh => match never {},
+    }
+}
+
+/// Records a failure for the processes that wait for the lock.
+fn share_failure(
+    ctx: &AuthContext<'_>,
+    renewed: Result<Credential, Error>,
+) -> Result<Credential, Error> {
     // The background process may have an outdated environment, so a waiting command must make its
     // own attempt.
     let shares_failure = ctx.purpose != Purpose::Background;
@@ -83,23 +128,25 @@ pub async fn with_session<T>(
     ctx: &TrustedContext<'_>,
     request: impl AsyncFn(&Session) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    request_and_save(ctx, ctx.clock.now(), request, |_| {}).await
+    let started = ctx.clock.now();
+    request_and_save(ctx, read_session(ctx)?, started, request, |_| {}).await
 }
 
 /// If another process has failed to refresh the ID token since `started`, its error is reused.
 async fn request_and_save<T>(
     ctx: &TrustedContext<'_>,
+    mut session: Session,
     started: OffsetDateTime,
     request: impl AsyncFn(&Session) -> Result<T, Error>,
     save: impl Fn(&T),
 ) -> Result<T, Error> {
-    let mut session = suitable_session(ctx)?;
+    check_suitable(ctx, &session)?;
     let now = ctx.issuer_time();
 
     // The result of the refresh, if there was one. After a failure, the issuer may still accept the
     // old ID token until that expires.
     let mut refreshed = None;
-    if session.needs_refresh(now, ctx.pins.identity_provider.max_token_age()) {
+    if needs_refresh(ctx, &session) {
         match id_token::refresh(ctx, &mut session, started).await {
             Err(error) if session.is_id_token_expired(now) => return Err(error),
             result => refreshed = Some(result),
@@ -138,12 +185,18 @@ async fn request_and_save<T>(
     }
 }
 
-/// The stored session, if it has the key and the OAuth scopes that this cluster needs.
-fn suitable_session(ctx: &TrustedContext<'_>) -> Result<Session, Error> {
-    let Some(session) = ctx.session()? else {
-        return Err(ctx.login_required(NO_SESSION.into()));
-    };
+fn read_session(ctx: &TrustedContext<'_>) -> Result<Session, Error> {
+    ctx.session()?
+        .ok_or_else(|| ctx.login_required(NO_SESSION.into()))
+}
 
+fn needs_refresh(ctx: &TrustedContext<'_>, session: &Session) -> bool {
+    let max_age = ctx.pins.identity_provider.max_token_age();
+    session.needs_refresh(ctx.issuer_time(), max_age)
+}
+
+/// Requires a login unless the session has the key and the OAuth scopes that this cluster needs.
+fn check_suitable(ctx: &TrustedContext<'_>, session: &Session) -> Result<(), Error> {
     if session.key()?.agent_fingerprint() != ctx.settings.file.session_key {
         let reason = "`sessionKey` in the configuration file has changed since the last login";
         return Err(ctx.login_required(reason.into()));
@@ -155,7 +208,7 @@ fn suitable_session(ctx: &TrustedContext<'_>) -> Result<Session, Error> {
         let reason = "the last login did not request OAuth scopes that this cluster requires";
         return Err(ctx.login_required(format!("{reason}: {scopes}")));
     }
-    Ok(session)
+    Ok(())
 }
 
 /// Handles an error of the issuer that a refresh cannot fix, and decides whether a login can.

@@ -6,8 +6,9 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::thread;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use std::{fmt, thread};
 
 use data_encoding::BASE64;
 use dbus_secret_service::{
@@ -27,6 +28,7 @@ const BASE64_PREFIX: &[u8] = b"base64:";
 #[derive(Debug)]
 pub(super) struct DesktopKeyring {
     timeout: Timeout,
+    connection: Connection,
 }
 
 impl DesktopKeyring {
@@ -34,6 +36,7 @@ impl DesktopKeyring {
     pub(super) fn new(limit: Duration) -> Self {
         Self {
             timeout: Timeout::new(limit),
+            connection: Connection::default(),
         }
     }
 
@@ -46,8 +49,9 @@ impl DesktopKeyring {
         + 'static,
     ) -> Result<T, StoreError> {
         let key = key.to_owned();
+        let connection = self.connection.clone();
         self.timeout.run(move || {
-            run_with_retry(|keyring| {
+            connection.run_with_retry(|keyring| {
                 let attributes = HashMap::from([("service", SERVICE), (USERNAME, key.as_str())]);
                 operation(keyring, attributes)
             })
@@ -117,8 +121,9 @@ impl Backend for DesktopKeyring {
     }
 
     fn keys(&self) -> Result<Vec<String>, StoreError> {
-        self.timeout.run(|| {
-            run_with_retry(|keyring| {
+        let connection = self.connection.clone();
+        self.timeout.run(move || {
+            connection.run_with_retry(|keyring| {
                 let found = keyring.search_items(HashMap::from([("service", SERVICE)]))?;
                 let mut keys = Vec::new();
                 for item in found.unlocked.iter().chain(&found.locked) {
@@ -188,38 +193,61 @@ fn newest<'a, 'b>(items: &'a [Item<'b>]) -> Result<Option<&'a Item<'b>>, Service
     Ok(items_by_date.first().map(|(_, item)| *item))
 }
 
-/// Connects and runs `operation`, retrying once if the keyring exits during the call. When several
-/// clients open sessions concurrently, gnome-keyring crashes once in ten thousand calls and is then
-/// restarted.
-fn run_with_retry<T>(
-    operation: impl Fn(&SecretService) -> Result<T, ServiceError>,
-) -> Result<T, StoreError> {
-    const RESTART_DELAY: Duration = Duration::from_millis(300);
-    let try_once = || {
-        // A zero prompt timeout stops dbus-secret-service from prompting, which would print to
-        // stdout.
-        let keyring = SecretService::connect_with_max_prompt_timeout(EncryptionType::Plain, 0)?;
-        operation(&keyring)
-    };
+/// The connection of the last call, if that succeeded. A call takes it out, so that one that hangs
+/// does not block the next.
+#[derive(Clone, Default)]
+struct Connection(Arc<Mutex<Option<SecretService>>>);
 
-    let result = try_once().map_err(|error| StoreError::from(&error));
-    if !matches!(result, Err(StoreError::Disconnected)) {
-        return result;
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connection").finish_non_exhaustive()
+    }
+}
+
+impl Connection {
+    fn idle(&self) -> MutexGuard<'_, Option<SecretService>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "nothing announces that the restarted keyring is ready"
-    )]
-    thread::sleep(RESTART_DELAY);
-    try_once().map_err(|error| match StoreError::from(&error) {
-        // Report a timeout: dbus-secret-service waits two seconds for a reply, and there were two
-        // attempts.
-        StoreError::Disconnected => StoreError::Timeout {
-            after: Duration::from_secs(4),
-        },
-        other => other,
-    })
+    /// Runs `operation`, retrying once on a new connection if the keyring may have exited. When
+    /// several clients open sessions concurrently, gnome-keyring crashes once in ten thousand calls
+    /// and is then restarted.
+    fn run_with_retry<T>(
+        &self,
+        operation: impl Fn(&SecretService) -> Result<T, ServiceError>,
+    ) -> Result<T, StoreError> {
+        const RESTART_DELAY: Duration = Duration::from_millis(300);
+        // A zero prompt timeout stops dbus-secret-service from prompting, which would print to
+        // stdout.
+        let connect = || SecretService::connect_with_max_prompt_timeout(EncryptionType::Plain, 0);
+        let try_once = || {
+            let idle = self.idle().take();
+            let keyring = idle.map_or_else(connect, Ok)?;
+            operation(&keyring).inspect(|_| *self.idle() = Some(keyring))
+        };
+
+        let is_reused = self.idle().is_some();
+        match try_once().map_err(|error| StoreError::from(&error)) {
+            Err(StoreError::Disconnected) => {}
+            // After a restart of the bus or the keyring, an old connection can fail in any way.
+            Err(_) if is_reused => {}
+            result => return result,
+        }
+
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "nothing announces that the restarted keyring is ready"
+        )]
+        thread::sleep(RESTART_DELAY);
+        try_once().map_err(|error| match StoreError::from(&error) {
+            // Report a timeout: dbus-secret-service waits two seconds for a reply, and there were two
+            // attempts.
+            StoreError::Disconnected => StoreError::Timeout {
+                after: Duration::from_secs(4),
+            },
+            other => other,
+        })
+    }
 }
 
 impl From<&ServiceError> for StoreError {

@@ -4,8 +4,9 @@ use gatepass_client::auth::cache;
 use gatepass_client::auth::context::{AuthContext, TrustedContext};
 use gatepass_client::auth::credential::{Credential, Freshness};
 use gatepass_client::auth::login::{self, LoginNeed, WorkloadError};
-use gatepass_client::auth::renewal::{concurrent_result, renew};
+use gatepass_client::auth::renewal::{concurrent_result, renew_from};
 use gatepass_client::error::{Error, with_hint};
+use gatepass_client::session::Session;
 use gatepass_client::store::lock::LockKind;
 
 use crate::commands::lend::ancestor;
@@ -59,8 +60,18 @@ async fn trust_and_renew<'a>(
         }
     }
 
-    let old_fingerprint = login::stored_fingerprint(&ctx);
-    let error = match renew(&ctx, issue_lock).await {
+    let (old_fingerprint, renewed) = match ctx.session() {
+        Ok(stored) => (
+            stored.as_ref().map(Session::fingerprint),
+            renew_from(&ctx, stored, issue_lock).await,
+        ),
+        Err(error) => {
+            // The fallback takes this lock again.
+            drop(issue_lock);
+            (None, Err(error.into()))
+        }
+    };
+    let error = match renewed {
         Ok(credential) => return Ok(Refreshed::Credential(credential)),
         Err(error) => error,
     };

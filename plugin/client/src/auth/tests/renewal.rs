@@ -1,8 +1,8 @@
 use gatepass_api::Code;
-use gatepass_api::path::CERTIFICATES;
+use gatepass_api::path::{CERTIFICATES, CLUSTER};
 use serde_json::json;
 
-use super::{cluster_and_home, context};
+use super::{cluster_and_home, context, until};
 use crate::auth::batch::Batch;
 use crate::auth::cache;
 use crate::auth::context::{AuthContext, Purpose, TrustedContext};
@@ -11,6 +11,7 @@ use crate::auth::renewal::renew;
 use crate::error::Error;
 use crate::testing::fake_cluster::TOKEN_PATH;
 use crate::testing::fake_home::{due_credential, fresh_credential};
+use crate::testing::fake_issuer::NO_RESPONSE;
 use crate::testing::fixtures::{test_id_token, url};
 use crate::testing::revoked::seconds_ago;
 
@@ -344,4 +345,46 @@ async fn session_without_required_scope_is_not_sent() {
         renew(&ctx, None).await,
         Err(Error::LoginRequired { .. })
     ));
+}
+
+#[tokio::test]
+async fn connects_to_issuer_during_refresh() {
+    let (cluster, home) = cluster_and_home();
+    let ctx = context(&home);
+    ctx.save_session(&cluster.session(REFRESH_DUE), "session");
+    cluster.respond_once(TOKEN_PATH, NO_RESPONSE);
+
+    tokio::select! {
+        _ = renew(&ctx, None) => panic!("the issuer was not contacted during the refresh"),
+        body = until(|| cluster.requests(CLUSTER).pop()) => assert_eq!(body, ""),
+    }
+
+    assert!(cluster.requests(CERTIFICATES).is_empty());
+}
+
+#[tokio::test]
+async fn does_not_connect_early_without_refresh() {
+    let (cluster, home) = cluster_and_home();
+    let ctx = context(&home);
+    ctx.save_session(&cluster.session(0), "session");
+
+    renew(&ctx, None).await.unwrap();
+
+    assert!(cluster.requests(CLUSTER).is_empty());
+}
+
+#[tokio::test]
+async fn renews_although_early_connection_fails_or_hangs() {
+    let (cluster, home) = cluster_and_home();
+    let ctx = context(&home);
+
+    for response in [(404, json!({})), NO_RESPONSE] {
+        ctx.save_session(&cluster.session(REFRESH_DUE), "session");
+        ctx.store.delete(&ctx.credential_entry()).unwrap();
+        cluster.respond_once(CLUSTER, response);
+
+        renew(&ctx, None).await.unwrap();
+
+        assert_eq!(stored_refresh_token(&ctx), "rotated");
+    }
 }
