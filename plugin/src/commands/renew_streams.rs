@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 
 use gatepass_client::auth::background::roster::Roster;
+use gatepass_client::auth::background::turn;
 use gatepass_client::auth::cache;
 use gatepass_client::auth::context::{AuthContext, Purpose, TrustedContext};
 use gatepass_client::auth::credential::Credential;
@@ -84,8 +85,10 @@ pub fn renew_streams(
 
     let renewing = Mutex::new(());
     let take_turn = async || {
-        let lock = context.lock_credential().await?;
-        // Another process's renewal says nothing about this one's environment.
+        // Another process's renewal, finished or not, says nothing about this one's environment.
+        let Some(lock) = turn::wait(&context, || member.borrow().rank()).await else {
+            return Ok(());
+        };
         if cache::load(&context).fresh().is_some() {
             return Ok(());
         }

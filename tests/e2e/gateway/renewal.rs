@@ -275,6 +275,44 @@ fn older_process_renews_beside_broken_newer_one() {
 }
 
 #[test]
+#[ignore = "extended: needs two minutes of real time"]
+fn oldest_process_keeps_watch_open_after_two_time_out() {
+    let world = World::with_setup(&DIRS, "two-stale", |setup| {
+        require_renewal(setup);
+        setup.edit(|config| config["gateway"]["streams"]["renewalGrace"] = "1m".into());
+    });
+    // Every renewal needs a refresh.
+    world.idp.set(&json!({"ttl": {"IdToken": 30}}));
+    world.idp.set_user("hana", &json!({}));
+    allow_watches(&world.cluster, "hana");
+    let hana = world.machine_via_gateway("hana");
+
+    let mut processes = Vec::new();
+    for _ in 0..3 {
+        hana.gatepass(&["login", &world.issuer.url]).expect_ok();
+        processes.push(until("a new process is first", || {
+            Some(background_process(&hana)).filter(|pid| !processes.contains(pid))
+        }));
+    }
+    let end_of_grace = unix_time() + 120;
+    let mut watch = hana.start_kubectl(&WATCH);
+
+    let refreshes = || world.idp.stats().requests("/token");
+    let before = refreshes();
+    world.idp.set(&json!({"fail": {"/token": "hang"}}));
+    until("the second refresh hangs", || {
+        (refreshes() >= before + 2).then_some(())
+    });
+    world.idp.set(&json!({"fail": {}}));
+
+    until("the first credential keeps nothing open", || {
+        (unix_time() > end_of_grace + 5).then_some(())
+    });
+    assert!(watch.exit_status().is_none());
+    assert_eq!(background_process(&hana), processes[0]);
+}
+
+#[test]
 fn reports_nothing_once_requirement_is_off() {
     let mut world = World::with_setup(&DIRS, "turned-off", require_renewal);
     let alice = world.machine_via_gateway("alice");

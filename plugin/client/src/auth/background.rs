@@ -6,6 +6,7 @@
 //! process itself is the plugin's `renew-streams` command.
 
 pub mod roster;
+pub mod turn;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -112,6 +112,11 @@ impl<'a> AuthContext<'a> {
         self.locks().acquire(&entry, LockKind::Issue, timeout).await
     }
 
+    pub fn try_lock_credential(&self) -> Option<LockGuard> {
+        self.locks()
+            .try_acquire(&self.credential_entry(), LockKind::Issue)
+    }
+
     pub fn agent(&self) -> SshAgent<'_> {
         SshAgent {
             settings: self.settings,

@@ -43,9 +43,7 @@ async fn trust_and_renew<'a>(
 
     let ctx = login::ensure_trusted(ctx).await?;
     let started = ctx.clock.now();
-    let issue_lock = ctx
-        .locks()
-        .try_acquire(&ctx.credential_entry(), LockKind::Issue);
+    let issue_lock = ctx.try_lock_credential();
     if issue_lock.is_none() {
         // Another process is renewing the credential. Use the cached one if it is still valid.
         if let Some(cached) = fallback {
@@ -133,9 +131,10 @@ fn fall_back_to_cached(ctx: &TrustedContext<'_>, error: &Error) -> Option<Creden
     // Postpone the next renewal attempt. Otherwise, an outage would delay every command until the
     // credential expires. Write only while holding both locks: a renewal holds the `Issue` lock,
     // and a logout or login holds the `Refresh` lock while it deletes the credential.
-    let locks = ctx.locks();
-    let issue_lock = locks.try_acquire(&ctx.credential_entry(), LockKind::Issue);
-    let refresh_lock = locks.try_acquire(&ctx.session_entry(), LockKind::Refresh);
+    let issue_lock = ctx.try_lock_credential();
+    let refresh_lock = ctx
+        .locks()
+        .try_acquire(&ctx.session_entry(), LockKind::Refresh);
     if issue_lock.is_some()
         && refresh_lock.is_some()
         && ctx.credential()?.credential_id == cached.credential_id
