@@ -3,6 +3,7 @@
 mod hardware_keys;
 mod isolation;
 mod keyring;
+mod keyring_access;
 mod logout;
 mod renewal;
 pub(crate) mod termination;

@@ -319,6 +319,7 @@ mod tests {
 
     use super::*;
     use crate::testing::fake_issuer::{NO_RESPONSE, fake_server, time_out_requests};
+    use crate::testing::fixtures::{idp, info, url};
 
     /// Requests a token from a fake GitHub with these responses. Returns the result and the number
     /// of requests.
@@ -450,5 +451,26 @@ mod tests {
         let fetch = source.fetch("audience", Trust::only(None));
         let (token, ()) = futures_util::future::join(fetch, create).await;
         assert!(token.is_ok());
+    }
+
+    #[test]
+    fn static_token_needs_its_provider_and_this_audience() {
+        let mut info = info();
+        info.identity_providers[0].flows = vec![Flow::Workload];
+        info.identity_providers.push(idp("https://for-users"));
+        let is_sent = |iss: &str, aud: &str, chosen: Option<&str>| {
+            let claims = json!({"iss": iss, "aud": [aud], "iat": 0}).to_string();
+            let token = format!("e30.{}.", BASE64URL_NOPAD.encode(claims.as_bytes()));
+            let source = TokenSource::Static(Token::new(token));
+            let chosen = chosen.map(str::to_owned);
+            source
+                .provider(&url("https://a"), &info, chosen.as_ref())
+                .is_ok()
+        };
+
+        assert!(is_sent("https://idp", "https://a", None));
+        assert!(!is_sent("https://for-users", "https://a", None));
+        assert!(!is_sent("https://idp", "vault", None));
+        assert!(is_sent("https://idp", "vault", Some("https://idp")));
     }
 }
