@@ -229,7 +229,9 @@ impl Connection {
         let is_reused = self.idle().is_some();
         match try_once().map_err(|error| StoreError::from(&error)) {
             Err(StoreError::Disconnected) => {}
-            // After a restart of the bus or the keyring, an old connection can fail in any way.
+            // Without a usable collection, every write fails like this, and must not be delayed.
+            Err(error @ StoreError::NoCollection) => return Err(error),
+            // After a restart of the bus or the keyring, an old connection can fail in many ways.
             Err(_) if is_reused => {}
             result => return result,
         }
@@ -240,8 +242,8 @@ impl Connection {
         )]
         thread::sleep(RESTART_DELAY);
         try_once().map_err(|error| match StoreError::from(&error) {
-            // Report a timeout: dbus-secret-service waits two seconds for a reply, and there were two
-            // attempts.
+            // Report a timeout: dbus-secret-service waits two seconds for a reply, and there were
+            // two attempts.
             StoreError::Disconnected => StoreError::Timeout {
                 after: Duration::from_secs(4),
             },
