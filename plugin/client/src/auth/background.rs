@@ -101,14 +101,18 @@ pub fn start(ctx: &AuthContext<'_>) {
 
 /// Starts a renewal process if a cached credential needs one and none works, as after a reboot.
 pub fn restart_if_needed(ctx: &AuthContext<'_>, cached: &Cached) {
+    if lacks_process(ctx, cached) {
+        start(ctx);
+    }
+}
+
+fn lacks_process(ctx: &AuthContext<'_>, cached: &Cached) -> bool {
     let (Cached::Fresh(credential) | Cached::RenewalDue(credential)) = cached else {
-        return;
+        return false;
     };
 
     let needs_process = credential.requires_renewal() && !credential.is_forwarded();
-    if needs_process && !Roster::new(ctx.store, ctx.credential_entry()).any_works() {
-        start(ctx);
-    }
+    needs_process && !Roster::new(ctx.store, ctx.credential_entry()).any_works()
 }
 
 /// Warns that a login replaces a session that has open requests. They are not handed over to the
@@ -147,5 +151,32 @@ pub(crate) async fn warn_before_login(ctx: &TrustedContext<'_>) {
              in",
             counts.join(", ")
         ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use gatepass_api::gateway::{Authentication, BearerTokens};
+
+    use super::*;
+    use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL, fresh_credential};
+
+    #[test]
+    fn restarts_only_if_required_and_no_process_works() {
+        let home = FakeHome::new(UNREACHABLE_URL, false);
+        let ctx = home.context();
+        let restarts = |requires_renewal| {
+            let mut gateway = Authentication::new(true, BearerTokens::Always);
+            gateway.requires_renewal = requires_renewal;
+            let mut credential = fresh_credential("alice");
+            credential.gateway = Some(gateway);
+            lacks_process(&ctx, &Cached::Fresh(credential))
+        };
+
+        assert!(restarts(true));
+        assert!(!restarts(false));
+
+        let _process = Roster::new(ctx.store, ctx.credential_entry()).join(None);
+        assert!(!restarts(true));
     }
 }

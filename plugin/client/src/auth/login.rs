@@ -480,9 +480,13 @@ async fn warn_about_header_limit(ctx: &TrustedContext<'_>, credential: &Credenti
 
 #[cfg(test)]
 mod tests {
+    use gatepass_api::Token;
+    use gatepass_api::gateway::{Authentication, BearerTokens, probe};
+
     use super::*;
     use crate::os::clock::from_unix;
-    use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
+    use crate::testing::fake_cluster::FakeCluster;
+    use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL, fresh_credential};
     use crate::testing::fixtures::pinned;
 
     #[test]
@@ -571,6 +575,22 @@ mod tests {
         ] {
             let message = skew_message(clocks.0, clocks.1, clocks.2);
             assert!(message.contains(expected), "{message}");
+        }
+    }
+
+    #[tokio::test]
+    async fn probes_header_limit_only_for_large_token() {
+        let cluster = FakeCluster::start();
+        let home = cluster.home();
+        let mut credential = fresh_credential("alice");
+        credential.gateway = Some(Authentication::new(true, BearerTokens::Always));
+
+        for (bytes, probes) in [(7000, false), (8000, true)] {
+            credential.bearer_token = Some(Token::new("t".repeat(bytes)));
+
+            warn_about_header_limit(&home.context().pinned().unwrap(), &credential).await;
+
+            assert_eq!(!cluster.requests(probe::PATH).is_empty(), probes);
         }
     }
 }

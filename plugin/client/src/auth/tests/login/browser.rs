@@ -124,3 +124,19 @@ async fn confirmation_requests_no_refresh_token() {
     assert!(!page.contains_key("access_type"));
     assert!(ctx.session().unwrap().is_none());
 }
+
+#[tokio::test]
+async fn offers_pasting_if_no_browser_opens() {
+    let (cluster, mut home) = cluster_and_home();
+    use_browser(&mut home, "/missing/browser");
+    home.ui.non_interactive = false;
+    let ctx = context(&home);
+
+    let (outcome, _) = tokio::join!(
+        automatic_login(&ctx),
+        redirect(&cluster, &home.ui, "code=c")
+    );
+
+    assert!(outcome.is_ok());
+    assert!(home.ui.output().contains("paste it here"));
+}
