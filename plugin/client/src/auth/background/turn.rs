@@ -72,10 +72,11 @@ mod tests {
             let mut member = roster.join(Some(name)).unwrap();
             while let Some(lock) = wait(&ctx, || member.rank()).await {
                 turns.borrow_mut().push(name);
-                sleep(Duration::from_secs(20)).await;
+                sleep(Duration::from_millis(20_100)).await;
                 drop(lock);
                 member.report_renewal(false);
-                sleep(Duration::from_secs(5)).await;
+                // With these times, this process is the first to see the lock free again.
+                sleep(Duration::from_millis(5_250)).await;
             }
         };
 

@@ -62,7 +62,7 @@ fn stores_changed_clock_offset_and_warns_about_large_one() {
 #[tokio::test(start_paused = true)]
 async fn waits_longer_for_renewal_with_hardware_key() {
     let mut home = FakeHome::new(UNREACHABLE_URL, false);
-    home.settings.file.session_key = Some(format!("SHA256:{}", "A".repeat(43)).parse().unwrap());
+    home.settings.file.session_key = Some("SHA256:key".into());
     let _renewal = home.context().try_lock_credential();
 
     let waited = home.context().lock_credential().await;
