@@ -11,7 +11,7 @@ use gatepass_http::{CONNECT_TIMEOUT, tls};
 
 /// Timeout for a whole request, including a new connection.
 const REQUEST_TIMEOUT: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_secs(5));
-const USER_AGENT: &str = concat!("gatepass-issuer/", env!("CARGO_PKG_VERSION"));
+pub(crate) const USER_AGENT: &str = concat!("gatepass-issuer/", env!("CARGO_PKG_VERSION"));
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClientError {

@@ -20,6 +20,7 @@ pub mod hints;
 pub mod kits;
 pub mod kubeconfig_entry;
 pub mod log_file;
+pub mod matching;
 mod permissions;
 pub mod probe;
 pub mod route;

@@ -15,6 +15,7 @@
 //! |---|---|
 //! | [`commands`] | One module per subcommand. |
 //! | [`break_glass`] | Emergency access: the break-glass CAs and sessions stored on this machine. |
+//! | [`target`] | What a context means: its issuer, profile, mode and route. |
 //! | [`output`], [`clients`] | Output formats; kubectl and the kubeconfig. |
 //! | [`cli`] | Command-line arguments. |
 //! | [`logging`], [`parallel`], [`selector`] | The debug log, tasks for many clusters, and label selectors. |
@@ -40,6 +41,7 @@ mod logging;
 mod output;
 mod parallel;
 mod selector;
+mod target;
 #[cfg(test)]
 mod tests;
 
@@ -50,7 +52,6 @@ use std::process::ExitCode;
 use gatepass_client::auth::context::AuthContext;
 use gatepass_client::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
 use gatepass_client::error::{Error, with_hint};
-use gatepass_client::http::Route;
 use gatepass_client::os::clock::SystemClock;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::os::platform::{HOME, detach, reexec_as_home_owner};
@@ -58,6 +59,8 @@ use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::{self, Terminal};
 
 use crate::cli::{Command, ContextArgs, LoginArgs, LogoutArgs, SetupArgs, StatusArgs};
+use crate::commands::context::Contexts;
+use crate::target::Target;
 // A parser of untrusted input, exported for `tests/fuzz`.
 pub use crate::clients::kubeconfig::Config as Kubeconfig;
 use crate::commands::error::UsageError;
@@ -65,23 +68,23 @@ use crate::commands::fleet::{self, Fleet};
 use crate::commands::scoped::gateway::Gateway;
 use crate::commands::setup::fleet::FleetSetup;
 use crate::commands::{
-    completion, context, doctor, get_credential, lend, login, logout, renew_streams, revocation,
-    setup, status, sudo, who,
+    completion, doctor, get_credential, lend, login, logout, renew_streams, revocation, setup,
+    status, sudo, who,
 };
 
 /// Parses the command line, runs the command and returns the exit code.
 pub fn main() -> ExitCode {
     let args: Vec<_> = std::env::args_os().collect();
+    let env = Environment::new(std::env::vars_os());
     if args
         .first()
         .is_some_and(|name| completion::is_completer(name))
     {
-        let printed = completion::print_candidates(args, &mut io::stdout().lock());
+        let printed = completion::print_candidates(args, &env, &mut io::stdout().lock());
         return printed.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
 
     let command = cli::parse(&args);
-    let env = Environment::new(std::env::vars_os());
     let Err(error) = run(command, &env, &mut io::stdout().lock()) else {
         return ExitCode::SUCCESS;
     };
@@ -138,7 +141,13 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         Command::Approve(args) => {
             let paths = paths(env)?;
             let approve = async |at: &Gateway<'_>| sudo::approve(&args.id, at).await;
-            Gateway::run_command(&sudo::approval_context(&args)?, env, &paths, clock, approve)
+            Gateway::run_command(
+                &sudo::approval_context(&args, env, &paths)?,
+                env,
+                &paths,
+                clock,
+                approve,
+            )
         }
         Command::Requests(args) if args.selection.is_set() => {
             fleet::requests(&args, &fleet(env)?, out)
@@ -204,27 +213,28 @@ fn run_setup(command: &SetupArgs, env: &Environment, out: &mut impl Write) -> Re
 }
 
 fn run_login(args: &LoginArgs, env: &Environment) -> Result<(), Error> {
-    let (target, route) = select_target(args.context.as_deref(), args.target(), env)?;
-    let (paths, settings) = paths_and_settings(&target, env)?;
+    let paths = paths(env)?;
+    let contexts = Contexts::read(args.context.as_deref(), env, &paths)?;
+    let settings = settings(&login::select(args, &contexts, env, &paths)?, env, &paths)?;
 
-    login::login(
-        &args.options(),
-        route.as_ref(),
-        &settings,
-        &paths,
-        &SystemClock,
-        &Terminal::INTERACTIVE,
-    )
+    let route = contexts.route_to(settings.issuer()?.as_str());
+    let ui = &Terminal::INTERACTIVE;
+    login::login(&args.options(), route, &settings, &paths, &SystemClock, ui)
 }
 
 fn run_logout(args: &LogoutArgs, context: Option<&str>, env: &Environment) -> Result<(), Error> {
-    let (target, route) = select_target(context, args.target(), env)?;
-    let (paths, settings) = paths_and_settings(&target, env)?;
+    let paths = paths(env)?;
+    let contexts = Contexts::read(context, env, &paths)?;
+    let target = contexts
+        .named_target()
+        .map_or(args.target(), Target::options);
+    let settings = settings(&target, env, &paths)?;
 
+    let scope = logout::Scope::new(args.all, &target, env);
     let ui = &Terminal::INTERACTIVE;
     block_on(logout::logout(
-        args,
-        route.as_ref(),
+        scope,
+        &contexts,
         &settings,
         &paths,
         &SystemClock,
@@ -234,32 +244,23 @@ fn run_logout(args: &LogoutArgs, context: Option<&str>, env: &Environment) -> Re
 
 fn run_status(args: &StatusArgs, env: &Environment, out: &mut impl Write) -> Result<(), Error> {
     let (paths, settings) = paths_and_settings(&TargetOptions::default(), env)?;
-    let (selected, _) = select_target(args.context.as_deref(), TargetOptions::default(), env)?;
+    let contexts = Contexts::read(args.context.as_deref(), env, &paths)?;
 
     let output = args.format.output;
-    status::status(output, &selected, &settings, &paths, &SystemClock, out)
+    status::status(output, &contexts, &settings, &paths, &SystemClock, out)
 }
 
 /// Logging stays off, because log lines would corrupt the display of the interactive ssh session.
 #[cfg(unix)]
 fn run_ssh(mut args: cli::SshArgs, context: Option<&str>, env: &Environment) -> Result<(), Error> {
-    let (target, _) = select_target(context, TargetOptions::default(), env)?;
-    args.issuer.extend(target.issuer);
-    args.profile = target.profile.or(args.profile);
-
-    commands::ssh::ssh(&args, env, &paths(env)?, &SystemClock)
-}
-
-/// Returns the target and route of the context that `--context` names, or else `default`.
-fn select_target(
-    context: Option<&str>,
-    default: TargetOptions,
-    env: &Environment,
-) -> Result<(TargetOptions, Option<Route>), Error> {
-    match context {
-        Some(name) => context::resolve(name, env, &paths(env)?),
-        None => Ok((default, None)),
+    let paths = paths(env)?;
+    let contexts = Contexts::read(context, env, &paths)?;
+    if let Some(target) = contexts.named_target().map(Target::options) {
+        args.issuer.extend(target.issuer);
+        args.profile = target.profile;
     }
+
+    commands::ssh::ssh(&args, &contexts, env, &paths, &SystemClock)
 }
 
 fn fleet(env: &Environment) -> Result<Fleet<'_>, Error> {

@@ -10,7 +10,7 @@ use std::{fs, thread};
 
 use serde_json::{Value, json};
 
-/// Runs `doctor` in a temporary home directory, where the fake kubectl returns `kubeconfig`.
+/// Runs `doctor` in a temporary home directory, with this kubeconfig.
 fn run_doctor(kubeconfig: &str, args: &[&str]) -> Output {
     run_doctor_with_issuers(kubeconfig, &[], args)
 }
@@ -33,7 +33,7 @@ fn run_doctor_with_issuers(kubeconfig: &str, issuers: &[Value], args: &[&str]) -
         json!({"issuers": issuers}).to_string(),
     )
     .unwrap();
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fake:/usr/bin:/bin");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fake");
     let mut command = Command::new("/bin/sh");
     command
         .args([
@@ -46,6 +46,7 @@ fn run_doctor_with_issuers(kubeconfig: &str, issuers: &[Value], args: &[&str]) -
         .env_clear()
         .env("PATH", path)
         .env("FAKE_KUBECTL", home)
+        .env("KUBECONFIG", home.join("kubeconfig"))
         .env("HOME", home);
     command.output().unwrap()
 }
@@ -188,10 +189,10 @@ fn fails_for_unknown_context() {
 }
 
 #[test]
-fn unparsable_kubeconfig_is_reported_as_unknown() {
+fn unparsable_kubeconfig_fails() {
     let output = run_doctor("nonsense", &["-o", "json"]);
     assert!(
-        check_states(&output).contains(&("kubeconfig".into(), "unknown".into())),
+        check_states(&output).contains(&("kubeconfig".into(), "failed".into())),
         "{output:?}"
     );
 }

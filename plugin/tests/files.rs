@@ -8,6 +8,9 @@ fn refuses_4_gib_file_within_256_mib_of_memory() {
     let dir = tempfile::tempdir().unwrap();
     let sparse_file = std::fs::File::create(dir.path().join("huge")).unwrap();
     sparse_file.set_len(4 << 30).unwrap();
+    let settings_dir = dir.path().join("huge.d/gatepass");
+    std::fs::create_dir_all(&settings_dir).unwrap();
+    std::fs::hard_link(dir.path().join("huge"), settings_dir.join("config.yaml")).unwrap();
     let issuer = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
 
     for line in [
@@ -17,10 +20,9 @@ fn refuses_4_gib_file_within_256_mib_of_memory() {
         "run break-glass verify huge",
         "run break-glass report huge",
         "run login $ISSUER --issuer-ca huge",
-        "mkdir -p huge.d/gatepass; ln huge huge.d/gatepass/config.yaml; \
-         XDG_CONFIG_HOME=$HOME/huge.d run status",
+        "XDG_CONFIG_HOME=$HOME/huge.d run status",
     ] {
-        let output = Command::new("sh")
+        let output = Command::new("/bin/sh")
             .args([
                 "-c",
                 &format!(r#"ulimit -d 262144; run() {{ "$0" "$@"; }}; {line}"#),

@@ -3,10 +3,11 @@
 #![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::{Value, json};
+
+const FAKE_KUBECTL_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fake");
 
 struct OperatorHome {
     dir: tempfile::TempDir,
@@ -46,14 +47,7 @@ impl OperatorHome {
     }
 
     fn run(&self, args: &[&str]) -> CommandOutput {
-        let fake_kubectl_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fake");
-        let path = std::env::join_paths([
-            fake_kubectl_dir,
-            PathBuf::from("/usr/bin"),
-            PathBuf::from("/bin"),
-        ])
-        .unwrap();
-        self.run_with(args, path.to_str().unwrap(), None)
+        self.run_with(args, FAKE_KUBECTL_DIR, None)
     }
 
     fn run_with(&self, args: &[&str], path: &str, exec_info: Option<&str>) -> CommandOutput {
@@ -112,21 +106,15 @@ fn revoke_waits_until_revocation_is_accepted() {
         panic!("{calls:?}")
     };
     let connection_flags = ["--context=--as=root", "--as-group=a b"];
-    assert_eq!(
-        create[..5],
-        [
-            &connection_flags[..],
-            &["create", "--validate=strict", "-f"]
-        ]
-        .concat()
-    );
+    assert_eq!(create[..2], connection_flags);
+    assert!(create.contains(&"--validate=strict".into()));
     assert_eq!(wait[..2], connection_flags);
     assert_eq!(get[..2], connection_flags);
     assert!(wait.contains(&"--for=condition=Accepted".into()) && wait.ends_with(&[name.into()]));
     for expected in [
         "The revocation is in effect",
         "with --block",
-        &format!("kubectl gatepass unrevoke {name}\n"),
+        &format!("kubectl gatepass unrevoke {name} --context=\"--as=root\" --as-group=\"a b\"\n"),
     ] {
         assert!(run.stdout.contains(expected), "{expected}: {}", run.stdout);
     }
@@ -275,6 +263,18 @@ fn forwards_kubectl_errors() {
 }
 
 #[test]
+fn repeats_kubectl_once_after_a_401() {
+    let home = OperatorHome::new();
+    home.write(
+        "fail-get",
+        "error: You must be logged in to the server (Unauthorized)",
+    );
+
+    assert_eq!(home.run(&["who"]).code, Some(1));
+    assert_eq!(home.kubectl_calls().len(), 2);
+}
+
+#[test]
 fn reports_missing_kubectl() {
     let home = OperatorHome::new();
     let run = home.run_with(&["revoke", "--user=alice"], "/nonexistent", None);
@@ -290,14 +290,12 @@ fn reports_missing_kubectl() {
 fn refuses_to_run_as_exec_plugin() {
     let home = OperatorHome::new();
     let info = r#"{"apiVersion":"client.authentication.k8s.io/v1","spec":{"interactive":false}}"#;
-    let fake_kubectl_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fake");
-    let path = format!("{}:/usr/bin:/bin", fake_kubectl_dir.display());
     for args in [
         &["revoke", "--user=alice"] as &[&str],
         &["unrevoke", "x"],
         &["revocations"],
     ] {
-        let run = home.run_with(args, &path, Some(info));
+        let run = home.run_with(args, FAKE_KUBECTL_DIR, Some(info));
         assert_eq!(run.code, Some(2), "{}", run.stderr);
         assert!(
             run.stderr.contains("may run only get-credential"),
@@ -314,20 +312,18 @@ fn unrevoke_deletes_by_name_or_target() {
     let item = |name: &str, user: &str| json!({"metadata": {"name": name}, "spec": {"target": {"user": user}}});
     let items = [item("a", "alice"), item("b", "alice"), item("c", "bob")];
     home.write("list", &json!({"items": items}).to_string());
-    let last_kubectl_call = |args: &[&str]| {
+    let deleted_names = |args: &[&str]| {
         let run = home.run(args);
         assert_eq!(run.code, Some(0), "{}", run.stderr);
-        home.kubectl_calls().pop().unwrap()
+        let delete = home
+            .kubectl_calls()
+            .into_iter()
+            .rfind(|call| call[0] == "delete")
+            .unwrap();
+        delete.rsplit(|arg| arg == "--").next().unwrap().to_vec()
     };
-    let delete_args = ["delete", "revocations.gatepass.dev", "--"];
-    assert_eq!(
-        last_kubectl_call(&["unrevoke", "--user=alice"]),
-        [&delete_args[..], &["a", "b"]].concat()
-    );
-    assert_eq!(
-        last_kubectl_call(&["unrevoke", "--", "-x"]),
-        [&delete_args[..], &["-x"]].concat()
-    );
+    assert_eq!(deleted_names(&["unrevoke", "--user=alice"]), ["a", "b"]);
+    assert_eq!(deleted_names(&["unrevoke", "--", "-x"]), ["-x"]);
     assert!(
         home.kubectl_calls()
             .concat()

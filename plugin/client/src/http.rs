@@ -1,17 +1,20 @@
-//! The HTTP client. It uses aws-lc-rs for TLS, allows only HTTPS, follows no redirects, and limits
-//! response time and size.
+//! The HTTP clients: a [`Connector`] for an issuer or a cluster, and reqwest for other URLs. Both
+//! allow only HTTPS, follow no redirects, and limit response time and size.
 
 use std::collections::BTreeMap;
+use std::error::Error;
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
-use std::{env, io};
 
-use gatepass_api::proxy;
+use gatepass_http::connector::{
+    self, IDLE_TIMEOUT, MAX_RESPONSE_BYTES, REQUEST_TIMEOUT, proxy_from_environment,
+};
+pub use gatepass_http::connector::{Connector, Request, RequestBuilder, Route};
 use gatepass_http::probe::{self, Probe};
 pub use gatepass_http::tls::Trust;
 use gatepass_http::{CONNECT_TIMEOUT, causes, root_cause, tls};
 use oauth2::http;
-use reqwest::{Client, ClientBuilder, Proxy, Response, Url, redirect};
+use reqwest::{Client, ClientBuilder, Proxy, Response, redirect};
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -33,10 +36,7 @@ const CONNECTION_FAILURES: [io::ErrorKind; 6] = [
 /// process to 256 open files by default.
 pub const MAX_CONCURRENCY: usize = 100;
 
-/// Maximum response size. Metadata and token responses are far smaller.
-const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
-/// Timeout for a complete response.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+const USER_AGENT: &str = concat!("kubectl-gatepass/", env!("CARGO_PKG_VERSION"));
 
 /// A request failed without a usable response.
 #[derive(Debug, thiserror::Error)]
@@ -52,6 +52,8 @@ pub enum HttpError {
     Identity,
     #[error("{}", describe_error(.0))]
     Request(#[from] reqwest::Error),
+    #[error("{}", describe_error(.0))]
+    Connection(#[from] connector::Error),
     #[error("the response is too large")]
     TooLarge,
     #[error(transparent)]
@@ -61,7 +63,7 @@ pub enum HttpError {
 impl From<probe::Error> for HttpError {
     fn from(error: probe::Error) -> Self {
         match error {
-            probe::Error::Request(error) => Self::Request(error),
+            probe::Error::Request(error) => Self::Connection(error),
             other => Self::Probe(other),
         }
     }
@@ -70,36 +72,29 @@ impl From<probe::Error> for HttpError {
 impl HttpError {
     /// Whether the server's certificate was issued by an untrusted CA.
     pub fn is_unknown_ca(&self) -> bool {
-        let Self::Request(error) = self else {
-            return false;
-        };
-        certificate_error(error).is_some_and(is_untrusted)
+        certificate_error(self).is_some_and(is_untrusted)
     }
 
     /// Whether an immediate retry may succeed: the server is restarting, or closed the connection
     /// before responding. Timeouts and TLS errors would recur.
     pub fn is_transient(&self) -> bool {
-        let Self::Request(error) = self else {
-            return false;
-        };
         let is_io_failure = |error: &io::Error| CONNECTION_FAILURES.contains(&error.kind());
         let is_closed = |error: &hyper::Error| {
             error.is_incomplete_message() || error.is_canceled() || error.is_closed()
         };
-        !error.is_timeout()
-            && causes(error).any(|cause| {
-                cause.downcast_ref().is_some_and(is_io_failure)
-                    || cause.downcast_ref().is_some_and(is_closed)
-            })
+        causes(self).any(|cause| {
+            cause.downcast_ref().is_some_and(is_io_failure)
+                || cause.downcast_ref().is_some_and(is_closed)
+        })
     }
 }
 
 /// Describes the innermost error. Unlike reqwest's own message, it names the cause and never
 /// contains the URL's query.
-fn describe_error(error: &reqwest::Error) -> String {
+fn describe_error(error: &(dyn Error + 'static)) -> String {
     use CertificateError::{ExpiredContext, NotValidForNameContext, NotValidYetContext};
 
-    if error.is_timeout() {
+    if error.downcast_ref().is_some_and(reqwest::Error::is_timeout) {
         return "the request timed out".into();
     }
 
@@ -146,7 +141,7 @@ fn format_utc(time: &UnixTime) -> String {
         .unwrap_or_default()
 }
 
-fn certificate_error(error: &reqwest::Error) -> Option<&CertificateError> {
+fn certificate_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a CertificateError> {
     match root_cause(error).downcast_ref()? {
         rustls::Error::InvalidCertificate(error) => Some(error),
         _ => None,
@@ -183,14 +178,13 @@ fn build(builder: ClientBuilder, trust: Trust<'_>) -> Result<Client, HttpError> 
         .build()?)
 }
 
-/// Builds a client that presents `identity`: a certificate chain and its key, both PEM. Also
-/// returns the URL at which that client reaches `url`, without a trailing slash.
-pub fn client_with_identity(
+/// Builds a client for one server. It presents `identity`: a certificate chain and its key as PEM.
+pub fn connector(
     url: &str,
     route: Option<&Route>,
     trust: Trust<'_>,
     identity: Option<(&str, &str)>,
-) -> Result<(Client, String), HttpError> {
+) -> Result<Connector, HttpError> {
     let mut tls = tls_config(trust)?;
     if let Some((chain, key)) = identity {
         let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<_, _>>();
@@ -211,36 +205,21 @@ pub fn client_with_identity(
         // have another identity.
         tls.resumption = Resumption::disabled();
     }
-    routed_client(url, route, tls)
+    Ok(Connector::new(url, route, tls, USER_AGENT)?)
 }
 
-fn routed_client(
-    url: &str,
-    route: Option<&Route>,
-    tls: ClientConfig,
-) -> Result<(Client, String), HttpError> {
-    let (builder, url) = match route {
-        Some(route) => route
-            .builder_factory(url)
-            .map(|(new_builder, url)| (new_builder(), url))?,
-        None => (base_builder(), url.trim_end_matches('/').into()),
-    };
-    Ok((builder.tls_backend_preconfigured(tls).build()?, url))
-}
-
-/// Builds a client that passes each request for a client certificate to `resolver`. Also returns
-/// the URL at which it reaches `url`.
-pub fn client_with_resolver(
+/// Builds a client that passes each request for a client certificate to `resolver`.
+pub fn connector_with_resolver(
     url: &str,
     route: Option<&Route>,
     trust: Trust<'_>,
     resolver: Arc<dyn ResolvesClientCert>,
-) -> Result<(Client, String), HttpError> {
+) -> Result<Connector, HttpError> {
     let mut tls = tls_config(trust)?;
     tls.client_auth_cert_resolver = resolver;
     // A server does not request a certificate when it resumes a TLS session.
     tls.resumption = Resumption::disabled();
-    routed_client(url, route, tls)
+    Ok(Connector::new(url, route, tls, USER_AGENT)?)
 }
 
 /// Builds the TLS configuration. The system's CAs are cached, because loading them takes longer
@@ -271,82 +250,7 @@ fn tls_config(trust: Trust<'_>) -> Result<ClientConfig, HttpError> {
 
 /// Builds a probe that diagnoses the network path to an issuer's gateway.
 pub fn probe(issuer: &str, route: Option<&Route>, trust: Trust<'_>) -> Result<Probe, HttpError> {
-    Ok(match route {
-        Some(route) => {
-            let (new_builder, url) = route.builder_factory(issuer)?;
-            Probe::new(&url, new_builder, trust)?
-        }
-        None => Probe::new(issuer, base_builder, trust)?,
-    })
-}
-
-/// The proxy or tunnel through which kubectl reaches a gateway, according to the kubeconfig.
-///
-/// The kubeconfig may be untrusted. Only requests to the issuer take this route, and the issuer's
-/// certificate is still verified against its own host name and the pinned CA, so no intermediary
-/// can read them.
-#[derive(Clone, serde::Serialize, serde::Deserialize)]
-pub struct Route {
-    /// `server` in the kubeconfig.
-    pub server: Url,
-    /// `proxy-url` in the kubeconfig.
-    pub proxy: Option<String>,
-}
-
-/// Omits the proxy, whose URL may contain a password.
-impl std::fmt::Debug for Route {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Route")
-            .field("server", &self.server.as_str())
-            .finish_non_exhaustive()
-    }
-}
-
-impl Route {
-    /// Returns a client that takes this route, and the URL at which that client reaches `issuer`.
-    pub fn client(&self, issuer: &str, trust: Trust<'_>) -> Result<(Client, String), HttpError> {
-        let (new_builder, url) = self.builder_factory(issuer)?;
-        Ok((build(new_builder(), trust)?, url))
-    }
-
-    fn builder_factory(
-        &self,
-        issuer: &str,
-    ) -> Result<(impl Fn() -> ClientBuilder + use<>, String), HttpError> {
-        let proxy = self.proxy.as_deref().map(proxy::read);
-        let proxy = proxy
-            .or_else(|| proxy_for_url(&self.server))
-            .map(Proxy::all)
-            .transpose()?;
-
-        let mut url = Url::parse(issuer).expect("the issuer URL was validated");
-        let mut addresses = Vec::new();
-        if proxy.is_none() {
-            // Keep the issuer's host name for TLS verification, but connect to the address and port
-            // of `server`, which may be a tunnel.
-            let _ = url.set_port(self.server.port_or_known_default());
-            addresses = self.server.socket_addrs(|| None).unwrap_or_default();
-        }
-
-        let host = url.host_str().unwrap_or_default().to_owned();
-        let new_builder = move || match &proxy {
-            Some(proxy) => base_builder().no_proxy().proxy(proxy.clone()),
-            None => base_builder()
-                .no_proxy()
-                .resolve_to_addrs(&host, &addresses),
-        };
-        Ok((new_builder, url.as_str().trim_end_matches('/').into()))
-    }
-}
-
-/// The proxy that kubectl would use for this URL.
-fn proxy_for_url(url: &Url) -> Option<String> {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "otherwise the HTTP client would read these variables itself"
-    )]
-    let variables = proxy::Proxy::new(|name| env::var(name).ok());
-    variables.to(url.host_str()?, url.port_or_known_default()?)
+    Ok(Probe::new(issuer, route, trust, USER_AGENT)?)
 }
 
 /// Fetches a URL without verifying the server's certificate. Never trust the response: a network
@@ -367,13 +271,11 @@ fn base_builder() -> ClientBuilder {
         // Do not follow redirects, which could leak a token or an authorization code to a server
         // that is not pinned.
         .redirect(redirect::Policy::none())
-        .proxy(Proxy::custom(proxy_for_url))
+        .proxy(Proxy::custom(proxy_from_environment))
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(REQUEST_TIMEOUT)
-        // Drop idle connections early: the server may close one while the user logs in, and the
-        // next request on it would fail.
-        .pool_idle_timeout(Duration::from_secs(2))
-        .user_agent(concat!("kubectl-gatepass/", env!("CARGO_PKG_VERSION")))
+        .pool_idle_timeout(IDLE_TIMEOUT)
+        .user_agent(USER_AGENT)
 }
 
 /// Reads a response body, failing if it exceeds the size limit.
@@ -416,6 +318,7 @@ pub async fn send(
 mod tests {
     use std::iter;
     use std::net::{Shutdown, TcpListener};
+    use std::time::Duration;
 
     use reqwest::dns::{Name, Resolve, Resolving};
 
@@ -430,10 +333,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let server = std::thread::spawn(move || respond(listener.accept().unwrap().0));
-        let request = client(Trust::only(None))
-            .unwrap()
-            .get(format!("https://127.0.0.1:{port}/"));
-        let error = request.send().await.unwrap_err().into();
+        let url = format!("https://127.0.0.1:{port}");
+        let client = connector(&url, None, Trust::only(None), None).unwrap();
+        let error = client.get("/").await.unwrap_err().into();
         server.join().unwrap();
         error
     }
@@ -460,6 +362,41 @@ mod tests {
                 .await;
             assert_eq!(HttpError::from(result.unwrap_err()).to_string(), expected);
         }
+    }
+
+    #[tokio::test]
+    async fn route_changes_the_address_but_not_the_verified_name() {
+        let server = fake_server(vec![(200, "ok".into()), NO_RESPONSE]);
+        let route = Route {
+            server: server.url.parse().unwrap(),
+            proxy: None,
+        };
+        let get = async |url| {
+            let client = connector(url, Some(&route), Trust::only(Some(&server.ca)), None)?;
+            Ok::<_, HttpError>(client.get("/").await?.status())
+        };
+
+        assert_eq!(get("https://127.0.0.1:1").await.unwrap(), 200);
+        assert_eq!(
+            get("https://localhost:1").await.unwrap_err().to_string(),
+            "its certificate is not for localhost, but for 127.0.0.1"
+        );
+    }
+
+    #[test]
+    fn refuses_plain_http_and_unknown_kind_of_proxy() {
+        let server = fake_server(Vec::new());
+        let is_refused = |url, proxy: &str| {
+            let route = Route {
+                server: server.url.parse().unwrap(),
+                proxy: Some(proxy.into()),
+            };
+            connector(url, Some(&route), Trust::only(Some(&server.ca)), None).is_err()
+        };
+
+        assert!(!is_refused("https://localhost", "socks5://localhost"));
+        assert!(is_refused("http://localhost", "socks5://localhost"));
+        assert!(is_refused("https://localhost", "ftp://localhost"));
     }
 
     /// A resolver that takes over five seconds, as the system's resolver does if its first name

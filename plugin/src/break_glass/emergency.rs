@@ -1,7 +1,9 @@
 //! Serves an open emergency session from `get-credential`.
 
 use gatepass_break_glass::kit::Kit;
-use gatepass_client::clients::exec_credential::{ClientIdentity, ExecCredential, ServerKind};
+use gatepass_client::clients::exec_credential::{
+    ClientIdentity, ExecCluster, ExecCredential, ServerKind,
+};
 use gatepass_client::clients::issuer::IssuerError;
 use gatepass_client::clients::oidc::ErrorKind;
 use gatepass_client::config::settings::{IssuerUrl, Settings, SettingsError};
@@ -12,25 +14,19 @@ use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::store::{Store, StoreError};
 use gatepass_client::text::escape::Escaped;
-use gatepass_client::text::server::{same_url, server_url};
 
 use super::error::{BreakGlassError, OPEN_COMMAND};
 use super::hints::OPT_IN;
 use super::kits::KitStore;
 use super::probe::{self, Endpoint, PROBE_TIMEOUT};
 use super::session::{EmergencySession, EmergencySessionStore, EmergencySessions};
-use super::{kubeconfig_entry, route};
+use super::{kubeconfig_entry, matching, route};
 
 /// The parts of kubectl's credential request that emergency sessions need.
 pub struct CredentialRequest<'a> {
     pub settings: &'a Settings,
-    /// The API server's URL, if kubectl provides it.
-    pub server: Option<&'a str>,
-    /// The API server's CA (PEM), if kubectl provides it.
-    pub server_ca: Option<String>,
+    pub cluster: &'a ExecCluster,
     pub server_kind: ServerKind,
-    pub tls_server_name: Option<&'a str>,
-    pub proxy_url: Option<&'a str>,
     pub paths: &'a Paths,
     pub store: Result<&'a Store, &'a StoreError>,
     pub clock: &'a dyn Clock,
@@ -132,15 +128,10 @@ impl CredentialRequest<'_> {
     }
 
     fn is_cluster_of(&self, kit: &Kit) -> bool {
-        let Some(server) = kit.server() else {
-            return false;
-        };
-
-        let kit_issuer = server.issuer.as_ref().unwrap_or(&server.url);
-        let issuer = self.settings.issuer.as_ref();
-        let has_issuer = issuer.is_some_and(|issuer| same_url(issuer.as_str(), kit_issuer));
-        let has_server = self.server.is_some_and(|url| same_url(url, &server.url));
-        has_issuer || has_server
+        kit.server().is_some_and(|server| {
+            matching::has_issuer(server, self.settings)
+                || matching::has_server(server, self.settings, self.cluster)
+        })
     }
 
     fn at_gateway(&self, open: &[EmergencySession]) -> Emergency {
@@ -184,7 +175,8 @@ impl CredentialRequest<'_> {
         // Skip the probe if the kubeconfig specifies a tunnel or a proxy. This probe connects
         // directly, so it would only time out.
         let gateway_accepts = || {
-            let has_custom_route = self.tls_server_name.is_some() || self.proxy_url.is_some();
+            let has_custom_route =
+                self.cluster.tls_server_name.is_some() || self.cluster.proxy_url.is_some();
             if has_custom_route {
                 return None;
             }
@@ -210,12 +202,10 @@ impl CredentialRequest<'_> {
         if !issuer.is_some_and(|issuer| session.is_for_issuer(issuer)) {
             return false;
         }
-        let Some(server) = self.server.and_then(server_url) else {
+        let Some(endpoint) = Endpoint::for_cluster(self.cluster) else {
             return false;
         };
-        let proxy = self.proxy_url.map(Into::into);
-        let endpoint =
-            Endpoint::from_kubeconfig(&server, self.server_ca.clone(), self.tls_server_name, proxy);
+
         let response = block_on(probe::probe(&endpoint, PROBE_TIMEOUT));
         matches!(response, Ok(Ok(response)) if response.is_gateway && response.issuer.as_deref() == issuer)
     }
@@ -247,18 +237,10 @@ impl CredentialRequest<'_> {
             issuer.is_some_and(|issuer| session.is_for_issuer(issuer.as_str()))
         };
 
-        // Two clusters with different issuers may share a CA, and a session for one must not be
-        // used for the other. If the server URL matches, the cluster is the same even if its issuer
-        // has moved since the kit was created.
         let matches_server = |session: &&EmergencySession| {
-            let same_server = self
-                .server
-                .is_some_and(|server| session.is_for_server(server));
-            let may_match = issuer.is_none() || session.issuer.is_none() || same_server;
-            // The kubeconfig has no CA if the server's certificate is publicly trusted. In that
-            // case, match by server URL.
-            let server_ca = self.server_ca.as_ref();
-            may_match && server_ca.map_or(same_server, |ca| session.is_for_server_ca(ca))
+            session
+                .kit_server()
+                .is_some_and(|server| matching::has_server(&server, self.settings, self.cluster))
         };
 
         let cluster_sessions = open.iter().filter(matches_issuer).chain(

@@ -8,10 +8,10 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use gatepass_api::{Code, Problem, path};
 use gatepass_break_glass::event::Event;
-use gatepass_client::http::{self, HttpError, Trust};
+use gatepass_client::http::{self, Connector, HttpError, Request, Trust};
 use gatepass_client::text::escape::Escaped;
+use reqwest::StatusCode;
 use reqwest::header::CONTENT_TYPE;
-use reqwest::{Client, StatusCode};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -47,8 +47,8 @@ pub enum RequestError {
     #[error("{} ({status})", Escaped(message))]
     Refused { status: StatusCode, message: String },
     #[error(
-        "the session has no permissions for the whole cluster or in the namespace default, except \
-         those of every user"
+        "the session has no permissions for the whole cluster, in the context's namespace or in \
+         the namespace default, except those of every user"
     )]
     NoPermissions,
 }
@@ -78,22 +78,19 @@ impl Evidence<'_> {
 
     /// Succeeds only if a request with the certificate reaches the API server, and the session has
     /// more permissions than every user has.
-    pub async fn check_access(&self, route: &Route) -> Result<(), RequestError> {
+    pub async fn check_access(
+        &self,
+        route: &Route,
+        namespace: Option<&str>,
+    ) -> Result<(), RequestError> {
         let connection = self.connect(route)?;
-        let review = connection.review(permissions::everything()).await?;
-        if review["status"]["allowed"] == true {
-            return Ok(());
-        }
-
-        let review = json!({"spec": {"namespace": permissions::NAMESPACE}});
-        let rules = connection.post(RULES_REVIEW_PATH, &review).await?;
-        let reviews = stream::iter(permissions::listed_in(&rules))
-            .map(|action| connection.review(action))
-            .buffer_unordered(MAX_CONCURRENT_REVIEWS);
-        let has_permissions =
-            reviews.try_any(|review| ready(permissions::is_granted_to_session(&review)));
-        if has_permissions.await? {
-            return Ok(());
+        for namespace in namespace
+            .into_iter()
+            .chain([permissions::DEFAULT_NAMESPACE])
+        {
+            if connection.has_permissions(namespace).await? {
+                return Ok(());
+            }
         }
         Err(RequestError::NoPermissions)
     }
@@ -102,48 +99,53 @@ impl Evidence<'_> {
         let endpoint = &route.endpoint;
         let trust = Trust::only(endpoint.ca.as_deref());
         let identity = Some((self.certificate, self.key));
-        let (client, base) =
-            http::client_with_identity(&endpoint.url, endpoint.route.as_ref(), trust, identity)?;
+        let client = http::connector(&endpoint.url, endpoint.route.as_ref(), trust, identity)?;
 
         let timeout = if route.time.is_some() {
             TIMEOUT
         } else {
             RETRY_TIMEOUT
         };
-        Ok(Connection {
-            client,
-            base,
-            timeout,
-        })
+        Ok(Connection { client, timeout })
     }
 }
 
 /// A client that presents the session's certificate by one route.
 struct Connection {
-    client: Client,
-    base: String,
+    client: Connector,
     timeout: Duration,
 }
 
 impl Connection {
+    async fn has_permissions(&self, namespace: &str) -> Result<bool, RequestError> {
+        let review = self.review(permissions::everything(namespace)).await?;
+        if review["status"]["allowed"] == true {
+            return Ok(true);
+        }
+
+        let review = json!({"spec": {"namespace": namespace}});
+        let rules = self.post(RULES_REVIEW_PATH, &review).await?;
+        stream::iter(permissions::listed_in(&rules, namespace))
+            .map(|action| self.review(action))
+            .buffer_unordered(MAX_CONCURRENT_REVIEWS)
+            .try_any(|review| ready(permissions::is_granted_to_session(&review)))
+            .await
+    }
+
     async fn review(&self, action: Value) -> Result<Value, RequestError> {
         let review = json!({"spec": {"resourceAttributes": action}});
         self.post(ACCESS_REVIEW_PATH, &review).await
     }
 
     async fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, RequestError> {
-        let exchange = async {
-            let body = serde_json::to_vec(body).expect("a request serializes to JSON");
-            let request = self.client.post(format!("{}{path}", self.base)).body(body);
-            let response = request
-                .header(CONTENT_TYPE, "application/json")
-                .send()
-                .await?;
-            Ok::<_, HttpError>((response.status(), http::read(response).await?))
-        };
-        let (status, body) = tokio::time::timeout(self.timeout, exchange)
+        let body = serde_json::to_vec(body).expect("a request serializes to JSON");
+        let request = Request::post(path).header(CONTENT_TYPE, "application/json");
+        let response = tokio::time::timeout(self.timeout, self.client.send(request, &body))
             .await
-            .map_err(|_| RequestError::Timeout)??;
+            .map_err(|_| RequestError::Timeout)?
+            .map_err(HttpError::from)?;
+
+        let (status, body) = (response.status(), response.into_body());
         if status.is_success() {
             return Ok(serde_json::from_slice(&body).unwrap_or_default());
         }

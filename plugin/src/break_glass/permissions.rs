@@ -3,15 +3,15 @@
 
 use serde_json::{Value, json};
 
-pub(super) const NAMESPACE: &str = "default";
+pub(super) const DEFAULT_NAMESPACE: &str = "default";
 
 /// The resource attributes that only an administrator is allowed.
-pub(super) fn everything() -> Value {
-    json!({"namespace": NAMESPACE, "verb": "*", "group": "*", "resource": "*"})
+pub(super) fn everything(namespace: &str) -> Value {
+    json!({"namespace": namespace, "verb": "*", "group": "*", "resource": "*"})
 }
 
 /// The resource attributes of the actions that a SelfSubjectRulesReview lists.
-pub(super) fn listed_in(review: &Value) -> Vec<Value> {
+pub(super) fn listed_in(review: &Value, namespace: &str) -> Vec<Value> {
     let mut actions = Vec::new();
     for rule in items(&review["status"]["resourceRules"]) {
         let resources = items(&rule["resources"]).filter_map(Value::as_str);
@@ -22,7 +22,7 @@ pub(super) fn listed_in(review: &Value) -> Vec<Value> {
             for group in items(&rule["apiGroups"]) {
                 actions.extend(items(&rule["verbs"]).map(|verb| {
                     json!({
-                        "namespace": NAMESPACE, "verb": verb, "group": group, "resource": resource,
+                        "namespace": namespace, "verb": verb, "group": group, "resource": resource,
                         "subresource": subresource, "name": rule["resourceNames"][0],
                     })
                 }));

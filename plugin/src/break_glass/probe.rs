@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use gatepass_api::path;
 use gatepass_break_glass::kit::pinned_ca;
+use gatepass_client::clients::exec_credential::ExecCluster;
+use gatepass_client::config::ca_bundle::same_cas;
 use gatepass_client::http::{self, HttpError, Trust};
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::text::escape::Escaped;
-use gatepass_client::text::server::same_url;
+use gatepass_client::text::server::{same_url, server_url};
 use reqwest::header;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
@@ -49,37 +51,23 @@ impl Endpoint {
     }
 
     pub fn is_same_route(&self, other: &Self) -> bool {
-        let detour = |endpoint: &Self| {
-            endpoint
-                .route
-                .clone()
-                .map(|route| (route.server, route.proxy))
-        };
-        same_url(&self.url, &other.url) && self.ca == other.ca && detour(self) == detour(other)
+        same_url(&self.url, &other.url)
+            && same_cas(self.ca.as_deref(), other.ca.as_deref())
+            && self.route == other.route
     }
 
-    /// How kubectl reaches the server of a kubeconfig's cluster entry.
-    pub fn from_kubeconfig(
-        server: &Url,
-        ca: Option<String>,
-        tls_server_name: Option<&str>,
-        proxy: Option<String>,
-    ) -> Self {
-        let mut url = server.clone();
-        if let Some(name) = tls_server_name {
-            // Put the name in the URL, so that TLS verifies it. `route` still connects to the real
-            // server. An invalid name leaves the URL unchanged.
-            let _ = url.set_host(Some(name));
-        }
-        let route = (proxy.is_some() || url != *server).then(|| http::Route {
-            server: server.clone(),
-            proxy,
-        });
-        Self {
+    /// How kubectl reaches a cluster. `insecure-skip-tls-verify` is ignored.
+    pub fn for_cluster(cluster: &ExecCluster) -> Option<Self> {
+        let server = server_url(cluster.server.as_ref()?)?;
+        let proxy = cluster.proxy_url.clone();
+        let url = cluster.verified_url()?;
+
+        let route = (proxy.is_some() || url != server).then_some(http::Route { server, proxy });
+        Some(Self {
             url: url.as_str().trim_end_matches('/').into(),
-            ca,
+            ca: cluster.ca(),
             route,
-        }
+        })
     }
 }
 
@@ -158,19 +146,15 @@ pub async fn probe(endpoint: &Endpoint, timeout: Duration) -> Result<ProbeRespon
     let recorder = Arc::new(ClientCaRecorder::default());
     let trust = Trust::only(endpoint.ca.as_deref());
     let client =
-        http::client_with_resolver(server, endpoint.route.as_ref(), trust, recorder.clone());
-    let (client, base) = client
+        http::connector_with_resolver(server, endpoint.route.as_ref(), trust, recorder.clone());
+    let client = client
         .map_err(|error| ProbeError::Ca(escaped_url(), Escaped(error.to_string()).to_string()))?;
 
     let probe = async {
-        let response = client
-            .get(format!("{base}{}", path::CLUSTER))
-            .send()
-            .await?;
+        let response = client.get(path::CLUSTER).await?;
         let date = response.headers().get(header::DATE);
         let date = date.and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
-        let body = http::read(response).await.unwrap_or_default();
-        let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
         Ok::<_, HttpError>(ProbeResponse {
             is_gateway: body["gateway"].is_object(),
             issuer: body["url"].as_str().map(Into::into),
@@ -207,9 +191,8 @@ pub fn trigger_audit_event(session: &EmergencySession, key: &str) {
     let sent = block_on(async {
         let trust = Trust::only(session.server_ca.as_deref().and_then(pinned_ca));
         let identity = Some((session.certificate.as_str(), key));
-        let (client, base) = http::client_with_identity(server, None, trust, identity).ok()?;
-        let response =
-            tokio::time::timeout(PROBE_TIMEOUT, client.get(format!("{base}/version")).send()).await;
+        let client = http::connector(server, None, trust, identity).ok()?;
+        let response = tokio::time::timeout(PROBE_TIMEOUT, client.get("/version")).await;
         response.ok()?.ok().map(drop)
     });
     if !matches!(sent, Ok(Some(()))) {

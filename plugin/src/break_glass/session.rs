@@ -7,13 +7,10 @@
 mod error;
 mod store;
 
-use std::collections::BTreeSet;
-
 pub use error::EmergencySessionError;
 use gatepass_break_glass::issuers::Issuers;
-use gatepass_break_glass::kit::{Hash, Kit};
+use gatepass_break_glass::kit::{Hash, Kit, Server};
 use gatepass_client::auth::certificate::credential_id;
-use gatepass_client::keys::sha256_base64url;
 use gatepass_client::os::clock::seconds;
 use gatepass_client::text::escape::Escaped;
 use gatepass_client::text::hints::contexts_flags;
@@ -223,17 +220,13 @@ impl EmergencySession {
         Some(leaf.parse_x509().ok()?.issuer().as_raw().to_vec())
     }
 
-    pub fn is_for_server(&self, server: &str) -> bool {
-        self.server
-            .as_ref()
-            .is_some_and(|own| same_url(own, server))
-    }
-
-    /// Whether the session is for an API server with this CA bundle (PEM). One common certificate
-    /// is enough, because the old and the new CA overlap during a rotation.
-    pub fn is_for_server_ca(&self, ca: &str) -> bool {
-        let own = self.server_ca.as_deref().map(certificate_digests);
-        own.is_some_and(|own| !own.is_disjoint(&certificate_digests(ca)))
+    /// The server that the session's kit names. A fleet's kit has none.
+    pub fn kit_server(&self) -> Option<Server> {
+        Some(Server {
+            url: self.server.clone()?,
+            ca: self.server_ca.clone().unwrap_or_default(),
+            issuer: self.issuer.clone(),
+        })
     }
 
     /// The notice that is shown each time kubectl requests the session's credential.
@@ -257,15 +250,6 @@ impl EmergencySession {
         let leaf = leaf.parse_x509();
         leaf.is_ok_and(|leaf| leaf.public_key().subject_public_key.data == key.public_key_raw())
     }
-}
-
-/// Hashes each certificate in a PEM bundle, so that comparisons ignore formatting.
-fn certificate_digests(pem: &str) -> BTreeSet<String> {
-    let blocks = pem::parse_many(pem).unwrap_or_default();
-    let certificates = blocks.iter().filter(|block| block.tag() == "CERTIFICATE");
-    certificates
-        .map(|block| sha256_base64url(block.contents()))
-        .collect()
 }
 
 #[cfg(test)]

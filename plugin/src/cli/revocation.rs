@@ -217,3 +217,22 @@ pub struct ConnectionArgs {
     #[arg(long = "as-group", value_name = "GROUP")]
     pub impersonate_groups: Vec<String>,
 }
+
+impl ConnectionArgs {
+    /// The name and value of each option that is set.
+    pub fn options(&self) -> impl Iterator<Item = (&str, &String)> {
+        let options = [
+            ("context", &self.context),
+            ("kubeconfig", &self.kubeconfig),
+            ("as", &self.impersonate),
+        ];
+        let groups = self
+            .impersonate_groups
+            .iter()
+            .map(|group| ("as-group", group));
+        options
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, value.as_ref()?)))
+            .chain(groups)
+    }
+}

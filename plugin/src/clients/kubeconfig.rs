@@ -1,200 +1,238 @@
-//! The merged kubeconfig, as `kubectl config view` prints it.
+//! The kubeconfig, read and merged as kubectl does it. This does not run kubectl, because a wrapper
+//! such as kuberlr contacts the cluster first.
 
-use std::env::{current_exe, split_paths};
-use std::fs;
-use std::path::Path;
+mod exec;
 
-use gatepass_api::kubeconfig::{EXTENSION, GATEWAY_FLAG, GATEWAY_VARIABLE};
-use gatepass_client::config::settings::{IssuerUrl, Settings};
-use gatepass_client::os::paths::is_remote;
-use gatepass_client::text::document::null_as_default;
-use gatepass_client::text::server::{same_url, server_url};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use data_encoding::BASE64;
+pub use exec::{Exec, is_this_program};
+use gatepass_api::kubeconfig::EXTENSION;
+use gatepass_client::clients::exec_credential::ExecCluster;
+use gatepass_client::config::settings::{Environment, SettingsError, read_text};
+use gatepass_client::error::CommandError;
+use gatepass_client::text::document;
+use gatepass_client::text::escape::Escaped;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::clients::kubectl::{self, KubectlError};
+use crate::clients::locations::kubeconfig_files;
 
-/// The subcommand that a user entry runs.
-pub(crate) const GET_CREDENTIAL: &str = "get-credential";
-
-/// The parts of a kubeconfig that this program reads. kubectl prints an empty list as `null`.
-#[derive(Deserialize)]
+#[derive(Default)]
 pub struct Config {
-    #[serde(rename = "current-context")]
     pub(crate) current_context: Option<String>,
-    #[serde(default, deserialize_with = "null_as_default")]
-    pub(crate) clusters: Vec<NamedCluster>,
-    #[serde(default, deserialize_with = "null_as_default")]
-    pub(crate) contexts: Vec<NamedContext>,
-    #[serde(default, deserialize_with = "null_as_default")]
-    pub(crate) users: Vec<NamedUser>,
+    /// Sorted by name.
+    pub(crate) contexts: Vec<Context>,
 }
 
-#[derive(Deserialize)]
-pub(crate) struct NamedCluster {
-    pub(crate) name: String,
-    pub(crate) cluster: ClusterEntry,
+/// A context and the entries that it refers to. A missing entry is empty.
+#[derive(Clone, Default)]
+pub struct Context {
+    pub name: String,
+    pub namespace: Option<String>,
+    pub cluster_name: String,
+    pub cluster: Cluster,
+    pub user: User,
+    /// The remaining members, for [`extension`].
+    pub other: Value,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) struct ClusterEntry {
-    #[serde(default)]
-    pub(crate) server: String,
-    pub(crate) certificate_authority: Option<String>,
-    pub(crate) certificate_authority_data: Option<String>,
-    pub(crate) proxy_url: Option<String>,
-    pub(crate) tls_server_name: Option<String>,
-    #[serde(default, deserialize_with = "null_as_default")]
-    extensions: Vec<Extension>,
+pub struct Cluster {
+    certificate_authority: Option<PathBuf>,
+    #[serde(flatten)]
+    connection: ExecCluster,
+    /// The remaining members, for [`extension`].
+    #[serde(flatten)]
+    pub other: Value,
 }
 
-#[derive(Deserialize)]
-struct Extension {
-    name: String,
-    extension: Value,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct NamedContext {
-    pub(crate) name: String,
-    pub(crate) context: Context,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct Context {
-    #[serde(default)]
-    pub(crate) cluster: String,
-    #[serde(default)]
-    pub(crate) user: String,
-}
-
-#[derive(Deserialize)]
-pub(crate) struct NamedUser {
-    pub(crate) name: String,
-    pub(crate) user: User,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) struct User {
-    exec: Option<Exec>,
-    pub(crate) token: Option<String>,
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct User {
+    /// Its command is empty if the user has no credential plugin.
+    pub exec: Exec,
+    pub token: Option<String>,
     #[serde(rename = "tokenFile")]
-    pub(crate) token_file: Option<String>,
-    pub(crate) username: Option<String>,
-    pub(crate) client_certificate: Option<String>,
-    pub(crate) client_certificate_data: Option<String>,
+    pub token_file: Option<String>,
+    pub username: Option<String>,
+    pub client_certificate: Option<String>,
+    pub client_certificate_data: Option<String>,
+    #[serde(rename = "as")]
+    pub as_user: Option<String>,
+    pub as_uid: Option<String>,
+    pub as_groups: Vec<String>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Exec {
-    command: String,
-    #[serde(default, deserialize_with = "null_as_default")]
-    args: Vec<String>,
-    #[serde(default, deserialize_with = "null_as_default")]
-    env: Vec<Variable>,
-    #[serde(default)]
-    provide_cluster_info: bool,
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct File {
+    current_context: Option<String>,
+    contexts: Vec<NamedContext>,
+    clusters: Vec<NamedCluster>,
+    users: Vec<NamedUser>,
 }
 
-#[derive(Deserialize)]
-struct Variable {
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct NamedContext {
     name: String,
-    #[serde(default)]
-    value: String,
+    context: ContextEntry,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct NamedCluster {
+    name: String,
+    cluster: Cluster,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct NamedUser {
+    name: String,
+    user: User,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ContextEntry {
+    cluster: String,
+    user: String,
+    namespace: Option<String>,
+    #[serde(flatten)]
+    other: Value,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum KubeconfigError {
-    #[error(transparent)]
-    Kubectl(#[from] KubectlError),
-    #[error("cannot read the output of kubectl config view: {0}")]
-    Unreadable(#[from] serde_json::Error),
+pub enum KubeconfigError {
+    #[error("cannot read the kubeconfig {}: {}", .0.display(), Escaped(.1))]
+    Unreadable(PathBuf, String),
+    #[error("the kubeconfig has no current context")]
+    NoCurrentContext,
+    #[error("the kubeconfig has no context {}", Escaped(.0))]
+    NoContext(String),
+}
+
+impl CommandError for KubeconfigError {
+    fn hint(&self) -> Option<String> {
+        let hint = match self {
+            Self::Unreadable(..) => "make sure that the file is valid, and that you can read it",
+            Self::NoCurrentContext => "select a context with --context",
+            Self::NoContext(_) => "list your contexts: kubectl config get-contexts",
+        };
+        Some(hint.into())
+    }
+
+    fn is_usage_error(&self) -> bool {
+        matches!(self, Self::NoContext(_))
+    }
 }
 
 impl Config {
-    /// Reads the whole kubeconfig. kubectl omits secrets and CA certificates.
-    pub(crate) async fn read() -> Result<Self, KubeconfigError> {
-        let stdout = kubectl::run(&["config", "view", "-o", "json"]).await?;
-        Ok(serde_json::from_slice(&stdout)?)
+    /// Reads the same files as kubectl. `path` is the value of `--kubeconfig`.
+    pub(crate) fn read(path: Option<&Path>, env: &Environment) -> Result<Self, KubeconfigError> {
+        let read =
+            |path: PathBuf| File::read(&path).map_err(|why| KubeconfigError::Unreadable(path, why));
+        let files = kubeconfig_files(path, env).into_iter().map(read);
+        Ok(Self::merge(files.collect::<Result<_, _>>()?))
     }
 
-    /// The entries of the current context, with secrets and CA certificates.
-    pub(crate) async fn current() -> Result<Self, KubeconfigError> {
-        Ok(serde_json::from_value(context_entries(None).await?)?)
+    pub fn parse(text: &str) -> Result<Self, String> {
+        Ok(Self::merge(vec![File::parse(text)?]))
     }
 
-    /// The names of the contexts that use this plugin with the given issuer and profile. `settings`
-    /// supplies the defaults for contexts that omit them.
-    pub(crate) fn contexts_for_issuer(
-        &self,
-        issuer: &str,
-        profile: &str,
-        settings: &Settings,
-    ) -> Vec<String> {
-        let default_issuer = settings.issuer.as_ref().map_or("", IssuerUrl::as_str);
-
-        let mut names = Vec::new();
-        for entry in &self.contexts {
-            let Some((user, cluster)) = self.user_and_cluster(&entry.context) else {
-                continue;
-            };
-            if !user.uses_plugin() {
-                continue;
-            }
-
-            let context_issuer = user.issuer(cluster).unwrap_or(default_issuer);
-            let context_profile = user.profile(cluster).unwrap_or(&settings.profile);
-            if same_url(context_issuer, issuer) && context_profile == profile {
-                names.push(entry.name.clone());
-            }
-        }
-        names
-    }
-
-    /// The issuer of the first context, if that context uses this plugin. Meant for a kubeconfig
-    /// that has only one context.
-    pub fn only_issuer(&self) -> Option<String> {
-        let (user, cluster) = self.user_and_cluster(&self.contexts.first()?.context)?;
-        if !user.uses_plugin() {
-            return None;
+    /// The first file that has a setting, or an entry of some name, takes precedence.
+    fn merge(files: Vec<File>) -> Self {
+        let mut current_context = None;
+        let mut contexts = BTreeMap::new();
+        let mut clusters = BTreeMap::new();
+        let mut users = BTreeMap::new();
+        for file in files.into_iter().rev() {
+            current_context = file.current_context.or(current_context);
+            contexts.extend(
+                file.contexts
+                    .into_iter()
+                    .map(|entry| (entry.name, entry.context)),
+            );
+            clusters.extend(
+                file.clusters
+                    .into_iter()
+                    .map(|entry| (entry.name, entry.cluster)),
+            );
+            users.extend(file.users.into_iter().map(|entry| (entry.name, entry.user)));
         }
 
-        user.issuer(cluster).map(str::to_owned)
+        let contexts = contexts.into_iter().map(|(name, entry)| Context {
+            name,
+            namespace: entry.namespace,
+            cluster: clusters.get(&entry.cluster).cloned().unwrap_or_default(),
+            cluster_name: entry.cluster,
+            user: users.get(&entry.user).cloned().unwrap_or_default(),
+            other: entry.other,
+        });
+        Self {
+            current_context,
+            contexts: contexts.collect(),
+        }
     }
 
-    pub(crate) fn user_and_cluster(&self, context: &Context) -> Option<(&User, &ClusterEntry)> {
-        let user = self.users.iter().find(|entry| entry.name == context.user)?;
-        Some((&user.user, self.cluster(context)?))
-    }
+    /// The context with this name, or else the current one.
+    pub(crate) fn context(&self, name: Option<&str>) -> Result<&Context, KubeconfigError> {
+        let name = name.or(self.current_context.as_deref());
+        let name = name.ok_or(KubeconfigError::NoCurrentContext)?;
 
-    pub(crate) fn cluster(&self, context: &Context) -> Option<&ClusterEntry> {
-        let entry = self
-            .clusters
-            .iter()
-            .find(|entry| entry.name == context.cluster);
-        entry.map(|entry| &entry.cluster)
+        let found = self.contexts.iter().find(|context| context.name == name);
+        found.ok_or_else(|| KubeconfigError::NoContext(name.into()))
     }
 }
 
-/// Returns a context's complete entries, including secrets and CA certificates. Defaults to the
-/// current context.
-pub(crate) async fn context_entries(context: Option<&str>) -> Result<Value, KubeconfigError> {
-    let context = context.map(|name| format!("--context={name}"));
-    let mut args = vec![
-        "config",
-        "view",
-        "--minify",
-        "--raw",
-        "--flatten",
-        "-o",
-        "json",
-    ];
-    args.extend(context.as_deref());
+impl File {
+    fn read(path: &Path) -> Result<Self, String> {
+        let text = document::read_if_exists(path).map_err(|error| error.to_string())?;
+        let mut file = Self::parse(&text.unwrap_or_default())?;
 
-    Ok(serde_json::from_slice(&kubectl::run(&args).await?)?)
+        for entry in &mut file.clusters {
+            if let Some(ca_file) = &mut entry.cluster.certificate_authority {
+                *ca_file = path.with_file_name(&*ca_file);
+            }
+        }
+        Ok(file)
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let documents = document::yaml_documents(text).map_err(|error| error.to_string())?;
+        let mut document = documents.into_iter().next().unwrap_or_default();
+        remove_unset(&mut document);
+
+        // serde's own message would quote the value, which may be a secret.
+        match serde_path_to_error::deserialize::<_, Option<Self>>(document) {
+            Ok(file) => Ok(file.unwrap_or_default()),
+            Err(error) => Err(format!(
+                "the value at `{}` has the wrong type",
+                error.path()
+            )),
+        }
+    }
+}
+
+/// To kubectl, null and the empty string mean that a member is not set, except in an extension.
+fn remove_unset(value: &mut Value) {
+    match value {
+        Value::Object(members) => {
+            members.retain(|_, member| !member.is_null() && *member != "");
+            for (_, member) in members.iter_mut().filter(|(key, _)| *key != "extension") {
+                remove_unset(member);
+            }
+        }
+        Value::Array(items) => {
+            items.retain(|item| !item.is_null());
+            items.iter_mut().for_each(remove_unset);
+        }
+        _ => {}
+    }
 }
 
 /// Returns the named extension of a kubeconfig cluster, user or context, or null if there is none.
@@ -204,278 +242,45 @@ pub fn extension<'a>(entry: &'a Value, name: &str) -> &'a Value {
     found.map_or(&Value::Null, |found| &found["extension"])
 }
 
-impl ClusterEntry {
-    /// Whether the cluster's server is this issuer's gateway.
-    pub(crate) fn is_behind(&self, issuer: &str) -> bool {
-        same_url(&self.server, issuer)
+impl Cluster {
+    pub fn server(&self) -> &str {
+        self.connection.server.as_deref().unwrap_or_default()
     }
 
-    /// Whether `tls-server-name` is this issuer's host, which indicates a tunnel to its gateway.
-    pub(crate) fn is_tunnel_to(&self, issuer: &str) -> bool {
-        let is_issuer_host = |name: &str| {
-            server_url(issuer).is_some_and(|url| url.host_str() == Some(&name.to_lowercase()))
-        };
-        self.tls_server_name.as_deref().is_some_and(is_issuer_host)
-    }
-
-    /// Whether the server is this issuer's gateway, or a tunnel to it.
-    pub(crate) fn reaches_gateway(&self, issuer: &str) -> bool {
-        self.is_behind(issuer) || self.is_tunnel_to(issuer)
-    }
-
-    /// The issuer URL in the cluster's exec extension.
-    pub(crate) fn issuer(&self) -> Option<&str> {
-        self.setting("issuer")
-    }
-
-    fn setting(&self, key: &str) -> Option<&str> {
-        let mut extensions = self.extensions.iter();
-        let exec_extension = extensions.find(|extension| extension.name == EXTENSION)?;
-        exec_extension.extension.get(key)?.as_str()
+    /// A setting in the cluster's exec extension.
+    pub fn setting(&self, key: &str) -> Option<&str> {
+        extension(&self.other, EXTENSION)[key].as_str()
     }
 }
 
-/// Whether the path resolves to the running executable.
-pub(crate) fn is_this_program(path: &Path) -> bool {
-    let executable = current_exe().and_then(fs::canonicalize);
-    executable.is_ok_and(|executable| fs::canonicalize(path).is_ok_and(|path| path == executable))
-}
+impl Context {
+    /// Whether kubectl appears to run this plugin, even through a wrapper or under another name.
+    /// A wrapper that hides the arguments counts only if nothing suggests that it sets a profile.
+    pub fn uses_plugin(&self) -> bool {
+        let exec = &self.user.exec;
+        let receives_issuer = exec.provide_cluster_info && self.cluster.setting("issuer").is_some();
 
-impl User {
-    /// Whether the entry runs the plugin directly, so that its arguments and environment are the
-    /// plugin's own. A wrapper such as `env` or `sh -c` does not qualify. Commands that must not
-    /// overlook a cluster use the lenient `may_use_plugin` in `fleet/recognition.rs` instead.
-    pub(crate) fn uses_plugin(&self) -> bool {
-        let Some(exec) = &self.exec else { return false };
-        let program = Path::new(&exec.command).file_stem();
-        let args: Vec<_> = exec.args.iter().map(String::as_str).collect();
-
-        match program.and_then(|name| name.to_str()) {
-            Some("kubectl-gatepass") => args.starts_with(&[GET_CREDENTIAL]),
-            Some("kubectl") => args.starts_with(&["gatepass", GET_CREDENTIAL]),
-            _ => false,
+        match exec.plugin_args() {
+            Some(_) => receives_issuer || exec.mentions_plugin(),
+            None => receives_issuer && !exec.mentions("profile"),
         }
     }
 
-    /// Whether the exec command is the plugin's bare name, the running executable, or a program in
-    /// `search_path`, such as a version manager's shim. This excludes a program of the same name
-    /// that an attacker placed next to a kubeconfig.
-    pub(crate) fn runs_this_program(&self, search_path: &str) -> bool {
-        let Some(exec) = &self.exec else { return false };
-        let path = Path::new(&exec.command);
-        let is_installed = || {
-            is_this_program(path) || split_paths(search_path).any(|dir| path.parent() == Some(&dir))
-        };
-
-        exec.command == "kubectl-gatepass"
-            || path.is_absolute() && !is_remote(path) && is_installed()
-    }
-
-    /// Whether the exec entry's arguments or environment specify the issuer. Clients that do not
-    /// support `provideClusterInfo` need this.
-    pub(crate) fn names_issuer(&self) -> bool {
-        self.exec
-            .as_ref()
-            .is_some_and(|exec| exec.setting("issuer").is_some())
-    }
-
-    /// Whether the exec entry's arguments or environment specify the profile.
-    pub(crate) fn names_profile(&self) -> bool {
-        self.exec
-            .as_ref()
-            .is_some_and(|exec| exec.setting("profile").is_some())
-    }
-
-    /// Whether the exec entry's arguments or environment declare that the server is the gateway.
-    pub(crate) fn declares_gateway(&self) -> bool {
-        self.exec.as_ref().is_some_and(|exec| {
-            let is_set =
-                |variable: &Variable| variable.name == GATEWAY_VARIABLE && variable.value == "true";
-            exec.args.iter().any(|arg| arg == GATEWAY_FLAG) || exec.env.iter().any(is_set)
-        })
-    }
-
-    /// The issuer URL that kubectl passes to the plugin for this cluster.
-    pub(crate) fn issuer<'a>(&'a self, cluster: &'a ClusterEntry) -> Option<&'a str> {
-        self.setting(cluster, "issuer")
-    }
-
-    pub(crate) fn profile<'a>(&'a self, cluster: &'a ClusterEntry) -> Option<&'a str> {
-        self.setting(cluster, "profile")
-    }
-
-    fn setting<'a>(&'a self, cluster: &'a ClusterEntry, key: &str) -> Option<&'a str> {
-        let exec = self.exec.as_ref()?;
-        if !exec.provide_cluster_info {
-            return exec.setting(key);
+    /// The cluster as kubectl describes it to a plugin, with its CA inline.
+    pub fn exec_cluster(&self) -> Result<ExecCluster, SettingsError> {
+        let mut cluster = self.cluster.connection.clone();
+        if let Some(data) = &mut cluster.certificate_authority_data {
+            data.retain(|c| !c.is_whitespace());
+        } else if let Some(path) = &self.cluster.certificate_authority {
+            cluster.certificate_authority_data = Some(BASE64.encode(read_text(path)?.as_bytes()));
         }
 
-        exec.setting(key).or_else(|| cluster.setting(key))
-    }
-}
-
-impl Exec {
-    /// Looks up a setting in the arguments, then in the environment.
-    fn setting(&self, key: &str) -> Option<&str> {
-        let flag = format!("--{key}");
-        let mut pairs = self.args.windows(2);
-        let from_flag_pair = pairs.find(|pair| pair[0] == flag).map(|pair| &*pair[1]);
-        let from_joined_flag = || {
-            let mut args = self.args.iter();
-            args.find_map(|arg| arg.strip_prefix(&flag)?.strip_prefix('='))
-        };
-        let from_env = || {
-            let name = format!("GATEPASS_{}", key.to_uppercase());
-            let found = self.env.iter().find(|variable| variable.name == name);
-            found.map(|variable| &*variable.value)
-        };
-
-        from_flag_pair.or_else(from_joined_flag).or_else(from_env)
+        let config = extension(&self.cluster.other, EXTENSION);
+        let is_provided = self.user.exec.provide_cluster_info && !config.is_null();
+        cluster.config = is_provided.then(|| config.clone());
+        Ok(cluster)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    fn config(exec: Value, extension: Value) -> Config {
-        let config = json!({
-            "users": [
-                {"name": "g", "user": {"exec": exec}},
-                {"name": "other", "user": {"token": "REDACTED"}},
-            ],
-            "clusters": [{
-                "name": "prod",
-                "cluster": {"server": "https://api.example.com:6443", "extensions": extension},
-            }],
-            "contexts": [{"name": "x", "context": {"cluster": "gone", "user": "g"}},
-                         {"name": "prod", "context": {"cluster": "prod", "user": "g"}}],
-        });
-        serde_json::from_value(config).unwrap()
-    }
-
-    #[test]
-    fn finds_the_issuer_of_a_plugin_context() {
-        const ISSUER: &str = "https://issuer.example.com";
-        let issuer = |exec: Value, extension: Value| {
-            let mut config = config(exec, extension);
-            config.contexts.retain(|context| context.name == "prod");
-            config.only_issuer()
-        };
-        let exec = |key: &str, value: Value| {
-            let mut exec = json!({
-                "command": "/usr/bin/kubectl-gatepass",
-                "args": ["get-credential"],
-                "provideClusterInfo": true,
-            });
-            exec[key] = value;
-            exec
-        };
-
-        for exec in [
-            exec("args", json!(["get-credential", "--issuer", ISSUER])),
-            exec(
-                "args",
-                json!(["get-credential", format!("--issuer={ISSUER}")]),
-            ),
-            exec("env", json!([{"name": "GATEPASS_ISSUER", "value": ISSUER}])),
-        ] {
-            assert_eq!(issuer(exec, Value::Null).as_deref(), Some(ISSUER));
-        }
-
-        let extension = json!([{"name": EXTENSION, "extension": {"issuer": ISSUER}}]);
-        for (exec, expected) in [
-            (exec("env", Value::Null), Some(ISSUER)),
-            (exec("provideClusterInfo", json!(false)), None),
-            (exec("args", json!(["login"])), None),
-            (exec("command", json!("kubelogin")), None),
-        ] {
-            assert_eq!(issuer(exec, extension.clone()).as_deref(), expected);
-        }
-    }
-
-    #[test]
-    fn compares_normalized_urls() {
-        let url = "https://issuer.example.com";
-        for other in [
-            "https://issuer.example.com/",
-            "https://issuer.example.com:443",
-            "https://Issuer.Example.com.",
-            "HTTPS://issuer.example.com:443/",
-            "issuer.example.com",
-            "issuer.example.com:443",
-        ] {
-            assert!(same_url(url, other) && same_url(other, url), "{other}");
-        }
-        for other in [
-            "https://issuer.example.com:6443",
-            "http://issuer.example.com",
-            "https://issuer.example.com/path",
-            "https://example.com",
-            "",
-        ] {
-            assert!(!same_url(url, other), "{other}");
-        }
-    }
-
-    #[test]
-    fn matches_contexts_by_explicit_or_default_profile() {
-        let settings = Settings::default();
-        let config = |args: Value| {
-            let extension = json!([{"name": EXTENSION, "extension": {"issuer": "https://issuer"}}]);
-            let exec =
-                json!({"command": "kubectl-gatepass", "args": args, "provideClusterInfo": true});
-            config(exec, extension)
-        };
-        let count_contexts = |config: &Config, issuer, profile| {
-            config.contexts_for_issuer(issuer, profile, &settings).len()
-        };
-        let default_config = config(json!(["get-credential"]));
-        assert_eq!(
-            count_contexts(&default_config, "https://issuer", "default"),
-            1
-        );
-        assert_eq!(
-            count_contexts(&default_config, "https://issuer", "work")
-                + count_contexts(&default_config, "https://other", "default"),
-            0
-        );
-        for args in [
-            json!(["get-credential", "--profile", "work"]),
-            json!(["get-credential", "--profile=work"]),
-        ] {
-            let work_config = config(args);
-            assert_eq!(count_contexts(&work_config, "https://issuer", "work"), 1);
-            assert_eq!(count_contexts(&work_config, "https://issuer", "default"), 0);
-        }
-    }
-
-    #[test]
-    fn recognizes_plugin_by_name_path_or_shim() {
-        let is_plugin = |command: &str| {
-            let config = config(json!({"command": command}), Value::Null);
-            config.users[0].user.runs_this_program("/shims")
-        };
-        assert!(is_plugin("kubectl-gatepass"));
-        let path = current_exe().unwrap().to_str().unwrap().to_owned();
-        assert!(is_plugin(&path));
-        assert_eq!(is_plugin("/shims/kubectl-gatepass"), cfg!(unix));
-        if cfg!(windows) {
-            // A path with a device prefix could be remote, so it is rejected without being
-            // resolved, although this one is local.
-            assert!(!is_plugin(&format!(r"\\.\{path}")));
-        }
-        for other in ["./kubectl-gatepass", "/nowhere/kubectl-gatepass", "kubectl"] {
-            assert!(!is_plugin(other), "{other}");
-        }
-    }
-
-    #[test]
-    fn empty_kubeconfig_does_not_use_plugin() {
-        let empty = json!({"kind": "Config", "clusters": null, "users": null, "contexts": null});
-        let empty: Config = serde_json::from_value(empty).unwrap();
-        assert_eq!(empty.only_issuer(), None);
-    }
-}
+pub(crate) mod tests;

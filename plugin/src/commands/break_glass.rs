@@ -41,6 +41,7 @@ use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::log_file;
 use crate::break_glass::terminal::CeremonyTerminal;
 use crate::cli::break_glass::BreakGlassCommand;
+use crate::target::Resolver;
 
 /// Dependencies shared by the `break-glass` subcommands.
 pub struct BreakGlassContext<'a> {
@@ -55,6 +56,14 @@ pub struct BreakGlassContext<'a> {
 }
 
 impl BreakGlassContext<'_> {
+    fn resolver(&self) -> Resolver<'_> {
+        Resolver {
+            env: self.env,
+            file: &self.settings.file,
+            paths: self.paths,
+        }
+    }
+
     /// The user's name in a ceremony: `--as` if given, or the local account name.
     fn participant_name(&self, explicit_name: Option<&str>) -> Result<Name, BreakGlassError> {
         if let Some(name) = explicit_name {

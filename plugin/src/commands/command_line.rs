@@ -45,14 +45,9 @@ impl CommandLine {
 
     /// Adds kubectl's connection options.
     pub fn with_connection(self, connection: &ConnectionArgs) -> Self {
-        let mut line = self
-            .option("context", connection.context.as_ref())
-            .option("kubeconfig", connection.kubeconfig.as_ref())
-            .option("as", connection.impersonate.as_ref());
-        for group in &connection.impersonate_groups {
-            line = line.option("as-group", Some(group));
-        }
-        line
+        connection
+            .options()
+            .fold(self, |line, (name, value)| line.option(name, Some(value)))
     }
 
     /// The complete command for these contexts.
@@ -88,6 +83,11 @@ impl CommandLine {
 
         format!("{prefix}{} --reason WHY -- {}", sudo.0, self.0)
     }
+}
+
+/// kubectl's connection options, each after a space, for the end of a command.
+pub fn connection_flags(connection: &ConnectionArgs) -> String {
+    CommandLine(String::new()).with_connection(connection).0
 }
 
 impl fmt::Display for CommandLine {

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use clap::{Command, CommandFactory as _, ValueHint};
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate, complete};
-use gatepass_client::os::runtime::block_on;
+use gatepass_client::config::settings::Environment;
 
 use crate::cli::Cli;
 use crate::clients::kubeconfig::Config;
@@ -20,11 +20,16 @@ pub fn is_completer(program: &OsStr) -> bool {
     Path::new(program).file_stem() == Some("kubectl_complete-gatepass".as_ref())
 }
 
-pub fn print_candidates(args: Vec<OsString>, out: &mut impl Write) -> io::Result<()> {
+pub fn print_candidates(
+    args: Vec<OsString>,
+    env: &Environment,
+    out: &mut impl Write,
+) -> io::Result<()> {
     let last_index = args.len() - 1;
     let is_option = args[last_index].to_string_lossy().starts_with('-');
 
-    for candidate in complete(&mut with_candidates(Cli::command()), args, last_index, None)? {
+    let mut command = with_candidates(Cli::command(), &context_names(env));
+    for candidate in complete(&mut command, args, last_index, None)? {
         let value = candidate.get_value().to_string_lossy();
         if is_option || !value.starts_with('-') {
             // After `--option=`, kubectl's shell scripts expect the value alone.
@@ -38,34 +43,31 @@ pub fn print_candidates(args: Vec<OsString>, out: &mut impl Write) -> io::Result
 
 /// Adds completion of context names to the options that take a context, and turns off completion of
 /// paths, which the shell provides.
-fn with_candidates(command: Command) -> Command {
+fn with_candidates(command: Command, contexts: &[String]) -> Command {
     command
         // If values may start with a hyphen, clap_complete panics on `ssh --profile -x`.
         .mut_args(|arg| arg.allow_hyphen_values(false))
         .mut_args(|arg| match arg.get_long() {
             Some("context" | "from-kubelogin") => {
-                arg.add(ArgValueCandidates::new(context_candidates))
+                let names = contexts.to_vec();
+                let candidates = move || names.iter().map(CompletionCandidate::new).collect();
+                arg.add(ArgValueCandidates::new(candidates))
             }
             _ if arg.get_value_hint() == ValueHint::AnyPath => arg.value_hint(ValueHint::Other),
             _ => arg,
         })
-        .mut_subcommands(with_candidates)
+        .mut_subcommands(|command| with_candidates(command, contexts))
 }
 
 /// The kubeconfig's context names. A kubeconfig may be untrusted, so names that a shell or terminal
 /// would interpret are omitted.
-fn context_candidates() -> Vec<CompletionCandidate> {
-    let Ok(Ok(config)) = block_on(Config::read()) else {
-        return Vec::new();
-    };
+fn context_names(env: &Environment) -> Vec<String> {
+    let config = Config::read(None, env).unwrap_or_default();
 
     let is_safe = |name: &String| {
         name.chars()
             .all(|c| c.is_alphanumeric() || "/._-+:@".contains(c))
     };
     let names = config.contexts.into_iter().map(|entry| entry.name);
-    names
-        .filter(is_safe)
-        .map(CompletionCandidate::new)
-        .collect()
+    names.filter(is_safe).collect()
 }

@@ -1,83 +1,102 @@
-//! Resolves `--context` to the issuer and profile that kubectl would pass to the plugin.
-//!
-//! A kubeconfig is untrusted, so the result only selects an issuer. It never makes one trusted.
+//! The kubeconfig's contexts that use Gatepass, and the one that the user has selected.
 
-use gatepass_client::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
-use gatepass_client::error::{CommandError, Error};
+use gatepass_client::config::settings::{ConfigFile, Environment, SettingsError};
+use gatepass_client::error::Error;
 use gatepass_client::http::Route;
 use gatepass_client::os::paths::Paths;
-use gatepass_client::os::runtime::block_on;
-use gatepass_client::text::escape::Escaped;
-use gatepass_client::text::server::server_url;
 
-use crate::clients::kubeconfig::{ClusterEntry, Config, KubeconfigError};
+use crate::clients::kubeconfig::{Config, Context};
+use crate::commands::error::UsageError;
+use crate::target::{Resolver, Target};
 
-#[derive(Debug, thiserror::Error)]
-enum SelectionError {
-    #[error(transparent)]
-    Kubeconfig(#[from] KubeconfigError),
-    #[error("the kubeconfig has no context {}", Escaped(.0))]
-    Unknown(String),
-    #[error(
-        "the context {} does not use Gatepass, or runs it through another program",
-        Escaped(.0)
-    )]
-    NotGatepass(String),
+#[derive(Default)]
+pub struct Contexts {
+    pub all: Vec<(Context, Result<Target, SettingsError>)>,
+    /// The value of `--context`.
+    pub named: Option<String>,
+    pub current: Option<String>,
+    /// False if the kubeconfig cannot be read.
+    pub are_known: bool,
 }
 
-impl CommandError for SelectionError {
-    fn hint(&self) -> Option<String> {
-        let hint = match self {
-            Self::Kubeconfig(_) => return None,
-            Self::Unknown(_) => "list your contexts: kubectl config get-contexts",
-            Self::NotGatepass(_) => "select another context, or omit --context",
+impl Contexts {
+    /// Fails if the `named` context cannot be used. Without one, commands need no kubeconfig.
+    pub fn read(named: Option<&str>, env: &Environment, paths: &Paths) -> Result<Self, Error> {
+        let file = &ConfigFile::read(&paths.config_file())?;
+        let resolver = Resolver { env, file, paths };
+        let config = match Config::read(None, env) {
+            Err(_) if named.is_none() => return Ok(Self::default()),
+            config => config?,
         };
-        Some(hint.into())
+
+        if named.is_some() {
+            resolve(config.context(named)?, resolver)?;
+        }
+        Ok(Self::new(config, named, resolver))
     }
 
-    fn is_usage_error(&self) -> bool {
-        !matches!(self, Self::Kubeconfig(_))
+    pub fn new(config: Config, named: Option<&str>, resolver: Resolver<'_>) -> Self {
+        let mut all = Vec::new();
+        for context in config.contexts.into_iter().filter(Context::uses_plugin) {
+            let target = resolver.resolve_context(&context);
+            all.push((context, target));
+        }
+
+        Self {
+            all,
+            named: named.map(str::to_owned),
+            current: config.current_context,
+            are_known: true,
+        }
+    }
+
+    /// Whether this is the named context, or else the current one.
+    pub fn is_selected(&self, name: &str) -> bool {
+        self.named.as_deref().or(self.current.as_deref()) == Some(name)
+    }
+
+    pub fn selected(&self) -> Option<&Target> {
+        let (_, target) = self.targets().find(|(name, _)| self.is_selected(name))?;
+        Some(target)
+    }
+
+    pub fn named_target(&self) -> Option<&Target> {
+        self.named.as_ref().and(self.selected())
+    }
+
+    /// The name and target of each valid context.
+    pub fn targets(&self) -> impl Iterator<Item = (&str, &Target)> {
+        self.all
+            .iter()
+            .filter_map(|(context, target)| Some((context.name.as_str(), target.as_ref().ok()?)))
+    }
+
+    /// How the contexts reach this issuer, where `None` is by its own URL. The selected context
+    /// comes first, and then those that need no proxy or tunnel.
+    pub fn routes_to(&self, issuer: &str) -> Vec<Option<&Route>> {
+        let mut targets: Vec<_> = self
+            .targets()
+            .filter(|(_, target)| target.issuer() == Some(issuer))
+            .collect();
+        targets.sort_by_key(|(name, target)| (!self.is_selected(name), target.route.is_some()));
+        targets
+            .iter()
+            .map(|(_, target)| target.route.as_ref())
+            .collect()
+    }
+
+    pub fn route_to(&self, issuer: &str) -> Option<&Route> {
+        *self.routes_to(issuer).first()?
     }
 }
 
-/// Returns the context's issuer and profile, which are both set, and its route to the issuer.
-pub fn resolve(
-    name: &str,
-    env: &Environment,
-    paths: &Paths,
-) -> Result<(TargetOptions, Option<Route>), Error> {
-    let config = block_on(Config::read())?.map_err(SelectionError::from)?;
-    let Some(entry) = config.contexts.iter().find(|entry| entry.name == name) else {
-        return Err(SelectionError::Unknown(name.into()).into());
-    };
-    let entries = config.user_and_cluster(&entry.context);
-    let Some((user, cluster)) = entries.filter(|(user, _)| user.uses_plugin()) else {
-        return Err(SelectionError::NotGatepass(name.into()).into());
-    };
-
-    // The environment overrides the cluster's extension, but not the user's exec entry.
-    let mut target = TargetOptions::default();
-    if user.names_issuer() || env.var("GATEPASS_ISSUER").is_none() {
-        target.issuer = user.issuer(cluster).map(str::to_owned);
-    }
-    if user.names_profile() || env.var("GATEPASS_PROFILE").is_none() {
-        target.profile = user.profile(cluster).map(str::to_owned);
+/// Resolves a context that must use Gatepass and have an issuer.
+pub fn resolve(context: &Context, resolver: Resolver<'_>) -> Result<Target, Error> {
+    if !context.uses_plugin() {
+        return Err(UsageError::NotGatepass(context.name.clone()).into());
     }
 
-    let settings = Settings::for_user(&target, env, ConfigFile::read(&paths.config_file())?)?;
-    let issuer = settings.issuer()?.as_str();
-    target.issuer = Some(issuer.into());
-    target.profile = Some(settings.profile.clone());
-    Ok((target, route(cluster, issuer)))
-}
-
-/// The proxy or tunnel through which kubectl reaches the issuer's gateway, if there is one.
-pub fn route(cluster: &ClusterEntry, issuer: &str) -> Option<Route> {
-    let proxy = cluster.proxy_url.clone();
-    let is_proxied = cluster.is_behind(issuer) && proxy.is_some();
-    if !is_proxied && !cluster.is_tunnel_to(issuer) {
-        return None;
-    }
-
-    server_url(&cluster.server).map(|server| Route { server, proxy })
+    let target = resolver.resolve_context(context)?;
+    target.settings.issuer()?;
+    Ok(target)
 }

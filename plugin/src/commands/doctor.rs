@@ -25,7 +25,6 @@ use gatepass_client::os::paths::Paths;
 use gatepass_client::session::Session;
 use gatepass_client::store::{self, Entry, Store, StoreError};
 use gatepass_client::text::escape;
-use gatepass_client::text::server::same_url;
 use serde::Serialize;
 use time::OffsetDateTime;
 use unused::UnusedIssuers;
@@ -34,9 +33,11 @@ use crate::break_glass::session::EmergencySessionStore;
 use crate::cli::{DoctorArgs, OutputFormat};
 use crate::clients::kubeconfig::Config;
 use crate::commands::break_glass::readiness::check_online;
+use crate::commands::context::Contexts;
 use crate::commands::error::ChecksFailed;
 use crate::output;
 use crate::parallel::for_each_cluster_up_to;
+use crate::target::Resolver;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -118,12 +119,26 @@ pub async fn doctor(
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let now = clock.now();
-    let config = Config::read().await;
+    let resolver = Resolver {
+        env,
+        file: &settings.file,
+        paths,
+    };
+    let (contexts, kubeconfig_error) = match Config::read(None, env) {
+        Ok(config) => (
+            Contexts::new(config, command.context.as_deref(), resolver),
+            None,
+        ),
+        Err(error) => (Contexts::default(), Some(error)),
+    };
+
     let mut trusted = TrustedIssuersFile::new(paths.state_dir())
         .all()
         .map_err(Error::from);
-    if let (Some(context), Ok(config), Ok(trusted)) = (&command.context, &config, &mut trusted) {
-        retain_issuer_of(context, config, settings, trusted);
+    if let (Some(target), Ok(trusted)) = (contexts.named_target(), &mut trusted)
+        && let Some(issuer) = trusted.iter().find(|issuer| target.has_issuer(&issuer.url))
+    {
+        *trusted = vec![issuer.clone()];
     }
 
     let mut results = vec![check_keyring(
@@ -136,8 +151,9 @@ pub async fn doctor(
     let mut gateways = Vec::new();
     match &trusted {
         Ok(trusted) => {
-            let unused = UnusedIssuers::find(trusted, config.as_ref().ok(), settings, paths);
-            let report = issuers::check(trusted, &unused, settings, store.as_ref(), clock).await;
+            let unused = UnusedIssuers::find(trusted, &contexts, paths);
+            let report =
+                issuers::check(trusted, &unused, &contexts, settings, store.as_ref(), clock).await;
             results.extend(report.results);
             gateways = report.gateways;
         }
@@ -155,13 +171,13 @@ pub async fn doctor(
         results.extend(renewing.flat_map(|trusted| renewal::check(trusted, store, now)));
     }
 
-    // The kubeconfig check skips issuers without a session, because running kubectl for them would
+    // The kubeconfig check skips contexts without a session, because running kubectl for them would
     // open a browser.
-    let logged_in_issuers: Vec<_> = trusted
-        .iter()
-        .filter(|trusted| !sessions_by_profile(trusted, store.as_ref(), now).is_empty())
-        .map(|trusted| trusted.url.as_str())
-        .collect();
+    let mut sessions = Vec::new();
+    for trusted in trusted {
+        let profiles = sessions_by_profile(trusted, store.as_ref(), now).into_keys();
+        sessions.extend(profiles.map(|profile| (trusted.url.as_str(), profile)));
+    }
 
     let kit_statuses = check_online(settings, env, paths).await;
     let break_glass_servers: Vec<_> = kit_statuses
@@ -178,23 +194,24 @@ pub async fn doctor(
         .map(|(issuer, _)| issuer.url.clone())
         .collect();
     let local_state = kubeconfig::LocalState {
-        context: command.context.as_deref(),
-        default_issuer: settings.file.issuer.as_deref(),
         break_glass_servers: &break_glass_servers,
-        logged_in_issuers: &logged_in_issuers,
+        sessions: &sessions,
         certificate_gateways: &certificate_gateways,
         search_path: env.var("PATH").unwrap_or_default(),
     };
 
     // Check the kubeconfig first. That check runs kubectl, which obtains a token, and the gateway
     // check needs the token's size.
-    let kubeconfig_results = kubeconfig::check(&config, &local_state).await;
+    let kubeconfig_results = match kubeconfig_error {
+        Some(error) => vec![CheckResult::error("kubeconfig", &error.into())],
+        None => kubeconfig::check(&contexts, &local_state).await,
+    };
     let gateway_checks =
         for_each_cluster_up_to(MAX_HEAVY_CHECKS, &gateways, async |(issuer, gateway)| {
             gateway::check(
                 issuer,
                 gateway,
-                config.as_ref().ok(),
+                contexts.route_to(&issuer.url),
                 settings,
                 store.as_ref(),
             )
@@ -223,22 +240,6 @@ pub async fn doctor(
         return Err(ChecksFailed(failed).into());
     }
     Ok(())
-}
-
-/// Leaves only the issuer that a context uses, if that is among `trusted`.
-fn retain_issuer_of(
-    context: &str,
-    config: &Config,
-    settings: &Settings,
-    trusted: &mut Vec<TrustedIssuer>,
-) {
-    if let Some(entry) = config.contexts.iter().find(|entry| entry.name == context)
-        && let Some((user, cluster)) = config.user_and_cluster(&entry.context)
-        && let Some(url) = user.issuer(cluster).or(settings.file.issuer.as_deref())
-        && let Some(issuer) = trusted.iter().find(|issuer| same_url(&issuer.url, url))
-    {
-        *trusted = vec![issuer.clone()];
-    }
 }
 
 /// Stores, reads and deletes a test entry, because a keyring that responds may still be locked.

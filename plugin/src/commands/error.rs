@@ -2,6 +2,7 @@
 
 use gatepass_client::config::settings::IssuerUrl;
 use gatepass_client::error::CommandError;
+use gatepass_client::text::escape::Escaped;
 
 /// An error that the user can fix by changing the command line.
 #[derive(Debug, thiserror::Error)]
@@ -25,6 +26,14 @@ pub enum UsageError {
         .0.join(", ")
     )]
     AmbiguousSession(Vec<String>),
+    #[error(
+        "the context {} does not use Gatepass, hides the plugin's arguments in a script, or was \
+         created by `lend` or `sudo`",
+        Escaped(.0)
+    )]
+    NotGatepass(String),
+    #[error("no issuer is configured, because get-credential does not read the kubeconfig")]
+    BareGetCredential,
 }
 
 impl CommandError for UsageError {
@@ -37,6 +46,14 @@ impl CommandError for UsageError {
             Self::NotLoggedOut(_) => {
                 "list your sessions: kubectl gatepass status; or log out of all of them: kubectl \
                  gatepass logout --all"
+            }
+            Self::NotGatepass(_) => {
+                "select another context with --context; if this shell was started by `lend` or \
+                 `sudo`, use another terminal"
+            }
+            Self::BareGetCredential => {
+                "add --issuer URL to print a certificate and its private key; to list your \
+                 issuers and certificates, run: kubectl gatepass status"
             }
             Self::AmbiguousIssuer(_) => {
                 "specify one: kubectl gatepass login <issuer URL> [--profile NAME]"

@@ -10,7 +10,6 @@ mod api;
 pub mod contexts;
 mod list;
 mod receipt;
-mod recognition;
 mod requests;
 mod revocation;
 
@@ -39,6 +38,7 @@ use crate::commands::get_credential::invocation::{Invocation, Services};
 use crate::commands::lend::ancestor;
 use crate::logging;
 use crate::parallel::for_each_cluster;
+use crate::target::Resolver;
 
 /// The dependencies of a command that runs in several contexts.
 pub struct Fleet<'a> {
@@ -100,8 +100,11 @@ impl Fleet<'_> {
         let (contexts, skipped) = contexts::select(
             selection,
             connection,
-            self.env,
-            &settings.file,
+            Resolver {
+                env: self.env,
+                file: &settings.file,
+                paths: &self.paths,
+            },
             &issuers,
             |invocation| invocation.emergency_credential(services),
         )?;

@@ -29,8 +29,10 @@ use recovery::replace_if_rejected;
 
 use crate::break_glass::emergency::{self, Emergency};
 use crate::cli::GetCredentialArgs;
+use crate::commands::error::UsageError;
 use crate::commands::lend::ancestor;
 use crate::logging;
+use crate::target::Resolver;
 
 /// Writes a credential to `out`.
 ///
@@ -138,8 +140,14 @@ fn read_invocation(
         Some(json) => ExecInfo::parse(json)?,
         None => ExecInfo::for_direct_run(),
     };
-    let file = ConfigFile::read(&caller.paths.config_file())?;
-    Ok(Invocation::new(command, env, info, file)?)
+    let paths = caller.paths;
+    let file = &ConfigFile::read(&paths.config_file())?;
+    let target = Resolver { env, file, paths }.resolve(command, info)?;
+
+    if caller.exec_info.is_none() && target.issuer().is_none() {
+        return Err(UsageError::BareGetCredential.into());
+    }
+    Ok(target.into())
 }
 
 /// Placeholder entry for errors that occur before the settings, and therefore the issuer, are
@@ -282,6 +290,23 @@ mod tests {
         assert_eq!(
             certificate_for("https://api.eu.test", eu, oldest.as_deref()),
             None
+        );
+    }
+
+    #[test]
+    fn bare_command_asks_for_the_issuer() {
+        let dir = tempfile::tempdir().unwrap();
+        let paths = Paths::from_env(|_| Some(dir.path().to_path_buf())).unwrap();
+        let (command, env) = Default::default();
+
+        let result = get_credential(&command, &env, &paths, &SystemClock, &mut Vec::new());
+
+        assert!(
+            result
+                .unwrap_err()
+                .hint()
+                .unwrap()
+                .starts_with("add --issuer")
         );
     }
 

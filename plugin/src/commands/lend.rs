@@ -120,7 +120,8 @@ pub async fn lend(
     let mut signals = Signals::listen().map_err(ProgramError::from)?;
     let credential_dir = CredentialDir::new(env)?;
     let kubeconfig = KubeconfigSpec {
-        source_entries: &gateway.entries,
+        source: gateway.source,
+        cluster: gateway.cluster,
         name: "lent",
         namespace: request.namespaces.first().map(String::as_str),
         is_for_container: program.is_none(),

@@ -4,7 +4,9 @@ use gatepass_client::auth::context::{AuthContext, stored_session};
 use gatepass_client::auth::credential::Credential;
 use gatepass_client::auth::login::{self, LoginOptions, lock_login, log_in, stored_fingerprint};
 use gatepass_client::auth::renewal::renew;
-use gatepass_client::config::settings::{IssuerUrl, Settings, SettingsError};
+use gatepass_client::config::settings::{
+    ConfigFile, Environment, Settings, SettingsError, TargetOptions,
+};
 use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
 use gatepass_client::error::Error;
 use gatepass_client::http::Route;
@@ -14,11 +16,12 @@ use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::session::{CannotRefresh, Session};
 use gatepass_client::store;
-use gatepass_client::text::server::same_url;
 
-use crate::clients::kubeconfig::Config;
+use crate::cli::LoginArgs;
+use crate::commands::context::Contexts;
 use crate::commands::error::UsageError;
 use crate::output::in_words;
+use crate::target::Target;
 
 /// Trusts the issuer if it is new, and starts a new session even if one exists.
 pub fn login(
@@ -29,14 +32,10 @@ pub fn login(
     clock: &dyn Clock,
     ui: &dyn Ui,
 ) -> Result<(), Error> {
-    let issuer = match &settings.issuer {
-        Some(issuer) => issuer.clone(),
-        None => default_issuer(paths)?,
-    };
     let store = settings.store(paths)?;
     let ctx = AuthContext {
         route,
-        ..AuthContext::new(&issuer, settings, paths, &store, clock, ui)
+        ..AuthContext::new(settings.issuer()?, settings, paths, &store, clock, ui)
     };
 
     let session = block_on(start_session(ctx, args))??;
@@ -117,21 +116,48 @@ fn describe_session(session: &NewSession, settings: &Settings, clock: &dyn Clock
     )
 }
 
-/// The default issuer: the only trusted one, or else the one in kubectl's current context.
-fn default_issuer(paths: &Paths) -> Result<IssuerUrl, Error> {
-    let issuers = TrustedIssuersFile::new(paths.state_dir()).all()?;
-    let urls: Vec<_> = issuers.into_iter().map(|trusted| trusted.url).collect();
+/// Chooses the issuer and profile. Without a URL or `--profile`, a login at the current context's
+/// issuer has that context's profile.
+pub fn select(
+    args: &LoginArgs,
+    contexts: &Contexts,
+    env: &Environment,
+    paths: &Paths,
+) -> Result<TargetOptions, Error> {
+    let mut options = contexts
+        .named_target()
+        .map_or(args.target(), Target::options);
+    if options.issuer.is_some() {
+        return Ok(options);
+    }
 
-    let url = match urls.as_slice() {
-        [] => return Err(SettingsError::NoIssuer.into()),
-        [only] => only,
-        _ => {
-            let config = block_on(Config::current())?.ok();
-            let current = config.and_then(|config| config.only_issuer());
-            let found = current.and_then(|current| urls.iter().find(|url| same_url(&current, url)));
-            found.ok_or_else(|| UsageError::AmbiguousIssuer(urls.clone()))?
-        }
+    let current = contexts.selected();
+    let settings = Settings::for_user(&options, env, ConfigFile::read(&paths.config_file())?)?;
+    let issuer = match settings.issuer {
+        Some(issuer) => issuer.to_string(),
+        None => default_issuer(current, paths)?,
     };
 
-    IssuerUrl::parse(url).map_err(|_| SettingsError::NoIssuer.into())
+    let names_profile = options.profile.is_some() || env.var("GATEPASS_PROFILE").is_some();
+    if !names_profile
+        && let Some(current) = current
+        && current.has_issuer(&issuer)
+    {
+        options.profile = current.options().profile;
+    }
+    options.issuer = Some(issuer);
+    Ok(options)
+}
+
+/// The default issuer: the only trusted one, or else the one in kubectl's current context.
+fn default_issuer(current: Option<&Target>, paths: &Paths) -> Result<String, Error> {
+    let issuers = TrustedIssuersFile::new(paths.state_dir()).all()?;
+    let urls: Vec<_> = issuers.into_iter().map(|trusted| trusted.url).collect();
+    let current = current.and_then(|current| urls.iter().find(|url| current.has_issuer(url)));
+
+    match (urls.as_slice(), current) {
+        ([], _) => Err(SettingsError::NoIssuer.into()),
+        ([url], _) | (_, Some(url)) => Ok(url.clone()),
+        (_, None) => Err(UsageError::AmbiguousIssuer(urls).into()),
+    }
 }

@@ -2,16 +2,16 @@
 //! identity provider, and then deletes the session and its credentials from this machine.
 
 pub(crate) mod issuers;
+mod remaining;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gatepass_client::auth::attempts::Attempts;
 use gatepass_client::clients::oidc;
-use gatepass_client::config::settings::Settings;
+use gatepass_client::config::settings::{Environment, Settings, TargetOptions};
 use gatepass_client::config::trusted_issuers::{PinnedIdp, TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::{CommandError, Error};
-use gatepass_client::http::Route;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::os::terminal::Ui;
@@ -20,11 +20,38 @@ use gatepass_client::store::lock::{LockKind, Locks};
 use gatepass_client::store::{SessionName, Store, StoreError};
 use gatepass_client::text::escape::Escaped;
 
-use crate::cli::LogoutArgs;
+use crate::commands::context::Contexts;
 use crate::commands::error::UsageError;
 
 /// How long to wait for a login or renewal in progress.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Which sessions the user asked to end.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    All,
+    /// The user named an issuer, a profile or a context.
+    Named,
+    Unspecified,
+}
+
+impl Scope {
+    pub fn new(all: bool, target: &TargetOptions, env: &Environment) -> Self {
+        let selectors = [
+            target.issuer.as_deref(),
+            target.profile.as_deref(),
+            env.var("GATEPASS_ISSUER"),
+            env.var("GATEPASS_PROFILE"),
+        ];
+        if all {
+            Self::All
+        } else if selectors.iter().any(Option::is_some) {
+            Self::Named
+        } else {
+            Self::Unspecified
+        }
+    }
+}
 
 /// The steps of a logout that failed. All other steps succeeded.
 #[derive(Debug, Default, thiserror::Error)]
@@ -51,10 +78,25 @@ impl CommandError for LogoutError {
 
 /// Revokes each selected session at its issuers, revokes its refresh token (RFC 7009), and deletes
 /// it and its credentials locally. A failed step does not stop the others; the returned error lists
-/// all failures.
+/// all failures. Then names whatever still gives access.
 pub async fn logout(
-    command: &LogoutArgs,
-    route: Option<&Route>,
+    scope: Scope,
+    contexts: &Contexts,
+    settings: &Settings,
+    paths: &Paths,
+    clock: &dyn Clock,
+    ui: &dyn Ui,
+) -> Result<(), Error> {
+    let result = end_sessions(scope, contexts, settings, paths, clock, ui).await;
+    for access in remaining::describe(settings, paths, clock.now()) {
+        ui.say(&format!("kubectl-gatepass: {access}"));
+    }
+    result
+}
+
+async fn end_sessions(
+    scope: Scope,
+    contexts: &Contexts,
     settings: &Settings,
     paths: &Paths,
     clock: &dyn Clock,
@@ -65,26 +107,37 @@ pub async fn logout(
     let issuers = issuers_file.all()?;
 
     let mut failures = LogoutError::default();
-    let mut selected_sessions = choose_sessions(command, settings, &issuers)?;
-    if command.all {
-        // Also list the keyring's sessions, because the trusted issuers file no longer lists an
-        // issuer that was replaced.
-        match store.sessions() {
-            Ok(stored) => selected_sessions.extend(stored),
-            Err(error) => failures.add(
+    let mut selected_sessions = choose_sessions(scope, settings, &issuers)?;
+    // The trusted issuers file lacks an issuer that was replaced, and a login on a full disk.
+    match store.sessions() {
+        Ok(stored) if scope == Scope::All => selected_sessions.extend(stored),
+        Ok(stored) if stored.iter().all(|name| !selected_sessions.contains(name)) => {
+            selected_sessions.extend(fallback_session(
+                scope, contexts, settings, &issuers, stored,
+            ));
+        }
+        Err(error)
+            if scope == Scope::All || selected_sessions.is_empty() && !error.is_unavailable() =>
+        {
+            failures.add(
                 format!("cannot list the sessions in the keyring: {error}"),
                 format!("{}; then log out again", error.hint()),
-            ),
+            )
         }
+        Ok(_) | Err(_) => {}
     }
 
     if selected_sessions.is_empty() && failures.messages.is_empty() {
-        ui.say("kubectl-gatepass: you are not logged in");
+        let profile = match scope {
+            Scope::All => String::new(),
+            Scope::Named | Scope::Unspecified => format!(" with the profile {}", settings.profile),
+        };
+        ui.say(&format!("kubectl-gatepass: you are not logged in{profile}"));
     }
 
     let mut ctx = LogoutContext {
         settings,
-        route,
+        contexts,
         store: &store,
         issuers: &issuers,
         issuers_file,
@@ -104,6 +157,13 @@ pub async fn logout(
         }
     }
 
+    if let Err(error) = store.delete_unfinished() {
+        ctx.failures.add(
+            format!("the files of an interrupted login could not be deleted: {error}"),
+            format!("{}; then log out again", error.hint()),
+        );
+    }
+
     if !ctx.failures.messages.is_empty() {
         return Err(ctx.failures.into());
     }
@@ -121,8 +181,7 @@ fn describe_session(session: &SessionName) -> String {
 /// The dependencies of a logout, and the failures so far.
 struct LogoutContext<'a> {
     settings: &'a Settings,
-    /// The selected context's proxy or tunnel. It leads only to the issuer in `settings`.
-    route: Option<&'a Route>,
+    contexts: &'a Contexts,
     store: &'a Store,
     issuers: &'a [TrustedIssuer],
     issuers_file: TrustedIssuersFile,
@@ -205,7 +264,7 @@ impl LogoutContext<'_> {
         Ok(())
     }
 
-    /// Revokes each stored copy of a session. Returns the rest of the "logged out at …" message.
+    /// Revokes each stored copy of a session. Returns the rest of the "logged out …" message.
     async fn revoke_sessions(
         &mut self,
         name: &SessionName,
@@ -292,7 +351,7 @@ impl LogoutContext<'_> {
         message_suffix: &str,
     ) {
         let (message_prefix, message_suffix) = if deleted {
-            ("logged out at", message_suffix)
+            ("logged out of the Gatepass session from", message_suffix)
         } else {
             ("there was no session at", "")
         };
@@ -308,7 +367,7 @@ impl LogoutContext<'_> {
         ));
     }
 
-    /// Revokes the refresh token. Returns the rest of the "logged out at …" message.
+    /// Revokes the refresh token. Returns the rest of the "logged out …" message.
     async fn revoke_refresh_token(
         &mut self,
         name: &SessionName,
@@ -363,18 +422,46 @@ fn has_recorded_login(name: &SessionName, matching_issuers: &[&TrustedIssuer]) -
     })
 }
 
-fn choose_sessions(
-    command: &LogoutArgs,
-    settings: &Settings,
-    issuers: &[TrustedIssuer],
-) -> Result<BTreeSet<SessionName>, Error> {
-    let session_name = |trusted: &TrustedIssuer, profile: &str| SessionName {
+fn session_name(trusted: &TrustedIssuer, profile: &str) -> SessionName {
+    SessionName {
         idp: trusted.identity_provider.issuer.clone(),
         client_id: trusted.identity_provider.client_id.clone(),
         profile: profile.into(),
-    };
+    }
+}
 
-    if command.all {
+/// The `stored` session to end if [`choose_sessions`] found none: that of the current context, or
+/// else the profile's only one.
+fn fallback_session(
+    scope: Scope,
+    contexts: &Contexts,
+    settings: &Settings,
+    issuers: &[TrustedIssuer],
+    mut stored: Vec<SessionName>,
+) -> Option<SessionName> {
+    let current = contexts.selected().and_then(|target| {
+        let trusted = issuers
+            .iter()
+            .find(|trusted| target.has_issuer(&trusted.url))?;
+        Some(session_name(trusted, &target.settings.profile))
+    });
+    if scope == Scope::Unspecified && current.as_ref().is_some_and(|name| stored.contains(name)) {
+        return current;
+    }
+
+    stored.retain(|name| name.profile == settings.profile);
+    if settings.issuer.is_some() || stored.len() > 1 {
+        return None;
+    }
+    stored.pop()
+}
+
+fn choose_sessions(
+    scope: Scope,
+    settings: &Settings,
+    issuers: &[TrustedIssuer],
+) -> Result<BTreeSet<SessionName>, Error> {
+    if scope == Scope::All {
         let all = issuers.iter().flat_map(|trusted| {
             let profiles = trusted.profiles();
             profiles.map(move |profile| session_name(trusted, profile))

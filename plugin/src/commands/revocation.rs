@@ -12,7 +12,6 @@ pub mod typed;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
 
 use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE32_NOPAD;
@@ -35,6 +34,8 @@ use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 
 use crate::cli::{ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs, UnrevokeArgs};
+use crate::clients::kubectl::{self, KubectlError, Show};
+use crate::commands::command_line::connection_flags;
 
 const RESOURCE: &str = "revocations.gatepass.dev";
 /// Default duration of a user or group revocation.
@@ -59,6 +60,8 @@ pub enum RevocationError {
     /// No revocation has the given target.
     #[error("nothing was deleted: there is no such revocation")]
     NothingMatches,
+    #[error("these revocations still exist, and remain in effect: {}", Escaped(.0))]
+    NotDeleted(String),
     #[error("nothing was deleted: {0}")]
     MistypedTarget(String),
     #[error("{path} contains no client certificate in PEM format", path = .0.display())]
@@ -83,6 +86,15 @@ pub enum RevocationError {
     File { path: PathBuf, source: io::Error },
 }
 
+impl From<KubectlError> for RevocationError {
+    fn from(error: KubectlError) -> Self {
+        match error {
+            KubectlError::Spawn(error) => Self::NoKubectl(error),
+            KubectlError::Failed(_) | KubectlError::Timeout(_) => Self::Kubectl,
+        }
+    }
+}
+
 impl CommandError for RevocationError {
     fn hint(&self) -> Option<String> {
         Some(match self {
@@ -100,6 +112,9 @@ impl CommandError for RevocationError {
             }
             Self::NothingMatches | Self::MistypedTarget(_) => {
                 "list the revocations: kubectl gatepass revocations".into()
+            }
+            Self::NotDeleted(_) => {
+                "check whether a finalizer keeps them, or a controller restores them".into()
             }
             Self::NoToken(_) => {
                 "use --user NAME or --session ID instead; the ID is in the audit log and in \
@@ -168,7 +183,8 @@ fn confirm(
         .map(|revocation| revocation.metadata.name.as_str())
         .collect();
     let statuses = settled_statuses(&command.connection, &names);
-    let names = names.join(" ");
+    // The printed commands must go to the same cluster.
+    let names = names.join(" ") + &connection_flags(&command.connection);
     let report = Report::new(revocations, &statuses, &command.accounts, command.exact);
 
     let not_seen = match report.verdict {
@@ -232,28 +248,32 @@ fn create(command: &RevokeArgs, revocations: &[Revocation]) -> Result<(), Revoca
     // Pass a file instead of standard input, because kubectl needs the terminal if the operator
     // must log in first.
     let file = write_temp_file(&json!({"apiVersion": "v1", "kind": "List", "items": items}))?;
-    let mut create = kubectl(&command.connection, &["create", "--validate=strict", "-f"]);
-    create.arg(file.path());
+    let path = file.path().to_string_lossy();
+    let mut create = vec!["create", "--validate=strict", "-f", &path];
 
     let mut output = command.output.as_deref();
     if command.dry_run {
-        create.arg("--dry-run=server");
+        create.push("--dry-run=server");
         output = output.or(Some("yaml"));
     }
-    create.args(output.map(|output| format!("--output={output}")));
-    run_kubectl(&mut create).map(drop)
+    let output = output.map(|output| format!("--output={output}"));
+    create.extend(output.as_deref());
+
+    kubectl::run(&command.connection, &create, Show::Everything)?;
+    Ok(())
 }
 
 /// Reads the statuses once the replicas have written them. A status that cannot be read is empty,
 /// and kubectl prints why.
 fn settled_statuses(connection: &ConnectionArgs, names: &[&str]) -> Vec<Status> {
     let timeout = format!("--timeout={}s", CONFIRMATION_TIMEOUT.as_secs());
-    let mut wait = kubectl(
-        connection,
+    let wait = [
         &["wait", "--for=condition=Accepted", &timeout, RESOURCE],
-    );
+        names,
+    ]
+    .concat();
     // This also fails if the issuer ignores a revocation. The status then says why.
-    drop(run_kubectl(wait.args(names).stdout(Stdio::null())));
+    drop(kubectl::run(connection, &wait, Show::Messages));
 
     #[expect(
         clippy::disallowed_methods,
@@ -262,8 +282,8 @@ fn settled_statuses(connection: &ConnectionArgs, names: &[&str]) -> Vec<Status> 
     std::thread::sleep(SETTLE_TIME);
 
     let read_status = |name: &&str| {
-        let mut get = kubectl(connection, &["get", RESOURCE, name, "--output=json"]);
-        let stdout = run_kubectl(get.stdout(Stdio::piped())).unwrap_or_default();
+        let get = ["get", RESOURCE, name, "--output=json"];
+        let stdout = kubectl::run(connection, &get, Show::Messages).unwrap_or_default();
         let object: Value = serde_json::from_slice(&stdout).unwrap_or_default();
         Status::deserialize(&object["status"]).unwrap_or_default()
     };
@@ -277,26 +297,46 @@ pub fn unrevoke(command: &UnrevokeArgs) -> Result<(), Error> {
         names => {
             // A block in several clusters may have left a second revocation here, which would keep
             // the user out.
-            let mut delete = kubectl(
-                &command.connection,
-                &["delete", RESOURCE, "--ignore-not-found", "--"],
-            );
-            run_kubectl(delete.args(names.iter().map(|name| companion_name(name))))?;
+            let companions: Vec<_> = names.iter().map(|name| companion_name(name)).collect();
+            delete(&companions, &["--ignore-not-found"], &command.connection)?;
             names.to_vec()
         }
     };
 
-    let mut delete = kubectl(&command.connection, &["delete", RESOURCE, "--"]);
-    run_kubectl(delete.args(names))?;
-    Ok(())
+    Ok(delete(&names, &[], &command.connection)?)
+}
+
+/// Deletes revocations, and confirms that they are gone.
+fn delete(
+    names: &[String],
+    flags: &[&str],
+    connection: &ConnectionArgs,
+) -> Result<(), RevocationError> {
+    let mut objects = vec![RESOURCE, "--"];
+    objects.extend(names.iter().map(String::as_str));
+
+    // kubectl would wait for a week if a finalizer kept an object.
+    let delete = [&["delete", "--wait=false"], flags, &objects].concat();
+    kubectl::run(connection, &delete, Show::Everything)?;
+
+    let get = [
+        &["get", "--ignore-not-found", "--output=name"],
+        &objects[..],
+    ]
+    .concat();
+    let remaining = kubectl::run(connection, &get, Show::Messages)?;
+    match String::from_utf8_lossy(&remaining).trim() {
+        "" => Ok(()),
+        remaining => Err(RevocationError::NotDeleted(remaining.replace('\n', ", "))),
+    }
 }
 
 fn find_revocation_names(
     targets: &[Target],
     connection: &ConnectionArgs,
 ) -> Result<Vec<String>, RevocationError> {
-    let mut get = kubectl(connection, &["get", RESOURCE, "--output=json"]);
-    let stdout = run_kubectl(get.stdout(Stdio::piped()))?;
+    let get = ["get", RESOURCE, "--output=json"];
+    let stdout = kubectl::run(connection, &get, Show::Messages)?;
     let list: Value = serde_json::from_slice(&stdout).unwrap_or_default();
 
     let wanted: Vec<_> = targets.iter().map(|target| json!(target)).collect();
@@ -315,8 +355,8 @@ fn find_revocation_names(
 
 pub fn revocations(command: &RevocationsArgs) -> Result<(), Error> {
     let output = format!("--output={}", command.output);
-    let mut get = kubectl(&command.connection, &["get", RESOURCE, &output]);
-    run_kubectl(&mut get)?;
+    let get = ["get", RESOURCE, &output];
+    kubectl::run(&command.connection, &get, Show::Everything).map_err(RevocationError::from)?;
     Ok(())
 }
 
@@ -395,50 +435,6 @@ fn write_temp_file(document: &Value) -> Result<tempfile::NamedTempFile, Revocati
         .map_err(file_error)?;
     write!(file, "{document}").map_err(file_error)?;
     Ok(file)
-}
-
-/// Builds a kubectl command for the cluster selected on the command line.
-pub fn kubectl(connection: &ConnectionArgs, args: &[&str]) -> Command {
-    let mut kubectl = Command::new("kubectl");
-    kubectl.args(connection.flags()).args(args);
-    kubectl
-}
-
-impl ConnectionArgs {
-    /// The flags for kubectl. Each flag is a single `--name=value` argument, so that kubectl cannot
-    /// parse a value as another flag.
-    fn flags(&self) -> Vec<String> {
-        let options = [
-            ("context", &self.context),
-            ("kubeconfig", &self.kubeconfig),
-            ("as", &self.impersonate),
-        ];
-
-        let mut flags = Vec::new();
-        for (name, value) in options {
-            if let Some(value) = value {
-                flags.push(format!("--{name}={value}"));
-            }
-        }
-        for group in &self.impersonate_groups {
-            flags.push(format!("--as-group={group}"));
-        }
-        flags
-    }
-}
-
-/// Runs kubectl on this terminal, so that the operator sees its messages and can log in. Returns
-/// its output if `stdout` is a pipe.
-fn run_kubectl(kubectl: &mut Command) -> Result<Vec<u8>, RevocationError> {
-    let child = kubectl.spawn().map_err(RevocationError::NoKubectl)?;
-    let output = child
-        .wait_with_output()
-        .map_err(RevocationError::NoKubectl)?;
-
-    if !output.status.success() {
-        return Err(RevocationError::Kubectl);
-    }
-    Ok(output.stdout)
 }
 
 #[cfg(test)]
@@ -528,25 +524,5 @@ mod tests {
         ] {
             assert!(spec_from_args(args).is_none(), "{args:?}");
         }
-    }
-
-    #[test]
-    fn values_cannot_inject_kubectl_flags() {
-        let connection = ConnectionArgs {
-            context: Some("--as=admin".into()),
-            kubeconfig: Some("--x y".into()),
-            impersonate: Some("-".into()),
-            impersonate_groups: vec!["a b".into(), "--g".into()],
-        };
-        assert_eq!(
-            connection.flags(),
-            [
-                "--context=--as=admin",
-                "--kubeconfig=--x y",
-                "--as=-",
-                "--as-group=a b",
-                "--as-group=--g"
-            ]
-        );
     }
 }

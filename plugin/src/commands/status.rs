@@ -9,12 +9,11 @@ use gatepass_client::auth::context::stored_session;
 use gatepass_client::auth::credential::{Credential, Freshness, Origin};
 use gatepass_client::auth::{advice, background};
 use gatepass_client::clients::oidc::account_name;
-use gatepass_client::config::settings::{Settings, TargetOptions};
+use gatepass_client::config::settings::Settings;
 use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::Error;
 use gatepass_client::os::clock::{Clock, from_rfc3339};
 use gatepass_client::os::paths::Paths;
-use gatepass_client::os::runtime::block_on;
 use gatepass_client::session::Session;
 use gatepass_client::store::Store;
 use gatepass_client::text::escape::Escaped;
@@ -24,7 +23,7 @@ use time::{Duration, OffsetDateTime};
 
 use crate::break_glass::session::EmergencySessionStore;
 use crate::cli::OutputFormat;
-use crate::clients::kubeconfig::Config;
+use crate::commands::context::Contexts;
 use crate::output::print;
 
 /// One cluster under one profile. Fields that are skipped in JSON are only for the [`text`].
@@ -35,8 +34,8 @@ struct Row {
     cluster: String,
     cluster_id: String,
     profile: String,
-    /// The kubeconfig contexts that use this cluster and profile. `None` if kubectl cannot read the
-    /// kubeconfig.
+    /// The kubeconfig contexts that use this cluster and profile. `None` if the kubeconfig cannot
+    /// be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     contexts: Option<Vec<String>>,
     identity_provider: String,
@@ -110,11 +109,11 @@ struct CredentialRow {
     is_forwarded: bool,
 }
 
-/// Prints the sessions and credentials of the `selected` issuer and profile, or else all of them.
+/// Prints the sessions and credentials of the named context, or else all of them.
 /// Text output also shows open emergency sessions and any break-glass maintenance that is due.
 pub fn status(
     output: OutputFormat,
-    selected: &TargetOptions,
+    contexts: &Contexts,
     settings: &Settings,
     paths: &Paths,
     clock: &dyn Clock,
@@ -124,21 +123,22 @@ pub fn status(
     let now = clock.now();
     let trusted = TrustedIssuersFile::new(paths.state_dir()).all()?;
 
-    let kubeconfig = block_on(Config::read())?
-        .inspect_err(|error| tracing::info!(%error, "cannot read the kubeconfig"));
-    let config = kubeconfig.as_ref().ok();
-
     let mut rows = Vec::new();
     for trusted in &trusted {
-        let profiles: Vec<_> = match &selected.issuer {
+        let profiles: Vec<_> = match contexts.named_target() {
             None => trusted.profiles().collect(),
-            Some(issuer) if *issuer == trusted.url => selected.profile.iter().collect(),
+            Some(target) if target.has_issuer(&trusted.url) => vec![&target.settings.profile],
             Some(_) => continue,
         };
         for profile in profiles {
-            let contexts =
-                config.map(|config| config.contexts_for_issuer(&trusted.url, profile, settings));
-            rows.push(build_row(trusted, profile, contexts, &store, now));
+            let names = contexts
+                .targets()
+                .filter(|(_, target)| {
+                    target.issuer() == Some(&trusted.url) && target.settings.profile == *profile
+                })
+                .map(|(name, _)| name.to_owned());
+            let names = contexts.are_known.then(|| names.collect());
+            rows.push(build_row(trusted, profile, names, &store, now));
         }
     }
 
@@ -148,8 +148,7 @@ pub fn status(
             tracing::warn!("{warning}");
         }
 
-        let current_context = config.and_then(|config| config.current_context.as_ref());
-        text::print_rows(&rows, &sessions.open, current_context, out)?;
+        text::print_rows(&rows, &sessions.open, contexts.current.as_ref(), out)?;
         text::print_break_glass(paths, now, out)
     })
 }
@@ -163,6 +162,7 @@ fn build_row(
 ) -> Row {
     let idp = &trusted.identity_provider;
     let entry = trusted.credential_entry(profile);
+    let attempts = Attempts::new(&store.metadata_dir(), &entry, now);
     let stored = store.find(&entry).ok().flatten();
     let cached = stored
         .as_ref()
@@ -174,13 +174,10 @@ fn build_row(
         ..SessionRow::default()
     };
     let session = match stored_session(store, &session_entry, now) {
-        Ok((Some(session), stored_in)) => {
-            let logins = Attempts::new(&store.metadata_dir(), &session_entry, now);
-            SessionRow {
-                stored_in,
-                ..session_row(&session, cached.as_ref(), trusted, &logins, now)
-            }
-        }
+        Ok((Some(session), stored_in)) => SessionRow {
+            stored_in,
+            ..session_row(&session, cached.as_ref(), trusted, &attempts, now)
+        },
         Ok((None, Some(_))) => unusable("unreadable; the next login replaces it".into()),
         Ok((None, None)) => SessionRow::default(),
         Err(error) => unusable(format!("unknown: {error}; next: {}", error.hint())),
@@ -205,7 +202,7 @@ fn build_row(
         client_id: idp.client_id.clone(),
         session,
         credential,
-        failure: Attempts::new(&store.metadata_dir(), &entry, now).last_failure(),
+        failure: attempts.last_failure(),
         background_renewal,
     }
 }
@@ -214,7 +211,7 @@ fn session_row(
     session: &Session,
     cached: Option<&Credential>,
     trusted: &TrustedIssuer,
-    logins: &Attempts,
+    attempts: &Attempts,
     now: OffsetDateTime,
 ) -> SessionRow {
     let idp = &trusted.identity_provider;
@@ -234,8 +231,7 @@ fn session_row(
         Some("expired")
     } else if session.refusal().is_some() {
         Some("ended by the identity provider")
-    } else if logins.since_session_ended().is_some() && last_credential.is_none() {
-        // A revocation deletes the credential. A cluster that still has one was not affected.
+    } else if attempts.is_revoked(session) && last_credential.is_none() {
         Some("revoked")
     } else {
         None

@@ -75,13 +75,11 @@ pub async fn sudo(
         let issued =
             unless_interrupted(&mut signals, wait_for_token(gateway, &mut request, &key)).await?;
 
-        let context_name = gateway.entries["contexts"][0]["name"]
-            .as_str()
-            .unwrap_or_default();
         let role = Escaped(&request.terms.role);
         let kubeconfig = KubeconfigSpec {
-            source_entries: &gateway.entries,
-            name: &format!("sudo-{role}@{context_name}"),
+            source: gateway.source,
+            cluster: gateway.cluster,
+            name: &format!("sudo-{role}@{}", gateway.source.name),
             namespace: None,
             is_for_container: false,
         };

@@ -1,8 +1,6 @@
 //! `who`: lists the gateway's active users, and the users that it rejected.
 
-use std::io::{self, Read, Write};
-use std::process::Stdio;
-use std::thread;
+use std::io::Write;
 
 use gatepass_api::path;
 use gatepass_api::people::Activity;
@@ -11,13 +9,13 @@ use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::Escaped;
 
 use crate::cli::WhoArgs;
-use crate::commands::revocation::kubectl;
+use crate::clients::kubectl::{self, KubectlError, Show};
 use crate::output::{print, table};
 
 #[derive(Debug, thiserror::Error)]
 enum WhoError {
-    #[error("cannot run kubectl: {0}")]
-    NoKubectl(#[from] io::Error),
+    #[error(transparent)]
+    NoKubectl(KubectlError),
     #[error("`who` needs the Gatepass gateway, but the API server itself responded")]
     NoGateway,
     #[error("`who` needs permission to list revocations")]
@@ -45,16 +43,12 @@ impl CommandError for WhoError {
 
 /// Queries the gateway through kubectl, which logs in if necessary and prints its own errors.
 fn fetch(command: &WhoArgs) -> Result<Activity, WhoError> {
-    let mut get = kubectl(&command.connection, &["get", "--raw", path::PEOPLE]);
-    let mut child = get.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
-    let stderr = child.stderr.take().expect("stderr is piped");
-    let relay = thread::spawn(|| relay_to_stderr(stderr));
-    let output = child.wait_with_output()?;
-    let messages = relay.join().unwrap_or_default();
-
-    if output.status.success() {
-        return serde_json::from_slice(&output.stdout).map_err(|_| WhoError::NoList);
-    }
+    let get = ["get", "--raw", path::PEOPLE];
+    let messages = match kubectl::run(&command.connection, &get, Show::Messages) {
+        Ok(stdout) => return serde_json::from_slice(&stdout).map_err(|_| WhoError::NoList),
+        Err(KubectlError::Failed(messages)) => messages,
+        Err(error) => return Err(WhoError::NoKubectl(error)),
+    };
 
     // An API server does not know the path, and its RBAC lets only administrators request it.
     if messages.contains("(NotFound)") || messages.contains("cannot get path") {
@@ -64,17 +58,6 @@ fn fetch(command: &WhoArgs) -> Result<Activity, WhoError> {
         return Err(WhoError::Forbidden);
     }
     Err(WhoError::KubectlFailed)
-}
-
-/// Shows kubectl's messages as they arrive, because they may prompt for a login, and returns them.
-fn relay_to_stderr(mut source: impl Read) -> String {
-    let mut messages = Vec::new();
-    let mut buffer = [0; 4096];
-    while let Ok(length @ 1..) = source.read(&mut buffer) {
-        let _ = io::stderr().write_all(&buffer[..length]);
-        messages.extend_from_slice(&buffer[..length]);
-    }
-    String::from_utf8_lossy(&messages).into_owned()
 }
 
 pub fn who(command: &WhoArgs, ui: &dyn Ui, out: &mut impl Write) -> Result<(), Error> {

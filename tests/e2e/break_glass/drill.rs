@@ -3,7 +3,7 @@
 use std::fs;
 
 use harness::break_glass::participant::{KeyKind, Participant};
-use harness::break_glass::quorum::{OPEN_ARGS, Quorum, install_kit};
+use harness::break_glass::quorum::{OPEN_ARGS, Quorum, install_kit, path_arg};
 use harness::client::machine::{CommandOutput, Machine};
 use harness::idp::Idp;
 use harness::issuer::{Issuer, IssuerSetup};
@@ -112,6 +112,20 @@ fn fails_unless_the_group_is_bound_to_a_role() {
         "create clusterrolebinding empty --clusterrole=empty {GROUP_FLAG}"
     ));
     site.assert_drills_fail(UNBOUND);
+
+    admin(&format!(
+        "create rolebinding public -n kube-public --clusterrole=cluster-admin {GROUP_FLAG}"
+    ));
+    site.assert_drills_pass("in the namespace kube-public");
+    let quorum = &site.quorums[0];
+    let alice = quorum.participant("alice");
+    alice
+        .machine
+        .kubectl(&["config", "set-context", "eu", "--namespace=kube-public"])
+        .expect_ok();
+    quorum.run_ceremony(&OPEN_ARGS).expect_ok();
+    alice.run(&["close"]).expect_ok();
+    admin("delete rolebinding public -n kube-public");
 
     cluster.allow_list_pods("gatepass:break-glass");
     site.assert_drills_pass("in the namespace default");
@@ -276,4 +290,45 @@ fn fails_on_a_machine_that_cannot_hold_a_session() {
         "{}",
         refused.stderr
     );
+}
+
+#[test]
+fn doctor_passes_with_a_kubeconfig_outside_the_fleet() {
+    let dir = DIRS.dir("outside");
+    let idp = Idp::start(&dir.join("idp"));
+    let [eu, lab] =
+        ["eu", "lab"].map(|name| start_gateway(&dir, name, &idp, DIRS.shared_cluster()));
+    let (alice, bob) = set_up_holders(&dir, &idp, &[(&eu, "prod"), (&lab, "test")]);
+    let quorum = Quorum::create_by_holder(alice, vec![bob], &["--fleet", "acme"]);
+    let machine = &quorum.participant("alice").machine;
+    assert!(!machine.gatepass(&["doctor"]).ok);
+
+    machine
+        .kubectl(&["config", "delete-context", "eu"])
+        .expect_ok();
+
+    machine.gatepass(&["doctor"]).expect_ok();
+}
+
+#[test]
+fn reaches_an_api_server_through_a_tunnel() {
+    let (dir, cluster) = (DIRS.dir("tunnel"), DIRS.shared_cluster());
+    let [alice, bob] = ["alice", "bob"].map(|name| Participant::new(&dir, name, KeyKind::X25519));
+    let ca = path_arg(&cluster.ca_file());
+    let args = [
+        "--cluster=prod",
+        "--server=https://localhost:1",
+        "--server-ca",
+        &ca,
+    ];
+    let quorum = Quorum::create_by_holder(alice, vec![bob], &args);
+    quorum.grant_access_to(cluster);
+
+    let alice = quorum.participant("alice");
+    let config = alice.run(&["verify", "--kubeconfig"]).expect_ok().stdout;
+    let config = config.replace("https://localhost:1", &cluster.url);
+    fs::write(alice.machine.dir.join("kubeconfig"), config).expect("the directory is writable");
+
+    quorum.run_ceremony(&["drill"]).expect_ok();
+    quorum.run_ceremony(&OPEN_ARGS).expect_ok();
 }

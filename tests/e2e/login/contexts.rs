@@ -3,6 +3,7 @@
 use harness::client::machine::kubeconfig;
 use harness::net::addresses::PROXY_ONLY_HOST;
 use harness::net::proxy::Proxy;
+use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;
@@ -118,4 +119,84 @@ fn who_in_direct_mode_names_the_cause() {
             .kubectl(&["gatepass", "who", flag])
             .expect_refused(&["needs the Gatepass gateway"]);
     }
+}
+
+#[test]
+fn logout_falls_back_to_the_issuers_url() {
+    let world = World::behind_gateway(&DIRS, "closed-tunnel");
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+    alice.tunnel_to("https://127.0.0.1:1");
+
+    let logout = alice.gatepass(&["logout", "--context=here"]).expect_ok();
+
+    assert!(logout.stderr.contains("the session is revoked"));
+}
+
+#[test]
+fn logout_names_the_session_that_remains() {
+    let world = World::behind_gateway(&DIRS, "remaining");
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+    let mut entry = world.issuer.gateway_entry("work");
+    entry["cluster"]["extensions"][0]["extension"]["profile"] = "work".into();
+    alice.write_kubeconfig(&kubeconfig(vec![entry]));
+    alice.gatepass(&["login", "--context=work"]).expect_ok();
+    let leaves_a_session = |args: &[&str]| {
+        let logout = alice.gatepass(args).expect_ok();
+        logout.stderr.contains("you still have a session")
+    };
+
+    assert!(leaves_a_session(&["logout"]));
+    assert!(leaves_a_session(&["logout", "--profile=default"]));
+    assert!(!leaves_a_session(&["logout"]));
+}
+
+#[test]
+fn doctor_names_the_gateway_if_only_the_user_was_swapped() {
+    let world = World::behind_gateway_with(&DIRS, "swapped-user", &[]);
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+    let server = format!("--server={}", world.cluster.url);
+    let ca = format!(
+        "--certificate-authority={}",
+        world.cluster.ca_file().display()
+    );
+    alice
+        .kubectl(&["config", "set-cluster", "here", &server, &ca])
+        .expect_ok();
+
+    let report = alice.gatepass(&["doctor"]).stdout;
+
+    assert!(report.contains("`server` must be the gateway"), "{report}");
+}
+
+#[test]
+fn unrevoke_reports_what_it_did_not_delete() {
+    let world = World::behind_gateway_with(&DIRS, "unrevoke", &[]);
+    let alice = world.machine_via_gateway("alice");
+    let admin = |line: &str| world.cluster.admin_ok(&line.split(' ').collect::<Vec<_>>());
+    for (name, finalizers) in [("kept", json!(["example.com/keep"])), ("plain", json!([]))] {
+        world.cluster.apply(&json!({
+            "apiVersion": gatepass_api::revocation::API_VERSION, "kind": "Revocation",
+            "metadata": {"name": name, "finalizers": finalizers},
+            "spec": {"target": {"user": "former-colleague"}},
+        }));
+    }
+    admin("create clusterrolebinding alice --clusterrole=cluster-admin --user=alice");
+    alice.whoami();
+    until("the binding takes effect", || {
+        alice.gatepass(&["revocations"]).ok.then_some(())
+    });
+
+    for selection in ["--context=here", "--all-contexts"] {
+        let run = alice.gatepass(&["unrevoke", "kept", selection]);
+        assert!(!run.ok);
+        assert!((run.stdout + &run.stderr).contains("still exist"));
+    }
+
+    let run = alice
+        .gatepass(&["unrevoke", "plain", "tpyo", "--all-contexts"])
+        .expect_ok();
+    assert!(run.stderr.contains("no revocation named tpyo"));
 }

@@ -230,7 +230,7 @@ fn falls_back_to_memory_without_secret_service() {
             status.contains(&format!("stored in {store_name}")),
             "{status}"
         );
-        for phrase in ["logged out at", "there was no session at"] {
+        for phrase in ["logged out of", "there was no session at"] {
             assert_once(&alice.gatepass(&["logout"]).expect_ok().stderr, phrase);
         }
         assert_eq!(

@@ -101,7 +101,7 @@ fn deletes_local_secrets_if_provider_is_down() {
         url.as_str(),
         "cannot be reached",
         "was not revoked",
-        "logged out at",
+        "logged out of",
     ];
     assert_logout_incomplete(run, &token, &expected);
     assert_nothing_stored(&alice);
@@ -392,7 +392,8 @@ fn logout_all_continues_if_one_provider_is_down() {
         .expect_refused(&["several issuers"]);
     let run = alice.gatepass(&["logout", "--all"]);
     let revoked_message = format!(
-        "logged out at {} (profile default); its refresh token was revoked",
+        "logged out of the Gatepass session from {} (profile default); its refresh token was \
+         revoked",
         nano.issuer
     );
     assert_logout_incomplete(

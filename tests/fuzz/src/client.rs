@@ -60,9 +60,7 @@ pub(crate) const KUBECONFIGS: Target = Target {
         let Ok(mut documents) = document::yaml_documents(&text) else {
             return;
         };
-        if let Some(Ok(config)) = documents.first().cloned().map(from_value::<Kubeconfig>) {
-            let _ = config.only_issuer();
-        }
+        let _ = Kubeconfig::parse(&text);
         // Empty documents may be dropped.
         documents.retain(|document| !document.is_null());
         if let Ok(yaml) = document::to_yaml(&documents) {

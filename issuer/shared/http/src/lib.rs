@@ -1,10 +1,11 @@
 //! HTTP client code that the plugin and the issuer share: server verification ([`tls`]), token
 //! response parsing ([`oauth`]), diagnosis of proxies in front of the gateway ([`probe`]), and
-//! connection timeouts.
+//! connections through proxies and tunnels ([`connector`]).
 //!
 //! This crate may depend on `gatepass-api` and on libraries for HTTP clients, OAuth and TLS. The
 //! plugin includes it, so it must not depend on `gatepass-core` or a Kubernetes client.
 
+pub mod connector;
 pub mod oauth;
 pub mod probe;
 pub mod tls;

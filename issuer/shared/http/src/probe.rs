@@ -11,24 +11,21 @@ mod signer;
 use std::sync::Arc;
 
 use gatepass_api::gateway::probe::{CLIENT_NAME, PATH, Received};
+use hyper::StatusCode;
+use hyper::header::{AUTHORIZATION, CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE};
 pub use problem::{Problem, estimate_groups, estimate_token_bytes};
 use rcgen::{CertificateParams, DnType, KeyPair};
-use reqwest::header::{
-    AUTHORIZATION, CONNECTION, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE,
-};
-use reqwest::{Client, ClientBuilder, RequestBuilder, Response, StatusCode};
 use rustls::ClientConfig;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use signer::SignerRecorder;
 
+use crate::connector::{self, Connector, Request, RequestBuilder, Response, Route};
 use crate::tls::{self, Trust};
 
 /// The precision, in bytes, with which a proxy's header size limit is measured. It is also the size
 /// of the smallest test token, which every proxy is assumed to accept.
 const PRECISION_BYTES: usize = 256;
-/// Maximum size of a response body that is read.
-const MAX_BODY_BYTES: usize = 4096;
 
 /// Errors that prevent the probe from reaching a result.
 #[derive(Debug, thiserror::Error)]
@@ -44,7 +41,7 @@ pub enum Error {
     #[error(transparent)]
     Tls(#[from] rustls::Error),
     #[error(transparent)]
-    Request(#[from] reqwest::Error),
+    Request(#[from] connector::Error),
 }
 
 #[derive(Debug)]
@@ -58,18 +55,17 @@ pub struct TerminatingProxy {
 
 /// A client for one gateway's probe endpoint.
 pub struct Probe {
-    url: String,
-    anonymous: Client,
-    with_certificate: Client,
+    anonymous: Connector,
+    with_certificate: Connector,
     signer: Arc<SignerRecorder>,
 }
 
 impl Probe {
-    /// Creates a probe. `builder` supplies the HTTP client's proxy settings and timeouts.
     pub fn new(
         issuer: &str,
-        builder: impl Fn() -> ClientBuilder,
+        route: Option<&Route>,
         trust: Trust<'_>,
+        user_agent: &'static str,
     ) -> Result<Self, Error> {
         let signer = Arc::new(SignerRecorder::new(trust.verifier()?));
         let tls = tls::config_with_verifier(signer.clone());
@@ -85,10 +81,9 @@ impl Probe {
 
         let mut with_certificate = tls.clone();
         with_certificate.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
-        let client = |tls: ClientConfig| builder().tls_backend_preconfigured(tls).build();
+        let client = |tls: ClientConfig| Connector::new(issuer, route, tls, user_agent);
 
         Ok(Self {
-            url: format!("{issuer}{PATH}"),
             anonymous: client(tls)?,
             with_certificate: client(with_certificate)?,
             signer,
@@ -98,24 +93,24 @@ impl Probe {
     /// Connects and returns the unescaped name of the CA that signed the server's certificate, even
     /// if that CA is not trusted.
     pub async fn signer(&self) -> String {
-        let _only_the_handshake_matters = self.anonymous.get(&self.url).send().await;
+        let _only_the_handshake_matters = self.anonymous.get(PATH).await;
         self.signer.name()
     }
 
     /// Returns the proxy that terminates TLS, or `None` if client certificates reach the gateway.
     pub async fn terminating_proxy(&self) -> Result<Option<TerminatingProxy>, Error> {
-        let (request, sent_bytes) = with_token(self.anonymous.get(&self.url), PRECISION_BYTES);
-        let response = request.send().await?;
+        let (request, sent_bytes) = with_token(PRECISION_BYTES);
+        let response = self.anonymous.send(request, &[]).await?;
         let status = response.status();
-        let received = parse_report(response).await?.ok_or(Error::Status(status))?;
+        let received = parse_report(&response)?.ok_or(Error::Status(status))?;
 
         // The gateway accepts any certificate in the handshake, so a refusal comes from a proxy
         // that verifies client certificates.
-        let forwards_certificate = match self.with_certificate.get(&self.url).send().await {
-            Ok(response) => parse_report(response)
-                .await?
-                .is_some_and(|report| report.client_certificate),
-            Err(error) if error.is_timeout() => return Err(error.into()),
+        let forwards_certificate = match self.with_certificate.get(PATH).await {
+            Ok(response) => {
+                parse_report(&response)?.is_some_and(|report| report.client_certificate)
+            }
+            Err(error @ connector::Error::Timeout) => return Err(error.into()),
             Err(_) => false,
         };
         Ok((!forwards_certificate).then_some(TerminatingProxy {
@@ -156,8 +151,7 @@ impl Probe {
     /// cannot forward it.
     pub async fn upgrade_problem(&self) -> Result<Option<Problem>, Error> {
         let upgrade = |protocol| {
-            let request = self.anonymous.get(&self.url);
-            request
+            Request::get(PATH)
                 .header(CONNECTION, "Upgrade")
                 .header(UPGRADE, protocol)
         };
@@ -166,68 +160,64 @@ impl Probe {
         let websocket = upgrade("websocket")
             .header(SEC_WEBSOCKET_KEY, "dGhlIHNhbXBsZSBub25jZQ==")
             .header(SEC_WEBSOCKET_VERSION, "13");
-        if switches_protocols(websocket).await? {
+        if self.switches_protocols(websocket).await? {
             return Ok(None);
         }
 
-        Ok(Some(if switches_protocols(upgrade("SPDY/3.1")).await? {
-            Problem::WebSocketDropped
-        } else {
-            Problem::UpgradesDropped
-        }))
+        Ok(Some(
+            if self.switches_protocols(upgrade("SPDY/3.1")).await? {
+                Problem::WebSocketDropped
+            } else {
+                Problem::UpgradesDropped
+            },
+        ))
     }
 
     async fn forwards_token(&self, bytes: usize) -> Result<bool, Error> {
-        let (request, sent_bytes) = with_token(self.anonymous.get(&self.url), bytes);
-        let Some(response) = send(request).await? else {
+        let (request, sent_bytes) = with_token(bytes);
+        let Some(response) = self.send(request).await? else {
             return Ok(false);
         };
-        let received = parse_report(response).await?;
+        let received = parse_report(&response)?;
         Ok(received.is_some_and(|received| received.authorization_bytes == sent_bytes))
     }
+
+    async fn switches_protocols(&self, request: RequestBuilder) -> Result<bool, Error> {
+        match self.send(request).await? {
+            Some(response) if response.status() == StatusCode::SWITCHING_PROTOCOLS => Ok(true),
+            Some(response) => parse_report(&response).map(|_| false),
+            None => Ok(false),
+        }
+    }
+
+    /// Sends a request. Returns `None` if the connection was closed without a response, which is how
+    /// some proxies refuse a request.
+    async fn send(&self, request: RequestBuilder) -> Result<Option<Response<Vec<u8>>>, Error> {
+        match self.anonymous.send(request, &[]).await {
+            Ok(response) => Ok(Some(response)),
+            Err(connector::Error::Exchange(_)) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
 }
 
-/// Adds a token of this size. Also returns the length of the header's value.
-fn with_token(request: RequestBuilder, bytes: usize) -> (RequestBuilder, usize) {
+/// A request with a token of this size, and the length of its header's value.
+fn with_token(bytes: usize) -> (RequestBuilder, usize) {
     let value = format!("Bearer {}", "x".repeat(bytes));
     let length = value.len();
-    (request.header(AUTHORIZATION, value), length)
-}
-
-async fn switches_protocols(request: RequestBuilder) -> Result<bool, Error> {
-    match send(request).await? {
-        Some(response) if response.status() == StatusCode::SWITCHING_PROTOCOLS => Ok(true),
-        Some(response) => parse_report(response).await.map(|_| false),
-        None => Ok(false),
-    }
-}
-
-/// Sends a request. Returns `None` if the connection was closed without a response, which is how
-/// some proxies refuse a request.
-async fn send(request: RequestBuilder) -> Result<Option<Response>, Error> {
-    match request.send().await {
-        Ok(response) => Ok(Some(response)),
-        Err(error) if error.is_timeout() || error.is_connect() => Err(error.into()),
-        Err(_) => Ok(None),
-    }
+    (Request::get(PATH).header(AUTHORIZATION, value), length)
 }
 
 /// Parses the gateway's report of what it received. Returns `None` if a proxy refused the request.
 /// A response from an overloaded proxy or from an issuer without the probe endpoint is an error,
 /// because it does not show whether the request would be forwarded.
-async fn parse_report(mut response: Response) -> Result<Option<Received>, Error> {
-    let status = response.status();
-    let mut body = Vec::new();
-    while body.len() < MAX_BODY_BYTES
-        && let Ok(Some(chunk)) = response.chunk().await
-    {
-        body.extend_from_slice(&chunk);
-    }
+fn parse_report(response: &Response<Vec<u8>>) -> Result<Option<Received>, Error> {
+    let (status, body) = (response.status(), response.body());
     match status.as_u16() {
         429 | 503 | 504 => Err(Error::Status(status)),
-        404 if serde_json::from_slice::<gatepass_api::Problem>(&body).is_ok() => {
+        404 if serde_json::from_slice::<gatepass_api::Problem>(body).is_ok() => {
             Err(Error::Unsupported)
         }
-        _ => Ok(serde_json::from_slice(&body).ok()),
+        _ => Ok(serde_json::from_slice(body).ok()),
     }
 }

@@ -20,7 +20,7 @@ const COMMON_TOKEN_BYTES: usize = estimate_token_bytes(200);
 pub(super) async fn check(cluster: &Cluster) -> Vec<CheckResult> {
     let trust = Trust::only(cluster.issuer_ca.as_deref());
     let results = async {
-        let probe = Probe::new(&cluster.url, https::client_builder, trust)?;
+        let probe = Probe::new(&cluster.url, None, trust, https::USER_AGENT)?;
         Ok::<_, Box<dyn std::error::Error>>(diagnose(&probe, cluster.bearer_tokens).await?)
     };
     results.await.unwrap_or_else(|error| {

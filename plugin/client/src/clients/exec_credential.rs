@@ -10,12 +10,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use url::Url;
 use zeroize::Zeroizing;
 
-use crate::config::settings::{Settings, certificates_without};
-use crate::http::Route;
 use crate::keys::{pkcs8_to_sec1, sha256_base64url};
-use crate::text::server::{same_url, server_url};
+use crate::text::server::server_url;
 
 /// The `client.authentication.k8s.io` versions that kubectl 1.22 and later support.
 const VERSIONS: [&str; 2] = [
@@ -109,18 +108,54 @@ struct Spec {
     cluster: Option<ExecCluster>,
 }
 
-#[derive(Default, Deserialize)]
+/// How kubectl connects to a cluster. A kubeconfig's cluster entry has the same members.
+#[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ExecCluster {
     /// URL of the API server or of the gateway.
     pub server: Option<String>,
     /// The name in the server's certificate, if it differs from the URL's host.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub tls_server_name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy_url: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub insecure_skip_tls_verify: Option<bool>,
-    certificate_authority_data: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disable_compression: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate_authority_data: Option<String>,
     /// The cluster's extension `client.authentication.k8s.io/exec`.
+    #[serde(skip_serializing)]
     pub config: Option<Value>,
+}
+
+impl ExecCluster {
+    /// The server's CA as PEM. It never verifies a request that carries the session. Malformed data
+    /// yields an empty bundle, which verifies nothing.
+    pub fn ca(&self) -> Option<String> {
+        let data = self.certificate_authority_data.as_ref()?;
+        let pem = BASE64.decode(data.as_bytes()).unwrap_or_default();
+        Some(String::from_utf8_lossy(&pem).into_owned())
+    }
+
+    /// Identifies the server's CA.
+    pub fn ca_digest(&self) -> Option<String> {
+        let ca = self.certificate_authority_data.as_ref()?;
+        Some(sha256_base64url(ca.as_bytes()))
+    }
+
+    /// The server's URL, with the name that kubectl verifies as its host.
+    pub fn verified_url(&self) -> Option<Url> {
+        let mut url = server_url(self.server.as_ref()?)?;
+        if let Some(name) = &self.tls_server_name {
+            match name.parse() {
+                Ok(address) => url.set_ip_host(address).ok()?,
+                Err(_) => url.set_host(Some(name)).ok()?,
+            }
+        }
+        Some(url)
+    }
 }
 
 impl ExecInfo {
@@ -153,59 +188,14 @@ impl ExecInfo {
         })
     }
 
-    /// Identifies the server's CA.
-    pub fn ca_digest(&self) -> Option<String> {
-        let ca = self.cluster.certificate_authority_data.as_ref()?;
-        Some(sha256_base64url(ca.as_bytes()))
-    }
-
-    /// The server's CA as PEM. It never verifies a request that carries the session.
-    pub fn server_ca(&self) -> Option<String> {
-        let ca = self.cluster.certificate_authority_data.as_ref()?;
-        Some(String::from_utf8_lossy(&BASE64.decode(ca.as_bytes()).ok()?).into_owned())
-    }
-
-    /// Determines whether the client connects to the gateway or directly to the API server.
-    pub fn server_kind(&self, settings: &Settings) -> ServerKind {
-        let (Some(server), Some(issuer)) = (&self.cluster.server, &settings.issuer) else {
-            return ServerKind::Unknown;
-        };
-        if same_url(server, issuer.as_str()) {
-            return ServerKind::Gateway;
+    /// The request that kubectl would send for this cluster.
+    pub fn for_cluster(cluster: ExecCluster) -> Self {
+        Self {
+            api_version: VERSIONS[0],
+            is_client_go: true,
+            interactive: false,
+            cluster,
         }
-
-        // The URL differs, but it may be a tunnel to the gateway, so compare the TLS server name
-        // and the CA. The name alone is not enough: an API server may have the same host name as
-        // the issuer, but has its own CA.
-        let without_proxy_ca = |pem: &str| certificates_without(pem, settings.proxy_ca.as_deref());
-        let matches_issuer_ca = self.server_ca().as_deref().and_then(without_proxy_ca)
-            == settings.issuer_ca.as_deref().and_then(without_proxy_ca);
-
-        let matches_issuer_host = self.cluster.tls_server_name.as_deref().is_some_and(|name| {
-            let issuer = server_url(issuer.as_str());
-            issuer.is_some_and(|url| {
-                url.host_str()
-                    .is_some_and(|host| host.eq_ignore_ascii_case(name))
-            })
-        });
-
-        match (matches_issuer_ca, matches_issuer_host) {
-            (true, true) => ServerKind::Gateway,
-            (true, false) => ServerKind::Unknown,
-            (false, _) => ServerKind::Api,
-        }
-    }
-
-    /// The route to the server, if the kubeconfig sets `proxy-url`, or sets `tls-server-name`,
-    /// which indicates a tunnel.
-    pub fn route(&self) -> Option<Route> {
-        let proxy = self.cluster.proxy_url.clone();
-        if proxy.is_none() && self.cluster.tls_server_name.is_none() {
-            return None;
-        }
-
-        let server = server_url(self.cluster.server.as_ref()?)?;
-        Some(Route { server, proxy })
     }
 
     pub fn write(&self, out: &mut impl Write, credential: &ExecCredential) -> io::Result<()> {
@@ -260,7 +250,6 @@ mod tests {
     use time::macros::datetime;
 
     use super::*;
-    use crate::config::settings::IssuerUrl;
 
     fn parse_info(text: &str) -> ExecInfo {
         ExecInfo::parse(text).unwrap()
@@ -331,64 +320,6 @@ mod tests {
         let text = r#"{"apiVersion":"client.authentication.k8s.io/v1alpha1","spec":{}}"#;
         let error = ExecInfo::parse(text).err().unwrap();
         assert!(error.to_string().contains("v1alpha1"), "{error}");
-    }
-
-    #[test]
-    fn detects_gateway_by_url_or_tls_identity() {
-        let self_signed_pem = |key: &rcgen::KeyPair| {
-            let params = rcgen::CertificateParams::default();
-            params.self_signed(key).unwrap().pem()
-        };
-        let [issuer_pem, other_pem, proxy_pem] =
-            [(); 3].map(|()| self_signed_pem(&rcgen::KeyPair::generate().unwrap()));
-        let settings = Settings {
-            issuer: Some(IssuerUrl::parse("https://gate.example.com").unwrap()),
-            issuer_ca: certificates_without(&issuer_pem, None),
-            proxy_ca: Some(proxy_pem.clone()),
-            ..Settings::default()
-        };
-        let bundle_with_proxy = BASE64.encode(format!("{issuer_pem}{proxy_pem}").as_bytes());
-        // A PEM file may contain comments in any encoding.
-        let issuer_pem = [
-            b"\xef\xbb\xbf# Beh\xf6rde\r\n",
-            issuer_pem.replace('\n', "\r\n").as_bytes(),
-        ]
-        .concat();
-        let (issuer_pem, other_pem) = (
-            BASE64.encode(&issuer_pem),
-            BASE64.encode(other_pem.as_bytes()),
-        );
-        let tunnel = "https://127.0.0.1:8443";
-        let name = Some("gate.example.com");
-        for (server, tls_server_name, ca, expected) in [
-            (
-                "https://gate.example.com:443/",
-                None,
-                None,
-                ServerKind::Gateway,
-            ),
-            (tunnel, name, Some(&issuer_pem), ServerKind::Gateway),
-            (tunnel, name, Some(&bundle_with_proxy), ServerKind::Gateway),
-            (tunnel, None, Some(&issuer_pem), ServerKind::Unknown),
-            (tunnel, name, Some(&other_pem), ServerKind::Api),
-            (
-                "https://gate.example.com:6443",
-                None,
-                Some(&other_pem),
-                ServerKind::Api,
-            ),
-        ] {
-            let cluster = json!({"server": server, "tls-server-name": tls_server_name, "certificate-authority-data": ca});
-            let text = json!({"apiVersion": VERSIONS[0], "spec": {"cluster": cluster}}).to_string();
-            assert_eq!(
-                parse_info(&text).server_kind(&settings),
-                expected,
-                "{cluster}"
-            );
-        }
-        let without_cluster =
-            parse_info(r#"{"apiVersion":"client.authentication.k8s.io/v1","spec":{}}"#);
-        assert_eq!(without_cluster.server_kind(&settings), ServerKind::Unknown);
     }
 
     #[test]

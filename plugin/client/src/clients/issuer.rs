@@ -13,7 +13,7 @@ use gatepass_api::{
     CertificateRequest, ClusterInfo, Code, LogoutRequest, PROOF_HEADER, Problem, ProofClaims, path,
 };
 use jsonwebtoken::{Algorithm, crypto};
-use reqwest::{Client, RequestBuilder, header};
+use reqwest::header;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use time::{Duration, OffsetDateTime};
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use crate::clients::ssh_agent::{AgentError, SigningTurn, SshAgent};
 use crate::config::settings::IssuerUrl;
 use crate::config::trusted_issuers::TrustedIssuer;
-use crate::http::{self, HttpError, Route, Trust};
+use crate::http::{self, Connector, HttpError, Request, RequestBuilder, Route, Trust};
 use crate::keys::{KeyError, PrivateKey, random, sha256_base64url};
 use crate::os::clock::{Clock, MAX_OFFSET, from_rfc3339};
 use crate::session::Session;
@@ -212,9 +212,7 @@ impl IssuerError {
 
 pub struct IssuerClient<'a> {
     url: &'a IssuerUrl,
-    /// The base URL through which this machine reaches the issuer.
-    base_url: String,
-    http: Client,
+    http: Connector,
     clock: &'a dyn Clock,
 }
 
@@ -250,19 +248,10 @@ impl<'a> IssuerClient<'a> {
         route: Option<&Route>,
         clock: &'a dyn Clock,
     ) -> Result<Self, IssuerError> {
-        let client = match route {
-            Some(route) => route.client(url.as_str(), trust),
-            None => http::client(trust).map(|http| (http, url.as_str().into())),
-        };
-        let (http, base_url) =
-            client.map_err(|source| IssuerError::Unreachable(url.clone(), source))?;
+        let http = http::connector(url.as_str(), route, trust, None)
+            .map_err(|source| IssuerError::Unreachable(url.clone(), source))?;
 
-        Ok(Self {
-            url,
-            base_url,
-            http,
-            clock,
-        })
+        Ok(Self { url, http, clock })
     }
 
     /// Fetches the cluster information. Also returns the issuer's clock minus the local clock.
@@ -273,8 +262,8 @@ impl<'a> IssuerClient<'a> {
 
     /// Like [`Self::cluster`], but also returns the gateway's authentication methods.
     pub async fn discovery(&self) -> Result<(Discovery, Duration), IssuerError> {
-        let url = format!("{}{}", self.base_url, path::CLUSTER);
-        let body = self.send_with_retries(self.http.get(url), 200).await?;
+        let get = || Request::get(path::CLUSTER);
+        let body = self.send_with_retries(get, &[], 200).await?;
         let discovery: Discovery = self.parse_body(&body)?;
 
         let info = &discovery.cluster;
@@ -306,8 +295,8 @@ impl<'a> IssuerClient<'a> {
         request: &RenewalRequest,
     ) -> Result<RenewalResponse, IssuerError> {
         let body = serde_json::to_vec(request).expect("a request is plain JSON");
-        let post = self.json_post_request(renewal::PATH, body);
-        self.parse_body(&self.send_with_retries(post, 200).await?)
+        let post = || post_json(renewal::PATH);
+        self.parse_body(&self.send_with_retries(post, &body, 200).await?)
     }
 
     pub async fn sudo<T: DeserializeOwned>(
@@ -321,8 +310,8 @@ impl<'a> IssuerClient<'a> {
     /// `ticket` is [`SudoRequest::ticket`].
     pub async fn wait_for_sudo_decision(&self, ticket: &str) -> Result<SudoRequest, IssuerError> {
         let body = serde_json::json!({"ticket": ticket}).to_string();
-        let post = self.json_post_request(path::SUDO_WAIT, body.into());
-        self.parse_body(&self.send(post, 200).await?)
+        let post = post_json(path::SUDO_WAIT);
+        self.parse_body(&self.send(post, body.as_bytes(), 200).await?)
     }
 
     /// Ends the session at the issuer. Also succeeds if it has already expired or been revoked.
@@ -372,9 +361,8 @@ impl<'a> IssuerClient<'a> {
             let proof = call.sign_proof(&claims).await?;
             turn.succeed();
 
-            let post = self.json_post_request(path, body.clone());
-            self.send_with_retries(post.header(PROOF_HEADER, proof), expected_status)
-                .await
+            let post = || post_json(path).header(PROOF_HEADER, &proof);
+            self.send_with_retries(post, &body, expected_status).await
         };
 
         match sign_and_send(call.issuer.clock_offset()).await {
@@ -385,25 +373,16 @@ impl<'a> IssuerClient<'a> {
         }
     }
 
-    fn json_post_request(&self, path: &str, body: Vec<u8>) -> RequestBuilder {
-        self.http
-            .post(format!("{}{path}", self.base_url))
-            .header(header::CONTENT_TYPE, "application/json")
-            .body(body)
-    }
-
     /// Retries while the issuer, or a proxy in front of it, is briefly unavailable.
     async fn send_with_retries(
         &self,
-        request: RequestBuilder,
+        request: impl Fn() -> RequestBuilder,
+        body: &[u8],
         expected_status: u16,
     ) -> Result<Vec<u8>, IssuerError> {
         let start = Instant::now();
         for delay in RETRY_DELAYS {
-            let Some(copy) = request.try_clone() else {
-                break;
-            };
-            match self.send(copy, expected_status).await {
+            match self.send(request(), body, expected_status).await {
                 Err(error) if error.is_transient() && start.elapsed() < RETRY_TIMEOUT => {
                     tracing::info!(%error, "retrying the request to the issuer");
                     // Add up to 50% jitter, so that concurrent processes do not all retry at once.
@@ -414,29 +393,32 @@ impl<'a> IssuerClient<'a> {
             }
         }
 
-        self.send(request, expected_status).await
+        self.send(request(), body, expected_status).await
     }
 
     /// Sends a request and returns the response body if the status is `expected_status`.
     async fn send(
         &self,
         request: RequestBuilder,
+        body: &[u8],
         expected_status: u16,
     ) -> Result<Vec<u8>, IssuerError> {
         let unreachable = |source| IssuerError::Unreachable(self.url.clone(), source);
-        let response = request
-            .send()
+        let path = request.uri_ref().map(ToString::to_string);
+        let response = self
+            .http
+            .send(request, body)
             .await
             .map_err(|error| unreachable(error.into()))?;
         let status = response.status();
         tracing::debug!(
             issuer = %self.url,
-            path = response.url().path(),
+            path,
             %status,
             "received a response from the issuer"
         );
 
-        let body = http::read(response).await.map_err(unreachable)?;
+        let body = response.into_body();
         if status == expected_status {
             return Ok(body);
         }
@@ -463,6 +445,10 @@ impl<'a> IssuerClient<'a> {
     fn invalid_response(&self, problem: String) -> IssuerError {
         IssuerError::InvalidResponse(self.url.clone(), problem)
     }
+}
+
+fn post_json(path: &str) -> RequestBuilder {
+    Request::post(path).header(header::CONTENT_TYPE, "application/json")
 }
 
 /// Computes the issuer's clock minus the local clock. Network latency is ignored, because every

@@ -23,3 +23,32 @@ pub fn same_url(url: &str, other: &str) -> bool {
     };
     url == other || parts(url).is_some_and(|url| Some(url) == parts(other))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compares_normalized_urls() {
+        let url = "https://issuer.example.com";
+        for other in [
+            "https://issuer.example.com/",
+            "https://issuer.example.com:443",
+            "https://Issuer.Example.com.",
+            "HTTPS://issuer.example.com:443/",
+            "issuer.example.com",
+            "issuer.example.com:443",
+        ] {
+            assert!(same_url(url, other) && same_url(other, url), "{other}");
+        }
+        for other in [
+            "https://issuer.example.com:6443",
+            "http://issuer.example.com",
+            "https://issuer.example.com/path",
+            "https://example.com",
+            "",
+        ] {
+            assert!(!same_url(url, other), "{other}");
+        }
+    }
+}

@@ -1,3 +1,4 @@
+use data_encoding::BASE64;
 use gatepass_client::config::settings::{ConfigFile, Environment, TargetOptions};
 use gatepass_client::testing::fake_home::FakeUi;
 use gatepass_client::testing::fixtures::FixedClock;
@@ -44,15 +45,12 @@ impl TestHome {
     fn request<'a>(
         &'a self,
         settings: &'a Settings,
-        server: Option<&'a str>,
+        cluster: &'a ExecCluster,
     ) -> CredentialRequest<'a> {
         CredentialRequest {
             settings,
-            server,
-            server_ca: None,
+            cluster,
             server_kind: ServerKind::Unknown,
-            tls_server_name: None,
-            proxy_url: None,
             paths: &self.paths,
             store: Ok(&self.store),
             clock: &self.clock,
@@ -62,10 +60,11 @@ impl TestHome {
 
     /// The emergency certificate for a cluster with this issuer and CA.
     fn serve(&self, issuer: Option<&str>, server_ca: Option<&str>) -> Option<String> {
-        certificate(&CredentialRequest {
-            server_ca: server_ca.map(Into::into),
-            ..self.request(&settings_for(issuer), server_ca.map(|_| SERVER))
-        })
+        let cluster = ExecCluster {
+            certificate_authority_data: server_ca.map(|ca| BASE64.encode(ca.as_bytes())),
+            ..cluster_at(server_ca.map(|_| SERVER))
+        };
+        certificate(&self.request(&settings_for(issuer), &cluster))
     }
 
     fn take_messages(&self) -> String {
@@ -77,6 +76,13 @@ impl TestHome {
 
 /// The server of the sessions that `session_for` creates.
 const SERVER: &str = "https://server";
+
+fn cluster_at(server: Option<&str>) -> ExecCluster {
+    ExecCluster {
+        server: server.map(Into::into),
+        ..ExecCluster::default()
+    }
+}
 
 fn settings_for(issuer: Option<&str>) -> Settings {
     let target = TargetOptions {
@@ -120,7 +126,8 @@ fn serves_session_matching_issuer_or_ca() {
 fn matches_server_url_without_kubeconfig_ca() {
     let home = TestHome::new();
     let session = home.open(|session| session.issuer = None);
-    let certificate_at = |server| certificate(&home.request(&settings_for(None), Some(server)));
+    let certificate_at =
+        |server| certificate(&home.request(&settings_for(None), &cluster_at(Some(server))));
     assert_eq!(certificate_at(SERVER), Some(session.certificate));
     assert_eq!(certificate_at("https://other"), None);
 }
@@ -176,7 +183,7 @@ fn serves_session_at_gateway_named_in_kit() {
             certificate(&CredentialRequest {
                 server_kind: ServerKind::Gateway,
                 clock: &FixedClock(now),
-                ..home.request(&settings_for(Some(GATEWAY)), None)
+                ..home.request(&settings_for(Some(GATEWAY)), &cluster_at(None))
             })
         };
         let expected = is_served.then_some(session.certificate);
@@ -227,7 +234,7 @@ fn suggests_break_glass_on_outage_or_missing_issuer() {
     let add_hint = |issuer: Option<&str>, server: &str, error: Error| {
         let settings = settings_for(issuer);
         let error = home
-            .request(&settings, Some(server))
+            .request(&settings, &cluster_at(Some(server)))
             .suggest_break_glass(error);
         with_hint(&error, error.hint()) + &home.take_messages()
     };

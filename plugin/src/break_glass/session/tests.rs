@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -9,6 +10,7 @@ use time::macros::datetime;
 
 use super::*;
 use crate::break_glass::health;
+use crate::break_glass::matching::share_a_ca;
 
 pub(crate) const NOW: OffsetDateTime = datetime!(2026-11-22 12:00:00 UTC);
 const CA: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
@@ -162,8 +164,8 @@ fn matches_by_issuer_or_any_server_ca() {
     assert!(session.is_for_issuer("https://issuer.example.com"));
     assert!(!session.is_for_issuer("https://issuer.example.com:444"));
     let reformatted = format!("# the CA\r\n{}{OTHER_CA}", CA.replace('\n', "\r\n"));
-    assert!(session.is_for_server_ca(CA) && session.is_for_server_ca(&reformatted));
-    assert!(!session.is_for_server_ca(OTHER_CA) && !session.is_for_server_ca(""));
+    assert!(share_a_ca(CA, CA) && share_a_ca(CA, &reformatted));
+    assert!(!share_a_ca(CA, OTHER_CA) && !share_a_ca(CA, ""));
     assert!(
         !EmergencySession {
             issuer: None,

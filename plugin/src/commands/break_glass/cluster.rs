@@ -1,13 +1,15 @@
 //! Reads the cluster of a kubeconfig context.
 
-use data_encoding::BASE64;
+use std::fmt::Display;
+
 use gatepass_break_glass::kit::{SYSTEM_CAS, Server};
 use gatepass_client::config::settings::certificates_without;
-use gatepass_client::os::runtime::block_on;
+use gatepass_client::text::server::same_url;
 
+use super::BreakGlassContext;
 use crate::break_glass::error::BreakGlassError;
-use crate::break_glass::files::read_text;
-use crate::clients::kubeconfig::{Config, NamedCluster, context_entries};
+use crate::clients::kubeconfig::{Config, Context};
+use crate::target::Resolver;
 
 pub struct ClusterEntry {
     pub name: String,
@@ -15,44 +17,44 @@ pub struct ClusterEntry {
 }
 
 impl ClusterEntry {
-    /// Runs kubectl to read a context's entry. `proxy_ca` is removed from a gateway's CA bundle,
-    /// because a kit is shared and must not make other users trust the TLS-inspecting proxy that
-    /// this machine uses.
-    pub fn read(context: Option<&str>, proxy_ca: Option<&str>) -> Result<Self, BreakGlassError> {
-        let config = block_on(context_entries(context));
-        let config = config.map_err(|error| BreakGlassError::Context(error.to_string()))?;
-        let config = config.map_err(|error| BreakGlassError::Context(error.to_string()))?;
-        let config = serde_json::from_value(config)
-            .map_err(|error| BreakGlassError::Context(error.to_string()))?;
-
-        Self::from_config(config, proxy_ca)
+    pub(super) fn read(
+        name: Option<&str>,
+        ctx: &BreakGlassContext<'_>,
+    ) -> Result<Self, BreakGlassError> {
+        let config = Config::read(None, ctx.env).map_err(invalid)?;
+        let context = config.context(name).map_err(invalid)?;
+        Self::from_context(context, ctx.resolver(), ctx.settings.proxy_ca.as_deref())
     }
 
-    fn from_config(config: Config, proxy_ca: Option<&str>) -> Result<Self, BreakGlassError> {
-        let invalid = |reason: &str| BreakGlassError::Context(reason.to_owned());
-        let issuer = config.only_issuer();
-        let [NamedCluster { name, cluster }] = <[NamedCluster; 1]>::try_from(config.clusters)
-            .map_err(|_| invalid("the context has no cluster"))?;
+    /// A kit is shared, so it records neither this machine's tunnel to a gateway nor the CA of its
+    /// TLS-inspecting proxy.
+    fn from_context(
+        context: &Context,
+        resolver: Resolver<'_>,
+        proxy_ca: Option<&str>,
+    ) -> Result<Self, BreakGlassError> {
+        let cluster = context.exec_cluster().map_err(invalid)?;
+        let mut url = cluster
+            .server
+            .clone()
+            .ok_or_else(|| invalid("the context has no cluster"))?;
+        let mut issuer = context.cluster.setting("issuer").map(str::to_owned);
 
-        let issuer = issuer.or_else(|| cluster.issuer().map(str::to_owned));
-        let is_gateway = issuer
-            .as_ref()
-            .is_some_and(|issuer| cluster.is_behind(issuer));
+        if context.uses_plugin()
+            && let Ok(target) = resolver.resolve_context(context)
+            && let Some(resolved) = target.issuer()
+        {
+            issuer = Some(resolved.into());
+            if target.uses_gateway() {
+                url = resolved.into();
+            }
+        }
 
-        let server_ca = match (
-            cluster.certificate_authority_data,
-            cluster.certificate_authority,
-        ) {
-            (Some(data), _) => BASE64
-                .decode(data.as_bytes())
-                .ok()
-                .and_then(|pem| String::from_utf8(pem).ok())
-                .ok_or_else(|| {
-                    invalid("the cluster's certificate-authority-data is not valid PEM")
-                })?,
-            (None, Some(path)) => read_text(path.as_ref())?,
-            (None, None) if is_gateway => SYSTEM_CAS.to_owned(),
-            (None, None) => return Err(invalid("the context has no CA for the API server")),
+        let is_gateway = issuer.as_ref().is_some_and(|issuer| same_url(issuer, &url));
+        let server_ca = match cluster.ca() {
+            Some(ca) if !ca.is_empty() => ca,
+            None if is_gateway => SYSTEM_CAS.to_owned(),
+            _ => return Err(invalid("the context has no CA for the API server")),
         };
         let server_ca = match proxy_ca {
             Some(_) if is_gateway => {
@@ -62,9 +64,9 @@ impl ClusterEntry {
         };
 
         Ok(Self {
-            name,
+            name: context.cluster_name.clone(),
             server: Server {
-                url: cluster.server,
+                url,
                 ca: server_ca,
                 issuer,
             },
@@ -72,27 +74,44 @@ impl ClusterEntry {
     }
 }
 
+fn invalid(reason: impl Display) -> BreakGlassError {
+    BreakGlassError::Context(reason.to_string())
+}
+
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use data_encoding::BASE64;
+    use gatepass_api::kubeconfig::EXTENSION;
+    use serde_json::{Value, json};
 
-    #[test]
-    fn reads_cluster_from_context() {
-        let json = r#"{"clusters":[{"name":"prod","cluster":{"server":"https://h:6443","certificate-authority-data":"UEVN",
-            "extensions":[{"name":"client.authentication.k8s.io/exec","extension":{"issuer":"https://i"}}]}}]}"#;
-        let entry = ClusterEntry::from_config(serde_json::from_str(json).unwrap(), None).unwrap();
-        assert_eq!(entry.name, "prod");
-        assert_eq!(entry.server.url, "https://h:6443");
-        assert_eq!(entry.server.ca, "PEM");
-        assert_eq!(entry.server.issuer.as_deref(), Some("https://i"));
+    use super::*;
+    use crate::clients::kubeconfig::tests::context;
+    use crate::target::tests::with_resolver;
+
+    fn read(mut cluster: Value, proxy_ca: Option<&str>) -> Result<Server, BreakGlassError> {
+        cluster["extensions"] = json!([{"name": EXTENSION, "extension": {"issuer": "https://i"}}]);
+        let exec = json!({"args": ["get-credential"], "provideClusterInfo": true});
+        let context = context(&cluster, &exec);
+        with_resolver(|resolver| {
+            Ok(ClusterEntry::from_context(&context, resolver, proxy_ca)?.server)
+        })
     }
 
     #[test]
-    fn gateway_without_ca_uses_system_cas() {
-        let json = r#"{"clusters":[{"name":"prod","cluster":{"server":"https://i",
-            "extensions":[{"name":"client.authentication.k8s.io/exec","extension":{"issuer":"https://i"}}]}}]}"#;
-        let entry = ClusterEntry::from_config(serde_json::from_str(json).unwrap(), None).unwrap();
-        assert_eq!(entry.server.ca, SYSTEM_CAS);
+    fn reads_cluster_from_context() {
+        let cluster = json!({"server": "https://h:6443", "certificate-authority-data": "UEVN"});
+        let server = read(cluster, None).unwrap();
+
+        assert_eq!((&*server.url, &*server.ca), ("https://h:6443", "PEM"));
+        assert_eq!(server.issuer.as_deref(), Some("https://i"));
+    }
+
+    #[test]
+    fn records_the_gateway_instead_of_its_tunnel() {
+        let cluster = json!({"server": "https://127.0.0.1:8443", "tls-server-name": "i"});
+        let server = read(cluster, None).unwrap();
+
+        assert_eq!((&*server.url, &*server.ca), ("https://i", SYSTEM_CAS));
     }
 
     #[test]
@@ -100,35 +119,22 @@ mod tests {
         let [gateway_ca, proxy_ca] = ["AAAA", "BBBB"]
             .map(|der| format!("-----BEGIN CERTIFICATE-----\n{der}\n-----END CERTIFICATE-----\n"));
         let server_ca = |bundle: &str| {
-            let config = serde_json::json!({"clusters": [{"name": "prod", "cluster": {
-                "server": "https://i", "certificate-authority-data": BASE64.encode(bundle.as_bytes()),
-                "extensions": [{"name": "client.authentication.k8s.io/exec", "extension": {"issuer": "https://i"}}],
-            }}]});
-            let config = serde_json::from_value(config).unwrap();
-            ClusterEntry::from_config(config, Some(&proxy_ca))
-                .unwrap()
-                .server
-                .ca
+            let data = BASE64.encode(bundle.as_bytes());
+            let cluster = json!({"server": "https://i", "certificate-authority-data": data});
+            read(cluster, Some(&proxy_ca)).unwrap().ca
         };
+
         assert_eq!(server_ca(&format!("{gateway_ca}{proxy_ca}")), gateway_ca);
         assert_eq!(server_ca(&proxy_ca), SYSTEM_CAS);
     }
 
     #[test]
     fn reports_missing_cluster_or_ca() {
-        for (json, missing) in [
-            (r#"{"clusters":null}"#, "no cluster"),
-            (r#"{"clusters":[]}"#, "no cluster"),
-            (
-                r#"{"clusters":[{"name":"a","cluster":{"server":"https://h"}}]}"#,
-                "no CA",
-            ),
+        for (cluster, missing) in [
+            (json!({}), "no cluster"),
+            (json!({"server": "https://h"}), "no CA"),
         ] {
-            let config = serde_json::from_str(json).unwrap();
-            let error = ClusterEntry::from_config(config, None)
-                .err()
-                .unwrap()
-                .to_string();
+            let error = read(cluster, None).unwrap_err().to_string();
             assert!(error.contains(missing), "{error}");
         }
     }

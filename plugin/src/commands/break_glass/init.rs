@@ -261,7 +261,7 @@ fn cluster_entry(
     ctx: &BreakGlassContext<'_>,
 ) -> Result<ClusterEntry, BreakGlassError> {
     let (Some(url), Some(ca_file)) = (&args.server, &args.server_ca) else {
-        return ClusterEntry::read(args.context.as_deref(), ctx.settings.proxy_ca.as_deref());
+        return ClusterEntry::read(args.context.as_deref(), ctx);
     };
     let server = Server {
         url: url.clone(),

@@ -92,11 +92,13 @@ pub(super) fn finish_open(
 ) -> Result<(), Error> {
     let try_route = async |target: &Target<'_>| {
         let route = target.route.as_ref().map_err(Clone::clone)?;
+        let namespace = target.context.and_then(|context| context.namespace());
+        let access = evidence.check_access(route, namespace);
         if !route.is_gateway {
-            return open_outcome(&route.verdict, evidence.check_access(route).await, None);
+            return open_outcome(&route.verdict, access.await, None);
         }
 
-        let (access, record) = tokio::join!(evidence.check_access(route), evidence.send(route));
+        let (access, record) = tokio::join!(access, evidence.send(route));
         open_outcome(&route.verdict, access, Some(record))
     };
     let mut outcomes = block_on(for_each_cluster(&targets.all, try_route))?;

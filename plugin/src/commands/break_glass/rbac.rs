@@ -20,11 +20,11 @@ use super::BreakGlassContext;
 use super::targets::{Target, Targets};
 use crate::break_glass::hints::BIND_GROUP;
 use crate::break_glass::route::Problem;
+use crate::clients::kubeconfig::Config;
 use crate::clients::kubectl::{self, KubectlError};
 use crate::commands::fleet::contexts::Context;
 use crate::commands::get_credential::invocation::Services;
 use crate::commands::lend::ancestor;
-use crate::commands::setup::kubeconfig::{Kubeconfig, List};
 
 /// Long enough for the ten retries after which kubectl reports that a gateway is unavailable.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -164,20 +164,12 @@ impl<'a> BindingCheck<'a> {
     /// A context for the kit's server that runs no credential plugin, such as an administrator's.
     fn static_context(&self) -> Option<String> {
         let server = self.targets.kit.server()?;
-        let kubeconfig = Kubeconfig::read(None, self.ctx.env).ok()?;
-        let entry = |list, name: &Value| {
-            let mut entries = kubeconfig.entries(list).into_iter();
-            entries.find_map(|(entry_name, entry)| (name == entry_name).then_some(entry))
-        };
+        let config = Config::read(None, self.ctx.env).ok()?;
 
-        kubeconfig
-            .entries(List::Contexts)
-            .into_iter()
-            .find_map(|(name, context)| {
-                let url = entry(List::Clusters, &context["cluster"])?["server"].as_str()?;
-                let user = entry(List::Users, &context["user"])?;
-                (same_url(url, &server.url) && user["exec"].is_null()).then(|| name.to_owned())
-            })
+        let context = config.contexts.into_iter().find(|context| {
+            same_url(context.cluster.server(), &server.url) && context.user.exec.command.is_empty()
+        });
+        Some(context?.name)
     }
 }
 
@@ -244,7 +236,7 @@ async fn find_binding(context: &str) -> Result<Option<String>, KubectlError> {
             };
             if has_rules {
                 let scope = namespace.map_or("the whole cluster".into(), |name| {
-                    format!("the namespace {name}")
+                    format!("the namespace {name} (use `open` in a context with that namespace)")
                 });
                 return Ok(Some(Escaped(format!("{role}, in {scope}")).to_string()));
             }
@@ -260,8 +252,8 @@ async fn get(context: &str, path: &[&str]) -> Result<Value, KubectlError> {
     url.path_segments_mut()
         .expect("the URL has a path")
         .extend(path);
-    let args = ["get", "--raw", url.path(), "--context", context];
-    Ok(serde_json::from_slice(&kubectl::run_within(TIMEOUT, &args).await?).unwrap_or_default())
+    let stdout = kubectl::query(context, &["get", "--raw", url.path()], TIMEOUT).await?;
+    Ok(serde_json::from_slice(&stdout).unwrap_or_default())
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {

@@ -1,6 +1,7 @@
 //! Probes the stored kits as a drill does, for `break-glass status` and `doctor`.
 
 use gatepass_client::config::settings::{Environment, Settings};
+use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::text::escape::argument;
 use gatepass_client::text::hints::SETUP_HINT;
@@ -11,6 +12,7 @@ use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::health::{KitHealth, Readiness, Severity, check_offline};
 use crate::break_glass::probe::PROBE_TIMEOUT;
 use crate::break_glass::route::Problem;
+use crate::target::Resolver;
 
 /// Checks the stored kits and probes whether their API servers and gateways accept them.
 pub async fn check_online(
@@ -23,7 +25,8 @@ pub async fn check_online(
         return Ok(reports);
     }
 
-    let selection = Selection::all(env, &settings.file);
+    let file = &settings.file;
+    let selection = Selection::all(Resolver { env, file, paths });
     for health in &mut reports {
         let Ok(kit) = &health.kit else { continue };
         let kit_arg = argument(&health.path.to_string_lossy(), "KIT");
@@ -36,7 +39,7 @@ pub async fn check_online(
                 .map(Into::into)
                 .collect(),
             problem: if targets.is_fleet() {
-                fleet_problem(&targets)
+                fleet_problem(&targets, paths)
             } else {
                 cluster_problem(&targets)
             },
@@ -64,13 +67,31 @@ fn cluster_problem(targets: &Targets<'_>) -> Option<(Severity, Problem)> {
 }
 
 /// A fleet kit does not list its clusters, so one gateway that accepts it is enough.
-fn fleet_problem(targets: &Targets<'_>) -> Option<(Severity, Problem)> {
+fn fleet_problem(targets: &Targets<'_>, paths: &Paths) -> Option<(Severity, Problem)> {
     if targets.all.is_empty() {
         let reason = "no cluster is set up on this machine, so no gateway was checked";
         return Some((Severity::Unknown, Problem::new(reason, SETUP_HINT)));
     }
     if targets.all.iter().any(Target::accepts) {
         return None;
+    }
+
+    let has_context = |url: &str| {
+        targets
+            .all
+            .iter()
+            .any(|target| target.issuer() == Some(url))
+    };
+    let trusted = TrustedIssuersFile::new(paths.state_dir()).all();
+    if trusted
+        .iter()
+        .flatten()
+        .any(|issuer| !has_context(&issuer.url))
+    {
+        let reason = "no gateway in this kubeconfig accepts the kit's certificates, and the other \
+                      clusters that this machine knows were not checked";
+        let remedy = "repeat the command with a kubeconfig for the fleet's clusters";
+        return Some((Severity::Unknown, Problem::new(reason, remedy)));
     }
 
     let reason = "no gateway that this machine knows and can reach accepts the kit's certificates";

@@ -2,19 +2,19 @@
 //! the identity provider, and ignores unreadable state, because none of them may block access.
 
 use gatepass_break_glass::kit::{Kit, Server};
-use gatepass_client::config::settings::{ConfigFile, Environment};
 use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
 use gatepass_client::error::Error;
 use gatepass_client::text::escape::Escaped;
-use gatepass_client::text::server::same_url;
 
 use super::BreakGlassContext;
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::kits::KitStore;
+use crate::break_glass::matching;
 use crate::cli::ConnectionArgs;
 use crate::cli::break_glass::{CeremonyArgs, ClusterArgs};
+use crate::clients::kubeconfig::Config;
 use crate::commands::fleet::contexts::{self, Context};
-use crate::commands::setup::kubeconfig::Kubeconfig;
+use crate::target::Resolver;
 
 #[derive(Default)]
 pub(super) struct Selection {
@@ -27,13 +27,11 @@ pub(super) struct Selection {
 
 impl Selection {
     /// Every context that runs this plugin, starting with the current one.
-    pub(super) fn all(env: &Environment, file: &ConfigFile) -> Self {
-        let Ok(kubeconfig) = Kubeconfig::read(None, env) else {
-            return Self::default();
-        };
+    pub(super) fn all(resolver: Resolver<'_>) -> Self {
+        let config = Config::read(None, resolver.env).unwrap_or_default();
 
-        let current = kubeconfig.current_context();
-        let mut contexts = contexts::all(&kubeconfig, env, file);
+        let current = config.current_context.as_deref();
+        let mut contexts = contexts::all(&config, resolver);
         contexts.sort_by_key(|context| current != Some(context.name.as_str()));
         Self {
             contexts,
@@ -55,7 +53,9 @@ impl Selection {
             if !context.provides_cluster_info() {
                 return has_issuer(context, server);
             }
-            matches(context, server) || !is_issuer_known && connects_straight_to_gateway(context)
+            matches(context, server)
+                || has_server(context, server)
+                || !is_issuer_known && connects_straight_to_gateway(context)
         };
         self.contexts.iter().filter(may_match).collect()
     }
@@ -65,7 +65,7 @@ pub(super) fn issuer_of(context: &Context) -> Option<&str> {
     Some(context.invocation()?.settings.issuer.as_ref()?.as_str())
 }
 
-/// Whether the context has the kit's issuer or server.
+/// Whether the context has the URL of the kit's issuer or server, so that it is meant to work.
 pub(super) fn matches(context: &Context, server: &Server) -> bool {
     has_issuer(context, server)
         || context
@@ -74,8 +74,15 @@ pub(super) fn matches(context: &Context, server: &Server) -> bool {
 }
 
 fn has_issuer(context: &Context, server: &Server) -> bool {
-    issuer_of(context)
-        .is_some_and(|issuer| same_url(issuer, server.issuer.as_ref().unwrap_or(&server.url)))
+    context
+        .invocation()
+        .is_some_and(|invocation| matching::has_issuer(server, &invocation.settings))
+}
+
+fn has_server(context: &Context, server: &Server) -> bool {
+    context.invocation().is_some_and(|invocation| {
+        matching::has_server(server, &invocation.settings, &invocation.info.cluster)
+    })
 }
 
 fn connects_straight_to_gateway(context: &Context) -> bool {
@@ -90,7 +97,7 @@ pub(super) fn select(
     clusters: &ClusterArgs,
     ctx: &BreakGlassContext<'_>,
 ) -> Result<(Kit, Selection), Error> {
-    let mut selection = Selection::all(ctx.env, &ctx.settings.file);
+    let mut selection = Selection::all(ctx.resolver());
     let kit = select_kit(args, clusters, &selection, ctx)?;
     let Some(server) = kit.server() else {
         return Ok((kit, select_fleet(clusters, ctx)?));
@@ -157,7 +164,10 @@ fn select_kit(
     let rank = |kit: &Kit| {
         let has_context = |server| named.is_some_and(|context| matches(context, server));
         let is_own = kit.server().is_some_and(has_context);
-        (is_own && is_direct, kit.payload().fleet, is_own)
+        let may_be_own = named
+            .zip(kit.server())
+            .is_some_and(|(context, server)| has_server(context, server));
+        (is_own && is_direct, kit.payload().fleet, is_own, may_be_own)
     };
     kits.select_best(args.kit.as_deref(), rank, &ctx.terminal)
 }
@@ -166,15 +176,15 @@ fn select_fleet(args: &ClusterArgs, ctx: &BreakGlassContext<'_>) -> Result<Selec
     let mut selection = args.selection.clone();
     selection.contexts.extend(args.context.clone());
     if !selection.is_set() {
-        let kubeconfig = Kubeconfig::read(None, ctx.env)?;
-        let current = kubeconfig.current_context().ok_or_else(|| {
+        let config = Config::read(None, ctx.env)?;
+        let current = config.current_context.ok_or_else(|| {
             usage(
                 "kubectl has no current context; select the clusters with --contexts, --selector \
                    or --all-contexts"
                     .into(),
             )
         })?;
-        selection.contexts.push(current.into());
+        selection.contexts.push(current);
     }
 
     let trusted = TrustedIssuersFile::new(ctx.paths.state_dir()).all();
@@ -184,14 +194,8 @@ fn select_fleet(args: &ClusterArgs, ctx: &BreakGlassContext<'_>) -> Result<Selec
         .map(|issuer| issuer.url)
         .collect();
     let connection = ConnectionArgs::default();
-    let (contexts, _) = contexts::select(
-        &selection,
-        &connection,
-        ctx.env,
-        &ctx.settings.file,
-        &issuers,
-        |_| None,
-    )?;
+    let (contexts, _) =
+        contexts::select(&selection, &connection, ctx.resolver(), &issuers, |_| None)?;
     Ok(Selection {
         contexts,
         current: None,

@@ -174,7 +174,7 @@ impl Target<'_> {
         selection::issuer_of(self.context?)
     }
 
-    /// A gateway that the kit does not name is in the kit's cluster only if it accepts the kit.
+    /// A server that the kit does not name is in the kit's cluster only if it accepts the kit.
     fn belongs_to(&self, server: &Server) -> bool {
         self.accepts()
             || self
@@ -191,11 +191,13 @@ impl Target<'_> {
             return true;
         }
 
-        let is_kit_for_gateway = self
-            .issuer()
-            .is_some_and(|issuer| same_url(issuer, &server.url));
+        let Some(issuer) = self.issuer() else {
+            return self.accepts();
+        };
+
+        let is_kit_for_gateway = same_url(issuer, &server.url);
         let is_same_kind = is_kit_for_gateway != bypasses_gateway(context, route);
-        is_same_kind && selection::matches(context, server)
+        is_same_kind && self.belongs_to(server)
     }
 }
 

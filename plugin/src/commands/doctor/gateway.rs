@@ -9,12 +9,9 @@ use gatepass_client::config::settings::Settings;
 use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::http::Route;
 use gatepass_client::store::Store;
-use gatepass_client::text::hints::INSPECTION_HINT;
-use gatepass_client::text::server::server_url;
 use gatepass_http::probe::Problem;
 
 use super::{CHECK_TIMEOUT, CheckResult};
-use crate::clients::kubeconfig::Config;
 
 const CHECK: &str = "gateway";
 /// Longer than the timeout of other checks, because measuring a proxy's header size limit takes
@@ -25,17 +22,16 @@ const PROBE_TIMEOUT: Duration = CHECK_TIMEOUT.saturating_mul(3);
 pub(super) async fn check(
     issuer: &TrustedIssuer,
     gateway: &Authentication,
-    config: Option<&Config>,
+    route: Option<&Route>,
     settings: &Settings,
     store: Option<&Store>,
 ) -> Vec<CheckResult> {
     let url = &issuer.url;
-    let route = config.and_then(|config| proxy_route(config, url));
     let target = Target {
         issuer,
         bearer_tokens: gateway.bearer_tokens,
         token_bytes: store.and_then(|store| largest_token_size(issuer, store)),
-        route: route.as_ref(),
+        route,
     };
 
     let unknown = |cause: &str, hint| {
@@ -70,13 +66,6 @@ pub(super) async fn check(
             return problems.iter().map(to_result).collect();
         }
         Ok(Ok(None)) => unknown("the issuer's version does not support this check", None),
-        // The issuer check, which does not use the kubeconfig's proxy, accepted the certificate.
-        // The proxy is therefore the likely cause.
-        Ok(Err(error)) if error.is_unknown_ca() => CheckResult::failed(
-            CHECK,
-            format!("{url}: the kubeconfig's proxy-url seems to inspect TLS: {error}"),
-            INSPECTION_HINT,
-        ),
         Ok(Err(error)) => unknown(
             &error.to_string(),
             Some("try again; if that does not help, tell your platform team"),
@@ -84,17 +73,6 @@ pub(super) async fn check(
         Err(_) => unknown("the gateway did not respond in time", None),
     };
     vec![result]
-}
-
-/// The proxy that the kubeconfig names for this gateway.
-fn proxy_route(config: &Config, issuer: &str) -> Option<Route> {
-    let mut clusters = config.clusters.iter().map(|entry| &entry.cluster);
-    let cluster =
-        clusters.find(|cluster| cluster.is_behind(issuer) && cluster.proxy_url.is_some())?;
-    Some(Route {
-        server: server_url(&cluster.server)?,
-        proxy: cluster.proxy_url.clone(),
-    })
 }
 
 /// The size of the largest bearer token that any profile has for this issuer.

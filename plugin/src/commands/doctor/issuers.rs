@@ -10,13 +10,15 @@ use gatepass_client::clients::oidc::Provider;
 use gatepass_client::config::settings::{IssuerUrl, Settings};
 use gatepass_client::config::trusted_issuers::{self, TrustedIssuer};
 use gatepass_client::error::Error;
+use gatepass_client::http::Route;
 use gatepass_client::os::clock::{Clock, describe_offset};
 use gatepass_client::store::Store;
-use gatepass_client::text::hints::{SETUP_HINT, login_command};
+use gatepass_client::text::hints::{INSPECTION_HINT, SETUP_HINT, login_command};
 use time::Duration;
 
 use super::unused::UnusedIssuers;
 use super::{CHECK_TIMEOUT, CheckResult, NETWORK_HINT, sessions_by_profile};
+use crate::commands::context::Contexts;
 use crate::parallel::for_each_cluster;
 
 /// Clock skew up to this limit is harmless, because time checks allow at least 30 s of leeway and
@@ -40,6 +42,7 @@ struct IssuerResponse<'a> {
 pub(super) async fn check<'a>(
     trusted: &'a [TrustedIssuer],
     unused: &UnusedIssuers,
+    contexts: &Contexts,
     settings: &Settings,
     store: Option<&Store>,
     clock: &dyn Clock,
@@ -56,7 +59,8 @@ pub(super) async fn check<'a>(
     }
 
     let issuers = for_each_cluster(trusted, async |trusted| {
-        let (result, response) = check_issuer(trusted, settings, store, clock).await;
+        let route = contexts.route_to(&trusted.url);
+        let (result, response) = check_issuer(trusted, route, settings, store, clock).await;
         (unused.downgrade(result, [trusted]), response)
     })
     .await;
@@ -113,6 +117,7 @@ async fn check_identity_providers(
 
 async fn check_issuer<'a>(
     trusted: &'a TrustedIssuer,
+    route: Option<&Route>,
     settings: &Settings,
     store: Option<&Store>,
     clock: &dyn Clock,
@@ -122,9 +127,17 @@ async fn check_issuer<'a>(
     let probe = async {
         let parsed = IssuerUrl::parse(url)?;
         let ca = trusted.certificate_authority.as_deref();
-        let client = IssuerClient::new(&parsed, settings.trust(ca), None, clock)?;
+        let client = IssuerClient::new(&parsed, settings.trust(ca), route, clock)?;
 
         let discovered = client.discovery().await;
+        if let Err(error) = &discovered
+            && error.is_unknown_ca()
+            && route.is_some_and(|route| route.proxy.is_some())
+        {
+            let message = format!("the kubeconfig's proxy-url may inspect TLS: {error}");
+            let hint = format!("if it does, {INSPECTION_HINT}; otherwise, {SETUP_HINT}");
+            return Ok(CheckResult::failed("issuer", message, hint));
+        }
         if let Err(error) = &discovered
             && error.is_unknown_ca()
             && let Some(interception) = Interception::detect(url, ca).await

@@ -115,10 +115,11 @@ fn reports_changed_issuer_or_provider_outage() {
     );
     let settings = trust_issuer(&paths, &issuer, &idp);
     let trusted = TrustedIssuersFile::new(paths.state_dir()).all().unwrap();
-    let unused = UnusedIssuers::find(&trusted, None, &settings, &paths);
+    let unused = UnusedIssuers::find(&trusted, &Contexts::default(), &paths);
     let lines = block_on(issuers::check(
         &trusted,
         &unused,
+        &Contexts::default(),
         &settings,
         None,
         &SystemClock,

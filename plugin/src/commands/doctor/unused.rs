@@ -3,14 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use gatepass_client::config::settings::Settings;
 use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::os::paths::Paths;
 use gatepass_client::text::escape;
-use gatepass_client::text::server::same_url;
 
 use super::{CheckResult, CheckStatus};
-use crate::clients::kubeconfig::Config;
+use crate::commands::context::Contexts;
 
 pub(super) struct UnusedIssuers {
     urls: BTreeSet<String>,
@@ -19,14 +17,9 @@ pub(super) struct UnusedIssuers {
 
 impl UnusedIssuers {
     /// Without a readable kubeconfig, every issuer may be in use.
-    pub(super) fn find(
-        trusted: &[TrustedIssuer],
-        config: Option<&Config>,
-        settings: &Settings,
-        paths: &Paths,
-    ) -> Self {
+    pub(super) fn find(trusted: &[TrustedIssuer], contexts: &Contexts, paths: &Paths) -> Self {
         let urls = trusted.iter().map(|issuer| issuer.url.clone());
-        let is_unused = |url: &String| config.is_some_and(|config| !may_use(config, url, settings));
+        let is_unused = |url: &String| contexts.are_known && !may_use(contexts, url);
         Self {
             urls: urls.filter(is_unused).collect(),
             file: TrustedIssuersFile::new(paths.state_dir()),
@@ -63,16 +56,8 @@ impl UnusedIssuers {
 }
 
 /// A context that names no issuer may get any of them from the environment.
-fn may_use(config: &Config, url: &str, settings: &Settings) -> bool {
-    config
-        .contexts
-        .iter()
-        .filter_map(|entry| config.user_and_cluster(&entry.context))
-        .any(|(user, cluster)| match user.issuer(cluster) {
-            Some(issuer) => same_url(issuer, url),
-            None => {
-                let default_issuer = settings.file.issuer.as_deref();
-                user.uses_plugin() && default_issuer.is_none_or(|issuer| same_url(issuer, url))
-            }
-        })
+fn may_use(contexts: &Contexts, url: &str) -> bool {
+    contexts
+        .targets()
+        .any(|(_, target)| target.issuer().is_none_or(|issuer| issuer == url))
 }

@@ -4,12 +4,11 @@ use gatepass_api::gateway::SUDO_COMMAND;
 use gatepass_api::revocation::{API_VERSION, PLURAL};
 use gatepass_client::clients::exec_credential::ExecCredential;
 use gatepass_client::clients::issuer::RETRY_DELAYS;
-use gatepass_client::http::{self, HttpError, Trust};
-use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderMap, WARNING};
-use reqwest::{Client, Method, StatusCode};
+use gatepass_client::http::{self, Connector, HttpError, Request, Trust};
+use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, WARNING};
+use reqwest::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use url::Url;
 use zeroize::Zeroizing;
 
 use crate::break_glass::probe::Endpoint;
@@ -19,20 +18,13 @@ const MAX_RESPONSE_BYTES: usize = 32 * 1024 * 1024;
 
 /// The connection settings of a context.
 pub(super) struct Server {
-    pub(super) url: Url,
-    /// The CA bundle in PEM format, or `None` to use the system's CAs.
-    pub(super) ca: Option<String>,
-    pub(super) tls_server_name: Option<String>,
-    pub(super) proxy: Option<String>,
+    pub(super) endpoint: Endpoint,
     /// Headers for every request.
     pub(super) headers: HeaderMap,
 }
 
 pub(super) struct Api {
-    client: Client,
-    /// The server's URL, without a trailing slash.
-    base: String,
-    headers: HeaderMap,
+    client: Connector,
     token: Option<Zeroizing<String>>,
     /// Whether the server is the API server itself, rather than a gateway.
     pub(super) is_direct: bool,
@@ -73,35 +65,24 @@ pub(super) fn revocations_path(suffix: &str) -> String {
     format!("/apis/{API_VERSION}/{PLURAL}{suffix}")
 }
 
-impl Server {
-    pub(super) fn endpoint(&self) -> Endpoint {
-        Endpoint::from_kubeconfig(
-            &self.url,
-            self.ca.clone(),
-            self.tls_server_name.as_deref(),
-            self.proxy.clone(),
-        )
-    }
-}
-
 impl Api {
     pub(super) fn new(
         server: &Server,
         credential: &ExecCredential,
         is_direct: bool,
     ) -> Result<Self, ApiError> {
-        let Endpoint { url, ca, route } = server.endpoint();
+        let Endpoint { url, ca, route } = &server.endpoint;
         let identity = credential
             .identity
             .as_ref()
             .map(|identity| (identity.certificate.as_str(), identity.key.as_str()));
         let trust = Trust::only(ca.as_deref());
-        let (client, base) = http::client_with_identity(&url, route.as_ref(), trust, identity)?;
+        let mut client = http::connector(url, route.as_ref(), trust, identity)?;
+        client.headers.extend(server.headers.clone());
+        client.max_response_bytes = MAX_RESPONSE_BYTES;
 
         Ok(Self {
             client,
-            base,
-            headers: server.headers.clone(),
             token: credential.token.clone().map(Zeroizing::new),
             is_direct,
         })
@@ -135,24 +116,26 @@ impl Api {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Vec<u8>, ApiError> {
-        let mut request = self
-            .client
-            .request(method, format!("{}{path}", self.base))
-            .headers(self.headers.clone())
+        let mut request = Request::builder()
+            .method(method)
+            .uri(path)
             .header(ACCEPT, "application/json");
         if let Some(token) = &self.token {
-            request = request.bearer_auth(token.as_str());
+            request = request.header(AUTHORIZATION, format!("Bearer {}", token.as_str()));
         }
-        if let Some(body) = body {
-            request = request
-                .header(CONTENT_TYPE, "application/json")
-                .body(body.to_string());
+        if body.is_some() {
+            request = request.header(CONTENT_TYPE, "application/json");
         }
 
-        let response = request.send().await.map_err(HttpError::from)?;
+        let body = body.map(Value::to_string).unwrap_or_default();
+        let response = self
+            .client
+            .send(request, body.as_bytes())
+            .await
+            .map_err(HttpError::from)?;
         let code = response.status();
         let sudo_roles = parse_sudo_roles(response.headers());
-        let body = http::read_at_most(response, MAX_RESPONSE_BYTES).await?;
+        let body = response.into_body();
         if code.is_success() {
             return Ok(body);
         }
@@ -195,10 +178,7 @@ pub(super) mod tests {
     pub(in super::super) fn fake_api(responses: Vec<(u16, Value)>) -> (Api, FakeServer) {
         let fake = fake_server(responses);
         let server = Server {
-            url: fake.url.parse().unwrap(),
-            ca: Some(fake.ca.clone()),
-            tls_server_name: None,
-            proxy: None,
+            endpoint: Endpoint::new(&fake.url, Some(&fake.ca)),
             headers: HeaderMap::new(),
         };
         let credential = ExecCredential {

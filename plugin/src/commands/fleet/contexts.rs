@@ -1,45 +1,41 @@
 //! Selects the kubeconfig contexts that use Gatepass, and connects to their servers.
 
-use std::collections::HashMap;
 use std::path::Path;
 
-use data_encoding::BASE64;
 use gatepass_client::auth::batch::Batch;
 use gatepass_client::clients::exec_credential::ExecCredential;
-use gatepass_client::config::settings::{
-    ConfigFile, Environment, IssuerUrl, SettingsError, read_text,
-};
+use gatepass_client::config::settings::{IssuerUrl, SettingsError};
 use gatepass_client::error::{CommandError, Error};
 use gatepass_client::os::terminal::{Terminal, Ui as _};
 use gatepass_client::text::escape::{Escaped, argument};
-use gatepass_client::text::server::{same_url, server_url};
+use gatepass_client::text::server::same_url;
 use reqwest::StatusCode;
 use reqwest::header::{HeaderMap, HeaderValue};
-use serde::Deserialize as _;
-use serde_json::Value;
 
 use super::Task;
 use super::api::{Api, Server};
 use super::receipt::{Outcome, Reply};
-use super::recognition::{is_gatepass, may_use_plugin, unwrapped_exec};
 use crate::break_glass::probe::Endpoint;
 use crate::cli::{ConnectionArgs, SelectionArgs};
+use crate::clients::kubeconfig::{self, Config, User};
 use crate::commands::get_credential::invocation::{Invocation, Services};
 use crate::commands::get_credential::recovery;
-use crate::commands::setup::fleet::ownership::labels;
-use crate::commands::setup::kubeconfig::{Kubeconfig, List};
+use crate::commands::setup::fleet::ownership::{is_from_fleet, labels};
+use crate::target::Resolver;
 
 pub struct Context {
     pub name: String,
     /// An error here is reported for this context only, and does not stop the command in other
     /// contexts.
-    target: Result<Target, Error>,
+    access: Result<Access, Error>,
 }
 
-struct Target {
+/// What a command needs to call a context's server.
+struct Access {
     invocation: Invocation,
     server: Server,
     provides_cluster_info: bool,
+    namespace: Option<String>,
     emergency_credential: Option<ExecCredential>,
 }
 
@@ -96,36 +92,30 @@ impl CommandError for OpaqueUser {
 pub fn select(
     selection: &SelectionArgs,
     connection: &ConnectionArgs,
-    env: &Environment,
-    config_file: &ConfigFile,
+    resolver: Resolver<'_>,
     issuers: &[String],
     emergency_credential: impl Fn(&Invocation) -> Option<ExecCredential>,
 ) -> Result<(Vec<Context>, Vec<String>), Error> {
-    let kubeconfig = Kubeconfig::read(connection.kubeconfig.as_ref().map(Path::new), env)?;
-    let users: HashMap<_, _> = kubeconfig.entries(List::Users).into_iter().collect();
-    let clusters: HashMap<_, _> = kubeconfig.entries(List::Clusters).into_iter().collect();
+    let path = connection.kubeconfig.as_ref().map(Path::new);
+    let mut contexts = Config::read(path, resolver.env)?.contexts;
+    contexts.retain(|context| is_gatepass(context, issuers));
 
-    let mut contexts = Vec::new();
-    for (name, context) in kubeconfig.entries(List::Contexts) {
-        let user = entry(&users, &context["user"]);
-        if is_gatepass(entry(&clusters, &context["cluster"]), user, issuers) {
-            contexts.push((name, context, user));
-        }
-    }
-    contexts.sort_by_key(|(name, ..)| *name);
-
-    let names: Vec<_> = contexts.iter().map(|(name, ..)| *name).collect();
+    let names: Vec<_> = contexts
+        .iter()
+        .map(|context| context.name.as_str())
+        .collect();
     let requested_names = requested_names(selection, &names)?;
 
     let mut selected = Vec::new();
     let mut unlabelled = Vec::new();
     let mut opaque = Vec::new();
-    for &(name, context, user) in &contexts {
+    for context in &contexts {
+        let name = context.name.as_str();
         if !requested_names.is_empty() && !requested_names.contains(&name) {
             continue;
         }
 
-        let labels = labels(context);
+        let labels = labels(&context.other);
         if let Some(selector) = &selection.selector
             && !selector.matches(&labels)
         {
@@ -135,41 +125,32 @@ pub fn select(
             continue;
         }
 
-        let Some(exec) = unwrapped_exec(user) else {
-            opaque.push((name, &entry(&clusters, &context["cluster"])["server"]));
+        if context.user.exec.plugin_args().is_none() {
+            opaque.push((name, context.cluster.server()));
             continue;
-        };
-        let target = Target::read(
-            &kubeconfig,
-            context,
-            user,
-            &exec,
-            connection,
-            env,
-            config_file,
-        )
-        .map(|target| Target {
-            emergency_credential: emergency_credential(&target.invocation),
-            ..target
+        }
+        let access = Access::read(context, connection, resolver).map(|access| Access {
+            emergency_credential: emergency_credential(&access.invocation),
+            ..access
         });
 
-        match target {
+        match access {
             // Skip a break-glass-only context unless the user named it, because it has no
             // credential without an emergency session.
-            Ok(Target {
+            Ok(Access {
                 invocation,
                 emergency_credential: None,
                 ..
             }) if invocation.settings.issuer.is_none() && requested_names.is_empty() => {}
-            target => selected.push(Context {
+            access => selected.push(Context {
                 name: name.into(),
-                target,
+                access,
             }),
         }
     }
 
     for (name, server) in opaque {
-        add_opaque_context(&mut selected, name, server.as_str().unwrap_or_default());
+        add_opaque_context(&mut selected, name, server);
     }
     selected.sort_by(|a, b| a.name.cmp(&b.name));
 
@@ -190,6 +171,18 @@ pub fn select(
         .map(str::to_owned)
         .collect();
     Ok((selected, skipped))
+}
+
+/// Whether the context connects to a cluster of a Gatepass issuer, with any credential. This is
+/// lenient, because `revoke` must not overlook a cluster.
+fn is_gatepass(context: &kubeconfig::Context, issuers: &[String]) -> bool {
+    let cluster = &context.cluster;
+    context.user.exec.mentions_plugin()
+        || cluster.setting("issuer").is_some()
+        || is_from_fleet(&cluster.other)
+        || issuers
+            .iter()
+            .any(|issuer| same_url(issuer, cluster.server()))
 }
 
 /// The names given with `--contexts`. Fails if one of them is not among `known`.
@@ -218,8 +211,9 @@ fn requested_names<'a>(
 fn add_opaque_context(selected: &mut Vec<Context>, name: &str, server: &str) {
     let is_covered = selected
         .iter()
-        .filter_map(|context| context.target.as_ref().ok())
-        .any(|target| same_url(target.server.url.as_str(), server));
+        .filter_map(|context| context.access.as_ref().ok())
+        .filter_map(|access| access.invocation.info.cluster.server.as_ref())
+        .any(|url| same_url(url, server));
     if is_covered {
         return;
     }
@@ -229,124 +223,68 @@ fn add_opaque_context(selected: &mut Vec<Context>, name: &str, server: &str) {
     };
     selected.push(Context {
         name: name.into(),
-        target: Err(error.into()),
+        access: Err(error.into()),
     });
 }
 
 /// Returns every context that runs this plugin, including those that are only for break-glass.
-pub fn all(kubeconfig: &Kubeconfig, env: &Environment, config_file: &ConfigFile) -> Vec<Context> {
-    let users: HashMap<_, _> = kubeconfig.entries(List::Users).into_iter().collect();
-    let connection = ConnectionArgs::default();
-
-    let mut contexts = Vec::new();
-    for (name, context) in kubeconfig.entries(List::Contexts) {
-        let user = entry(&users, &context["user"]);
-        if may_use_plugin(user)
-            && let Some(exec) = unwrapped_exec(user)
-        {
-            contexts.push(Context {
-                name: name.into(),
-                target: Target::read(
-                    kubeconfig,
-                    context,
-                    user,
-                    &exec,
-                    &connection,
-                    env,
-                    config_file,
-                ),
-            });
-        }
-    }
-    contexts
+pub fn all(config: &Config, resolver: Resolver<'_>) -> Vec<Context> {
+    config
+        .contexts
+        .iter()
+        .filter(|context| context.uses_plugin() && context.user.exec.plugin_args().is_some())
+        .map(|context| Context {
+            name: context.name.clone(),
+            access: Access::read(context, &ConnectionArgs::default(), resolver),
+        })
+        .collect()
 }
 
-impl Target {
+impl Access {
     fn read(
-        kubeconfig: &Kubeconfig,
-        context: &Value,
-        user: &Value,
-        exec: &Value,
+        context: &kubeconfig::Context,
         connection: &ConnectionArgs,
-        env: &Environment,
-        config_file: &ConfigFile,
+        resolver: Resolver<'_>,
     ) -> Result<Self, Error> {
-        let mut cluster = kubeconfig.cluster(context["cluster"].as_str().unwrap_or_default())?;
-        let server = read_server(&mut cluster, user, connection)?;
+        let invalid = |name: &str| SettingsError::InvalidValue {
+            name: format!("{name} in the kubeconfig"),
+            problem: "it is missing or malformed".into(),
+        };
+
+        let target = resolver.resolve_context(context)?;
+        let server = Server {
+            endpoint: Endpoint::for_cluster(&target.info.cluster)
+                .ok_or_else(|| invalid("server"))?,
+            headers: impersonation_headers(&context.user, connection)
+                .ok_or_else(|| invalid("the user or group to impersonate"))?,
+        };
+
         Ok(Self {
-            invocation: Invocation::from_kubeconfig(exec, &cluster, env, config_file.clone())?,
+            invocation: target.into(),
             server,
-            provides_cluster_info: exec["provideClusterInfo"] == true,
+            provides_cluster_info: context.user.exec.provide_cluster_info,
+            namespace: context.namespace.clone(),
             emergency_credential: None,
         })
     }
 }
 
-/// The settings of the entry with this name, or null if there is none.
-fn entry<'a>(entries: &HashMap<&str, &'a Value>, name: &Value) -> &'a Value {
-    let settings = name.as_str().and_then(|name| entries.get(name));
-    settings.copied().unwrap_or(&Value::Null)
-}
-
-/// Reads the settings of a cluster entry, and writes its CA back into the entry as
-/// `certificate-authority-data`. `insecure-skip-tls-verify` is ignored.
-fn read_server(
-    cluster: &mut Value,
-    user: &Value,
-    connection: &ConnectionArgs,
-) -> Result<Server, SettingsError> {
-    let invalid = |name: &str| SettingsError::InvalidValue {
-        name: format!("{name} in the kubeconfig"),
-        problem: "it is missing or malformed".into(),
-    };
-    let string_field = |cluster: &Value, key: &str| {
-        cluster[key]
-            .as_str()
-            .filter(|text| !text.is_empty())
-            .map(str::to_owned)
-    };
-
-    let url = string_field(cluster, "server")
-        .and_then(|url| server_url(&url))
-        .ok_or_else(|| invalid("server"))?;
-
-    let ca = if let Some(data) = string_field(cluster, "certificate-authority-data") {
-        let data: String = data.split_whitespace().collect();
-        let pem = BASE64
-            .decode(data.as_bytes())
-            .map_err(|_| invalid("certificate-authority-data"))?;
-        Some(String::from_utf8_lossy(&pem).into_owned())
-    } else if let Some(path) = string_field(cluster, "certificate-authority") {
-        Some(read_text(Path::new(&path))?)
-    } else {
-        None
-    };
-    cluster["certificate-authority-data"] =
-        ca.as_ref().map(|ca| BASE64.encode(ca.as_bytes())).into();
-
-    Ok(Server {
-        url,
-        ca,
-        tls_server_name: string_field(cluster, "tls-server-name"),
-        proxy: string_field(cluster, "proxy-url"),
-        headers: impersonation_headers(user, connection)
-            .ok_or_else(|| invalid("the user or group to impersonate"))?,
-    })
-}
-
 /// The impersonation headers for a kubeconfig user entry. As in kubectl, `--as` and `--as-group`
 /// override the entry's values.
-fn impersonation_headers(user: &Value, connection: &ConnectionArgs) -> Option<HeaderMap> {
+fn impersonation_headers(user: &User, connection: &ConnectionArgs) -> Option<HeaderMap> {
     let groups = match connection.impersonate_groups.as_slice() {
-        [] => Vec::deserialize(&user["as-groups"]).unwrap_or_default(),
-        groups => groups.to_vec(),
+        [] => &user.as_groups,
+        groups => groups,
     };
     let user_headers = [
         (
             "impersonate-user",
-            connection.impersonate.as_deref().or(user["as"].as_str()),
+            connection
+                .impersonate
+                .as_deref()
+                .or(user.as_user.as_deref()),
         ),
-        ("impersonate-uid", user["as-uid"].as_str()),
+        ("impersonate-uid", user.as_uid.as_deref()),
     ];
     let groups = groups
         .iter()
@@ -364,9 +302,13 @@ fn impersonation_headers(user: &Value, connection: &ConnectionArgs) -> Option<He
 impl Context {
     /// Whether kubectl tells the plugin this context's server and CA.
     pub fn provides_cluster_info(&self) -> bool {
-        self.target
+        self.access
             .as_ref()
-            .is_ok_and(|target| target.provides_cluster_info)
+            .is_ok_and(|access| access.provides_cluster_info)
+    }
+
+    pub fn namespace(&self) -> Option<&str> {
+        self.access.as_ref().ok()?.namespace.as_deref()
     }
 
     pub fn invocation(&self) -> Option<&Invocation> {
@@ -374,7 +316,7 @@ impl Context {
     }
 
     pub(super) fn try_invocation(&self) -> Result<&Invocation, &Error> {
-        Ok(&self.target.as_ref()?.invocation)
+        Ok(&self.access.as_ref()?.invocation)
     }
 
     pub(super) fn issuer(&self) -> Option<&IssuerUrl> {
@@ -383,7 +325,7 @@ impl Context {
 
     /// How kubectl reaches the context's server.
     pub fn endpoint(&self) -> Result<Endpoint, &Error> {
-        Ok(self.target.as_ref()?.server.endpoint())
+        Ok(self.access.as_ref()?.server.endpoint.clone())
     }
 
     /// Runs `task` with this context's credential, and after a 401 once more with a renewed one.
@@ -393,15 +335,15 @@ impl Context {
         batch: &Batch,
         task: &impl Task<T>,
     ) -> Result<Reply<T>, Reply<T>> {
-        let target = self.target.as_ref()?;
-        let invocation = &target.invocation;
+        let access = self.access.as_ref()?;
+        let invocation = &access.invocation;
         let run_with = async |credential: &ExecCredential| {
-            let api = Api::new(&target.server, credential, invocation.is_direct())?;
+            let api = Api::new(&access.server, credential, invocation.is_direct())?;
             task(&api).await
         };
 
         // The login's credential never replaces an emergency session.
-        if let Some(emergency) = &target.emergency_credential {
+        if let Some(emergency) = &access.emergency_credential {
             return Ok(run_with(emergency).await?);
         }
 

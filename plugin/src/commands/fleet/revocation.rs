@@ -12,7 +12,7 @@ use gatepass_api::revocation::verdict::{
     AccountReport, CONFIRMATION_TIMEOUT, Report, SETTLE_TIME, Verdict,
 };
 use gatepass_api::revocation::{Revocation, Target, UNKNOWN_NAME};
-use gatepass_client::error::Error;
+use gatepass_client::error::{CommandError as _, Error};
 use gatepass_escape::{Escaped, check_typed_name};
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize as _, Serialize};
@@ -391,6 +391,17 @@ pub fn unrevoke(
         fleet
             .ui
             .say("WARNING: nothing was deleted, because no cluster has a matching revocation");
+    } else {
+        for name in command
+            .names
+            .iter()
+            .filter(|name| !was_deleted(name, &results.rows))
+        {
+            fleet.ui.say(&format!(
+                "WARNING: no revocation named {} was deleted in any cluster",
+                Escaped(name)
+            ));
+        }
     }
 
     let command_line =
@@ -398,6 +409,17 @@ pub fn unrevoke(
     let output = command.output.unwrap_or(OutputFormat::Text);
     let receipt = Receipt::new(command_line, &command.connection, output, results);
     receipt.print(fleet.ui, out, |rows, out| print_outcomes(rows, out))
+}
+
+fn was_deleted(name: &String, rows: &[Row<AffectedRevocations>]) -> bool {
+    let mut deleted = rows.iter().filter_map(|row| row.reply.details.as_ref());
+    deleted.any(|deleted| deleted.revocations.contains(name))
+}
+
+/// Whether the response to a deletion is an object that a finalizer keeps.
+fn is_kept(response: &[u8]) -> bool {
+    let object: Value = serde_json::from_slice(response).unwrap_or_default();
+    object["metadata"]["finalizers"][0].is_string()
 }
 
 async fn delete(
@@ -415,6 +437,14 @@ async fn delete(
 
         let path = revocations_path(&format!("/{name}"));
         match api.send(Method::DELETE, &path, None).await {
+            Ok(response) if is_kept(&response) => {
+                let error = RevocationError::NotDeleted(name);
+                return Ok(Reply::failure(
+                    Outcome::Failed,
+                    error.to_string(),
+                    error.hint().as_deref(),
+                ));
+            }
             Ok(_) => {}
             Err(error) if error.has_status(StatusCode::NOT_FOUND) => {}
             Err(error) => return Err(error),

@@ -18,6 +18,7 @@ use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use super::LogoutContext;
+use crate::commands::context::Contexts;
 use crate::parallel::for_each_cluster;
 
 /// Timeout for each issuer request. Issuers are called in parallel.
@@ -40,12 +41,8 @@ pub(super) async fn revoke_everywhere(
         ui: ctx.ui,
     };
     let request_timeout = REQUEST_TIMEOUT + extra_timeout(ctx.settings);
-    let selected_issuer = ctx.settings.issuer.as_ref().map(IssuerUrl::as_str);
 
-    let calls = for_each_cluster(&session_uses, async |usage| {
-        let is_selected = selected_issuer == Some(&usage.trusted.url);
-        let route = if is_selected { ctx.route } else { None };
-
+    let revoke_by = async |usage: &SessionUse<'_>, route: Option<&Route>| {
         let mut outcome = Ok(());
         for session in &usage.sessions {
             // After a rejection, continue with the next session. After a timeout, skip this
@@ -58,6 +55,22 @@ pub(super) async fn revoke_everywhere(
             outcome = outcome.and(result);
         }
         Ok::<_, Elapsed>(outcome)
+    };
+
+    // The session is deleted afterwards, so there is no second chance to try another route.
+    let calls = for_each_cluster(&session_uses, async |usage| {
+        let (first, others) = usage
+            .routes
+            .split_first()
+            .expect("an issuer has its own URL");
+        let mut result = revoke_by(usage, first.as_ref()).await;
+        for route in others {
+            if !is_unreachable(&result) {
+                break;
+            }
+            result = revoke_by(usage, route.as_ref()).await;
+        }
+        result
     });
     let results = with_signing_queue(calls).await;
 
@@ -115,9 +128,44 @@ pub(super) async fn revoke_everywhere(
     }
 }
 
+fn is_unreachable(result: &Result<Result<(), Error>, Elapsed>) -> bool {
+    use IssuerError::{InvalidResponse, Outage, Unreachable};
+
+    matches!(
+        result,
+        Err(_)
+            | Ok(Err(Error::Issuer(
+                Unreachable(..) | Outage(..) | InvalidResponse(..)
+            )))
+    )
+}
+
+/// The distinct routes to an issuer: those of its contexts, that of the last renewal, and its URL.
+fn routes_to(
+    issuer: &str,
+    contexts: &Contexts,
+    credential: Option<&Credential>,
+) -> Vec<Option<Route>> {
+    let last_used = credential.and_then(|credential| credential.route.as_ref());
+
+    let mut routes = Vec::new();
+    for route in contexts
+        .routes_to(issuer)
+        .into_iter()
+        .chain([last_used, None])
+    {
+        let route = route.cloned();
+        if !routes.contains(&route) {
+            routes.push(route);
+        }
+    }
+    routes
+}
+
 /// An issuer and the sessions to revoke there.
 struct SessionUse<'s> {
     trusted: TrustedIssuer,
+    routes: Vec<Option<Route>>,
     sessions: Vec<&'s Session>,
     /// The stored credential, whose expiry and session ID appear in error messages. `None` if
     /// `sessions` includes replaced sessions, whose expiry and ID differ.
@@ -148,6 +196,7 @@ fn session_uses<'s>(
             .ok()
             .flatten()
             .and_then(|bytes| Credential::read(&bytes));
+        let routes = routes_to(&trusted.url, ctx.contexts, credential.as_ref());
 
         let is_matching = matching_issuers
             .iter()
@@ -178,6 +227,7 @@ fn session_uses<'s>(
 
         uses.push(SessionUse {
             trusted,
+            routes,
             sessions,
             credential,
         });

@@ -13,6 +13,8 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::*;
+use crate::break_glass::session::EmergencySessionStore;
+use crate::break_glass::session::tests::{certificate_and_key, open_session, session_at};
 
 const IDP: &str = "https://127.0.0.1:1";
 
@@ -102,14 +104,10 @@ impl Home {
         &self,
         concurrent_task: impl Future<Output = ()>,
     ) -> (Result<(), Error>, String) {
-        let command = LogoutArgs {
-            issuer: None,
-            profile: None,
-            all: false,
-        };
+        let contexts = Contexts::default();
         let result = logout(
-            &command,
-            None,
+            Scope::Unspecified,
+            &contexts,
             &self.machine.settings,
             &self.machine.paths,
             &SystemClock,
@@ -132,20 +130,15 @@ fn rejects_untrusted_issuer() {
     };
     let settings =
         Settings::for_user(&target, &Environment::default(), ConfigFile::default()).unwrap();
-    let command = LogoutArgs {
-        issuer: target.issuer.clone(),
-        profile: None,
-        all: false,
-    };
-    let error = choose_sessions(&command, &settings, &[]).err().unwrap();
+    let error = choose_sessions(Scope::Named, &settings, &[]).err().unwrap();
     let expected = UsageError::NotLoggedOut(settings.issuer().unwrap().clone());
     assert_eq!(error.to_string(), expected.to_string());
     assert_eq!(error.exit_code(), 2);
-    let all = LogoutArgs {
-        all: true,
-        ..command
-    };
-    assert!(choose_sessions(&all, &settings, &[]).unwrap().is_empty());
+    assert!(
+        choose_sessions(Scope::All, &settings, &[])
+            .unwrap()
+            .is_empty()
+    );
 }
 
 #[test]
@@ -247,14 +240,16 @@ async fn abandoned_login_does_not_block_logout() {
     } = &home.machine;
     let locks = Locks::new(store.metadata_dir().join("locks"));
     let _login = locks.try_acquire(&home.entry(), LockKind::Login).unwrap();
-    let command = LogoutArgs {
-        issuer: None,
-        profile: None,
-        all: true,
-    };
-    logout(&command, None, settings, paths, &SystemClock, ui)
-        .await
-        .unwrap();
+    logout(
+        Scope::Unspecified,
+        &Contexts::default(),
+        settings,
+        paths,
+        &SystemClock,
+        ui,
+    )
+    .await
+    .unwrap();
     assert!(store.load(&home.entry()).unwrap().is_none());
     assert!(
         ui.output().contains("still waiting for a login"),
@@ -350,7 +345,7 @@ fn unresponsive_issuers_time_out_in_parallel() {
     }
     let (result, output) =
         home.logout_during(time_out_requests(&unresponsive, Duration::from_secs(10)));
-    assert!(output.contains("logged out at"), "{output}");
+    assert!(output.contains("logged out of"), "{output}");
     let text = result.unwrap_err().to_string();
     assert_eq!(
         text.matches("did not respond within 10 s; ").count(),
@@ -366,7 +361,7 @@ fn reports_remaining_access_at_unreachable_issuer() {
     home.trust("unreachable", url, None, Some(home.session.fingerprint()));
     home.store_credential(url, 330);
     let (result, output) = home.logout();
-    assert!(output.contains("logged out at"), "{output}");
+    assert!(output.contains("logged out of"), "{output}");
     let error = result.unwrap_err();
     let (text, hint) = (error.to_string(), error.hint().unwrap());
     assert!(
@@ -437,4 +432,34 @@ fn deletes_ssh_leases_of_session() {
     home.logout().0.unwrap();
     let remains = leases.map(|lease| store.load(&lease).unwrap().is_some());
     assert_eq!(remains, [false, false, true, true]);
+}
+
+#[test]
+fn finds_what_an_interrupted_login_left() {
+    let home = Home::new();
+    home.trust("unrecorded", "https://127.0.0.1:1", None, None);
+    let unfinished = home.machine.paths.state_dir().join("secrets/.unfinished-x");
+    std::fs::write(&unfinished, "key").unwrap();
+
+    let (result, output) = home.logout();
+
+    result.unwrap();
+    assert!(output.contains("logged out of"), "{output}");
+    assert!(!unfinished.exists());
+}
+
+#[test]
+fn names_an_emergency_session_but_leaves_it_open() {
+    let home = Home::new();
+    let now = SystemClock.now();
+    let emergencies = EmergencySessionStore::new(&home.machine.paths);
+    let (certificate, key) = certificate_and_key(now);
+    let session = session_at(&certificate, now, time::Duration::ZERO);
+    open_session(&emergencies, &home.machine.store, &session, &key);
+
+    let (result, output) = home.logout();
+
+    result.unwrap();
+    assert!(output.contains("break-glass close"), "{output}");
+    assert_eq!(emergencies.list(now).open.len(), 1);
 }

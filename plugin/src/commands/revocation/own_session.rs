@@ -2,7 +2,6 @@
 //! if the cluster accepted the session before, and now refuses it as revoked.
 
 use std::path::PathBuf;
-use std::process::Stdio;
 
 use gatepass_api::gateway::{MESSAGE_PREFIX, REVOKED_MESSAGE};
 use gatepass_api::revocation::verdict::SETTLE_TIME;
@@ -11,9 +10,10 @@ use gatepass_client::config::settings::Environment;
 use gatepass_client::os::paths::Paths;
 use time::OffsetDateTime;
 
-use super::{RevocationError, kubectl, run_kubectl};
+use super::RevocationError;
 use crate::break_glass::session::EmergencySessionStore;
 use crate::cli::ConnectionArgs;
+use crate::clients::kubectl::{self, KubectlError, Show};
 
 pub const ALREADY_REFUSED: &str = "the cluster already refuses this context's credential as \
     revoked; to add a revocation, use another credential";
@@ -46,8 +46,7 @@ pub(super) fn create(
 ) -> Result<(), RevocationError> {
     // This differs from the request of `is_refused`, because an API server caches its decisions.
     let path = format!("/apis/{API_VERSION}/{PLURAL}?limit=1");
-    let mut list = kubectl(connection, &["get", "--raw", &path]);
-    let had_access = run_kubectl(list.stdout(Stdio::null())).is_ok();
+    let had_access = kubectl::run(connection, &["get", "--raw", &path], Show::Messages).is_ok();
 
     let Err(error) = create() else {
         return Ok(());
@@ -69,9 +68,9 @@ pub(super) fn create(
 
 /// Whether the cluster refuses kubectl's credential as revoked.
 pub(super) fn is_refused(connection: &ConnectionArgs) -> bool {
-    let mut get = kubectl(connection, &["get", "--raw=/api/v1/namespaces/default"]);
-    let output = get.stdin(Stdio::null()).output();
-    output.is_ok_and(|output| says_revoked(&String::from_utf8_lossy(&output.stderr)))
+    let get = ["get", "--raw=/api/v1/namespaces/default"];
+    let result = kubectl::run(connection, &get, Show::Nothing);
+    matches!(result, Err(KubectlError::Failed(stderr)) if says_revoked(&stderr))
 }
 
 #[cfg(test)]

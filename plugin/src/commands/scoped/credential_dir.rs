@@ -7,6 +7,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use gatepass_api::CertificateResponse;
+use gatepass_client::clients::exec_credential::ExecCluster;
 use gatepass_client::config::settings::Environment;
 use gatepass_client::error::CommandError;
 use gatepass_client::keys::{CredentialKey, pkcs8_to_sec1};
@@ -14,6 +15,8 @@ use gatepass_client::os::files::{open_regular, persist};
 use gatepass_client::os::memory_dir;
 use serde_json::{Value, json};
 use tempfile::{NamedTempFile, TempDir};
+
+use crate::clients::kubeconfig::Context;
 
 /// The name of the file with the gateway token, next to `tls.crt`.
 pub const TOKEN_FILE: &str = "token";
@@ -23,8 +26,9 @@ pub struct CredentialDir(TempDir);
 
 /// The contents of the generated kubeconfig.
 pub struct KubeconfigSpec<'a> {
-    /// The user's own kubeconfig entries for the cluster.
-    pub source_entries: &'a Value,
+    /// The user's own context.
+    pub source: &'a Context,
+    pub cluster: &'a ExecCluster,
     /// The name of the current context, which shell prompts show. The kubeconfig also has an
     /// identical context under the original name.
     pub name: &'a str,
@@ -93,11 +97,6 @@ impl CredentialDir {
     }
 
     fn build_kubeconfig(&self, spec: &KubeconfigSpec<'_>, token: &str) -> Value {
-        let mut cluster = spec.source_entries["clusters"][0]["cluster"].clone();
-        if let Some(cluster) = cluster.as_object_mut() {
-            cluster.remove("extensions");
-        }
-
         let base_dir = if spec.is_for_container {
             Path::new("")
         } else {
@@ -106,12 +105,8 @@ impl CredentialDir {
         let path = |name: &str| base_dir.join(name).to_string_lossy().into_owned();
 
         let name = spec.name;
-        let original_name = spec.source_entries["contexts"][0]["name"]
-            .as_str()
-            .filter(|original| *original != name);
-        let namespace = spec
-            .namespace
-            .or(spec.source_entries["contexts"][0]["context"]["namespace"].as_str());
+        let original_name = Some(spec.source.name.as_str()).filter(|original| *original != name);
+        let namespace = spec.namespace.or(spec.source.namespace.as_deref());
         let context = json!({"cluster": name, "user": name, "namespace": namespace});
         let contexts = [name]
             .into_iter()
@@ -122,7 +117,7 @@ impl CredentialDir {
             "apiVersion": "v1",
             "kind": "Config",
             "current-context": name,
-            "clusters": [{"name": name, "cluster": cluster}],
+            "clusters": [{"name": name, "cluster": spec.cluster}],
             "users": [{"name": name, "user": {
                 "client-certificate": path("tls.crt"),
                 "client-key": path("tls.key"),

@@ -8,11 +8,11 @@ use gatepass_client::auth::context::{AuthContext, TrustedContext};
 use gatepass_client::auth::exchange::{self, Scope};
 use gatepass_client::auth::login::{self, PinnedSession};
 use gatepass_client::auth::streams::HeldLease;
+use gatepass_client::clients::exec_credential::ExecCluster;
 use gatepass_client::clients::issuer::IssuerError;
 use gatepass_client::clients::ssh_agent;
-use gatepass_client::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
+use gatepass_client::config::settings::{ConfigFile, Environment, Settings};
 use gatepass_client::error::{CommandError, Error};
-use gatepass_client::http::Route;
 use gatepass_client::keys::CredentialKey;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::os::paths::Paths;
@@ -21,22 +21,22 @@ use gatepass_client::os::terminal::Terminal;
 use gatepass_client::session::Session;
 use gatepass_client::text::escape::Escaped;
 use gatepass_client::text::hints::SETUP_HINT;
-use serde::Deserialize as _;
-use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::time::timeout;
 
 use crate::cli::ContextArgs;
-use crate::clients::kubeconfig::{self, Config, KubeconfigError};
-use crate::commands::context::route;
+use crate::clients::kubeconfig::{Config, Context};
+use crate::commands::context::resolve;
 use crate::commands::logout::issuers::revoke_at;
+use crate::target::Resolver;
 
 /// A trusted issuer that is also its cluster's gateway.
 pub struct Gateway<'a> {
     pub context: TrustedContext<'a>,
-    /// The selected kubeconfig context, with its cluster and user entries.
-    pub entries: Value,
+    /// The selected kubeconfig context.
+    pub source: &'a Context,
+    pub cluster: &'a ExecCluster,
     session: PinnedSession,
     /// The newest token from [`Gateway::issue_token`].
     pub lease: HeldLease,
@@ -44,10 +44,6 @@ pub struct Gateway<'a> {
 
 #[derive(Debug, thiserror::Error)]
 pub enum ContextError {
-    #[error(transparent)]
-    Kubeconfig(#[from] KubeconfigError),
-    #[error("this context does not use Gatepass, or was created by `lend` or `sudo`")]
-    NotGatepass,
     #[error(
         "this command requires the Gatepass gateway, but this context connects directly to the API \
          server"
@@ -64,11 +60,6 @@ pub enum ContextError {
 impl CommandError for ContextError {
     fn hint(&self) -> Option<String> {
         let hint = match self {
-            Self::Kubeconfig(_) => return None,
-            Self::NotGatepass => {
-                "select another context with --context; if this shell was started by `lend` or \
-                 `sudo`, use another terminal"
-            }
             Self::Direct => "select another context with --context",
             // Do not suggest a setup command with this URL, because the requester chose it.
             Self::NoContext(_) => SETUP_HINT,
@@ -79,7 +70,7 @@ impl CommandError for ContextError {
     }
 
     fn is_usage_error(&self) -> bool {
-        !matches!(self, Self::Kubeconfig(_))
+        true
     }
 }
 
@@ -92,13 +83,16 @@ impl Gateway<'_> {
         clock: &dyn Clock,
         command: impl AsyncFnOnce(&Gateway<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
+        let config = Config::read(None, env)?;
+        let source = config.context(context_args.context.as_deref())?;
+        let file = &ConfigFile::read(&paths.config_file())?;
+        let target = resolve(source, Resolver { env, file, paths })?;
+        if !target.uses_gateway() {
+            return Err(ContextError::Direct.into());
+        }
+
         block_on(async {
-            let entries = kubeconfig::context_entries(context_args.context.as_deref())
-                .await
-                .map_err(ContextError::from)?;
-            let (target, route) = issuer_and_route(&entries)?;
-            let settings =
-                Settings::for_user(&target, env, ConfigFile::read(&paths.config_file())?)?;
+            let settings = Settings::for_user(&target.options(), env, file.clone())?;
             let store = settings.store(paths)?;
 
             // Do not prompt on Windows, where a login that waits for a pasted URL would consume the
@@ -108,13 +102,14 @@ impl Gateway<'_> {
                 ..Terminal::INTERACTIVE
             };
             let ctx = AuthContext {
-                route: route.as_ref(),
+                route: target.route.as_ref(),
                 ..AuthContext::new(settings.issuer()?, &settings, paths, &store, clock, &ui)
             };
 
             command(&Gateway {
                 context: login::ensure_trusted(&ctx).await?,
-                entries,
+                source,
+                cluster: &target.info.cluster,
                 session: PinnedSession::default(),
                 lease: HeldLease::default(),
             })
@@ -188,25 +183,4 @@ impl Gateway<'_> {
              work until the token expires: {reason}"
         ));
     }
-}
-
-/// Returns the context's issuer, and the proxy or tunnel through which kubectl reaches that issuer.
-fn issuer_and_route(entries: &Value) -> Result<(TargetOptions, Option<Route>), ContextError> {
-    let config = Config::deserialize(entries).map_err(KubeconfigError::from)?;
-    let user_and_cluster = config
-        .contexts
-        .first()
-        .and_then(|entry| config.user_and_cluster(&entry.context));
-    let (user, cluster) = user_and_cluster.ok_or(ContextError::NotGatepass)?;
-    let issuer = user.issuer(cluster).ok_or(ContextError::NotGatepass)?;
-    if !cluster.reaches_gateway(issuer) {
-        return Err(ContextError::Direct);
-    }
-
-    let target = TargetOptions {
-        issuer: Some(issuer.to_owned()),
-        issuer_ca: None,
-        profile: user.profile(cluster).map(str::to_owned),
-    };
-    Ok((target, route(cluster, issuer)))
 }

@@ -52,6 +52,7 @@ use tokio::time::timeout;
 
 use super::{Reply, Request, SshError, VERSION, receive, send};
 use crate::cli::{DelegationArgs, SshArgs};
+use crate::commands::context::Contexts;
 use crate::commands::lend::ancestor;
 use crate::commands::scoped::program::propagate_exit;
 
@@ -86,6 +87,7 @@ struct Forwarder<'a> {
     /// The host and the kind of access, because a connection must not keep streams open that have
     /// other permissions than its own.
     lease_name: String,
+    contexts: &'a Contexts,
     paths: &'a Paths,
     clock: &'a dyn Clock,
     store: Store,
@@ -115,6 +117,7 @@ struct AllowedIssuer {
 /// Runs ssh with the user's arguments and propagates its exit code.
 pub fn ssh(
     command: &SshArgs,
+    contexts: &Contexts,
     env: &Environment,
     paths: &Paths,
     clock: &dyn Clock,
@@ -162,6 +165,7 @@ pub fn ssh(
                 namespaces.join(",")
             ),
             host,
+            contexts,
             paths,
             clock,
             store: base_settings.store(paths)?,
@@ -453,14 +457,18 @@ impl Forwarder<'_> {
 
     fn auth_context<'a>(&'a self, allowed: &'a AllowedIssuer) -> Result<AuthContext<'a>, Error> {
         let settings = &allowed.settings;
-        Ok(AuthContext::new(
-            settings.issuer()?,
-            settings,
-            self.paths,
-            &self.store,
-            self.clock,
-            &NO_PROMPTS,
-        ))
+        let issuer = settings.issuer()?;
+        Ok(AuthContext {
+            route: self.contexts.route_to(issuer.as_str()),
+            ..AuthContext::new(
+                issuer,
+                settings,
+                self.paths,
+                &self.store,
+                self.clock,
+                &NO_PROMPTS,
+            )
+        })
     }
 
     /// Requests a certificate for the host's key, without a login.

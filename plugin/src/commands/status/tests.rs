@@ -1,5 +1,6 @@
 use gatepass_api::Token;
 use gatepass_client::auth::context::TrustedContext;
+use gatepass_client::config::settings::TargetOptions;
 use gatepass_client::os::clock::SystemClock;
 use gatepass_client::session::CannotRefresh;
 use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL};
@@ -43,7 +44,7 @@ fn run(home: &FakeHome, format: OutputFormat, now: OffsetDateTime) -> String {
     let mut out = Vec::new();
     status(
         format,
-        &TargetOptions::default(),
+        &Contexts::default(),
         &home.settings,
         &home.paths,
         &FixedClock(now),
@@ -119,7 +120,12 @@ fn expired_or_revoked_session_is_not_a_login() {
         "the last attempt failed: 2 of the checks failed",
     );
 
+    // Another cluster that shares the session has revoked it.
     ctx.session_attempts().record_session_ended();
+    assert!(run(&home, OutputFormat::Text, start).starts_with("Logged in"));
+
+    ctx.attempts()
+        .record_revoked(&ctx.session().unwrap().unwrap());
     assert_text(&home, start, "Not logged in to prod", "revoked");
 }
 
@@ -242,7 +248,7 @@ fn shows_emergency_session_without_trusted_issuers() {
         let mut out = Vec::new();
         status(
             output,
-            &TargetOptions::default(),
+            &Contexts::default(),
             &settings,
             &paths,
             &FixedClock(now),

@@ -1,63 +1,45 @@
 //! Finds the approver's context for an issuer. The requester cannot name it, because each user
 //! chooses their own context names.
 
+use gatepass_client::config::settings::Environment;
 use gatepass_client::error::Error;
-use gatepass_client::os::runtime::block_on;
-use gatepass_client::text::server::same_url;
+use gatepass_client::os::paths::Paths;
 
 use crate::cli::{ApproveArgs, ContextArgs};
-use crate::clients::kubeconfig::Config;
+use crate::commands::context::Contexts;
 use crate::commands::scoped::gateway::ContextError;
 
-pub fn approval_context(command: &ApproveArgs) -> Result<ContextArgs, Error> {
+pub fn approval_context(
+    command: &ApproveArgs,
+    env: &Environment,
+    paths: &Paths,
+) -> Result<ContextArgs, Error> {
     let Some(issuer) = &command.issuer else {
         return Ok(command.cluster.clone());
     };
 
-    let (config, current) = block_on(async { tokio::join!(Config::read(), Config::current()) })?;
-    let config = config.map_err(ContextError::from)?;
-    let current = current.ok().and_then(|mut current| current.contexts.pop());
-    let current_name = current.as_ref().map(|entry| entry.name.as_str());
-
-    let name = select(
-        &config,
-        issuer,
-        command.cluster.context.as_deref(),
-        current_name,
-    )?;
+    let contexts = Contexts::read(command.cluster.context.as_deref(), env, paths)?;
+    let name = select(&contexts, issuer)?;
     Ok(ContextArgs {
         context: Some(name.into()),
     })
 }
 
-/// Selects the `requested` context, or else the `current` one if it uses the issuer, or else any
-/// that does.
-fn select<'a>(
-    config: &'a Config,
-    issuer: &str,
-    requested: Option<&str>,
-    current: Option<&str>,
-) -> Result<&'a str, ContextError> {
-    let mut candidates = Vec::new();
-    for entry in &config.contexts {
-        let Some((user, cluster)) = config.user_and_cluster(&entry.context) else {
-            continue;
-        };
-        let has_issuer = user
-            .issuer(cluster)
-            .is_some_and(|url| same_url(url, issuer));
-        if has_issuer && cluster.reaches_gateway(issuer) {
-            candidates.push((entry.name.as_str(), user.profile(cluster)));
-        }
-    }
+/// Selects the named context, or else the current one if it uses the issuer, or else any that does.
+fn select<'a>(contexts: &'a Contexts, issuer: &str) -> Result<&'a str, ContextError> {
+    let candidates: Vec<_> = contexts
+        .targets()
+        .filter(|(_, target)| target.has_issuer(issuer) && target.uses_gateway())
+        .map(|(name, target)| (name, &target.settings.profile))
+        .collect();
 
     if let Some((name, _)) = candidates
         .iter()
-        .find(|(name, _)| Some(*name) == requested.or(current))
+        .find(|(name, _)| contexts.is_selected(name))
     {
         return Ok(name);
     }
-    if let Some(requested) = requested {
+    if let Some(requested) = &contexts.named {
         return Err(ContextError::OtherIssuer(requested.into(), issuer.into()));
     }
 
@@ -77,6 +59,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::clients::kubeconfig::Config;
+    use crate::target::tests::with_resolver;
 
     #[test]
     fn selects_gateway_context_of_issuer() {
@@ -103,8 +87,13 @@ mod tests {
                 }},
             })),
         });
-        let config = serde_json::from_value(config).unwrap();
-        let choose = |issuer, requested, current| select(&config, issuer, requested, Some(current));
+        let choose = |issuer, named, current: &str| {
+            let mut config = Config::parse(&config.to_string()).unwrap();
+            config.current_context = Some(current.into());
+            let contexts = with_resolver(|resolver| Contexts::new(config, named, resolver));
+            select(&contexts, issuer).map(str::to_owned)
+        };
+
         assert_eq!(choose("https://a/", None, "b").unwrap(), "a");
         assert_eq!(choose("https://b", None, "b-admin").unwrap(), "b-admin");
         assert_eq!(choose("https://b", Some("b"), "b-admin").unwrap(), "b");

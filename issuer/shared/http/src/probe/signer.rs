@@ -1,4 +1,4 @@
-//! Records which CA signed a server's certificate. reqwest does not report the certificate of a
+//! Records which CA signed a server's certificate. hyper does not report the certificate of a
 //! connection through a proxy.
 
 use std::sync::{Arc, OnceLock};

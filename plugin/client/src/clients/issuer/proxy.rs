@@ -5,7 +5,7 @@ use gatepass_api::gateway::BearerTokens;
 use gatepass_api::path;
 use gatepass_http::probe::{self, Problem};
 
-use crate::config::settings::{Settings, normalize_certificates};
+use crate::config::settings::{Settings, certificates_without, normalize_certificates};
 use crate::config::trusted_issuers::TrustedIssuer;
 use crate::http::{self, HttpError, Route, Trust};
 use crate::text::escape::Escaped;
@@ -38,7 +38,8 @@ impl Interception {
         let is_unchanged = match (expected_ca, published_ca) {
             // Either value may be a bundle of several certificates.
             (Some(expected_ca), Some(published_ca)) => {
-                published_ca.contains(expected_ca) || expected_ca.contains(&published_ca)
+                let is_subset = |part, whole| certificates_without(part, Some(whole)).is_none();
+                is_subset(expected_ca, &published_ca) || is_subset(&published_ca, expected_ca)
             }
             (None, None) => true,
             _ => false,

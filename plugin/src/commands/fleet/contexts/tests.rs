@@ -1,28 +1,29 @@
 use gatepass_api::Token;
+use gatepass_api::kubeconfig::EXTENSION;
 use gatepass_client::os::clock::SystemClock;
 use gatepass_client::testing::revoked::revoked_response;
+use serde_json::{Value, json};
 use time::OffsetDateTime;
 
 use super::*;
+use crate::clients::kubeconfig::tests::context;
 use crate::commands::get_credential::recovery::tests::Client;
 
 async fn list(client: &Client, emergency_credential: Option<ExecCredential>) -> Outcome {
     let server = Server {
-        url: client.cluster.url.parse().unwrap(),
-        ca: Some(client.cluster.ca.clone()),
-        tls_server_name: None,
-        proxy: None,
+        endpoint: Endpoint::new(&client.cluster.url, Some(&client.cluster.ca)),
         headers: HeaderMap::new(),
     };
-    let target = Ok(Target {
+    let access = Ok(Access {
         provides_cluster_info: true,
+        namespace: None,
         invocation: client.invocation(),
         server,
         emergency_credential,
     });
     let context = Context {
         name: "prod".into(),
-        target,
+        access,
     };
 
     let home = &client.home;
@@ -74,4 +75,32 @@ async fn rejection_of_revoked_session_starts_no_login() {
     let client = Client::with_issuer(&[401], |_, _| vec![revoked_response(Some(-60))]);
     assert_eq!(list(&client, None).await, Outcome::Failed);
     assert_eq!(client.requests(), [1, 1]);
+}
+
+#[test]
+fn recognizes_opaque_command_by_its_cluster() {
+    let script = json!({"command": "login.sh"});
+    let issuers = ["https://gateway.test".to_owned()];
+    for cluster in [
+        json!({"server": "https://GATEWAY.test:443/"}),
+        json!({"extensions": [{"name": EXTENSION, "extension": {"issuer": "https://a.test"}}]}),
+        json!({"extensions": [{"name": "gatepass.dev/fleet", "extension": {"name": "a"}}]}),
+    ] {
+        assert!(
+            is_gatepass(&context(&cluster, &script), &issuers),
+            "{cluster}"
+        );
+    }
+}
+
+#[test]
+fn ignores_other_plugins() {
+    let cluster = json!({"server": "https://api.test"});
+    let is_selected = |script: &str| {
+        let exec = json!({"command": "sh", "args": ["-c", script]});
+        is_gatepass(&context(&cluster, &exec), &["https://a.test".into()])
+    };
+
+    assert!(is_selected("exec kubectl gatepass get-credential"));
+    assert!(!is_selected("aws eks get-token --cluster-name gatepass"));
 }

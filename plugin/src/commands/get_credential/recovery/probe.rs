@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use gatepass_client::auth::context::AuthContext;
 use gatepass_client::clients::exec_credential::{ExecCredential, ExecInfo};
-use gatepass_client::http::{self, Trust};
-use gatepass_client::text::server::server_url;
+use gatepass_client::http::{self, Request, Trust};
 use reqwest::StatusCode;
-use tokio::task::spawn_blocking;
+use reqwest::header::AUTHORIZATION;
 use tokio::time::timeout;
 
 use crate::break_glass::probe::Endpoint;
@@ -28,7 +27,7 @@ pub(super) async fn is_rejected(
         }
 
         let server = published_server(ctx).await?;
-        request_api(server, ctx.settings.proxy_ca.clone(), credential).await
+        request_api(server, ctx.settings.proxy_ca.as_deref(), credential).await
     };
 
     let status = timeout(TIMEOUT, request).await.ok().flatten();
@@ -47,12 +46,7 @@ fn kubectl_server(info: &ExecInfo) -> Option<Endpoint> {
         return None;
     }
 
-    Some(Endpoint::from_kubeconfig(
-        &server_url(cluster.server.as_ref()?)?,
-        info.server_ca(),
-        cluster.tls_server_name.as_deref(),
-        cluster.proxy_url.clone(),
-    ))
+    Endpoint::for_cluster(cluster)
 }
 
 async fn published_server(ctx: &AuthContext<'_>) -> Option<Endpoint> {
@@ -67,26 +61,25 @@ async fn published_server(ctx: &AuthContext<'_>) -> Option<Endpoint> {
 
 async fn request_api(
     server: Endpoint,
-    proxy_ca: Option<String>,
+    proxy_ca: Option<&str>,
     credential: &ExecCredential,
 ) -> Option<StatusCode> {
-    let identity = credential.identity.clone();
-    let build_client = move || {
-        let trust = Trust {
-            ca: server.ca.as_deref(),
-            proxy_ca: proxy_ca.as_deref(),
-        };
-        let identity = identity
-            .as_ref()
-            .map(|identity| (identity.certificate.as_str(), identity.key.as_str()));
-        http::client_with_identity(&server.url, server.route.as_ref(), trust, identity).ok()
-    };
-    // A tunnel's name is resolved by a blocking call, which the timeout could not interrupt.
-    let (client, base) = spawn_blocking(build_client).await.ok()??;
+    let ca = server.ca.as_deref();
+    let identity = credential
+        .identity
+        .as_ref()
+        .map(|identity| (identity.certificate.as_str(), identity.key.as_str()));
+    let client = http::connector(
+        &server.url,
+        server.route.as_ref(),
+        Trust { ca, proxy_ca },
+        identity,
+    )
+    .ok()?;
 
-    let mut request = client.get(format!("{base}/api"));
+    let mut request = Request::get("/api");
     if let Some(token) = &credential.token {
-        request = request.bearer_auth(token);
+        request = request.header(AUTHORIZATION, format!("Bearer {token}"));
     }
-    Some(request.send().await.ok()?.status())
+    Some(client.send(request, &[]).await.ok()?.status())
 }

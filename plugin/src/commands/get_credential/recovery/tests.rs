@@ -19,6 +19,8 @@ use time::Duration;
 use time::format_description::well_known::Rfc3339;
 
 use super::*;
+use crate::clients::kubeconfig::tests::context;
+use crate::target::Resolver;
 
 type Response = (u16, Value);
 
@@ -72,9 +74,13 @@ impl Client {
     /// For a client-go process that sends both the certificate and the token.
     pub(crate) fn invocation(&self) -> Invocation {
         let exec = json!({"args": ["get-credential", "--issuer", self.issuer.url]});
-        let file = self.home.settings.file.clone();
-        let mut invocation =
-            Invocation::from_kubeconfig(&exec, &json!({}), &Environment::default(), file).unwrap();
+        let resolver = Resolver {
+            env: &Environment::default(),
+            file: &self.home.settings.file,
+            paths: &self.home.paths,
+        };
+        let target = resolver.resolve_context(&context(&json!({}), &exec));
+        let mut invocation = Invocation::from(target.unwrap());
         invocation.info.cluster = serde_json::from_value(self.entry.clone()).unwrap();
         invocation
     }

@@ -13,10 +13,11 @@ fn response(token: &str) -> CertificateResponse {
 
 fn populated_dir(original_context: &str, response: &CertificateResponse) -> CredentialDir {
     let spec = KubeconfigSpec {
-        source_entries: &json!({
-            "clusters": [{"cluster": {"server": "https://gateway"}}],
-            "contexts": [{"name": original_context}],
-        }),
+        source: &Context {
+            name: original_context.into(),
+            ..Context::default()
+        },
+        cluster: &ExecCluster::default(),
         name: "lent",
         namespace: None,
         is_for_container: false,

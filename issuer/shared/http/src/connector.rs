@@ -1,0 +1,226 @@
+//! An HTTPS client for one server, which keeps apart the name that it verifies, the address that it
+//! dials and the proxy. kubectl does that too, but reqwest takes both name and address from the URL.
+
+use std::time::Duration;
+use std::{env, fmt};
+
+use gatepass_api::proxy;
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use hyper::body::Bytes;
+use hyper::header::{HeaderMap, HeaderValue, USER_AGENT};
+pub use hyper::http::request::Builder as RequestBuilder;
+pub use hyper::{Request, Response};
+use hyper::{Uri, http};
+use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::{SocksV4, SocksV5, Tunnel};
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use rustls::ClientConfig;
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpStream;
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
+use tower::util::BoxCloneSyncService;
+use tower::{BoxError, ServiceExt as _};
+use url::Url;
+
+use crate::{CONNECT_TIMEOUT, causes, root_cause};
+
+/// The default limit for a response body. Metadata and token responses are far smaller.
+pub const MAX_RESPONSE_BYTES: usize = 1024 * 1024;
+/// Timeout for a complete response.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// Idle connections are dropped early: the server may close one while the user logs in, and the
+/// next request on it would fail.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The bytes to and from the server. They are inside another TLS session if the proxy uses HTTPS.
+type Stream = MaybeHttpsStream<TokioIo<TcpStream>>;
+type Dialer<S> = BoxCloneSyncService<Uri, S, BoxError>;
+
+/// The proxy or tunnel through which kubectl reaches a server.
+///
+/// It comes from an untrusted kubeconfig, so it affects neither the name nor the CA that verify the
+/// server. No intermediary can therefore read the requests.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Route {
+    /// `server` in the kubeconfig.
+    pub server: Url,
+    /// `proxy-url` in the kubeconfig.
+    pub proxy: Option<String>,
+}
+
+/// Omits the proxy, whose URL may contain a password.
+impl fmt::Debug for Route {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Route")
+            .field("server", &self.server.as_str())
+            .finish_non_exhaustive()
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("the server's address is not a valid https URL")]
+    Url,
+    #[error("the proxy's address is not a valid http, https or socks5 URL")]
+    Proxy,
+    #[error("the request is invalid: {0}")]
+    Request(#[from] http::Error),
+    #[error("the request timed out")]
+    Timeout,
+    #[error("the response is too large")]
+    TooLarge,
+    #[error("{}", root_cause(&**.0))]
+    Connect(#[source] BoxError),
+    /// The connection failed after it was established.
+    #[error("{}", root_cause(&**.0))]
+    Exchange(#[source] BoxError),
+}
+
+/// Follows no redirects, and limits the time and size of responses.
+pub struct Connector {
+    client: Client<Dialer<MaybeHttpsStream<Stream>>, Full<Bytes>>,
+    /// The server's URL, without a trailing slash.
+    base: String,
+    /// Headers for every request.
+    pub headers: HeaderMap,
+    pub max_response_bytes: usize,
+}
+
+impl Connector {
+    /// SNI, the verified name and the `Host` header come from `url`, whatever the `route`.
+    pub fn new(
+        url: &str,
+        route: Option<&Route>,
+        tls: ClientConfig,
+        user_agent: &'static str,
+    ) -> Result<Self, Error> {
+        let url = Url::parse(url).map_err(|_| Error::Url)?;
+        if url.scheme() != "https" {
+            return Err(Error::Url);
+        }
+
+        let server = route.map_or(&url, |route| &route.server);
+        let address = address_of(server).ok_or(Error::Url)?;
+        let proxy = route.and_then(|route| route.proxy.as_deref().map(proxy::read));
+        let proxy = proxy
+            .or_else(|| proxy_from_environment(server))
+            .map(|proxy| parse_proxy(&proxy, &address).ok_or(Error::Proxy))
+            .transpose()?;
+
+        let headers = HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(user_agent))]);
+        let dialer = dialer(proxy, &tls, &headers).map_request(move |_: Uri| address.clone());
+        let connector = HttpsConnector::from((dialer, tls))
+            .map_future(|connection| async { timeout(CONNECT_TIMEOUT, connection).await? });
+        let client = Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .build(Dialer::new(connector));
+
+        Ok(Self {
+            client,
+            base: url.as_str().trim_end_matches('/').into(),
+            headers,
+            max_response_bytes: MAX_RESPONSE_BYTES,
+        })
+    }
+
+    pub async fn get(&self, path: &str) -> Result<Response<Vec<u8>>, Error> {
+        self.send(Request::get(path), &[]).await
+    }
+
+    /// Sends a request whose URI is a path below the server's URL.
+    pub async fn send(
+        &self,
+        request: RequestBuilder,
+        body: &[u8],
+    ) -> Result<Response<Vec<u8>>, Error> {
+        let mut request = request.body(Full::from(body.to_vec()))?;
+        let path = request.uri().path_and_query().ok_or(Error::Url)?;
+        let url = format!("{}{path}", self.base);
+        *request.uri_mut() = url.parse().map_err(|_| Error::Url)?;
+        request.headers_mut().extend(self.headers.clone());
+
+        let response = timeout(REQUEST_TIMEOUT, self.exchange(request)).await;
+        response.map_err(|_| Error::Timeout)?
+    }
+
+    async fn exchange(&self, request: Request<Full<Bytes>>) -> Result<Response<Vec<u8>>, Error> {
+        let (head, body) = match self.client.request(request).await {
+            Ok(response) => response.into_parts(),
+            Err(error) if causes(&error).any(|cause| cause.is::<Elapsed>()) => {
+                return Err(Error::Timeout);
+            }
+            Err(error) if error.is_connect() => return Err(Error::Connect(error.into())),
+            Err(error) => return Err(Error::Exchange(error.into())),
+        };
+
+        match Limited::new(body, self.max_response_bytes).collect().await {
+            Ok(body) => Ok(Response::from_parts(head, body.to_bytes().into())),
+            Err(error) if error.is::<LengthLimitError>() => Err(Error::TooLarge),
+            Err(error) => Err(Error::Exchange(error)),
+        }
+    }
+}
+
+/// The proxy that kubectl would use for this URL.
+pub fn proxy_from_environment(url: &Url) -> Option<String> {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "every HTTP client reads these variables"
+    )]
+    let variables = proxy::Proxy::new(|name| env::var(name).ok());
+    variables.to(url.host_str()?, url.port_or_known_default()?)
+}
+
+fn address_of(server: &Url) -> Option<Uri> {
+    let (host, port) = (server.host_str()?, server.port_or_known_default()?);
+    format!("https://{host}:{port}").parse().ok()
+}
+
+fn parse_proxy(proxy: &str, address: &Uri) -> Option<Intercept> {
+    let mut proxy = Url::parse(proxy).ok()?;
+    if proxy.scheme().starts_with("socks") && proxy.port().is_none() {
+        proxy.set_port(Some(1080)).ok()?;
+    }
+
+    let matcher = Matcher::builder().all(proxy.as_str()).build();
+    matcher.intercept(address)
+}
+
+fn dialer(proxy: Option<Intercept>, tls: &ClientConfig, headers: &HeaderMap) -> Dialer<Stream> {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    // This is divided among a host's addresses, so that a silent one leaves time for the next.
+    tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    let Some(proxy) = proxy else {
+        return Dialer::new(tcp.map_response(Stream::Http).map_err(BoxError::from));
+    };
+
+    let uri = proxy.uri().clone();
+    match proxy.uri().scheme_str() {
+        Some(scheme @ ("socks4" | "socks4a")) => {
+            let socks = SocksV4::new(uri, tcp).local_dns(scheme == "socks4");
+            Dialer::new(socks.map_response(Stream::Http).map_err(BoxError::from))
+        }
+        Some("socks5" | "socks5h") => {
+            let mut socks = SocksV5::new(uri, tcp);
+            if let Some((user, password)) = proxy.raw_auth() {
+                socks = socks.with_auth(user.into(), password.into());
+            }
+            Dialer::new(socks.map_response(Stream::Http).map_err(BoxError::from))
+        }
+        _ => {
+            let to_proxy = HttpsConnector::from((tcp, tls.clone()));
+            let mut tunnel = Tunnel::new(uri, to_proxy).with_headers(headers.clone());
+            if let Some(authorization) = proxy.basic_auth() {
+                tunnel = tunnel.with_auth(authorization.clone());
+            }
+            Dialer::new(tunnel.map_err(BoxError::from))
+        }
+    }
+}

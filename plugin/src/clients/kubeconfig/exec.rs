@@ -1,0 +1,97 @@
+//! The command that a kubeconfig's user runs to get a credential.
+
+use std::env::{current_exe, split_paths};
+use std::fs;
+use std::path::Path;
+
+use gatepass_api::kubeconfig::GATEWAY_VARIABLE;
+use gatepass_client::os::paths::is_remote;
+use serde::Deserialize;
+
+const GET_CREDENTIAL: &str = "get-credential";
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Exec {
+    pub command: String,
+    args: Vec<String>,
+    env: Vec<Variable>,
+    pub provide_cluster_info: bool,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+struct Variable {
+    name: String,
+    value: String,
+}
+
+impl Exec {
+    /// The arguments from `get-credential` on, or `None` if they are hidden, such as in a script.
+    pub fn plugin_args(&self) -> Option<&[String]> {
+        let start = self.args.iter().position(|arg| arg == GET_CREDENTIAL)?;
+        Some(&self.args[start..])
+    }
+
+    /// The plugin's variables, including a wrapper's assignments, as in `env NAME=VALUE`.
+    pub fn plugin_variables(&self) -> impl Iterator<Item = (&str, &str)> {
+        let wrapper_args = self.args.iter().take_while(|arg| *arg != GET_CREDENTIAL);
+        self.env
+            .iter()
+            .map(|variable| (variable.name.as_str(), variable.value.as_str()))
+            .chain(wrapper_args.filter_map(|arg| arg.split_once('=')))
+            .filter(|(name, _)| name.starts_with("GATEPASS_") || *name == GATEWAY_VARIABLE)
+    }
+
+    /// Whether an argument or a variable has this setting, such as `issuer`.
+    pub fn sets(&self, setting: &str) -> bool {
+        let flag = format!("--{setting}");
+        let variable = format!("GATEPASS_{}", setting.to_uppercase());
+        self.args
+            .iter()
+            .any(|arg| arg.split('=').next() == Some(&flag))
+            || self.plugin_variables().any(|(name, _)| name == variable)
+    }
+
+    pub fn mentions_plugin(&self) -> bool {
+        self.mentions(GET_CREDENTIAL) && (self.mentions("gatepass") || self.mentions("--issuer"))
+    }
+
+    /// Whether the command, an argument or a variable contains this lowercase text.
+    pub fn mentions(&self, text: &str) -> bool {
+        let variables = self
+            .env
+            .iter()
+            .flat_map(|variable| [&variable.name, &variable.value]);
+        let mut words = self.args.iter().chain([&self.command]).chain(variables);
+        words.any(|word| word.to_lowercase().contains(text))
+    }
+
+    /// Whether the command is the plugin's bare name, the running executable, or a program of that
+    /// name in `search_path`, such as a version manager's shim. This excludes wrappers, and a
+    /// program that an attacker placed next to a kubeconfig.
+    pub fn runs_this_program(&self, search_path: &str) -> bool {
+        let path = Path::new(&self.command);
+        let args: Vec<_> = self.args.iter().map(String::as_str).collect();
+        let is_unwrapped = match path.file_stem().and_then(|name| name.to_str()) {
+            Some("kubectl-gatepass") => args.starts_with(&[GET_CREDENTIAL]),
+            Some("kubectl") => args.starts_with(&["gatepass", GET_CREDENTIAL]),
+            _ => false,
+        };
+        if !is_unwrapped {
+            return false;
+        }
+
+        let is_installed = || {
+            is_this_program(path) || split_paths(search_path).any(|dir| path.parent() == Some(&dir))
+        };
+        self.command == "kubectl-gatepass"
+            || path.is_absolute() && !is_remote(path) && is_installed()
+    }
+}
+
+/// Whether the path resolves to the running executable.
+pub fn is_this_program(path: &Path) -> bool {
+    let executable = current_exe().and_then(fs::canonicalize);
+    executable.is_ok_and(|executable| fs::canonicalize(path).is_ok_and(|path| path == executable))
+}
