@@ -14,6 +14,7 @@ use gatepass_http::probe::{self, Probe};
 pub use gatepass_http::tls::Trust;
 use gatepass_http::{CONNECT_TIMEOUT, causes, root_cause, tls};
 use oauth2::http;
+use reqwest::header::{ACCEPT, HeaderValue};
 use reqwest::{Client, ClientBuilder, Proxy, Response, redirect};
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::pki_types::pem::PemObject as _;
@@ -205,7 +206,12 @@ pub fn connector(
         // have another identity.
         tls.resumption = Resumption::disabled();
     }
-    Ok(Connector::new(url, route, tls, USER_AGENT)?)
+
+    let mut connector = Connector::new(url, route, tls, USER_AGENT)?;
+    connector
+        .headers
+        .insert(ACCEPT, HeaderValue::from_static("application/json"));
+    Ok(connector)
 }
 
 /// Builds a client that passes each request for a client certificate to `resolver`.

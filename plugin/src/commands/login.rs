@@ -135,7 +135,7 @@ pub fn select(
     let settings = Settings::for_user(&options, env, ConfigFile::read(&paths.config_file())?)?;
     let issuer = match settings.issuer {
         Some(issuer) => issuer.to_string(),
-        None => default_issuer(current, paths)?,
+        None => default_issuer(current, &settings.file, paths)?,
     };
 
     let names_profile = options.profile.is_some() || env.var("GATEPASS_PROFILE").is_some();
@@ -149,15 +149,24 @@ pub fn select(
     Ok(options)
 }
 
-/// The default issuer: the only trusted one, or else the one in kubectl's current context.
-fn default_issuer(current: Option<&Target>, paths: &Paths) -> Result<String, Error> {
+/// The current context's issuer if that is trusted, or else the only pinned one.
+fn default_issuer(
+    current: Option<&Target>,
+    file: &ConfigFile,
+    paths: &Paths,
+) -> Result<String, Error> {
     let issuers = TrustedIssuersFile::new(paths.state_dir()).all()?;
     let urls: Vec<_> = issuers.into_iter().map(|trusted| trusted.url).collect();
-    let current = current.and_then(|current| urls.iter().find(|url| current.has_issuer(url)));
 
-    match (urls.as_slice(), current) {
-        ([], _) => Err(SettingsError::NoIssuer.into()),
-        ([url], _) | (_, Some(url)) => Ok(url.clone()),
-        (_, None) => Err(UsageError::AmbiguousIssuer(urls).into()),
+    if let Some(issuer) = current.and_then(|current| current.settings.issuer.as_ref())
+        && (urls.contains(&issuer.to_string()) || file.issuer_settings(issuer).is_some())
+    {
+        return Ok(issuer.to_string());
+    }
+
+    match urls.as_slice() {
+        [] => Err(SettingsError::NoIssuer.into()),
+        [only] => Ok(only.clone()),
+        _ => Err(UsageError::AmbiguousIssuer(urls).into()),
     }
 }

@@ -116,14 +116,10 @@ async fn end_sessions(
                 scope, contexts, settings, &issuers, stored,
             ));
         }
-        Err(error)
-            if scope == Scope::All || selected_sessions.is_empty() && !error.is_unavailable() =>
-        {
-            failures.add(
-                format!("cannot list the sessions in the keyring: {error}"),
-                format!("{}; then log out again", error.hint()),
-            )
-        }
+        Err(error) if scope == Scope::All => failures.add(
+            format!("cannot list the sessions in the keyring: {error}"),
+            format!("{}; then log out again", error.hint()),
+        ),
         Ok(_) | Err(_) => {}
     }
 

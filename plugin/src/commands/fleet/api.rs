@@ -5,7 +5,7 @@ use gatepass_api::revocation::{API_VERSION, PLURAL};
 use gatepass_client::clients::exec_credential::ExecCredential;
 use gatepass_client::clients::issuer::RETRY_DELAYS;
 use gatepass_client::http::{self, Connector, HttpError, Request, Trust};
-use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, WARNING};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, WARNING};
 use reqwest::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -116,10 +116,7 @@ impl Api {
         path: &str,
         body: Option<&Value>,
     ) -> Result<Vec<u8>, ApiError> {
-        let mut request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(ACCEPT, "application/json");
+        let mut request = Request::builder().method(method).uri(path);
         if let Some(token) = &self.token {
             request = request.header(AUTHORIZATION, format!("Bearer {}", token.as_str()));
         }
