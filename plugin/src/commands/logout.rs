@@ -3,13 +3,14 @@
 
 pub(crate) mod issuers;
 mod remaining;
+mod selection;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gatepass_client::auth::attempts::Attempts;
 use gatepass_client::clients::oidc;
-use gatepass_client::config::settings::{Environment, Settings, TargetOptions};
+use gatepass_client::config::settings::Settings;
 use gatepass_client::config::trusted_issuers::{PinnedIdp, TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::{CommandError, Error};
 use gatepass_client::os::clock::Clock;
@@ -19,39 +20,13 @@ use gatepass_client::session::Session;
 use gatepass_client::store::lock::{LockKind, Locks};
 use gatepass_client::store::{SessionName, Store, StoreError};
 use gatepass_client::text::escape::Escaped;
+pub use selection::Scope;
+use selection::{choose_sessions, fallback_session, recorded_sessions};
 
 use crate::commands::context::Contexts;
-use crate::commands::error::UsageError;
 
 /// How long to wait for a login or renewal in progress.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Which sessions the user asked to end.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Scope {
-    All,
-    /// The user named an issuer, a profile or a context.
-    Named,
-    Unspecified,
-}
-
-impl Scope {
-    pub fn new(all: bool, target: &TargetOptions, env: &Environment) -> Self {
-        let selectors = [
-            target.issuer.as_deref(),
-            target.profile.as_deref(),
-            env.var("GATEPASS_ISSUER"),
-            env.var("GATEPASS_PROFILE"),
-        ];
-        if all {
-            Self::All
-        } else if selectors.iter().any(Option::is_some) {
-            Self::Named
-        } else {
-            Self::Unspecified
-        }
-    }
-}
 
 /// The steps of a logout that failed. All other steps succeeded.
 #[derive(Debug, Default, thiserror::Error)]
@@ -108,19 +83,23 @@ async fn end_sessions(
 
     let mut failures = LogoutError::default();
     let mut selected_sessions = choose_sessions(scope, settings, &issuers)?;
-    // The trusted issuers file lacks an issuer that was replaced, and a login on a full disk.
-    match store.sessions() {
-        Ok(stored) if scope == Scope::All => selected_sessions.extend(stored),
-        Ok(stored) if stored.iter().all(|name| !selected_sessions.contains(name)) => {
-            selected_sessions.extend(fallback_session(
-                scope, contexts, settings, &issuers, stored,
-            ));
+
+    // The trusted issuers file lacks an issuer that was replaced, and a login on a full disk. If
+    // the keyring cannot be listed, any session in that file may still be stored.
+    let stored = store.sessions().unwrap_or_else(|error| {
+        if scope == Scope::All {
+            failures.add(
+                format!("cannot list the sessions in the keyring: {error}"),
+                format!("{}; then log out again", error.hint()),
+            );
         }
-        Err(error) if scope == Scope::All => failures.add(
-            format!("cannot list the sessions in the keyring: {error}"),
-            format!("{}; then log out again", error.hint()),
-        ),
-        Ok(_) | Err(_) => {}
+        recorded_sessions(&issuers).collect()
+    });
+    if scope == Scope::All {
+        selected_sessions.extend(stored);
+    } else if stored.iter().all(|name| !selected_sessions.contains(name)) {
+        let fallback = fallback_session(scope, contexts, settings, &issuers, stored);
+        selected_sessions.extend(fallback);
     }
 
     if selected_sessions.is_empty() && failures.messages.is_empty() {
@@ -416,75 +395,6 @@ fn has_recorded_login(name: &SessionName, matching_issuers: &[&TrustedIssuer]) -
         let fingerprint = trusted.shown.get(&name.profile);
         fingerprint.is_some_and(|fingerprint| !fingerprint.is_empty())
     })
-}
-
-fn session_name(trusted: &TrustedIssuer, profile: &str) -> SessionName {
-    SessionName {
-        idp: trusted.identity_provider.issuer.clone(),
-        client_id: trusted.identity_provider.client_id.clone(),
-        profile: profile.into(),
-    }
-}
-
-/// The `stored` session to end if [`choose_sessions`] found none: that of the current context, or
-/// else the profile's only one.
-fn fallback_session(
-    scope: Scope,
-    contexts: &Contexts,
-    settings: &Settings,
-    issuers: &[TrustedIssuer],
-    mut stored: Vec<SessionName>,
-) -> Option<SessionName> {
-    let current = contexts.selected().and_then(|target| {
-        let trusted = issuers
-            .iter()
-            .find(|trusted| target.has_issuer(&trusted.url))?;
-        Some(session_name(trusted, &target.settings.profile))
-    });
-    if scope == Scope::Unspecified && current.as_ref().is_some_and(|name| stored.contains(name)) {
-        return current;
-    }
-
-    stored.retain(|name| name.profile == settings.profile);
-    if settings.issuer.is_some() || stored.len() > 1 {
-        return None;
-    }
-    stored.pop()
-}
-
-fn choose_sessions(
-    scope: Scope,
-    settings: &Settings,
-    issuers: &[TrustedIssuer],
-) -> Result<BTreeSet<SessionName>, Error> {
-    if scope == Scope::All {
-        let all = issuers.iter().flat_map(|trusted| {
-            let profiles = trusted.profiles();
-            profiles.map(move |profile| session_name(trusted, profile))
-        });
-        return Ok(all.collect());
-    }
-
-    let profile = settings.profile.as_str();
-    if let Some(url) = &settings.issuer {
-        return match issuers.iter().find(|trusted| trusted.url == url.as_str()) {
-            Some(trusted) => Ok([session_name(trusted, profile)].into()),
-            None => Err(UsageError::NotLoggedOut(url.clone()).into()),
-        };
-    }
-
-    let used_issuers = issuers
-        .iter()
-        .filter(|trusted| trusted.shown.contains_key(profile));
-    let sessions: BTreeSet<_> = used_issuers
-        .clone()
-        .map(|trusted| session_name(trusted, profile))
-        .collect();
-    if sessions.len() > 1 {
-        let urls = used_issuers.map(|trusted| trusted.url.clone()).collect();
-        return Err(UsageError::AmbiguousSession(urls).into());
-    }
-    Ok(sessions)
 }
 
 #[cfg(test)]

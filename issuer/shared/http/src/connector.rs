@@ -1,5 +1,5 @@
 //! An HTTPS client for one server, which keeps apart the name that it verifies, the address that it
-//! dials and the proxy. kubectl does that too, but reqwest takes both name and address from the URL.
+//! dials and the proxy. reqwest cannot, because it takes both name and address from the URL.
 
 use std::time::Duration;
 use std::{env, fmt};

@@ -190,8 +190,8 @@ impl Probe {
         }
     }
 
-    /// Sends a request. Returns `None` if the connection was closed without a response, which is how
-    /// some proxies refuse a request.
+    /// Sends a request. Returns `None` if the connection was closed without a response, which is
+    /// how some proxies refuse a request.
     async fn send(&self, request: RequestBuilder) -> Result<Option<Response<Vec<u8>>>, Error> {
         match self.anonymous.send(request, &[]).await {
             Ok(response) => Ok(Some(response)),

@@ -1,0 +1,110 @@
+//! Chooses the sessions to end.
+
+use std::collections::BTreeSet;
+
+use gatepass_client::config::settings::{Environment, Settings, TargetOptions};
+use gatepass_client::config::trusted_issuers::TrustedIssuer;
+use gatepass_client::error::Error;
+use gatepass_client::store::SessionName;
+
+use crate::commands::context::Contexts;
+use crate::commands::error::UsageError;
+
+/// Which sessions the user asked to end.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    All,
+    /// The user named an issuer, a profile or a context.
+    Named,
+    Unspecified,
+}
+
+impl Scope {
+    pub fn new(all: bool, target: &TargetOptions, env: &Environment) -> Self {
+        let selectors = [
+            target.issuer.as_deref(),
+            target.profile.as_deref(),
+            env.var("GATEPASS_ISSUER"),
+            env.var("GATEPASS_PROFILE"),
+        ];
+        if all {
+            Self::All
+        } else if selectors.iter().any(Option::is_some) {
+            Self::Named
+        } else {
+            Self::Unspecified
+        }
+    }
+}
+
+fn session_name(trusted: &TrustedIssuer, profile: &str) -> SessionName {
+    SessionName {
+        idp: trusted.identity_provider.issuer.clone(),
+        client_id: trusted.identity_provider.client_id.clone(),
+        profile: profile.into(),
+    }
+}
+
+pub(super) fn recorded_sessions(issuers: &[TrustedIssuer]) -> impl Iterator<Item = SessionName> {
+    issuers.iter().flat_map(|trusted| {
+        let profiles = trusted.profiles();
+        profiles.map(move |profile| session_name(trusted, profile))
+    })
+}
+
+/// The `stored` session to end if [`choose_sessions`] found none: that of the current context, or
+/// else the profile's only one.
+pub(super) fn fallback_session(
+    scope: Scope,
+    contexts: &Contexts,
+    settings: &Settings,
+    issuers: &[TrustedIssuer],
+    mut stored: Vec<SessionName>,
+) -> Option<SessionName> {
+    let current = contexts.selected().and_then(|target| {
+        let trusted = issuers
+            .iter()
+            .find(|trusted| target.has_issuer(&trusted.url))?;
+        Some(session_name(trusted, &target.settings.profile))
+    });
+    if scope == Scope::Unspecified && current.as_ref().is_some_and(|name| stored.contains(name)) {
+        return current;
+    }
+
+    stored.retain(|name| name.profile == settings.profile);
+    if settings.issuer.is_some() || stored.len() > 1 {
+        return None;
+    }
+    stored.pop()
+}
+
+pub(super) fn choose_sessions(
+    scope: Scope,
+    settings: &Settings,
+    issuers: &[TrustedIssuer],
+) -> Result<BTreeSet<SessionName>, Error> {
+    if scope == Scope::All {
+        return Ok(recorded_sessions(issuers).collect());
+    }
+
+    let profile = settings.profile.as_str();
+    if let Some(url) = &settings.issuer {
+        return match issuers.iter().find(|trusted| trusted.url == url.as_str()) {
+            Some(trusted) => Ok([session_name(trusted, profile)].into()),
+            None => Err(UsageError::NotLoggedOut(url.clone()).into()),
+        };
+    }
+
+    let used_issuers = issuers
+        .iter()
+        .filter(|trusted| trusted.shown.contains_key(profile));
+    let sessions: BTreeSet<_> = used_issuers
+        .clone()
+        .map(|trusted| session_name(trusted, profile))
+        .collect();
+    if sessions.len() > 1 {
+        let urls = used_issuers.map(|trusted| trusted.url.clone()).collect();
+        return Err(UsageError::AmbiguousSession(urls).into());
+    }
+    Ok(sessions)
+}
