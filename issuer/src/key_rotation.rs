@@ -36,7 +36,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a step may be delayed before that is logged, and the interval between such warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The chart sets these variables. Unlike flags and configuration keys, they also reach
-/// `kubectl exec`, and issuers before 4af98a7a ignore them.
+/// `kubectl exec`, and 0.1.0 issuers without key rotation ignore them.
 const VARIABLES: [&str; 3] = [
     "GATEPASS_KEYS_SECRET",
     "GATEPASS_POD_SELECTOR",

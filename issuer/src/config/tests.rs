@@ -229,7 +229,7 @@ fn suggests_quotes_only_where_they_help() {
 }
 
 #[test]
-fn explains_invalid_values() {
+fn explains_invalid_top_level_and_listener_values() {
     let fixture = Fixture::new();
     for (old, new, expected) in [
         (
@@ -257,6 +257,15 @@ fn explains_invalid_values() {
             "minVersion: \"1.1\"",
             "listen.tls.minVersion: unknown variant `1.1`, expected `1.2` or `1.3`",
         ),
+    ] {
+        assert_eq!(fixture.problem(old, new), expected);
+    }
+}
+
+#[test]
+fn explains_invalid_lifetimes() {
+    let fixture = Fixture::new();
+    for (old, new, expected) in [
         (
             "ttl: 10m",
             "ttl: 2h",
@@ -288,6 +297,15 @@ fn explains_invalid_values() {
             "maxTokenAge: 25h",
             r#"authentication.jwt[0].maxTokenAge: invalid value: string "25h", expected a duration such as 90s, 10m or 1h30m, from 1m to 24h"#,
         ),
+    ] {
+        assert_eq!(fixture.problem(old, new), expected);
+    }
+}
+
+#[test]
+fn explains_unusable_key_files() {
+    let fixture = Fixture::new();
+    for (old, new, expected) in [
         (
             "key: ca.key",
             "key: serving-ca.key",
@@ -326,12 +344,30 @@ fn explains_invalid_values() {
             "marker.keys: must list one or more files, each with one line of base64 that encodes \
              at least 32 bytes: `openssl rand -base64 32` generates one",
         ),
+    ] {
+        assert_eq!(fixture.problem(old, new), expected);
+    }
+}
+
+#[test]
+fn explains_invalid_audit_section() {
+    let fixture = Fixture::new();
+    for (old, new, expected) in [
         (
             "file: \"-\"",
             "path: \"-\"",
             "audit.path: unknown field `path`, expected one of `file`, `expected`, `allowed`",
         ),
         ("  file: \"-\"", "", "missing field `audit`"),
+    ] {
+        assert_eq!(fixture.problem(old, new), expected);
+    }
+}
+
+#[test]
+fn explains_invalid_provider_values() {
+    let fixture = Fixture::new();
+    for (old, new, expected) in [
         (
             "binding: required",
             "scopes: [email]",

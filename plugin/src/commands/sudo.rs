@@ -181,8 +181,8 @@ fn announce_request(gateway: &Gateway<'_>, request: &SudoRequest) {
         count => format!("{count} approvals"),
     };
 
-    // The flag has its own line, because scripts read the ID from the end of the command, and
-    // plugins before cfa0cf69 reject the flag.
+    // The flag has its own line, because scripts read the ID from the end of the command, and some
+    // 0.1.0 plugins reject the flag.
     gateway.context.say(&format!(
         "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send the \
          approvers this command:\

@@ -70,6 +70,8 @@ fn online_check_reports_failures_with_fixes() {
         .issuer
         .edit(|config| config["cluster"]["apiServer"] = api_server);
     let dir = world.issuer.dir();
+
+    // A working installation lacks only a break-glass kit.
     let (ok, output) = check(dir, |_| {});
     assert!(ok && output.matches("WARNING").count() == 1, "{output}");
     assert_line(&output, "WARNING  break-glass", &["no kit"]);
@@ -87,6 +89,7 @@ fn online_check_reports_failures_with_fixes() {
     let output = check_as_gateway(dir, world.cluster.issuer_kubeconfig());
     assert_line(&output, "ok       gateway", &[]);
 
+    // The provider rejects a scope, and the configuration names the wrong serving CA.
     world.idp.set(&json!({"scopes": "openid profile"}));
     let (ok, output) = check(dir, |config| {
         config["listen"]["tls"]["authority"] = "webhook-ca.crt".into()
@@ -103,6 +106,7 @@ fn online_check_reports_failures_with_fixes() {
         &["invalid_scope", "authentication.jwt[0].clients[0].scopes"],
     );
 
+    // The provider requires a fixed redirect port. Following the advice fixes the failure.
     world
         .idp
         .set(&json!({"scopes": null, "redirectPort": 8000}));

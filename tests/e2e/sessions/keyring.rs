@@ -207,6 +207,7 @@ fn falls_back_to_memory_without_secret_service() {
     ] {
         let alice = machine_with_keyring(&world, name, keyring);
         set_config(&alice, "kernelKeyring", json!(use_kernel_keyring));
+
         let login = alice.gatepass(&["login", &world.issuer.url]).expect_ok();
         let notice = format!("stored in {store_name} and is lost on restart");
         assert_once(&login.stderr, &notice);
@@ -215,11 +216,14 @@ fn falls_back_to_memory_without_secret_service() {
             "{}",
             login.stderr
         );
+
+        // The stored session renews silently.
         alice.forget_credential();
         assert_eq!(
             (whoami(&alice).stderr.as_str(), alice.opened_urls().len()),
             ("", 1)
         );
+
         let doctor = alice.gatepass(&["doctor"]).stdout;
         assert!(
             doctor.contains(&format!("stored in {store_name} and are lost on restart")),
@@ -230,6 +234,7 @@ fn falls_back_to_memory_without_secret_service() {
             status.contains(&format!("stored in {store_name}")),
             "{status}"
         );
+
         for phrase in ["logged out of", "there was no session at"] {
             assert_once(&alice.gatepass(&["logout"]).expect_ok().stderr, phrase);
         }
@@ -345,6 +350,7 @@ fn session_resumes_after_keyring_is_unlocked() {
     let world = World::new(&DIRS, "locked");
     let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
     whoami(&alice);
+
     alice.lock_keyring();
     assert_eq!(
         whoami(&alice).stderr,
@@ -352,6 +358,7 @@ fn session_resumes_after_keyring_is_unlocked() {
         "a valid cached credential does not need the keyring"
     );
 
+    // A renewal needs the keyring, and each command says that it is locked.
     alice.forget_credential();
     let non_interactive = expect_no_credential(&alice);
     assert_once(&non_interactive.stderr, "the keyring is locked");
@@ -374,6 +381,7 @@ fn session_resumes_after_keyring_is_unlocked() {
         .gatepass(&["logout"])
         .expect_refused(&["the keyring is locked"]);
 
+    // In a terminal, Alice can still log in.
     let login = whoami(&alice);
     assert_once(
         &login.stderr,
@@ -449,7 +457,7 @@ fn session_survives_restart_of_keyring_without_password() {
 
 #[test]
 #[ignore = "extended: needs git history"]
-fn opens_session_that_f24d16de_stored() {
+fn opens_session_stored_as_plain_json() {
     let world = World::new(&DIRS, "upgrade");
     for (name, keyring) in [
         ("password", Keyring::Unlocked),

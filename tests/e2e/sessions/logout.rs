@@ -66,7 +66,9 @@ fn assert_logout_incomplete(run: CommandOutput, token: &str, expected: &[&str]) 
 #[test]
 fn logout_leaves_no_usable_secrets() {
     let (world, alice, token) = logged_in("everything");
+
     let logout = alice.gatepass(&["logout"]).expect_ok();
+
     assert!(
         logout.stderr.contains(&world.idp.issuer)
             && logout.stderr.contains("its refresh token was revoked"),

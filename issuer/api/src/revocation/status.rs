@@ -106,8 +106,8 @@ impl Status {
         targets.unwrap_or_default()
     }
 
-    /// Whether an issuer wrote accounts that the API server dropped, because the cluster has a CRD
-    /// from before 7cac4e23.
+    /// Whether an issuer wrote accounts that the API server dropped, because the cluster has a
+    /// 0.1.0 CRD without `status.accounts`.
     pub fn are_accounts_pruned(&self) -> bool {
         let condition = self.condition(ACCOUNTS_REVOKED);
         self.accounts.is_empty() && condition.is_some_and(|condition| condition.status == "True")

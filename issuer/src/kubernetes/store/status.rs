@@ -394,7 +394,7 @@ impl Draft<'_> {
     }
 
     fn into_patch(mut self) -> Value {
-        // Plugins before 7cac4e23 show only the first condition.
+        // Some 0.1.0 plugins show only the first condition.
         let conditions = &mut self.status.conditions;
         conditions.sort_by_key(|condition| condition.kind != ACCEPTED);
         // A null removes the field.

@@ -72,7 +72,7 @@ pub fn state(store: &Store, entry: &Entry<'_>) -> Option<Record> {
     Some(record)
 }
 
-/// A working process of release 9b9d6cfb or earlier, which renews without regard to the roster.
+/// A working process of a 0.1.0 plugin that uses `renewals.json` and ignores the roster.
 fn legacy_state(store: &Store, entry: &Entry<'_>) -> Option<Record> {
     let dir = store.metadata_dir();
     let file = StateFile::<BTreeMap<String, Record>>::new(dir.join("renewals.json"));

@@ -165,7 +165,7 @@ fn encode(secret: &[u8]) -> Secret {
 fn decode(stored: Secret) -> Option<Secret> {
     match stored.strip_prefix(BASE64_PREFIX) {
         Some(encoded) => BASE64.decode(encoded).ok().map(Zeroizing::new),
-        // Up to f24d16de, sessions were never encoded. They are one line of JSON, so a line break
+        // Some 0.1.0 plugins never encoded sessions. A session is one line of JSON, so a line break
         // is a `\n` that gnome-keyring unescaped.
         None if stored.starts_with(b"{") => {
             let lines: Vec<_> = stored.split(|byte| *byte == b'\n').collect();
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_encoded_entry_of_9b9d6cfb() {
+    fn reads_stored_base64_entry() {
         let stored =
             b"base64:eyJ2ZXJzaW9uIjoxLCJzdWJqZWN0IjoiWm/DqyA/Pz8+Pj4iLCJpZHBDYSI6ImxpbmVcbmxpbmVcbiJ9";
         let session = r#"{"version":1,"subject":"Zoë ???>>>","idpCa":"line\nline\n"}"#.as_bytes();

@@ -300,7 +300,7 @@ fn generated_user(context: &Value) -> Option<&str> {
         .filter(|name| name.starts_with(USER))
 }
 
-/// Whether this is the unmodified legacy user entry that plugins before f0096f45 shared among all
+/// Whether this is the unmodified legacy user entry that some 0.1.0 plugins shared among all
 /// clusters. An entry with additions, such as `as`, is excluded, because replacing it would lose
 /// them.
 pub(super) fn is_legacy_user(user: &Value) -> bool {

@@ -263,7 +263,7 @@ pub(super) fn allowed_issuers(
     };
 
     for issuer in issuers {
-        // Release 2d50dcc stored one decision for all profiles. Such a denial always applies. An
+        // Some 0.1.0 plugins stored one decision for all profiles. Such a denial always applies. An
         // approval applies only if this is the user's only profile, because it may have been meant
         // for another.
         let legacy_decision = issuer

@@ -446,7 +446,7 @@ fn reported_account_cannot_lock_out_a_known_user() {
     }
 }
 
-/// This is the annotation as 9b9d6cfb stored it. That release accepted any subject ID.
+/// This is the annotation as some 0.1.0 builds stored it. They accepted any subject ID.
 #[test]
 fn blocks_stored_reported_accounts() {
     let accounts = r#"["wgpt3ylysjjcwdof44ls52t7nq,https://idp.test,cn=bob,dc=a","00u1,https://idp.test,00u1"]"#;
