@@ -40,7 +40,7 @@ jobs:
           target/*
           !target/e2e
           !target/test-logs
-        key: ${{ matrix.step }}-1.95-${{ hashFiles('Cargo.lock', 'tests/setup', 'tests/install/*', 'tests/components/*/go.sum', 'tests/components/*/package-lock.json', 'tests/components/*/requirements.txt') }}
+        key: ${{ matrix.step }}-1.95-${{ hashFiles('Cargo.lock', 'tests/setup', 'tests/releases.txt', 'tests/install/*', 'tests/components/*/go.sum', 'tests/components/*/package-lock.json', 'tests/components/*/requirements.txt') }}
         restore-keys: ${{ matrix.step }}-1.95-
     - if: matrix.step == 'lint'
       run: rustup component add clippy rustfmt && apt-get update && apt-get install -y --no-install-recommends python3-pip
