@@ -322,7 +322,11 @@ mod tests {
     fn exposes_series_before_first_event() {
         let text = Metrics::default().render(&RevocationCache::new(Mode::Strict), NOW);
         for line in [
-            r#"gatepass_build_info{version="0.1.0"} 1"#,
+            concat!(
+                r#"gatepass_build_info{version=""#,
+                env!("CARGO_PKG_VERSION"),
+                r#""} 1"#
+            ),
             r#"gatepass_certificates_total{outcome="issued"} 0"#,
             r#"gatepass_missing_claims_total{claim="groups"} 0"#,
             r#"gatepass_authorize_total{decision="deny"} 0"#,
