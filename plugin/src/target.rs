@@ -7,7 +7,7 @@ use std::ffi::OsString;
 
 use gatepass_api::kubeconfig::GATEWAY_VARIABLE;
 use gatepass_client::clients::exec_credential::{ExecCluster, ExecInfo, ServerKind};
-use gatepass_client::config::ca_bundle::same_cas;
+use gatepass_client::config::ca_bundle::{same_cas, share_a_ca};
 use gatepass_client::config::settings::{
     ConfigFile, Environment, IssuerUrl, Settings, SettingsError, TargetOptions,
     certificates_without,
@@ -128,7 +128,11 @@ impl Resolver<'_> {
         let [server_ca, issuer_ca] = [cluster.ca(), issuer_ca]
             .map(|ca| certificates_without(&ca?, settings.proxy_ca.as_deref()));
         if !same_cas(server_ca.as_deref(), issuer_ca.as_deref()) {
-            return (ServerKind::Api, None);
+            // A tunnel's entry may list further CAs, or the root of a publicly trusted issuer.
+            let may_trust_issuer =
+                issuer_ca.is_none_or(|ca| share_a_ca(&ca, &server_ca.unwrap_or_default()));
+            let is_tunnel = is_named_tunnel && declares_gateway && may_trust_issuer;
+            return (ServerKind::Api, is_tunnel.then_some(route));
         }
 
         if is_named_tunnel {

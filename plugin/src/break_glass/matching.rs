@@ -2,7 +2,8 @@
 
 use gatepass_break_glass::kit::Server;
 use gatepass_client::clients::exec_credential::ExecCluster;
-use gatepass_client::config::settings::{Settings, certificates_without, normalize_certificates};
+use gatepass_client::config::ca_bundle::share_a_ca;
+use gatepass_client::config::settings::Settings;
 use gatepass_client::text::server::same_url;
 
 /// If the kit names no issuer, its server is compared, because a gateway has its issuer's URL.
@@ -28,10 +29,4 @@ pub fn has_server(kit: &Server, settings: &Settings, cluster: &ExecCluster) -> b
     // same even if its issuer has moved since the kit was created.
     let may_be_same = has_url || kit.issuer.is_none() || settings.issuer.is_none();
     may_be_same && share_a_ca(&kit.ca, &ca)
-}
-
-/// One common certificate is enough, because the old and the new CA overlap during a rotation.
-pub(super) fn share_a_ca(bundle: &str, other: &str) -> bool {
-    let other = normalize_certificates(other);
-    certificates_without(bundle, other.as_deref()) != normalize_certificates(bundle)
 }

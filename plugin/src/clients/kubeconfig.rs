@@ -262,7 +262,7 @@ impl Context {
 
         match exec.plugin_args() {
             Some(_) => receives_issuer || exec.mentions_plugin(),
-            None => receives_issuer && !exec.mentions("profile"),
+            None => receives_issuer && !exec.has_profile_argument(),
         }
     }
 

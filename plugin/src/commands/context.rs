@@ -29,8 +29,14 @@ impl Contexts {
             config => config?,
         };
 
-        if named.is_some() {
-            resolve(config.context(named)?, resolver)?;
+        if let Some(name) = named {
+            let context = config.context(named)?;
+            resolve(context, resolver)?;
+
+            // A script may select any profile, so the command could act on another account.
+            if context.user.exec.plugin_args().is_none() {
+                return Err(UsageError::NotGatepass(name.into()).into());
+            }
         }
         Ok(Self::new(config, named, resolver))
     }

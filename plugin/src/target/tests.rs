@@ -70,6 +70,16 @@ fn tunnel_has_the_name_and_cas_of_its_issuer() {
 }
 
 #[test]
+fn tunnel_with_a_further_ca_is_a_route_but_gets_no_token() {
+    let cas = ["new", "company"];
+
+    assert_eq!(
+        classify("https://lb.test", Some("gate.test"), &cas, &["--gateway"]),
+        (ServerKind::Api, true)
+    );
+}
+
+#[test]
 fn api_server_on_the_issuers_host_is_no_tunnel() {
     for name in [None, Some("gate.test")] {
         assert_eq!(

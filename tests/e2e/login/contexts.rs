@@ -134,6 +134,20 @@ fn logout_falls_back_to_the_issuers_url() {
 }
 
 #[test]
+fn logout_does_not_guess_the_profile_of_a_script() {
+    let world = World::behind_gateway(&DIRS, "script");
+    let alice = world.machine_via_gateway("alice");
+    let mut config = alice.read_kubeconfig();
+    config["users"][0]["user"]["exec"]["command"] = "work-account.sh".into();
+    config["users"][0]["user"]["exec"]["args"] = json!([]);
+    alice.write_kubeconfig(&config);
+
+    alice
+        .gatepass(&["logout", "--context=here"])
+        .expect_refused(&["in a script"]);
+}
+
+#[test]
 fn logout_names_the_session_that_remains() {
     let world = World::behind_gateway(&DIRS, "remaining");
     let alice = world.machine_via_gateway("alice");

@@ -1,10 +1,16 @@
 //! Compares CA bundles as sets, because an issuer reorders its bundle while it replaces a CA.
 
-use crate::config::settings::normalize_certificates;
+use crate::config::settings::{certificates_without, normalize_certificates};
 
 /// Whether two PEM bundles have the same certificates. `None` stands for the system's CAs.
 pub fn same_cas(one: Option<&str>, other: Option<&str>) -> bool {
     one.map(sorted) == other.map(sorted)
+}
+
+/// One common certificate is enough, because the old and the new CA overlap during a rotation.
+pub fn share_a_ca(bundle: &str, other: &str) -> bool {
+    let other = normalize_certificates(other);
+    certificates_without(bundle, other.as_deref()) != normalize_certificates(bundle)
 }
 
 /// A bundle's distinct certificates in a fixed order. Returns an invalid bundle unchanged.

@@ -2,6 +2,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use gatepass_client::config::ca_bundle::share_a_ca;
 use gatepass_client::error::CommandError as _;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::store::{Store, StoreError};
@@ -10,7 +11,6 @@ use time::macros::datetime;
 
 use super::*;
 use crate::break_glass::health;
-use crate::break_glass::matching::share_a_ca;
 
 pub(crate) const NOW: OffsetDateTime = datetime!(2026-11-22 12:00:00 UTC);
 const CA: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";

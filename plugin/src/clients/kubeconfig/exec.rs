@@ -53,12 +53,19 @@ impl Exec {
             || self.plugin_variables().any(|(name, _)| name == variable)
     }
 
+    /// Whether any argument selects a profile, even within a shell's command line.
+    pub fn has_profile_argument(&self) -> bool {
+        self.args
+            .iter()
+            .any(|arg| arg.contains("--profile") || arg.contains("GATEPASS_PROFILE"))
+    }
+
     pub fn mentions_plugin(&self) -> bool {
         self.mentions(GET_CREDENTIAL) && (self.mentions("gatepass") || self.mentions("--issuer"))
     }
 
     /// Whether the command, an argument or a variable contains this lowercase text.
-    pub fn mentions(&self, text: &str) -> bool {
+    fn mentions(&self, text: &str) -> bool {
         let variables = self
             .env
             .iter()

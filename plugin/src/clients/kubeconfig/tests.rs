@@ -91,7 +91,12 @@ fn recognizes_any_spelling_of_the_plugin() {
 fn script_counts_unless_it_may_select_another_account() {
     let cluster =
         json!({"extensions": [{"name": EXTENSION, "extension": {"issuer": "https://a"}}]});
-    for (line, expected) in [("login.sh", true), ("login.sh --profile=work", false)] {
+    for (line, expected) in [
+        ("login.sh", true),
+        ("powershell -NoProfile login.ps1", true),
+        ("/home/u/.nix-profile/bin/login", true),
+        ("login.sh --profile=work", false),
+    ] {
         let mut exec = exec(line);
         exec["provideClusterInfo"] = true.into();
 

@@ -18,7 +18,10 @@ pub fn approval_context(
         return Ok(command.cluster.clone());
     };
 
-    let contexts = Contexts::read(command.cluster.context.as_deref(), env, paths)?;
+    let contexts = Contexts {
+        named: command.cluster.context.clone(),
+        ..Contexts::read(None, env, paths)?
+    };
     let name = select(&contexts, issuer)?;
     Ok(ContextArgs {
         context: Some(name.into()),
