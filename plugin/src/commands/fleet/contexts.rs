@@ -232,7 +232,8 @@ pub fn all(config: &Config, resolver: Resolver<'_>) -> Vec<Context> {
     config
         .contexts
         .iter()
-        .filter(|context| context.uses_plugin() && context.user.exec.plugin_args().is_some())
+        .filter(|context| context.user.exec.mentions_plugin())
+        .filter(|context| context.user.exec.plugin_args().is_some())
         .map(|context| Context {
             name: context.name.clone(),
             access: Access::read(context, &ConnectionArgs::default(), resolver),
