@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 
 use super::helm::{install, prepare, set_up_user};
 use super::manual::block_with;
+use super::release::extract_chart;
 use crate::assertions::assert_contains;
 
 static DIRS: TestDirs = TestDirs::new("rotation");
@@ -303,10 +304,11 @@ fn dropped_keys_never_return() {
         &release.idp.ca_file,
     );
     let values = "--wait --set preStopSeconds=1";
+    // The old chart's CRDs would affect the other tests on the shared node.
+    release.shell("kubectl apply --server-side --force-conflicts -f deploy/chart/crds");
     release.shell(&format!(
-        "git archive f24d16de deploy/chart | tar -xC '{0}'
-         helm install gatepass '{0}/deploy/chart' --namespace dropped {1} {values},image=gatepass-issuer:f24d16de",
-        dir.display(),
+        "helm install gatepass '{}' --namespace dropped --skip-crds {} {values},image=gatepass-issuer:f24d16de",
+        extract_chart("f24d16de", &dir).display(),
         release.values()
     ));
     let run = |commands: &str| {

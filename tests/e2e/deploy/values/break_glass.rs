@@ -81,7 +81,7 @@ fn documented_fleet_values_keep_cluster_kit() {
         .replace("FLEET-KIT-FILE-CONTENTS", &indented(&fleet_kit()))
         .replace("KIT-FILE-CONTENTS", &indented(&cluster_kit()));
 
-    let objects = json!(render_with_file("--values", &values).0).to_string();
+    let objects = json!(render_with_file("--values", &format!("{values}\n")).0).to_string();
 
     let kit_count = objects.matches("BEGIN GATEPASS KIT").count();
     assert_eq!(kit_count, 2, "{objects}");
