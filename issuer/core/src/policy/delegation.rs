@@ -118,6 +118,7 @@ fn is_readable_path(delegation: &Delegation, group: &str, segments: &[&str]) -> 
         ["namespaces", name, subresource @ ("status" | "finalize")] => {
             (*name, "namespaces", *subresource)
         }
+        ["namespaces", _, "status" | "finalize", ..] => return false,
         ["namespaces", namespace, resource] | ["namespaces", namespace, resource, _] => {
             (*namespace, *resource, "")
         }

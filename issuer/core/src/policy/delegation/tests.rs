@@ -29,6 +29,7 @@ fn allows_only_permitted_reads() {
         ("GET", "/api/v1/namespaces/shop", true, true),
         ("GET", "/api/v1/namespaces/shop/status", true, true),
         ("GET", "/api/v1/namespaces/shop/finalize", false, false),
+        ("GET", "/api/v1/namespaces/shop/finalize/x", false, false),
         ("GET", "/api/v1/namespaces/other/pods", true, false),
         ("GET", "/api/v1/pods", true, false),
         ("GET", "/api/v1/nodes/one", true, false),
