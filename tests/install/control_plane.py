@@ -13,7 +13,7 @@ from .sources import TARGET, SetupError, from_archive, from_conda, link, output_
 
 DIRECTORY = TARGET / "kubernetes"
 DEFAULT = DIRECTORY / "default"
-FROM_SOURCE = DIRECTORY / "1.36"
+FROM_SOURCE = DIRECTORY / "1.37"
 PREBUILT_VERSION = "1.34"
 OLDEST_VERSION = "1.30"
 

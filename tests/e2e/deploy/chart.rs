@@ -61,7 +61,7 @@ fn cluster_role(cluster: &Cluster, name: &str) -> Value {
     serde_json::from_str(&cluster.admin_ok(&["get", "clusterrole", name, "-ojson"])).expect("JSON")
 }
 
-/// A dedicated Kubernetes 1.36 API server and an identity provider, for testing a gateway.
+/// A dedicated Kubernetes 1.37 API server and an identity provider, for testing a gateway.
 struct Fixture {
     idp: Idp,
     cluster: Cluster,
@@ -74,8 +74,8 @@ impl Fixture {
         let cluster = Cluster::start_with(&dir.join("cluster"), flags);
         let version = cluster.admin_ok(&["get", "--raw=/version"]);
         assert!(
-            version.contains("\"v1.36."),
-            "needs Kubernetes 1.36: {version}"
+            version.contains("\"v1.37."),
+            "needs Kubernetes 1.37: {version}"
         );
         cluster.allow_list_pods("dev");
         let idp = Idp::start(&dir.join("idp"));
@@ -139,7 +139,7 @@ fn wait_for_check_line(setup: &IssuerSetup, fragments: &[&str]) {
 }
 
 #[test]
-#[ignore = "extended: needs Helm and Kubernetes 1.36"]
+#[ignore = "extended: needs Helm and Kubernetes 1.37"]
 fn gateway_works_while_the_api_server_emulates_1_35() {
     let fixture = Fixture::new("emulated", &["--emulated-version=1.35"]);
     for setup in [fixture.install(""), fixture.init()] {
@@ -149,8 +149,8 @@ fn gateway_works_while_the_api_server_emulates_1_35() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm and Kubernetes 1.36"]
-fn gateway_is_constrained_on_1_36() {
+#[ignore = "extended: needs Helm and Kubernetes 1.37"]
+fn gateway_is_constrained_from_1_36() {
     let fixture = Fixture::new("constrained", &[]);
     for (setup, role) in [
         (fixture.install(""), "chart:gatepass"),
@@ -166,7 +166,7 @@ fn gateway_is_constrained_on_1_36() {
 }
 
 #[test]
-#[ignore = "extended: needs Helm and Kubernetes 1.36"]
+#[ignore = "extended: needs Helm and Kubernetes 1.37"]
 fn check_suggests_override_if_feature_gate_is_off() {
     let fixture = Fixture::new(
         "gate-off",

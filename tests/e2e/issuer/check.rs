@@ -176,7 +176,7 @@ fn warns_if_break_glass_has_no_permissions() {
 }
 
 #[test]
-#[ignore = "extended: needs Kubernetes 1.36"]
+#[ignore = "extended: needs Kubernetes 1.37"]
 fn warns_of_unconstrained_impersonation() {
     let world = World::with_setup(&DIRS, "unconstrained", |issuer| {
         issuer.advertise_cluster(DIRS.shared_cluster())

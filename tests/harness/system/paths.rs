@@ -62,7 +62,7 @@ pub fn control_plane(program: &str) -> PathBuf {
 
 /// The path of a node binary, or of a client that is installed with the node, such as Helm.
 pub fn node_program(program: &str) -> PathBuf {
-    extended_dependency("kubernetes/1.36").join(program)
+    extended_dependency("kubernetes/1.37").join(program)
 }
 
 /// The programs of Helm 3 and Helm 4.
