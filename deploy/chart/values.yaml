@@ -20,8 +20,9 @@ idp:
   groupsPrefix: ""
   # The ID token claim to use as the UID, which `revoke --uid` matches. Logins without it are refused. Defaults to a hash of `iss` and `sub`.
   # uidClaim: oid
-  # A CEL expression to use instead of usernameClaim and usernamePrefix, as in the API server's AuthenticationConfiguration.
-  # usernameExpression: claims.email.split('@')[0]
+  # A CEL expression to use instead of usernameClaim and usernamePrefix, as in the API server's AuthenticationConfiguration. An empty
+  # result refuses the login.
+  # usernameExpression: "claims.email_verified && claims.email.matches('^[^@]+@example[.]com$') ? claims.email.split('@')[0] : ''"
   # A CEL expression to use instead of groupsClaim and groupsPrefix.
   # groupsExpression: claims.realm_access.roles
   # The HTTP proxy for reaching the identity provider, such as http://proxy.example.com:3128.

@@ -165,15 +165,45 @@ fn rejects_mismatched_example() {
     );
 }
 
-#[test]
-fn loads_documented_example() {
+fn documented_example() -> Value {
     let docs = include_str!("../../../../docs/configuration.md");
     let example = docs
         .split("```")
         .find(|block| block.contains("examples:"))
         .expect("an example");
     let yaml = example.strip_prefix("yaml\n").expect("it is YAML");
-    let section: Value = serde_saphyr::from_str(yaml).unwrap();
+    serde_saphyr::from_str(yaml).unwrap()
+}
+
+#[test]
+fn loads_documented_example() {
+    let section = documented_example();
     assert_eq!(section["examples"].as_array().map(Vec::len), Some(2));
     build(&[section]).unwrap();
+}
+
+#[test]
+fn documented_username_expressions_refuse_other_domains() {
+    let chart_example = include_str!("../../../../deploy/chart/values.yaml")
+        .lines()
+        .find_map(|line| line.strip_prefix("  # usernameExpression: "))
+        .expect("an example");
+    let expression: String = serde_saphyr::from_str(chart_example).unwrap();
+    let from_chart = provider_with_mappings(json!({"username": {"expression": expression}}));
+
+    for section in [documented_example(), from_chart] {
+        let authenticators = build(&[section]).unwrap();
+        let accepts = |email: &str| {
+            let claims = json!({
+                "sub": email, "email": email, "email_verified": true, "realm_access": {"roles": []},
+            });
+            let identity = authenticators[0].identity(claims.as_object().unwrap());
+            identity.is_ok()
+        };
+
+        assert!(accepts("alice@example.com"));
+        assert!(!accepts("alice@partner.example"));
+        assert!(!accepts("alice@partner.example@example.com"));
+        assert!(!accepts("alice@example.com.partner.example"));
+    }
 }
