@@ -147,7 +147,9 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: No issuer is running, or a fault in the issuer fails all certificate requests
-      description: The `outcome` label of gatepass_certificates_total shows why requests are refused.
+      description: >-
+        Check the issuer's pods, with a kubeconfig that does not depend on Gatepass. If they are ready, the `outcome` label of
+        gatepass_certificates_total shows why requests are refused. See docs/troubleshooting.md#no-user-can-log-in.
   # One user can cause this alert while no other is active.
   - alert: GatepassRequestsRefused
     expr: >-
