@@ -180,7 +180,9 @@ pub struct InitArgs {
     #[arg(long, value_name = "ADDRESS")]
     pub webhook_listen: Option<SocketAddr>,
     /// An administrator's kubeconfig. `init` uses it once, to install the Revocation CRD and to
-    /// create a service account that can read and write revocations.
+    /// create a service account that can read and write revocations. With --gateway, it also lets
+    /// that account impersonate users, installs the SudoRequest CRD, and binds the groups for sudo
+    /// and break-glass to cluster-admin.
     #[arg(long, value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
     /// Proxy users' requests through the issuer. The API server then needs no extra flags, and a

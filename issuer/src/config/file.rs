@@ -256,8 +256,6 @@ pub struct Gateway {
     /// Which clients get bearer tokens, which are not bound to a key. Defaults to `off`. Changes
     /// need no restart. A stricter mode also rejects tokens that were already issued, and closes
     /// their watches and shells. Each bearer token needs one additional signature from the CA.
-    /// Enable bearer tokens only after upgrading all replicas, because older versions reject both
-    /// this setting and the tokens.
     #[serde(deserialize_with = "values::or_off")]
     pub bearer_tokens: BearerTokens,
 }
@@ -297,8 +295,7 @@ pub struct Streams {
     /// Closes a request `renewalGrace` after its credential expires, unless its session has renewed
     /// with the same username and groups. Disabling an account at the identity provider then closes
     /// its shells, and so does a long outage of the provider. Break-glass and workloads are exempt.
-    /// With several replicas, requires `listen.replicas`. Upgrade all replicas and plugins first.
-    /// Defaults to false.
+    /// With several replicas, requires `listen.replicas`. Defaults to false.
     pub require_renewal: bool,
     /// The grace period of `requireRenewal`, from 30s to 1h. Defaults to 2m.
     pub renewal_grace: Option<BoundedDuration<30, HOUR>>,
@@ -377,8 +374,8 @@ pub struct Revocation {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
-    /// Keep using the last known revocations. The gateway does so for at most 30 seconds, and then
-    /// rejects all requests.
+    /// Keep using the last known revocations. The gateway still fails closed: it rejects new
+    /// requests after 10 seconds if its watch is disconnected, and all requests after 30 seconds.
     #[default]
     BestEffort,
     /// Stop issuing certificates, and fail gateway and authorization webhook requests, when the

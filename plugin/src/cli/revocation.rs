@@ -78,7 +78,8 @@ Choosing a target:
   --subject SUB --subject-issuer URL
                       an account at the identity provider, regardless of its username
 
-A revocation applies to all logins made before it. New logins still work unless you add --block.
+A revocation applies to all logins made before it. New logins work again after a minute, unless
+you add --block.
 
 This command runs kubectl to create a Revocation object, so you need the ClusterRole
 gatepass-revoker. The exit code is 0 only if an issuer enforces the revocation, and has not seen

@@ -47,6 +47,11 @@ pub struct DelegationArgs {
 #[derive(Clone, Debug, Args)]
 // Only `lend` has -n, because ssh has its own -n option.
 #[command(mut_arg("namespace", |namespace| namespace.short('n')))]
+// `lend` itself requires --read, so that its error can explain the flag.
+#[command(
+    override_usage = "kubectl gatepass lend --read [OPTIONS] [PROGRAM]...",
+    mut_arg("read", |read| read.help("Grant read-only access, excluding Secrets (required)"))
+)]
 pub struct LendArgs {
     #[command(flatten)]
     pub delegation: DelegationArgs,

@@ -18,6 +18,30 @@ These are the values of the [Helm chart](../../deploy/chart). The [quick start](
 for each item of a list.
 ";
 
+/// Values that the chart passes to the section of the same name in the issuer's configuration.
+/// `gateway` is not one of them, because the chart accepts only some of that section's keys.
+const CONFIGURATION_SECTIONS: [&str; 4] = ["breakGlass", "keyRotation", "recording", "sudo"];
+
+/// The keys of those sections that exist only in the chart, or have another meaning there.
+const CHART_KEYS: [&str; 4] = [
+    "breakGlass[].kit",
+    "recording.credentialsSecret",
+    "recording.existingClaim",
+    "sudo[].clusterRole",
+];
+
+const STANDARD_POD_VALUES: [&str; 9] = [
+    "nodeSelector",
+    "tolerations",
+    "affinity",
+    "podLabels",
+    "podAnnotations",
+    "extraEnv",
+    "extraVolumes",
+    "extraVolumeMounts",
+    "imagePullSecrets",
+];
+
 /// A key in `values.yaml`.
 struct Entry<'a> {
     name: String,
@@ -28,6 +52,18 @@ struct Entry<'a> {
     default: &'a Value,
     /// The value of a key that is commented out.
     example: Option<String>,
+}
+
+impl Entry<'_> {
+    fn has_row(&self) -> bool {
+        let name = self.name.as_str();
+        match name.split_once(['.', '[']) {
+            Some((section, _)) if CONFIGURATION_SECTIONS.contains(&section) => {
+                CHART_KEYS.contains(&name)
+            }
+            _ => !STANDARD_POD_VALUES.contains(&name),
+        }
+    }
 }
 
 #[test]
@@ -44,8 +80,16 @@ fn chart_values_page_is_current() {
             "add {key} to values.yaml, commented out if it has no default"
         );
     }
-    let rows = entries.iter().map(|entry| row(entry, &entries));
-    let page = INTRODUCTION.to_owned() + &table(["Value", "Type", "Default", "Description"], rows);
+
+    let rows = entries
+        .iter()
+        .filter(|entry| entry.has_row())
+        .map(|entry| row(entry, &entries));
+    let page = format!(
+        "{INTRODUCTION}\nThese values for the pods work as in most charts: {}.\n{}",
+        code_list(STANDARD_POD_VALUES),
+        table(["Value", "Type", "Default", "Description"], rows)
+    );
     assert_current(
         "chart-values",
         "the comments in deploy/chart/values.yaml",
@@ -106,7 +150,10 @@ fn row(entry: &Entry<'_>, entries: &[Entry<'_>]) -> [String; 4] {
         !description.is_empty() || !keys_with_row.is_empty(),
         "{name} needs a comment in values.yaml"
     );
-    if !keys_without_row.is_empty() {
+    if CONFIGURATION_SECTIONS.contains(&name.as_str()) {
+        let anchor = name.to_lowercase();
+        description += &format!(" The [configuration](configuration.md#{anchor}) lists its keys.");
+    } else if !keys_without_row.is_empty() {
         let label = if keys_with_row.is_empty() {
             "Keys"
         } else {

@@ -15,8 +15,13 @@ Helm chart, set these keys under the [value](chart-values.md) `config`. Editors 
 [config.schema.json](../../issuer/config.schema.json).
 
 Paths are relative to the file. Durations are written like `90s`, `10m` or `1h30m`. `[]` in a key stands for each item of a list. A key
-that is marked as required is needed only if its parent is present.
+that is marked as required is needed only if its parent is present. If changes to a key require a restart, so do changes to the keys below it.
+
+The fields of each claim mapping and validation rule, and `audienceMatchPolicy`, are those of Kubernetes'
+[AuthenticationConfiguration](https://kubernetes.io/docs/reference/access-authn-authz/authentication/#using-authentication-configuration).
 ";
+
+const RESTART_NOTE: &str = " Changes require a restart";
 
 #[test]
 fn configuration_page_is_current() {
@@ -26,6 +31,7 @@ fn configuration_page_is_current() {
     for (key, declaration) in root.properties() {
         let mut rows = Vec::new();
         add_rows(root, "", key, declaration, &mut rows);
+        rows.retain(|[name, ..]| !restates_kubernetes(name));
         match rows.len() {
             1 => leaf_rows.extend(rows),
             _ => sections += &format!("\n## {key}\n{}", table(HEADER, rows)),
@@ -60,16 +66,32 @@ fn add_rows(
         (None, value) => format!("`{value}`"),
     };
     let description = description + &allowed_values(schema.element().node);
+    let requires_restart = description.contains(RESTART_NOTE);
     rows.push([
         format!("`{path}`"),
         schema.type_name(),
         default,
         description,
     ]);
+
+    let first_child = rows.len();
     let prefix = format!("{path}{}.", if schema.is_list() { "[]" } else { "" });
     for (key, declaration) in schema.properties() {
         add_rows(schema, &prefix, key, declaration, rows);
     }
+
+    if requires_restart {
+        for [.., description] in &mut rows[first_child..] {
+            *description = description.replace(&format!("{RESTART_NOTE}."), "");
+        }
+    }
+}
+
+/// Whether the page leaves this key to the Kubernetes documentation. The schema still describes it.
+fn restates_kubernetes(name: &str) -> bool {
+    Regex::new(r"claimMappings\.[^.]+\.|ValidationRules\[\]\.|audienceMatchPolicy")
+        .unwrap()
+        .is_match(name)
 }
 
 /// Splits a short sentence such as "Defaults to 10m." from a description, and returns the remaining
