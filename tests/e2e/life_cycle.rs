@@ -160,8 +160,11 @@ fn replace_client_ca(installation: &Installation) {
 
 fn replace_marker_key(installation: &Installation) {
     let [trust, sign, remove] = steps("docs/keys.md", "### Marker key");
-    let both_keys: Value =
-        serde_saphyr::from_str(&code_blocks("docs/keys.md", "yaml")[0]).expect("YAML");
+    let example = code_blocks("docs/keys.md", "yaml")
+        .into_iter()
+        .find(|block| block.contains("marker:"))
+        .expect("an example");
+    let both_keys: Value = serde_saphyr::from_str(&example).expect("YAML");
 
     // No replica reloads yet, because the configuration does not name the new entry.
     installation.run_twice(&format!(
@@ -328,7 +331,7 @@ fn back_up_uninstall_and_restore(installation: &Installation) {
 
 fn uninstall(installation: &Installation) {
     let [clean_up_laptop, cluster_steps @ ..] =
-        steps::<4>("docs/uninstalling.md", "## Remove Gatepass");
+        steps::<3>("docs/uninstalling.md", "## Remove Gatepass");
     let laptop = Machine::without_desktop(&DIRS.dir("laptop"), "erin", &installation.idp, None);
     in_terminal(&laptop, setup_command(&installation.check()));
     in_terminal(&laptop, &clean_up_laptop.replace("prod", &node_address()));

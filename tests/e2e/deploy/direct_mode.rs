@@ -26,6 +26,7 @@ use super::manual::block_with;
 use crate::assertions::assert_contains;
 
 const PAGE: &str = "docs/direct-mode.md";
+const SERVICE_PAGE: &str = "docs/outside-the-cluster.md";
 /// The arguments with which Alice and Bob sign on Alice's laptop.
 const SHARES: &str =
     "--as alice --share *.alice.share --identity alice --share *.bob.share --identity bob";
@@ -361,6 +362,10 @@ fn documented_steps_work_from_install_to_removal() {
         transcript_file: dir.join("transcript.txt"),
     };
 
+    // The page says to omit this flag in direct mode.
+    let install_service = block_with(SERVICE_PAGE, "useradd").replace(" --gateway", "");
+    walkthrough.run_step(&format!("sh\n{install_service}"));
+
     // The installation works, and `kubeadm upgrade` would not undo it.
     let no_pods = "No resources found in default namespace.";
     let output = walkthrough.run_section(PAGE, "Install");
@@ -382,6 +387,8 @@ fn documented_steps_work_from_install_to_removal() {
     let output = repeat("check --online");
     assert_contains(&output, "trusts these kits: prod-");
 
+    let write_kubeconfig = block_with(SERVICE_PAGE, "prod.kubeconfig");
+    walkthrough.run_step(&format!("sh\n{write_kubeconfig}"));
     let output = walkthrough.run_section("docs/quick-start.md", "Onboard users");
     assert_contains(&output, no_pods);
     let whoami = "kubectl auth whoami -o 'jsonpath={.status.userInfo.username} \
@@ -414,6 +421,7 @@ fn documented_steps_work_from_install_to_removal() {
     assert_eq!(published.matches("subject=").count(), 1, "{published}");
 
     walkthrough.run_section("docs/uninstalling.md", "Remove Gatepass");
+    walkthrough.run_section(SERVICE_PAGE, "Remove");
     let contexts = walkthrough
         .alice
         .run_block("kubectl config get-contexts -o name", None);

@@ -1,4 +1,4 @@
-//! The page "EKS and Entra ID": its values and its claim mappings.
+//! The page "EKS": the values of its ApplicationSet, and their claim mappings for Entra ID.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use super::values::Rendered;
 
 static DIRS: TestDirs = TestDirs::new("eks");
 
-const PAGE: &str = "docs/eks-and-entra-id.md";
+const PAGE: &str = "docs/eks.md";
 const TENANT: &str = "aaaabbbb-0000-cccc-1111-dddd2222eeee";
 const OBJECT_ID: &str = "00000000-0000-0000-66f3-3332eca7ea81";
 const GROUPS: [&str; 2] = [
@@ -23,7 +23,7 @@ const GROUPS: [&str; 2] = [
 
 /// The values that the page's ApplicationSet generates for the cluster `prod-eu`.
 fn values() -> Value {
-    let text = code_blocks(PAGE, "yaml")[0]
+    let text = code_blocks(PAGE, "yaml")[1]
         .replace("{{.nameNormalized}}", "prod-eu")
         .replace(
             r#"{{index .metadata.annotations "nlb-cidr"}}"#,

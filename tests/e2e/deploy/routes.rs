@@ -435,7 +435,8 @@ fn routes_use_served_api_version() {
 #[test]
 #[ignore = "extended: needs Helm"]
 fn chart_accepts_documented_examples() {
-    let mut examples = code_blocks("docs/exposing-the-gateway.md", "yaml");
+    let mut examples = code_blocks("docs/eks.md", "yaml");
+    examples.extend(code_blocks("docs/exposing-the-gateway.md", "yaml"));
     examples.extend(code_blocks("docs/reference/proxies.md", "yaml"));
     examples.retain(|block| block.starts_with("# values.yaml"));
     let routes = [

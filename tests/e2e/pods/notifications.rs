@@ -52,7 +52,7 @@ fn network_policy_allows_notification_delivery() {
         "{check_output}"
     );
 
-    let create_secret = code_blocks("docs/reference/notifications.md", "sh")
+    let create_secret = code_blocks("docs/notifications.md", "sh")
         .pop()
         .expect("a code block");
     let create_secret = create_secret.replace("--namespace gatepass", "--namespace notified");

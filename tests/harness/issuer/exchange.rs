@@ -2,7 +2,7 @@
 //! session key that the test holds, then requests certificates from the real issuer. A test can
 //! make any field of a request invalid.
 //!
-//! This client was written only from the protocol specification (`docs/reference/protocol.md`), so
+//! This client was written only from the protocol specification (`issuer/api/PROTOCOL.md`), so
 //! it is also an independent second client.
 
 use std::process::Command;
