@@ -95,8 +95,7 @@ fn revoke_waits_until_revocation_is_accepted() {
         "--as-group=a b",
     ]);
     assert_eq!(run.code, Some(0), "{}", run.stderr);
-    let manifest = home.manifest();
-    let item = &manifest["items"][0];
+    let item = home.manifest();
     assert_eq!(item["kind"], "Revocation");
     assert_eq!(item["spec"]["target"], json!({"user": "-alice"}));
     assert_eq!(item["spec"]["reason"], "it's $(gone)");
@@ -263,6 +262,45 @@ fn forwards_kubectl_errors() {
 }
 
 #[test]
+fn does_not_wait_for_a_child_that_holds_the_pipes_of_kubectl() {
+    let home = OperatorHome::new();
+    // The child outlives the plugin. It leaves alone the output that `create` and `delete` inherit,
+    // for whose end this test waits.
+    let prelude = r#"linger() { while kill -0 $PPID 2>&-; do command -p sleep 1; done; }
+        if [ "$1" = get ]; then linger & else linger >&2 & fi"#;
+    home.write("prelude", prelude);
+
+    for args in [["revoke", "--user=alice"], ["unrevoke", "x"]] {
+        let run = home.run(&args);
+        assert_eq!(run.code, Some(0), "{}", run.stderr);
+    }
+}
+
+#[test]
+fn hides_only_the_log_of_a_canceled_watch() {
+    let home = OperatorHome::new();
+    let log =
+        r#"E1122 12:00:00.000000 7 reflector.go:227] "Failed to watch" err="context canceled""#;
+    let prelude = format!(r"[ $1 != wait ] || printf '{log}\nPassword: ' >&2");
+    home.write("prelude", &prelude);
+
+    let run = home.run(&["revoke", "--user=alice"]);
+    assert_eq!((run.code, run.stderr.as_str()), (Some(0), "Password: "));
+}
+
+#[test]
+fn timeout_is_not_blamed_on_permissions() {
+    let home = OperatorHome::new();
+    home.write(
+        "fail-create",
+        "error: error validating data: failed to download openapi: context deadline exceeded",
+    );
+
+    let run = home.run(&["revoke", "--user=alice"]);
+    assert!(run.stderr.contains("next: try again"), "{}", run.stderr);
+}
+
+#[test]
 fn repeats_kubectl_once_after_a_401() {
     let home = OperatorHome::new();
     home.write(
@@ -318,7 +356,7 @@ fn unrevoke_deletes_by_name_or_target() {
         let delete = home
             .kubectl_calls()
             .into_iter()
-            .rfind(|call| call[0] == "delete")
+            .rfind(|call| call[0] == "delete" && !call.contains(&"--dry-run=server".into()))
             .unwrap();
         delete.rsplit(|arg| arg == "--").next().unwrap().to_vec()
     };

@@ -6,4 +6,5 @@ mod pipeline;
 mod probe;
 pub(crate) mod store;
 mod targets;
+mod unrevoke;
 mod webhook;

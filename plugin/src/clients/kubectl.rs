@@ -1,23 +1,27 @@
 //! Runs kubectl with the user's connection flags, and without the kuberc defaults that would change
 //! a result.
 
+mod failure;
+
 use std::io::{self, Write as _};
-use std::process::Stdio;
+use std::pin::pin;
+use std::process::{Output, Stdio};
 use std::time::Duration;
 
+pub(crate) use failure::Failure;
+use futures_util::future::join;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::text::escape::Escaped;
-use tokio::io::AsyncReadExt as _;
-use tokio::process::{ChildStderr, Command};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::process::{Child, Command};
 
 use crate::cli::ConnectionArgs;
 
-/// How kubectl reports a 401.
-const UNAUTHORIZED: [&str; 3] = [
-    "You must be logged in to the server",
-    "the server has asked for the client to provide credentials",
-    "(Unauthorized)",
-];
+/// How long to keep reading after kubectl has exited. A process that it leaves behind, such as a
+/// credential plugin's browser or `ssh -f`, may hold its pipes open for hours.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// A read of this size empties a pipe, so it does not split a log line.
+const PIPE_CAPACITY: usize = 64 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Show {
@@ -37,6 +41,16 @@ pub(crate) enum KubectlError {
     /// kubectl exited with an error. Contains its unescaped stderr.
     #[error("kubectl failed: {}", Escaped(.0))]
     Failed(String),
+}
+
+impl KubectlError {
+    pub(crate) fn failure(&self) -> Failure {
+        match self {
+            Self::Spawn(_) => Failure::NotInstalled,
+            Self::Timeout(_) => Failure::Timeout,
+            Self::Failed(stderr) => Failure::classify(stderr),
+        }
+    }
 }
 
 /// Runs the kubectl in PATH. `args` start with its command.
@@ -64,18 +78,14 @@ pub(crate) async fn query(
         .map_err(|_| KubectlError::Timeout(timeout))?
 }
 
-pub(crate) fn is_unauthorized(stderr: &str) -> bool {
-    UNAUTHORIZED.iter().any(|text| stderr.contains(text))
-}
-
 /// After a 401, kubectl lets the plugin renew the credential, but does not repeat the request.
-async fn run_with_retry(
+pub(crate) async fn run_with_retry(
     connection: &ConnectionArgs,
     args: &[&str],
     show: Show,
 ) -> Result<Vec<u8>, KubectlError> {
     match run_once(connection, args, show).await {
-        Err(KubectlError::Failed(stderr)) if is_unauthorized(&stderr) => {
+        Err(error) if error.failure().is_unauthorized() => {
             show.message(b"kubectl-gatepass: trying once more\n");
             run_once(connection, args, show).await
         }
@@ -99,7 +109,7 @@ async fn run_once(
         .options()
         .map(|(name, value)| format!("--{name}={value}"));
     let (command, args) = args.split_first().expect("kubectl has a command");
-    let mut child = Command::new("kubectl")
+    let child = Command::new("kubectl")
         .args(flags)
         .arg(command)
         .args(built_in_defaults(command))
@@ -113,13 +123,53 @@ async fn run_once(
         .spawn()
         .map_err(KubectlError::Spawn)?;
 
-    let stderr = child.stderr.take().expect("stderr is piped");
-    let (output, messages) = tokio::join!(child.wait_with_output(), show.relay(stderr));
-    let output = output.map_err(KubectlError::Spawn)?;
+    let output = wait_for_exit(child, show)
+        .await
+        .map_err(KubectlError::Spawn)?;
     if !output.status.success() {
-        return Err(KubectlError::Failed(messages));
+        let messages = String::from_utf8_lossy(&output.stderr);
+        return Err(KubectlError::Failed(messages.trim().to_owned()));
     }
     Ok(output.stdout)
+}
+
+/// Collects kubectl's output. Shows its messages as they arrive, because they may prompt for a
+/// login.
+async fn wait_for_exit(mut child: Child, show: Show) -> io::Result<Output> {
+    let mut stdout = Vec::new();
+    let mut stderr = Vec::new();
+
+    let status = {
+        let mut reading = pin!(join(
+            read_pipe(child.stdout.take(), &mut stdout, Show::Nothing),
+            read_pipe(child.stderr.take(), &mut stderr, show),
+        ));
+        tokio::select! {
+            _ = &mut reading => child.wait().await?,
+            status = child.wait() => {
+                let _ = tokio::time::timeout(DRAIN_TIMEOUT, reading).await;
+                status?
+            }
+        }
+    };
+
+    Ok(Output {
+        status,
+        stdout,
+        stderr,
+    })
+}
+
+async fn read_pipe(pipe: Option<impl AsyncRead + Unpin>, content: &mut Vec<u8>, show: Show) {
+    let Some(mut pipe) = pipe else {
+        return;
+    };
+
+    let mut buffer = vec![0; PIPE_CAPACITY];
+    while let Ok(length @ 1..) = pipe.read(&mut buffer).await {
+        content.extend(&buffer[..length]);
+        show.message(&buffer[..length]);
+    }
 }
 
 /// An explicit flag overrides a kuberc, and a later flag overrides these. `KUBERC=off` would also
@@ -150,19 +200,20 @@ fn built_in_defaults(command: &str) -> &'static [&'static str] {
 }
 
 impl Show {
-    /// Shows kubectl's messages as they arrive, because they may prompt for a login, and returns
-    /// them.
-    async fn relay(self, mut stderr: ChildStderr) -> String {
-        let mut messages = Vec::new();
-        while let Ok(length @ 1..) = stderr.read_buf(&mut messages).await {
-            self.message(&messages[messages.len() - length..]);
-        }
-        String::from_utf8_lossy(&messages).trim().to_owned()
-    }
-
     fn message(self, text: &[u8]) {
-        if self != Self::Nothing {
-            let _ = io::stderr().write_all(text);
+        if self == Self::Nothing {
+            return;
+        }
+
+        let lines = text.split_inclusive(|&byte| byte == b'\n');
+        for line in lines.filter(|line| !is_watch_log(line)) {
+            let _ = io::stderr().write_all(line);
         }
     }
+}
+
+/// When `kubectl wait` succeeds, it cancels its watch, and often logs that as an error. When it
+/// fails, it prints an error of its own.
+fn is_watch_log(line: &[u8]) -> bool {
+    String::from_utf8_lossy(line).contains(r#"] "Failed to watch""#)
 }

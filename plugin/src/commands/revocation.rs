@@ -6,6 +6,7 @@
 //! kubectl's output.
 
 mod certificate;
+pub mod deletion;
 pub mod own_session;
 pub mod report;
 pub mod typed;
@@ -15,7 +16,8 @@ use std::path::PathBuf;
 
 use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE32_NOPAD;
-use gatepass_api::revocation::spread::{companion_name, to_object};
+pub use deletion::unrevoke;
+use gatepass_api::revocation::spread::to_object;
 use gatepass_api::revocation::status::Status;
 use gatepass_api::revocation::verdict::{
     AccountReport, CONFIRMATION_TIMEOUT, Report, SETTLE_TIME, Verdict,
@@ -29,12 +31,12 @@ use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::Escaped;
 use report::NOT_SEEN;
 use serde::Deserialize as _;
-use serde_json::{Value, json};
+use serde_json::Value;
 use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 
-use crate::cli::{ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs, UnrevokeArgs};
-use crate::clients::kubectl::{self, KubectlError, Show};
+use crate::cli::{ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs};
+use crate::clients::kubectl::{self, Failure, KubectlError, Show};
 use crate::commands::command_line::connection_flags;
 
 const RESOURCE: &str = "revocations.gatepass.dev";
@@ -46,7 +48,7 @@ pub enum RevocationError {
     #[error("cannot run kubectl: {0}")]
     NoKubectl(#[source] io::Error),
     #[error("kubectl failed; see its error above")]
-    Kubectl,
+    Kubectl(Failure),
     #[error("nothing was revoked: {0}")]
     Refused(String),
     /// The revocations were created, but nothing is known to enforce them.
@@ -90,7 +92,7 @@ impl From<KubectlError> for RevocationError {
     fn from(error: KubectlError) -> Self {
         match error {
             KubectlError::Spawn(error) => Self::NoKubectl(error),
-            KubectlError::Failed(_) | KubectlError::Timeout(_) => Self::Kubectl,
+            KubectlError::Failed(_) | KubectlError::Timeout(_) => Self::Kubectl(error.failure()),
         }
     }
 }
@@ -98,7 +100,7 @@ impl From<KubectlError> for RevocationError {
 impl CommandError for RevocationError {
     fn hint(&self) -> Option<String> {
         Some(match self {
-            Self::NoKubectl(_) => "install kubectl in a directory of PATH".into(),
+            Self::NoKubectl(_) => Failure::NotInstalled.hint()?.into(),
             Self::Unconfirmed { names, .. } => format!(
                 "the revocation is stored; check its status: kubectl describe {RESOURCE} {names}; \
                  if the status is empty, check that the cluster's issuer is running"
@@ -110,7 +112,7 @@ impl CommandError for RevocationError {
                          kubectl gatepass unrevoke {names}"
                 )
             }
-            Self::NothingMatches | Self::MistypedTarget(_) => {
+            Self::NothingMatches | Self::MistypedTarget(_) | Self::Kubectl(Failure::NotFound) => {
                 "list the revocations: kubectl gatepass revocations".into()
             }
             Self::NotDeleted(_) => {
@@ -125,11 +127,15 @@ impl CommandError for RevocationError {
                 docs/direct-mode.md#remove-a-ca. If that is the cluster's own CA, rotate it \
                 instead, because the control plane depends on it"
                 .into(),
-            Self::Kubectl => {
+            Self::Kubectl(Failure::Forbidden) => {
                 "if you lack permission, ask your platform team for the ClusterRole whose name \
                  ends in -revoker"
                     .into()
             }
+            Self::Kubectl(Failure::UnknownResource) => {
+                "select a cluster that has Gatepass's Revocation resource with --context".into()
+            }
+            Self::Kubectl(failure) => failure.hint()?.into(),
             Self::Refused(_)
             | Self::NoCertificate(_)
             | Self::DamagedCertificate { .. }
@@ -240,14 +246,15 @@ fn confirm(
 }
 
 fn create(command: &RevokeArgs, revocations: &[Revocation]) -> Result<(), RevocationError> {
-    let items: Value = revocations
+    // To validate a `List`, kubectl would download the schemas of all of the cluster's APIs.
+    let objects: Vec<_> = revocations
         .iter()
-        .map(|revocation| to_object(revocation, &command.accounts))
+        .map(|revocation| to_object(revocation, &command.accounts).to_string())
         .collect();
 
     // Pass a file instead of standard input, because kubectl needs the terminal if the operator
     // must log in first.
-    let file = write_temp_file(&json!({"apiVersion": "v1", "kind": "List", "items": items}))?;
+    let file = write_temp_file(&objects.join("\n"))?;
     let path = file.path().to_string_lossy();
     let mut create = vec!["create", "--validate=strict", "-f", &path];
 
@@ -288,69 +295,6 @@ fn settled_statuses(connection: &ConnectionArgs, names: &[&str]) -> Vec<Status> 
         Status::deserialize(&object["status"]).unwrap_or_default()
     };
     names.iter().map(read_status).collect()
-}
-
-/// Deletes the named revocations, or all revocations of one target.
-pub fn unrevoke(command: &UnrevokeArgs) -> Result<(), Error> {
-    let names = match command.names.as_slice() {
-        [] => find_revocation_names(&targets(&command.target)?, &command.connection)?,
-        names => {
-            // A block in several clusters may have left a second revocation here, which would keep
-            // the user out.
-            let companions: Vec<_> = names.iter().map(|name| companion_name(name)).collect();
-            delete(&companions, &["--ignore-not-found"], &command.connection)?;
-            names.to_vec()
-        }
-    };
-
-    Ok(delete(&names, &[], &command.connection)?)
-}
-
-/// Deletes revocations, and confirms that they are gone.
-fn delete(
-    names: &[String],
-    flags: &[&str],
-    connection: &ConnectionArgs,
-) -> Result<(), RevocationError> {
-    let mut objects = vec![RESOURCE, "--"];
-    objects.extend(names.iter().map(String::as_str));
-
-    // kubectl would wait for a week if a finalizer kept an object.
-    let delete = [&["delete", "--wait=false"], flags, &objects].concat();
-    kubectl::run(connection, &delete, Show::Everything)?;
-
-    let get = [
-        &["get", "--ignore-not-found", "--output=name"],
-        &objects[..],
-    ]
-    .concat();
-    let remaining = kubectl::run(connection, &get, Show::Messages)?;
-    match String::from_utf8_lossy(&remaining).trim() {
-        "" => Ok(()),
-        remaining => Err(RevocationError::NotDeleted(remaining.replace('\n', ", "))),
-    }
-}
-
-fn find_revocation_names(
-    targets: &[Target],
-    connection: &ConnectionArgs,
-) -> Result<Vec<String>, RevocationError> {
-    let get = ["get", RESOURCE, "--output=json"];
-    let stdout = kubectl::run(connection, &get, Show::Messages)?;
-    let list: Value = serde_json::from_slice(&stdout).unwrap_or_default();
-
-    let wanted: Vec<_> = targets.iter().map(|target| json!(target)).collect();
-    let items = list["items"].as_array().into_iter().flatten();
-    let names: Vec<_> = items
-        .filter(|item| wanted.contains(&item["spec"]["target"]))
-        .filter_map(|item| item["metadata"]["name"].as_str().map(str::to_owned))
-        .collect();
-
-    if names.is_empty() {
-        typed::check_targets(targets).map_err(RevocationError::MistypedTarget)?;
-        return Err(RevocationError::NothingMatches);
-    }
-    Ok(names)
 }
 
 pub fn revocations(command: &RevocationsArgs) -> Result<(), Error> {
@@ -423,7 +367,7 @@ pub fn build_revocation(
     Ok(Revocation::new(name, spec))
 }
 
-fn write_temp_file(document: &Value) -> Result<tempfile::NamedTempFile, RevocationError> {
+fn write_temp_file(document: &str) -> Result<tempfile::NamedTempFile, RevocationError> {
     let file_error = |source| RevocationError::File {
         path: std::env::temp_dir(),
         source,
@@ -440,6 +384,7 @@ fn write_temp_file(document: &Value) -> Result<tempfile::NamedTempFile, Revocati
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
+    use serde_json::json;
     use time::macros::datetime;
 
     use super::*;

@@ -9,7 +9,7 @@ use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::Escaped;
 
 use crate::cli::WhoArgs;
-use crate::clients::kubectl::{self, KubectlError, Show};
+use crate::clients::kubectl::{self, Failure, KubectlError, Show};
 use crate::output::{print, table};
 
 #[derive(Debug, thiserror::Error)]
@@ -21,9 +21,22 @@ enum WhoError {
     #[error("`who` needs permission to list revocations")]
     Forbidden,
     #[error("cannot get the list of users; see kubectl's error above")]
-    KubectlFailed,
+    KubectlFailed(Failure),
     #[error("the server's response is not a list of users")]
     NoList,
+}
+
+impl From<KubectlError> for WhoError {
+    fn from(error: KubectlError) -> Self {
+        match error.failure() {
+            Failure::NotInstalled => Self::NoKubectl(error),
+            // An API server does not know the path, and its RBAC lets only administrators request
+            // it.
+            Failure::NotFound | Failure::ForbiddenPath => Self::NoGateway,
+            Failure::Forbidden => Self::Forbidden,
+            failure => Self::KubectlFailed(failure),
+        }
+    }
 }
 
 impl CommandError for WhoError {
@@ -35,7 +48,8 @@ impl CommandError for WhoError {
             }
             Self::Forbidden => "ask your platform team for that permission",
             Self::NoList => "run: kubectl gatepass doctor",
-            Self::NoKubectl(_) | Self::KubectlFailed => return None,
+            Self::NoKubectl(error) => error.failure().hint()?,
+            Self::KubectlFailed(failure) => failure.hint()?,
         };
         Some(hint.into())
     }
@@ -44,20 +58,8 @@ impl CommandError for WhoError {
 /// Queries the gateway through kubectl, which logs in if necessary and prints its own errors.
 fn fetch(command: &WhoArgs) -> Result<Activity, WhoError> {
     let get = ["get", "--raw", path::PEOPLE];
-    let messages = match kubectl::run(&command.connection, &get, Show::Messages) {
-        Ok(stdout) => return serde_json::from_slice(&stdout).map_err(|_| WhoError::NoList),
-        Err(KubectlError::Failed(messages)) => messages,
-        Err(error) => return Err(WhoError::NoKubectl(error)),
-    };
-
-    // An API server does not know the path, and its RBAC lets only administrators request it.
-    if messages.contains("(NotFound)") || messages.contains("cannot get path") {
-        return Err(WhoError::NoGateway);
-    }
-    if messages.contains(r#"cannot list resource "revocations""#) {
-        return Err(WhoError::Forbidden);
-    }
-    Err(WhoError::KubectlFailed)
+    let stdout = kubectl::run(&command.connection, &get, Show::Messages)?;
+    serde_json::from_slice(&stdout).map_err(|_| WhoError::NoList)
 }
 
 pub fn who(command: &WhoArgs, ui: &dyn Ui, out: &mut impl Write) -> Result<(), Error> {

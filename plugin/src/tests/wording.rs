@@ -15,6 +15,7 @@ use gatepass_client::store::StoreError;
 use insta::assert_snapshot;
 
 use crate::break_glass::error::BreakGlassError;
+use crate::clients::kubectl::Failure;
 use crate::commands::error::UsageError;
 use crate::commands::revocation::RevocationError;
 use crate::commands::setup::SetupError;
@@ -215,7 +216,7 @@ fn revocation_errors() {
     let path = || PathBuf::from("tls.crt");
     let errors = [
         NoKubectl(permission_denied()),
-        Kubectl,
+        Kubectl(Failure::Forbidden),
         Unconfirmed {
             why: "no issuer has confirmed the revocation".into(),
             names: "user-6k5wm5tr".into(),

@@ -3,7 +3,6 @@
 use harness::client::machine::kubeconfig;
 use harness::net::addresses::PROXY_ONLY_HOST;
 use harness::net::proxy::Proxy;
-use harness::system::process::until;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;
@@ -183,34 +182,4 @@ fn doctor_names_the_gateway_if_only_the_user_was_swapped() {
     let report = alice.gatepass(&["doctor"]).stdout;
 
     assert!(report.contains("`server` must be the gateway"), "{report}");
-}
-
-#[test]
-fn unrevoke_reports_what_it_did_not_delete() {
-    let world = World::behind_gateway_with(&DIRS, "unrevoke", &[]);
-    let alice = world.machine_via_gateway("alice");
-    let admin = |line: &str| world.cluster.admin_ok(&line.split(' ').collect::<Vec<_>>());
-    for (name, finalizers) in [("kept", json!(["example.com/keep"])), ("plain", json!([]))] {
-        world.cluster.apply(&json!({
-            "apiVersion": gatepass_api::revocation::API_VERSION, "kind": "Revocation",
-            "metadata": {"name": name, "finalizers": finalizers},
-            "spec": {"target": {"user": "former-colleague"}},
-        }));
-    }
-    admin("create clusterrolebinding alice --clusterrole=cluster-admin --user=alice");
-    alice.whoami();
-    until("the binding takes effect", || {
-        alice.gatepass(&["revocations"]).ok.then_some(())
-    });
-
-    for selection in ["--context=here", "--all-contexts"] {
-        let run = alice.gatepass(&["unrevoke", "kept", selection]);
-        assert!(!run.ok);
-        assert!((run.stdout + &run.stderr).contains("still exist"));
-    }
-
-    let run = alice
-        .gatepass(&["unrevoke", "plain", "tpyo", "--all-contexts"])
-        .expect_ok();
-    assert!(run.stderr.contains("no revocation named tpyo"));
 }

@@ -21,48 +21,13 @@ use super::targets::{Target, Targets};
 use crate::break_glass::hints::BIND_GROUP;
 use crate::break_glass::route::Problem;
 use crate::clients::kubeconfig::Config;
-use crate::clients::kubectl::{self, KubectlError};
+use crate::clients::kubectl::{self, Failure, KubectlError};
 use crate::commands::fleet::contexts::Context;
 use crate::commands::get_credential::invocation::Services;
 use crate::commands::lend::ancestor;
 
 /// Long enough for the ten retries after which kubectl reports that a gateway is unavailable.
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Why kubectl could not read an object.
-#[derive(Debug, PartialEq, Eq)]
-enum Failure {
-    Forbidden,
-    NotFound,
-    /// The cluster would not serve an emergency session either.
-    Unavailable,
-    /// A failure that need not affect an emergency session, such as a failed login.
-    Other,
-}
-
-impl Failure {
-    fn classify(error: &KubectlError) -> Self {
-        let stderr = match error {
-            KubectlError::Failed(stderr) => stderr,
-            KubectlError::Timeout(_) => return Self::Unavailable,
-            KubectlError::Spawn(_) => return Self::Other,
-        };
-        let has_reason = |reason: &str| stderr.contains(&format!("Error from server ({reason})"));
-        if has_reason("Forbidden") {
-            Self::Forbidden
-        } else if has_reason("NotFound") {
-            Self::NotFound
-        } else if ["ServiceUnavailable", "InternalError", "Timeout"]
-            .into_iter()
-            .any(has_reason)
-            || says_revocations_are_stale(stderr)
-        {
-            Self::Unavailable
-        } else {
-            Self::Other
-        }
-    }
-}
 
 pub(super) struct BindingCheck<'a> {
     targets: &'a Targets<'a>,
@@ -183,12 +148,14 @@ async fn check_with_kubectl(context: &str) -> Result<Binding, Problem> {
             ),
             BIND_GROUP,
         )),
-        Err(error) => match Failure::classify(&error) {
-            Failure::Unavailable => Err(unavailable(&error)),
+        Err(error) => match error.failure() {
+            // The cluster would not serve an emergency session either.
+            Failure::Unavailable | Failure::Timeout => Err(unavailable(&error)),
             Failure::Forbidden => Ok(Binding::NotChecked(
                 "you may not read bindings and roles".into(),
             )),
-            Failure::NotFound | Failure::Other => Ok(Binding::NotChecked(format!(
+            // Other failures, such as a failed login, need not affect an emergency session.
+            _ => Ok(Binding::NotChecked(format!(
                 "this command fails: kubectl get clusterrolebindings --context={}",
                 argument(context, "CONTEXT")
             ))),
@@ -214,10 +181,7 @@ async fn find_binding(context: &str) -> Result<Option<String>, KubectlError> {
         let list = match get(context, &[resource]).await {
             // RoleBindings are unusual for this group, so hidden ones do not excuse a missing
             // ClusterRoleBinding.
-            Err(error)
-                if resource == "rolebindings"
-                    && Failure::classify(&error) == Failure::Forbidden =>
-            {
+            Err(error) if resource == "rolebindings" && error.failure() == Failure::Forbidden => {
                 break;
             }
             list => list?,
@@ -231,7 +195,7 @@ async fn find_binding(context: &str) -> Result<Option<String>, KubectlError> {
                 _ => vec!["clusterroles", role],
             };
             let has_rules = match get(context, &path).await {
-                Err(error) if Failure::classify(&error) == Failure::NotFound => false,
+                Err(error) if error.failure() == Failure::NotFound => false,
                 role => items(&role?["rules"]).next().is_some(),
             };
             if has_rules {
@@ -278,48 +242,5 @@ mod tests {
         assert!(!binds_group(&binding("User", GROUP)));
         assert!(!binds_group(&binding("Group", "gatepass:break-glas")));
         assert!(!binds_group(&json!({})));
-    }
-
-    #[test]
-    fn classifies_kubectl_errors() {
-        for (stderr, expected) in [
-            (
-                r#"Error from server (Forbidden): clusterrolebindings.rbac.authorization.k8s.io is forbidden: User "alice" cannot list"#,
-                Failure::Forbidden,
-            ),
-            (
-                r#"Error from server (NotFound): clusterroles.rbac.authorization.k8s.io "gone" not found"#,
-                Failure::NotFound,
-            ),
-            (
-                "Error from server (ServiceUnavailable): Gatepass: the API server is not \
-                 responding",
-                Failure::Unavailable,
-            ),
-            (
-                "kubectl-gatepass: the issuer is temporarily unable to issue credentials \
-                 (revocation_view_stale, request 1)",
-                Failure::Unavailable,
-            ),
-            (
-                "kubectl-gatepass: the issuer is temporarily unable to issue credentials \
-                 (idp_unavailable, request 1)",
-                Failure::Other,
-            ),
-            (
-                "error: You must be logged in to the server (Unauthorized)",
-                Failure::Other,
-            ),
-        ] {
-            assert_eq!(
-                Failure::classify(&KubectlError::Failed(stderr.into())),
-                expected,
-                "{stderr}"
-            );
-        }
-        assert_eq!(
-            Failure::classify(&KubectlError::Timeout(TIMEOUT)),
-            Failure::Unavailable
-        );
     }
 }

@@ -2,15 +2,14 @@
 
 use std::iter::once;
 
-use gatepass_api::gateway::MESSAGE_PREFIX;
 use gatepass_client::error::HINT_MARKER;
 use gatepass_client::text::escape::{Escaped, argument};
 use gatepass_client::text::hints::SETUP_HINT;
 use serde_json::Value;
 
-use super::{CHECK_TIMEOUT, CheckResult, CheckStatus, MAX_HEAVY_CHECKS, NETWORK_HINT};
+use super::{CHECK_TIMEOUT, CheckResult, CheckStatus, MAX_HEAVY_CHECKS};
 use crate::clients::kubeconfig::{Context, User};
-use crate::clients::kubectl::{self, KubectlError};
+use crate::clients::kubectl::{self, Failure, KubectlError};
 use crate::commands::context::Contexts;
 use crate::parallel::for_each_cluster_up_to;
 use crate::target::Target;
@@ -229,7 +228,8 @@ fn suggest_repair(
     let has_gateway = certificate_gateways.iter().any(|gateway| gateway == issuer);
 
     if line.state == CheckStatus::Failed {
-        if !has_gateway || target.uses_gateway() || !kubectl::is_unauthorized(&line.message) {
+        let is_unauthorized = Failure::classify(&line.message).is_unauthorized();
+        if !has_gateway || target.uses_gateway() || !is_unauthorized {
             return line;
         }
         let hint = format!(
@@ -281,9 +281,9 @@ async fn whoami(context: &str) -> Result<Vec<u8>, KubectlError> {
     match output {
         // If the server rejects every request, kubectl reports that the SelfSubjectReview API is
         // not enabled. A request for `/api` returns the real error.
-        Err(KubectlError::Failed(stderr)) if stderr.contains("not enabled") => {
+        Err(error) if error.failure() == Failure::UnknownResource => {
             let api_output = kubectl::query(context, &["get", "--raw=/api"], CHECK_TIMEOUT).await;
-            api_output.and(Err(KubectlError::Failed(stderr)))
+            api_output.and(Err(error))
         }
         output => output,
     }
@@ -296,13 +296,7 @@ fn interpret_whoami(
 ) -> CheckResult {
     match output {
         Ok(review) => describe_identity(context, &review),
-        Err(KubectlError::Failed(stderr)) => describe_failure(context, uses_gateway, &stderr),
-        Err(error @ KubectlError::Spawn(_)) => CheckResult::failed(
-            CHECK,
-            error.to_string(),
-            "install kubectl in a directory of PATH",
-        ),
-        Err(error) => describe_failure(context, uses_gateway, &error.to_string()),
+        Err(error) => describe_failure(context, uses_gateway, error),
     }
 }
 
@@ -332,29 +326,44 @@ fn describe_identity(context: &str, review: &[u8]) -> CheckResult {
     )
 }
 
-fn describe_failure(context: &str, uses_gateway: bool, stderr: &str) -> CheckResult {
-    let context = Escaped(context);
-    let setup_hint = if uses_gateway {
-        "fix any failed check above, or run `kubectl gatepass setup` again to repair the \
-         kubeconfig entry; if that does not help, ask your platform team"
-    } else {
-        "run `kubectl gatepass setup` again to repair the kubeconfig entry; if that does not \
-         help, ask your platform team whether the API server trusts the issuer's CA \
-         (docs/direct-mode.md#trust-a-ca)"
+fn describe_failure(context: &str, uses_gateway: bool, error: KubectlError) -> CheckResult {
+    let hint = failure_hint(error.failure(), uses_gateway);
+    let text = match error {
+        KubectlError::Failed(stderr) => stderr,
+        KubectlError::Timeout(_) => error.to_string(),
+        KubectlError::Spawn(_) => return CheckResult::failed(CHECK, error.to_string(), hint),
     };
 
-    // Only markers and kubectl's own words decide here, so that our sentences can be reworded.
-    let (message, hint) = match stderr.split_once(HINT_MARKER) {
+    let (message, hint) = match text.split_once(HINT_MARKER) {
         // Show the plugin's own hint. Require its name, because an error message from the API
         // server could imitate a hint.
-        Some(report) if stderr.starts_with("kubectl-gatepass: ") => report,
-        _ if stderr.contains("x509: ") => (stderr, setup_hint),
-        _ if stderr.contains(MESSAGE_PREFIX) => (stderr, REFUSAL_HINT),
-        _ if stderr.starts_with("Unable to connect") => (stderr, NETWORK_HINT),
-        _ => (stderr, setup_hint),
+        Some((message, rest)) if text.starts_with("kubectl-gatepass: ") => {
+            (message, rest.lines().next().unwrap_or(hint))
+        }
+        _ => (text.as_str(), hint),
     };
-    let hint = hint.lines().next().unwrap_or(setup_hint);
+    let context = Escaped(context);
     CheckResult::failed(CHECK, format!("context {context}: {message}"), hint)
+}
+
+fn failure_hint(failure: Failure, uses_gateway: bool) -> &'static str {
+    match failure {
+        Failure::Refused
+        | Failure::Unauthorized {
+            is_from_gateway: true,
+        } => REFUSAL_HINT,
+        Failure::Unauthorized { .. } | Failure::Forbidden | Failure::ForbiddenPath
+            if !uses_gateway =>
+        {
+            "run `kubectl gatepass setup` again to repair the kubeconfig entry; if that does not \
+             help, ask your platform team whether the API server trusts the issuer's CA \
+             (docs/direct-mode.md#trust-a-ca)"
+        }
+        _ => failure.hint().unwrap_or(
+            "fix any failed check above, or run `kubectl gatepass setup` again to repair the \
+             kubeconfig entry; if that does not help, ask your platform team",
+        ),
+    }
 }
 
 #[cfg(test)]
@@ -556,6 +565,19 @@ mod tests {
         );
         assert!(line.message.ends_with("no issuer is named"), "{line:?}");
         assert_eq!(line.hint.unwrap(), "name it");
+    }
+
+    #[test]
+    fn hint_names_the_cause_of_a_failed_connection() {
+        let not_allowed = "Unable to connect to the server: getting credentials: plugin path \
+                           \"kubectl-gatepass\" is not permitted by the credential plugin allowlist";
+        for (error, cause) in [
+            (KubectlError::Failed(not_allowed.into()), "kuberc"),
+            (KubectlError::Timeout(CHECK_TIMEOUT), "times out"),
+        ] {
+            let hint = describe_failure("prod", false, error).hint.unwrap();
+            assert!(hint.contains(cause), "{hint}");
+        }
     }
 
     #[test]

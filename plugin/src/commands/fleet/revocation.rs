@@ -1,19 +1,21 @@
 //! `revoke` and `unrevoke` in many contexts.
 
 mod accounts;
+mod deletion;
 mod self_revocation;
 
 use std::io::Write;
 use std::time::Duration;
 
-use gatepass_api::revocation::spread::{ReportedAccount, companion_name, to_object};
+pub use deletion::unrevoke;
+use gatepass_api::revocation::spread::{ReportedAccount, to_object};
 use gatepass_api::revocation::status::{ACCEPTED, Account, Status};
 use gatepass_api::revocation::verdict::{
     AccountReport, CONFIRMATION_TIMEOUT, Report, SETTLE_TIME, Verdict,
 };
 use gatepass_api::revocation::{Revocation, Target, UNKNOWN_NAME};
-use gatepass_client::error::{CommandError as _, Error};
-use gatepass_escape::{Escaped, check_typed_name};
+use gatepass_client::error::Error;
+use gatepass_escape::Escaped;
 use reqwest::{Method, StatusCode};
 use serde::{Deserialize as _, Serialize};
 use serde_json::{Value, json};
@@ -21,12 +23,11 @@ use tokio::time::{Instant, sleep};
 
 use super::Fleet;
 use super::api::{Api, ApiError, revocations_path};
-use super::list::List;
 use super::receipt::{Outcome, Receipt, Reply, Row, clusters_by, output_format, print_outcomes};
-use crate::cli::{OutputFormat, RevokeArgs, UnrevokeArgs};
+use crate::cli::{OutputFormat, RevokeArgs};
 use crate::commands::command_line::CommandLine;
-use crate::commands::revocation::report::{self, NOT_SEEN, with_accounts, with_target_flags};
-use crate::commands::revocation::{RevocationError, build_revocation, own_session, targets, typed};
+use crate::commands::revocation::report::{self, NOT_SEEN, with_accounts};
+use crate::commands::revocation::{build_revocation, own_session, targets, typed};
 
 /// The interval between polls of a revocation's status starts at this value, and doubles up to
 /// [`MAX_POLL_INTERVAL`].
@@ -358,112 +359,6 @@ async fn read_statuses(api: &Api, revocations: &[Revocation]) -> Result<Vec<Stat
     Ok(statuses)
 }
 
-/// Deletes the named revocations, or all revocations of one target. A cluster without a matching
-/// revocation is reported as a success, so that the command is safe to repeat.
-pub fn unrevoke(
-    command: &UnrevokeArgs,
-    fleet: &Fleet<'_>,
-    out: &mut impl Write,
-) -> Result<(), Error> {
-    for name in &command.names {
-        check_typed_name(name).map_err(RevocationError::MistypedTarget)?;
-    }
-
-    let targets = targets(&command.target)?;
-    let wanted: Vec<_> = targets.iter().map(|target| json!(target)).collect();
-    let matches = |name: &String, item: &Value| {
-        let is_named = |given: &String| given == name || companion_name(given) == *name;
-        command.names.iter().any(is_named) || wanted.contains(&item["spec"]["target"])
-    };
-
-    let results = fleet.run(
-        &command.selection,
-        &command.connection,
-        async |api: &Api| delete(api, matches).await,
-    )?;
-
-    let found_nothing = results
-        .rows
-        .iter()
-        .all(|row| row.reply.outcome == Outcome::NotFound);
-    if found_nothing {
-        typed::check_targets(&targets).map_err(RevocationError::MistypedTarget)?;
-        fleet
-            .ui
-            .say("WARNING: nothing was deleted, because no cluster has a matching revocation");
-    } else {
-        for name in command
-            .names
-            .iter()
-            .filter(|name| !was_deleted(name, &results.rows))
-        {
-            fleet.ui.say(&format!(
-                "WARNING: no revocation named {} was deleted in any cluster",
-                Escaped(name)
-            ));
-        }
-    }
-
-    let command_line =
-        with_target_flags(CommandLine::new("unrevoke"), &command.target).arguments(&command.names);
-    let output = command.output.unwrap_or(OutputFormat::Text);
-    let receipt = Receipt::new(command_line, &command.connection, output, results);
-    receipt.print(fleet.ui, out, |rows, out| print_outcomes(rows, out))
-}
-
-fn was_deleted(name: &String, rows: &[Row<AffectedRevocations>]) -> bool {
-    let mut deleted = rows.iter().filter_map(|row| row.reply.details.as_ref());
-    deleted.any(|deleted| deleted.revocations.contains(name))
-}
-
-/// Whether the response to a deletion is an object that a finalizer keeps.
-fn is_kept(response: &[u8]) -> bool {
-    let object: Value = serde_json::from_slice(response).unwrap_or_default();
-    object["metadata"]["finalizers"][0].is_string()
-}
-
-async fn delete(
-    api: &Api,
-    matches: impl Fn(&String, &Value) -> bool,
-) -> Result<Reply<AffectedRevocations>, ApiError> {
-    let List { items } = api.get(&revocations_path("")).await?;
-
-    let mut revocations = Vec::new();
-    for item in &items {
-        let name = item["metadata"]["name"].as_str().map(str::to_owned);
-        let Some(name) = name.filter(|name| matches(name, item)) else {
-            continue;
-        };
-
-        let path = revocations_path(&format!("/{name}"));
-        match api.send(Method::DELETE, &path, None).await {
-            Ok(response) if is_kept(&response) => {
-                let error = RevocationError::NotDeleted(name);
-                return Ok(Reply::failure(
-                    Outcome::Failed,
-                    error.to_string(),
-                    error.hint().as_deref(),
-                ));
-            }
-            Ok(_) => {}
-            Err(error) if error.has_status(StatusCode::NOT_FOUND) => {}
-            Err(error) => return Err(error),
-        }
-        revocations.push(name);
-    }
-
-    let outcome = if revocations.is_empty() {
-        Outcome::NotFound
-    } else {
-        Outcome::Unrevoked
-    };
-    let details = AffectedRevocations {
-        revocations,
-        ..AffectedRevocations::default()
-    };
-    Ok(Reply::new(outcome, details))
-}
-
 #[cfg(test)]
 mod tests {
     use gatepass_api::revocation::RevocationSpec;
@@ -566,14 +461,5 @@ mod tests {
                 expected
             );
         }
-    }
-
-    #[tokio::test]
-    async fn malformed_list_is_not_reported_as_empty() {
-        let (api, _fake) = fake_api(vec![(200, json!({"hello": "world"}))]);
-        assert!(matches!(
-            delete(&api, |_, _| true).await,
-            Err(ApiError::Malformed(_))
-        ));
     }
 }
