@@ -14,18 +14,15 @@ use hyper::{Uri, http};
 use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::connect::proxy::{SocksV4, SocksV5, Tunnel};
-use hyper_util::client::proxy::matcher::{Intercept, Matcher};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::ClientConfig;
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpStream;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
-use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt as _};
 use url::Url;
 
+use crate::dialer::{Dialer, Proxy, Stream, dialer};
 use crate::{CONNECT_TIMEOUT, causes, root_cause};
 
 /// The default limit for a response body. Metadata and token responses are far smaller.
@@ -35,10 +32,6 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Idle connections are dropped early: the server may close one while the user logs in, and the
 /// next request on it would fail.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The bytes to and from the server. They are inside another TLS session if the proxy uses HTTPS.
-type Stream = MaybeHttpsStream<TokioIo<TcpStream>>;
-type Dialer<S> = BoxCloneSyncService<Uri, S, BoxError>;
 
 /// The proxy or tunnel through which kubectl reaches a server.
 ///
@@ -71,6 +64,8 @@ pub enum Error {
     Request(#[from] http::Error),
     #[error("the request timed out")]
     Timeout,
+    #[error("the request timed out")]
+    ConnectTimeout,
     #[error("the response is too large")]
     TooLarge,
     #[error("{}", root_cause(&**.0))]
@@ -78,6 +73,13 @@ pub enum Error {
     /// The connection failed after it was established.
     #[error("{}", root_cause(&**.0))]
     Exchange(#[source] BoxError),
+}
+
+impl Error {
+    /// Whether the connection or its TLS handshake failed, so that the server received no request.
+    pub fn was_not_sent(&self) -> bool {
+        matches!(self, Self::Connect(_) | Self::ConnectTimeout)
+    }
 }
 
 /// Follows no redirects, and limits the time and size of responses.
@@ -105,14 +107,18 @@ impl Connector {
 
         let server = route.map_or(&url, |route| &route.server);
         let address = address_of(server).ok_or(Error::Url)?;
-        let proxy = route.and_then(|route| route.proxy.as_deref().map(proxy::read));
-        let proxy = proxy
+        let proxy = route
+            .and_then(|route| route.proxy.clone())
             .or_else(|| proxy_from_environment(server))
-            .map(|proxy| parse_proxy(&proxy, &address).ok_or(Error::Proxy))
+            .map(|proxy| Proxy::parse(&proxy).ok_or(Error::Proxy))
             .transpose()?;
 
-        let headers = HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(user_agent))]);
-        let dialer = dialer(proxy, &tls, &headers).map_request(move |_: Uri| address.clone());
+        let mut tcp = HttpConnector::new();
+        // This is divided among a host's addresses, so that a silent one leaves time for the next.
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let dialer =
+            dialer(tcp, proxy, &tls, user_agent).map_request(move |_: Uri| address.clone());
+
         let connector = HttpsConnector::from((dialer, tls))
             .map_future(|connection| async { timeout(CONNECT_TIMEOUT, connection).await? });
         let client = Client::builder(TokioExecutor::new())
@@ -123,7 +129,7 @@ impl Connector {
         Ok(Self {
             client,
             base: url.as_str().trim_end_matches('/').into(),
-            headers,
+            headers: HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(user_agent))]),
             max_response_bytes: MAX_RESPONSE_BYTES,
         })
     }
@@ -152,7 +158,7 @@ impl Connector {
         let (head, body) = match self.client.request(request).await {
             Ok(response) => response.into_parts(),
             Err(error) if causes(&error).any(|cause| cause.is::<Elapsed>()) => {
-                return Err(Error::Timeout);
+                return Err(Error::ConnectTimeout);
             }
             Err(error) if error.is_connect() => return Err(Error::Connect(error.into())),
             Err(error) => return Err(Error::Exchange(error.into())),
@@ -166,61 +172,19 @@ impl Connector {
     }
 }
 
-/// The proxy that kubectl would use for this URL.
+/// The proxy that kubectl would use for this URL. An unusable value, such as GNOME's
+/// `all_proxy=socks://…`, is ignored, because it may be meant for other programs.
 pub fn proxy_from_environment(url: &Url) -> Option<String> {
     #[expect(
         clippy::disallowed_methods,
         reason = "every HTTP client reads these variables"
     )]
     let variables = proxy::Proxy::new(|name| env::var(name).ok());
-    variables.to(url.host_str()?, url.port_or_known_default()?)
+    let proxy = variables.to(url.host_str()?, url.port_or_known_default()?);
+    proxy.filter(|proxy| Proxy::parse(proxy).is_some())
 }
 
 fn address_of(server: &Url) -> Option<Uri> {
     let (host, port) = (server.host_str()?, server.port_or_known_default()?);
     format!("https://{host}:{port}").parse().ok()
-}
-
-fn parse_proxy(proxy: &str, address: &Uri) -> Option<Intercept> {
-    let mut proxy = Url::parse(proxy).ok()?;
-    if proxy.scheme().starts_with("socks") && proxy.port().is_none() {
-        proxy.set_port(Some(1080)).ok()?;
-    }
-
-    let matcher = Matcher::builder().all(proxy.as_str()).build();
-    matcher.intercept(address)
-}
-
-fn dialer(proxy: Option<Intercept>, tls: &ClientConfig, headers: &HeaderMap) -> Dialer<Stream> {
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    tcp.set_nodelay(true);
-    // This is divided among a host's addresses, so that a silent one leaves time for the next.
-    tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    let Some(proxy) = proxy else {
-        return Dialer::new(tcp.map_response(Stream::Http).map_err(BoxError::from));
-    };
-
-    let uri = proxy.uri().clone();
-    match proxy.uri().scheme_str() {
-        Some(scheme @ ("socks4" | "socks4a")) => {
-            let socks = SocksV4::new(uri, tcp).local_dns(scheme == "socks4");
-            Dialer::new(socks.map_response(Stream::Http).map_err(BoxError::from))
-        }
-        Some("socks5" | "socks5h") => {
-            let mut socks = SocksV5::new(uri, tcp);
-            if let Some((user, password)) = proxy.raw_auth() {
-                socks = socks.with_auth(user.into(), password.into());
-            }
-            Dialer::new(socks.map_response(Stream::Http).map_err(BoxError::from))
-        }
-        _ => {
-            let to_proxy = HttpsConnector::from((tcp, tls.clone()));
-            let mut tunnel = Tunnel::new(uri, to_proxy).with_headers(headers.clone());
-            if let Some(authorization) = proxy.basic_auth() {
-                tunnel = tunnel.with_auth(authorization.clone());
-            }
-            Dialer::new(tunnel.map_err(BoxError::from))
-        }
-    }
 }

@@ -1,11 +1,12 @@
 //! HTTP client code that the plugin and the issuer share: server verification ([`tls`]), token
 //! response parsing ([`oauth`]), diagnosis of proxies in front of the gateway ([`probe`]), and
-//! connections through proxies and tunnels ([`connector`]).
+//! connections through proxies and tunnels ([`connector`], [`dialer`]).
 //!
 //! This crate may depend on `gatepass-api` and on libraries for HTTP clients, OAuth and TLS. The
 //! plugin includes it, so it must not depend on `gatepass-core` or a Kubernetes client.
 
 pub mod connector;
+pub mod dialer;
 pub mod oauth;
 pub mod probe;
 pub mod tls;

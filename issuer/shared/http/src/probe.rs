@@ -110,7 +110,9 @@ impl Probe {
             Ok(response) => {
                 parse_report(&response)?.is_some_and(|report| report.client_certificate)
             }
-            Err(error @ connector::Error::Timeout) => return Err(error.into()),
+            Err(error @ (connector::Error::Timeout | connector::Error::ConnectTimeout)) => {
+                return Err(error.into());
+            }
             Err(_) => false,
         };
         Ok((!forwards_certificate).then_some(TerminatingProxy {
