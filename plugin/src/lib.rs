@@ -50,6 +50,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use gatepass_client::auth::context::AuthContext;
+use gatepass_client::clients::issuer::Fallback;
 use gatepass_client::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
 use gatepass_client::error::{Error, with_hint};
 use gatepass_client::os::clock::SystemClock;
@@ -218,8 +219,20 @@ fn run_login(args: &LoginArgs, env: &Environment) -> Result<(), Error> {
     let settings = settings(&login::select(args, &contexts, env, &paths)?, env, &paths)?;
 
     let route = contexts.route_to(settings.issuer()?.as_str());
+    let fallback = match args.context {
+        Some(_) => Fallback::UnlessProxied,
+        None => Fallback::Always,
+    };
     let ui = &Terminal::INTERACTIVE;
-    login::login(&args.options(), route, &settings, &paths, &SystemClock, ui)
+    login::login(
+        &args.options(),
+        route,
+        fallback,
+        &settings,
+        &paths,
+        &SystemClock,
+        ui,
+    )
 }
 
 fn run_logout(args: &LogoutArgs, context: Option<&str>, env: &Environment) -> Result<(), Error> {

@@ -8,4 +8,5 @@ pub(crate) mod headless;
 mod interruption;
 mod issuer_trust;
 mod parallel;
+mod routes;
 mod unrequested;

@@ -76,6 +76,15 @@ impl HttpError {
         certificate_error(self).is_some_and(is_untrusted)
     }
 
+    /// Whether a [`Connector`] failed before the end of the TLS handshake, so that nothing was sent.
+    pub fn was_not_sent(&self) -> bool {
+        match self {
+            Self::Connection(connector::Error::Proxy) => true,
+            Self::Connection(error) => error.was_not_sent(),
+            _ => false,
+        }
+    }
+
     /// Whether an immediate retry may succeed: the server is restarting, or closed the connection
     /// before responding. Timeouts and TLS errors would recur.
     pub fn is_transient(&self) -> bool {

@@ -4,6 +4,7 @@ use gatepass_client::auth::context::{AuthContext, stored_session};
 use gatepass_client::auth::credential::Credential;
 use gatepass_client::auth::login::{self, LoginOptions, lock_login, log_in, stored_fingerprint};
 use gatepass_client::auth::renewal::renew;
+use gatepass_client::clients::issuer::Fallback;
 use gatepass_client::config::settings::{
     ConfigFile, Environment, Settings, SettingsError, TargetOptions,
 };
@@ -27,6 +28,7 @@ use crate::target::Target;
 pub fn login(
     args: &LoginOptions,
     route: Option<&Route>,
+    fallback: Fallback,
     settings: &Settings,
     paths: &Paths,
     clock: &dyn Clock,
@@ -35,6 +37,7 @@ pub fn login(
     let store = settings.store(paths)?;
     let ctx = AuthContext {
         route,
+        fallback,
         ..AuthContext::new(settings.issuer()?, settings, paths, &store, clock, ui)
     };
 

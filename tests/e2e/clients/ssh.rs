@@ -212,6 +212,21 @@ fn reconnected_client_renews_watch_on_host() {
 
 #[test]
 #[ignore = "extended: needs root and sshd"]
+fn host_gets_a_credential_while_the_clients_proxy_is_closed() {
+    let world = World::behind_gateway(&DIRS, "closed-proxy");
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+    let bastion = Bastion::new("closed-proxy-bastion", &alice, "");
+
+    let mut config = alice.read_kubeconfig();
+    config["clusters"][0]["cluster"]["proxy-url"] = "http://127.0.0.1:1".into();
+    alice.write_kubeconfig(&config);
+
+    bastion.connect_once();
+}
+
+#[test]
+#[ignore = "extended: needs root and sshd"]
 fn kubectl_on_a_host_works_without_a_login() {
     let world = World::new(&DIRS, "works");
     let alice = logged_in_client(&world);

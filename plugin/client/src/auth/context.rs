@@ -9,7 +9,7 @@ use crate::auth::attempts::Attempts;
 use crate::auth::credential::Credential;
 #[cfg(unix)]
 use crate::auth::forwarded_sockets;
-use crate::clients::issuer::{IssuerClient, IssuerError};
+use crate::clients::issuer::{Fallback, IssuerClient, IssuerError};
 use crate::clients::ssh_agent::{SshAgent, extra_timeout};
 use crate::config::settings::{IssuerUrl, Settings};
 use crate::config::trusted_issuers::{TrustError, TrustedIssuer, TrustedIssuersFile};
@@ -42,6 +42,7 @@ pub struct AuthContext<'a> {
     pub cluster_ca: Option<&'a str>,
     /// The proxy or tunnel to the issuer, if the kubeconfig specifies one.
     pub route: Option<&'a Route>,
+    pub fallback: Fallback,
     pub purpose: Purpose,
 }
 
@@ -92,6 +93,7 @@ impl<'a> AuthContext<'a> {
             ui,
             cluster_ca: None,
             route: None,
+            fallback: Fallback::UnlessProxied,
             purpose: Purpose::Command,
         }
     }
@@ -213,7 +215,13 @@ impl<'a> AuthContext<'a> {
 
     /// Builds a client for the issuer. `ca` is the issuer's private CA, if it has one.
     pub fn issuer_client(&self, ca: Option<&str>) -> Result<IssuerClient<'_>, IssuerError> {
-        IssuerClient::new(self.issuer, self.settings.trust(ca), self.route, self.clock)
+        let trust = self.settings.trust(ca);
+        match self.route {
+            Some(route) if self.fallback.may_bypass(route, self.issuer) => {
+                IssuerClient::preferring(self.issuer, trust, route, self.clock)
+            }
+            route => IssuerClient::new(self.issuer, trust, route, self.clock),
+        }
     }
 }
 

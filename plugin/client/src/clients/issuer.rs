@@ -1,11 +1,13 @@
 //! HTTP client for a cluster's issuer.
 
+mod fallback;
 pub mod proxy;
 
 use std::time::Duration as StdDuration;
 
 use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE64URL_NOPAD;
+pub use fallback::Fallback;
 use gatepass_api::gateway::renewal::{self, RenewalRequest, RenewalResponse};
 use gatepass_api::gateway::{Discovery, IssuanceClaims, Issued};
 use gatepass_api::sudo::{SudoCall, SudoRequest};
@@ -145,6 +147,10 @@ impl IssuerError {
         matches!(self, Self::Unreachable(_, source) if source.is_unknown_ca())
     }
 
+    fn was_not_sent(&self) -> bool {
+        matches!(self, Self::Unreachable(_, source) if source.was_not_sent())
+    }
+
     /// Whether retrying after a short delay may succeed.
     fn is_transient(&self) -> bool {
         match self {
@@ -213,6 +219,8 @@ impl IssuerError {
 pub struct IssuerClient<'a> {
     url: &'a IssuerUrl,
     http: Connector,
+    /// Connects to the issuer's own URL, if `http` takes a route that may be bypassed.
+    fallback: Option<Connector>,
     clock: &'a dyn Clock,
 }
 
@@ -251,7 +259,30 @@ impl<'a> IssuerClient<'a> {
         let http = http::connector(url.as_str(), route, trust, None)
             .map_err(|source| IssuerError::Unreachable(url.clone(), source))?;
 
-        Ok(Self { url, http, clock })
+        Ok(Self {
+            url,
+            http,
+            fallback: None,
+            clock,
+        })
+    }
+
+    /// Like [`Self::new`], but uses the issuer's own URL if the route cannot connect.
+    pub(crate) fn preferring(
+        url: &'a IssuerUrl,
+        trust: Trust<'_>,
+        route: &Route,
+        clock: &'a dyn Clock,
+    ) -> Result<Self, IssuerError> {
+        let direct = Self::new(url, trust, None, clock)?;
+        match Self::new(url, trust, Some(route), clock) {
+            Ok(routed) => Ok(Self {
+                fallback: Some(direct.http),
+                ..routed
+            }),
+            Err(error) if error.was_not_sent() => Ok(direct),
+            Err(error) => Err(error),
+        }
     }
 
     /// Fetches the cluster information. Also returns the issuer's clock minus the local clock.
@@ -263,7 +294,7 @@ impl<'a> IssuerClient<'a> {
     /// Like [`Self::cluster`], but also returns the gateway's authentication methods.
     pub async fn discovery(&self) -> Result<(Discovery, Duration), IssuerError> {
         let get = || Request::get(path::CLUSTER);
-        let body = self.send_with_retries(get, &[], 200).await?;
+        let body = self.send_with_fallback(get, &[], 200).await?;
         let discovery: Discovery = self.parse_body(&body)?;
 
         let info = &discovery.cluster;
@@ -296,7 +327,7 @@ impl<'a> IssuerClient<'a> {
     ) -> Result<RenewalResponse, IssuerError> {
         let body = serde_json::to_vec(request).expect("a request is plain JSON");
         let post = || post_json(renewal::PATH);
-        self.parse_body(&self.send_with_retries(post, &body, 200).await?)
+        self.parse_body(&self.send_with_fallback(post, &body, 200).await?)
     }
 
     pub async fn sudo<T: DeserializeOwned>(
@@ -311,7 +342,7 @@ impl<'a> IssuerClient<'a> {
     pub async fn wait_for_sudo_decision(&self, ticket: &str) -> Result<SudoRequest, IssuerError> {
         let body = serde_json::json!({"ticket": ticket}).to_string();
         let post = post_json(path::SUDO_WAIT);
-        self.parse_body(&self.send(post, body.as_bytes(), 200).await?)
+        self.parse_body(&self.send(&self.http, post, body.as_bytes(), 200).await?)
     }
 
     /// Ends the session at the issuer. Also succeeds if it has already expired or been revoked.
@@ -362,7 +393,7 @@ impl<'a> IssuerClient<'a> {
             turn.succeed();
 
             let post = || post_json(path).header(PROOF_HEADER, &proof);
-            self.send_with_retries(post, &body, expected_status).await
+            self.send_with_fallback(post, &body, expected_status).await
         };
 
         match sign_and_send(call.issuer.clock_offset()).await {
@@ -373,16 +404,45 @@ impl<'a> IssuerClient<'a> {
         }
     }
 
+    /// The route gets all of its retries first, because it is often the only way to the issuer. For
+    /// the same reason, its error is the one to report if nothing connects.
+    async fn send_with_fallback(
+        &self,
+        request: impl Fn() -> RequestBuilder,
+        body: &[u8],
+        expected_status: u16,
+    ) -> Result<Vec<u8>, IssuerError> {
+        let send_by = |http| self.send_with_retries(http, &request, body, expected_status);
+
+        let route_error = match send_by(&self.http).await {
+            Err(error) if error.was_not_sent() => error,
+            response => return response,
+        };
+        let Some(fallback) = &self.fallback else {
+            return Err(route_error);
+        };
+
+        tracing::info!(%route_error, "trying the issuer's own URL");
+        match send_by(fallback).await {
+            Err(error) if error.was_not_sent() => {
+                tracing::info!(%error, "the issuer's own URL failed too");
+                Err(route_error)
+            }
+            response => response,
+        }
+    }
+
     /// Retries while the issuer, or a proxy in front of it, is briefly unavailable.
     async fn send_with_retries(
         &self,
+        http: &Connector,
         request: impl Fn() -> RequestBuilder,
         body: &[u8],
         expected_status: u16,
     ) -> Result<Vec<u8>, IssuerError> {
         let start = Instant::now();
         for delay in RETRY_DELAYS {
-            match self.send(request(), body, expected_status).await {
+            match self.send(http, request(), body, expected_status).await {
                 Err(error) if error.is_transient() && start.elapsed() < RETRY_TIMEOUT => {
                     tracing::info!(%error, "retrying the request to the issuer");
                     // Add up to 50% jitter, so that concurrent processes do not all retry at once.
@@ -393,20 +453,20 @@ impl<'a> IssuerClient<'a> {
             }
         }
 
-        self.send(request(), body, expected_status).await
+        self.send(http, request(), body, expected_status).await
     }
 
     /// Sends a request and returns the response body if the status is `expected_status`.
     async fn send(
         &self,
+        http: &Connector,
         request: RequestBuilder,
         body: &[u8],
         expected_status: u16,
     ) -> Result<Vec<u8>, IssuerError> {
         let unreachable = |source| IssuerError::Unreachable(self.url.clone(), source);
         let path = request.uri_ref().map(ToString::to_string);
-        let response = self
-            .http
+        let response = http
             .send(request, body)
             .await
             .map_err(|error| unreachable(error.into()))?;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use gatepass_api::gateway::Authentication;
-use gatepass_client::clients::issuer::IssuerClient;
 use gatepass_client::clients::issuer::proxy::Interception;
+use gatepass_client::clients::issuer::{Fallback, IssuerClient};
 use gatepass_client::clients::oidc::Provider;
 use gatepass_client::config::settings::{IssuerUrl, Settings};
 use gatepass_client::config::trusted_issuers::{self, TrustedIssuer};
@@ -17,7 +17,7 @@ use gatepass_client::text::hints::{INSPECTION_HINT, SETUP_HINT, login_command};
 use time::Duration;
 
 use super::unused::UnusedIssuers;
-use super::{CHECK_TIMEOUT, CheckResult, NETWORK_HINT, sessions_by_profile};
+use super::{CHECK_TIMEOUT, CheckResult, CheckStatus, NETWORK_HINT, sessions_by_profile};
 use crate::commands::context::Contexts;
 use crate::parallel::for_each_cluster;
 
@@ -60,7 +60,10 @@ pub(super) async fn check<'a>(
 
     let issuers = for_each_cluster(trusted, async |trusted| {
         let route = contexts.route_to(&trusted.url);
-        let (result, response) = check_issuer(trusted, route, settings, store, clock).await;
+        let (mut result, response) = check_issuer(trusted, route, settings, store, clock).await;
+        if let (Some(route), None) = (route, &response) {
+            result = report_failed_route(result, route, trusted, settings, clock).await;
+        }
         (unused.downgrade(result, [trusted]), response)
     })
     .await;
@@ -83,6 +86,36 @@ pub(super) async fn check<'a>(
         .filter_map(|response| Some((response.issuer, response.gateway?)))
         .collect();
     Report { results, gateways }
+}
+
+/// Names the route in `failure`, which becomes a warning if renewals can bypass the route. Whether
+/// kubectl works is a separate check.
+async fn report_failed_route(
+    failure: CheckResult,
+    route: &Route,
+    trusted: &TrustedIssuer,
+    settings: &Settings,
+    clock: &dyn Clock,
+) -> CheckResult {
+    let server = route.server.origin().ascii_serialization();
+    let message = match route.proxy {
+        Some(_) => format!("{} (through the kubeconfig's proxy-url)", failure.message),
+        None => format!(
+            "{} (through the kubeconfig's server {server})",
+            failure.message
+        ),
+    };
+
+    let may_bypass = IssuerUrl::parse(&trusted.url)
+        .is_ok_and(|issuer| Fallback::UnlessProxied.may_bypass(route, &issuer));
+    if may_bypass {
+        let (direct, _) = check_issuer(trusted, None, settings, None, clock).await;
+        if direct.state != CheckStatus::Failed {
+            let hint = "if kubectl fails, check that route; the issuer's own URL works";
+            return CheckResult::warning("issuer", message, hint);
+        }
+    }
+    CheckResult { message, ..failure }
 }
 
 /// Returns one result for each identity provider, even if several clusters share it.

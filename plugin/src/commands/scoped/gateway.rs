@@ -9,7 +9,7 @@ use gatepass_client::auth::exchange::{self, Scope};
 use gatepass_client::auth::login::{self, PinnedSession};
 use gatepass_client::auth::streams::HeldLease;
 use gatepass_client::clients::exec_credential::ExecCluster;
-use gatepass_client::clients::issuer::IssuerError;
+use gatepass_client::clients::issuer::{Fallback, IssuerError};
 use gatepass_client::clients::ssh_agent;
 use gatepass_client::config::settings::{ConfigFile, Environment, Settings};
 use gatepass_client::error::{CommandError, Error};
@@ -103,6 +103,8 @@ impl Gateway<'_> {
             };
             let ctx = AuthContext {
                 route: target.route.as_ref(),
+                // The program sends its token by this route, which kubectl may not verify.
+                fallback: Fallback::Never,
                 ..AuthContext::new(settings.issuer()?, &settings, paths, &store, clock, &ui)
             };
 

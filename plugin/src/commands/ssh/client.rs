@@ -26,6 +26,7 @@ use gatepass_client::auth::forwarded_sockets::SOCKET_DIR;
 use gatepass_client::auth::login::{self, PinnedSession};
 use gatepass_client::auth::renewal::with_session;
 use gatepass_client::auth::streams::HeldLease;
+use gatepass_client::clients::issuer::Fallback;
 use gatepass_client::config::settings::{
     ConfigFile, Environment, IssuerUrl, Settings, TargetOptions,
 };
@@ -460,6 +461,7 @@ impl Forwarder<'_> {
         let issuer = settings.issuer()?;
         Ok(AuthContext {
             route: self.contexts.route_to(issuer.as_str()),
+            fallback: Fallback::Always,
             ..AuthContext::new(
                 issuer,
                 settings,

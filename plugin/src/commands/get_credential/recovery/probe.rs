@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use gatepass_client::auth::context::AuthContext;
 use gatepass_client::clients::exec_credential::{ExecCredential, ExecInfo};
+use gatepass_client::clients::issuer::Fallback;
 use gatepass_client::http::{self, Request, Trust};
 use reqwest::StatusCode;
 use reqwest::header::AUTHORIZATION;
@@ -50,7 +51,8 @@ fn kubectl_server(info: &ExecInfo) -> Option<Endpoint> {
 }
 
 async fn published_server(ctx: &AuthContext<'_>) -> Option<Endpoint> {
-    let ctx = ctx.pinned().ok()?;
+    let fallback = Fallback::Never;
+    let ctx = AuthContext { fallback, ..*ctx }.pinned().ok()?;
     let (cluster, _) = ctx.client().ok()?.cluster().await.ok()?;
     let server = cluster.api_server?;
     Some(Endpoint::new(
