@@ -60,7 +60,8 @@ use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::{self, Terminal};
 
 use crate::cli::{Command, ContextArgs, LoginArgs, LogoutArgs, SetupArgs, StatusArgs};
-use crate::commands::context::Contexts;
+use crate::clients::kubeconfig::Unconfirmed;
+use crate::commands::context::{self, Contexts};
 use crate::target::Target;
 // A parser of untrusted input, exported for `tests/fuzz`.
 pub use crate::clients::kubeconfig::Config as Kubeconfig;
@@ -153,9 +154,12 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         Command::Requests(args) if args.selection.is_set() => {
             fleet::requests(&args, &fleet(env)?, out)
         }
-        Command::Requests(args) => at_gateway(&args.cluster, env, async |at| {
-            sudo::list(args.output, at, out).await
-        }),
+        Command::Requests(args) => {
+            let paths = paths(env)?;
+            let source = context::load(&args.cluster, Unconfirmed::UseFiles, env)?;
+            let list = async |at: &Gateway<'_>| sudo::list(args.output, at, out).await;
+            Gateway::run_command(&source, env, &paths, clock, list)
+        }
 
         Command::Revoke(args) if args.selection.is_set() => fleet::revoke(&args, &fleet(env)?, out),
         Command::Who(args) if args.selection.is_set() => fleet::who(&args, &fleet(env)?, out),
@@ -215,7 +219,7 @@ fn run_setup(command: &SetupArgs, env: &Environment, out: &mut impl Write) -> Re
 
 fn run_login(args: &LoginArgs, env: &Environment) -> Result<(), Error> {
     let paths = paths(env)?;
-    let contexts = Contexts::read(args.context.as_deref(), env, &paths)?;
+    let contexts = contexts(args.context.as_deref(), env, &paths)?;
     let settings = settings(&login::select(args, &contexts, env, &paths)?, env, &paths)?;
 
     let route = contexts.route_to(settings.issuer()?.as_str());
@@ -237,7 +241,7 @@ fn run_login(args: &LoginArgs, env: &Environment) -> Result<(), Error> {
 
 fn run_logout(args: &LogoutArgs, context: Option<&str>, env: &Environment) -> Result<(), Error> {
     let paths = paths(env)?;
-    let contexts = Contexts::read(context, env, &paths)?;
+    let contexts = contexts(context, env, &paths)?;
     let target = contexts
         .named_target()
         .map_or(args.target(), Target::options);
@@ -257,7 +261,7 @@ fn run_logout(args: &LogoutArgs, context: Option<&str>, env: &Environment) -> Re
 
 fn run_status(args: &StatusArgs, env: &Environment, out: &mut impl Write) -> Result<(), Error> {
     let (paths, settings) = paths_and_settings(&TargetOptions::default(), env)?;
-    let contexts = Contexts::read(args.context.as_deref(), env, &paths)?;
+    let contexts = Contexts::load(args.context.as_deref(), env, &paths)?;
 
     let output = args.format.output;
     status::status(output, &contexts, &settings, &paths, &SystemClock, out)
@@ -286,11 +290,13 @@ fn fleet(env: &Environment) -> Result<Fleet<'_>, Error> {
 }
 
 fn at_gateway(
-    context: &ContextArgs,
+    args: &ContextArgs,
     env: &Environment,
     command: impl AsyncFnOnce(&Gateway<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    Gateway::run_command(context, env, &paths(env)?, &SystemClock, command)
+    let paths = paths(env)?;
+    let source = context::for_program(args, env)?;
+    Gateway::run_command(&source, env, &paths, &SystemClock, command)
 }
 
 /// Locates the plugin's directories. Under `sudo`, this may also re-execute the plugin as the owner
@@ -303,6 +309,14 @@ fn paths(env: &Environment) -> Result<Paths, Error> {
         reexec_as_home_owner(Path::new(home), in_ci);
     }
     Ok(paths)
+}
+
+/// Starts logging, and reads the contexts on which the other settings depend.
+fn contexts(named: Option<&str>, env: &Environment, paths: &Paths) -> Result<Contexts, Error> {
+    if let Some(level) = ConfigFile::read(&paths.config_file())?.log {
+        logging::start(level);
+    }
+    Contexts::read(named, env, paths)
 }
 
 /// Loads the settings, and starts logging.

@@ -17,7 +17,7 @@ const OWN_CRATES: [&str; 2] = ["kubectl_gatepass", "gatepass_client"];
 /// Starts logging, unless the output would corrupt the screen of a full-screen program such as k9s.
 pub fn start(level: LevelFilter) {
     if level != LevelFilter::OFF && !is_in_raw_mode(io::stderr()) {
-        // Fails only if a test has already initialized logging.
+        // Fails only if logging has already started.
         let _ = tracing_subscriber::registry()
             .with(layer(level, io::stderr))
             .try_init();

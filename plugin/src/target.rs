@@ -3,7 +3,7 @@
 //!
 //! Both are untrusted, so a [`Target`] only selects an issuer. It never makes one trusted.
 
-use std::ffi::OsString;
+use std::iter::once;
 
 use gatepass_api::kubeconfig::GATEWAY_VARIABLE;
 use gatepass_client::clients::exec_credential::{ExecCluster, ExecInfo, ServerKind};
@@ -16,9 +16,10 @@ use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
 use gatepass_client::http::Route;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::text::server::{same_url, server_url};
+use serde_json::Value;
 use url::{Host, Url};
 
-use crate::cli::{CredentialForm, GetCredentialArgs, parse_get_credential};
+use crate::cli::{CredentialForm, GetCredentialArgs};
 use crate::clients::kubeconfig::Context;
 
 pub struct Target {
@@ -45,21 +46,57 @@ pub struct Resolver<'a> {
 impl Resolver<'_> {
     /// Resolves the request that kubectl would send in this context. No program is run.
     pub fn resolve_context(self, context: &Context) -> Result<Target, SettingsError> {
-        let exec = &context.user.exec;
-        let command = match exec.plugin_args() {
-            Some(args) => {
-                parse_get_credential(&args.iter().map(OsString::from).collect::<Vec<_>>())
-            }
-            None => Some(GetCredentialArgs::default()),
-        };
-        let command = command.ok_or_else(|| SettingsError::InvalidValue {
-            name: "exec.args of the context's user in the kubeconfig".into(),
-            problem: "these are not valid arguments for get-credential".into(),
-        })?;
-
-        let env = &self.env.with(exec.plugin_variables());
+        let (command, env) = self.plugin_inputs(context)?;
         let info = ExecInfo::for_cluster(context.exec_cluster()?);
-        Resolver { env, ..self }.resolve(&command, info)
+        Resolver { env: &env, ..self }.resolve(&command, info)
+    }
+
+    /// Like [`Self::resolve_context`], but leaves out a CA file that cannot be read. This is for
+    /// commands that connect only to the issuer, which they verify with its pinned CA.
+    pub fn resolve_issuer(self, context: &Context) -> Result<Target, SettingsError> {
+        if let Ok(target) = self.resolve_context(context) {
+            return Ok(target);
+        }
+
+        let (mut command, env) = self.plugin_inputs(context)?;
+        let mut cluster = context
+            .exec_cluster()
+            .unwrap_or_else(|_| context.exec_cluster_without_ca_file());
+
+        command.target.issuer_ca = None;
+        let env = &env.with(once(("GATEPASS_ISSUER_CA", "")));
+        if let Some(Value::Object(extension)) = &mut cluster.config {
+            extension.remove("certificateAuthority");
+        }
+        Resolver { env, ..self }.resolve(&command, ExecInfo::for_cluster(cluster))
+    }
+
+    fn plugin_inputs(
+        self,
+        context: &Context,
+    ) -> Result<(GetCredentialArgs, Environment), SettingsError> {
+        let exec = &context.user.exec;
+        let command = exec
+            .plugin_command()
+            .ok_or_else(|| SettingsError::InvalidValue {
+                name: "exec.args of the context's user in the kubeconfig".into(),
+                problem: "these are not valid arguments for get-credential".into(),
+            })?;
+
+        // Unlike `get-credential`, this can tell the user's own variables from the kubeconfig's.
+        let env = self.env.without_forbidden().with(exec.plugin_variables());
+        Ok((command, env))
+    }
+
+    /// Takes a server with the issuer's `tls-server-name` for a tunnel even without `--gateway`,
+    /// which older entries lack. This is for commands that find out by connecting.
+    pub fn assume_tunnel(self, target: &mut Target) {
+        let cluster = &target.info.cluster;
+        if cluster.tls_server_name.is_some()
+            && let Some(issuer) = &target.settings.issuer
+        {
+            (_, target.route) = self.classify(cluster, issuer, &target.settings, true);
+        }
     }
 
     pub fn resolve(
@@ -128,9 +165,11 @@ impl Resolver<'_> {
         let [server_ca, issuer_ca] = [cluster.ca(), issuer_ca]
             .map(|ca| certificates_without(&ca?, settings.proxy_ca.as_deref()));
         if !same_cas(server_ca.as_deref(), issuer_ca.as_deref()) {
-            // A tunnel's entry may list further CAs, or the root of a publicly trusted issuer.
-            let may_trust_issuer =
-                issuer_ca.is_none_or(|ca| share_a_ca(&ca, &server_ca.unwrap_or_default()));
+            // A tunnel's entry may list further CAs, the root of a publicly trusted issuer, or
+            // none, as with `insecure-skip-tls-verify`.
+            let may_trust_issuer = issuer_ca
+                .zip(server_ca)
+                .is_none_or(|(issuer_ca, server_ca)| share_a_ca(&issuer_ca, &server_ca));
             let is_tunnel = is_named_tunnel && declares_gateway && may_trust_issuer;
             return (ServerKind::Api, is_tunnel.then_some(route));
         }

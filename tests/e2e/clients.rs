@@ -2,6 +2,7 @@
 
 mod context_table;
 pub(crate) mod k9s;
+mod kubeconfigs;
 pub(crate) mod libraries;
 mod setup;
 mod ssh;

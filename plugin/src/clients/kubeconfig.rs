@@ -1,9 +1,11 @@
-//! The kubeconfig, read and merged as kubectl does it. This does not run kubectl, because a wrapper
-//! such as kuberlr contacts the cluster first.
+//! The kubeconfig. [`Config::load`] and [`Context::load`] ask kubectl for it. [`Config::read`] runs
+//! no program, and merges the files as kubectl does.
 
 mod exec;
+mod view;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use data_encoding::BASE64;
@@ -14,12 +16,14 @@ use gatepass_client::config::settings::{Environment, SettingsError, read_text};
 use gatepass_client::error::CommandError;
 use gatepass_client::text::document;
 use gatepass_client::text::escape::Escaped;
+use gatepass_client::text::server::{same_url, server_url};
 use serde::Deserialize;
 use serde_json::Value;
+pub use view::Unconfirmed;
 
-use crate::clients::locations::kubeconfig_files;
+use crate::clients::locations::{is_special_file, kubeconfig_files};
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Config {
     pub(crate) current_context: Option<String>,
     /// Sorted by name.
@@ -42,6 +46,9 @@ pub struct Context {
 #[serde(rename_all = "kebab-case")]
 pub struct Cluster {
     certificate_authority: Option<PathBuf>,
+    /// The file that has this entry, if it is known.
+    #[serde(skip)]
+    origin: Option<PathBuf>,
     #[serde(flatten)]
     connection: ExecCluster,
     /// The remaining members, for [`extension`].
@@ -112,6 +119,8 @@ pub enum KubeconfigError {
     Unreadable(PathBuf, String),
     #[error("the kubeconfig has no current context")]
     NoCurrentContext,
+    #[error("--context is required, because kubectl did not report its current context: {0}")]
+    UnknownCurrentContext(String),
     #[error("the kubeconfig has no context {}", Escaped(.0))]
     NoContext(String),
 }
@@ -121,7 +130,9 @@ impl CommandError for KubeconfigError {
         let hint = match self {
             Self::Unreadable(..) => "make sure that the file is valid, and that you can read it",
             Self::NoCurrentContext => "select a context with --context",
-            Self::NoContext(_) => "list your contexts: kubectl config get-contexts",
+            Self::NoContext(_) | Self::UnknownCurrentContext(_) => {
+                "list your contexts: kubectl config get-contexts"
+            }
         };
         Some(hint.into())
     }
@@ -134,9 +145,20 @@ impl CommandError for KubeconfigError {
 impl Config {
     /// Reads the same files as kubectl. `path` is the value of `--kubeconfig`.
     pub(crate) fn read(path: Option<&Path>, env: &Environment) -> Result<Self, KubeconfigError> {
+        Self::read_files(kubeconfig_files(path, env))
+    }
+
+    /// For a command that can do without the kubeconfig, and so must not wait for a pipe.
+    pub(crate) fn read_regular_files(env: &Environment) -> Result<Self, KubeconfigError> {
+        let mut paths = kubeconfig_files(None, env);
+        paths.retain(|path| !is_special_file(path));
+        Self::read_files(paths)
+    }
+
+    pub(crate) fn read_files(paths: Vec<PathBuf>) -> Result<Self, KubeconfigError> {
         let read =
             |path: PathBuf| File::read(&path).map_err(|why| KubeconfigError::Unreadable(path, why));
-        let files = kubeconfig_files(path, env).into_iter().map(read);
+        let files = paths.into_iter().map(read);
         Ok(Self::merge(files.collect::<Result<_, _>>()?))
     }
 
@@ -195,26 +217,37 @@ impl File {
         let mut file = Self::parse(&text.unwrap_or_default())?;
 
         for entry in &mut file.clusters {
-            if let Some(ca_file) = &mut entry.cluster.certificate_authority {
-                *ca_file = path.with_file_name(&*ca_file);
-            }
+            entry.cluster.origin = Some(path.into());
         }
         Ok(file)
     }
 
     fn parse(text: &str) -> Result<Self, String> {
         let documents = document::yaml_documents(text).map_err(|error| error.to_string())?;
-        let mut document = documents.into_iter().next().unwrap_or_default();
+        Self::from_document(documents.into_iter().next().unwrap_or_default())
+    }
+
+    fn from_document(mut document: Value) -> Result<Self, String> {
         remove_unset(&mut document);
 
         // serde's own message would quote the value, which may be a secret.
-        match serde_path_to_error::deserialize::<_, Option<Self>>(document) {
-            Ok(file) => Ok(file.unwrap_or_default()),
-            Err(error) => Err(format!(
-                "the value at `{}` has the wrong type",
-                error.path()
-            )),
-        }
+        let file = serde_path_to_error::deserialize::<_, Option<Self>>(document)
+            .map_err(|error| format!("the value at `{}` has the wrong type", error.path()))?
+            .unwrap_or_default();
+
+        check_unique("contexts", file.contexts.iter().map(|entry| &entry.name))?;
+        check_unique("clusters", file.clusters.iter().map(|entry| &entry.name))?;
+        check_unique("users", file.users.iter().map(|entry| &entry.name))?;
+        Ok(file)
+    }
+}
+
+/// kubectl refuses a file that repeats a name, instead of choosing one of the entries.
+fn check_unique<'a>(list: &str, mut names: impl Iterator<Item = &'a String>) -> Result<(), String> {
+    let mut seen = BTreeSet::new();
+    match names.find(|name| !seen.insert(*name)) {
+        Some(name) => Err(format!("two of its {list} have the name `{name}`")),
+        None => Ok(()),
     }
 }
 
@@ -251,34 +284,72 @@ impl Cluster {
     pub fn setting(&self, key: &str) -> Option<&str> {
         extension(&self.other, EXTENSION)[key].as_str()
     }
+
+    /// Whether the entry has this URL as its server, or the URL's host as its `tls-server-name`.
+    fn refers_to(&self, url: &str) -> bool {
+        let urls = self.connection.verified_url().zip(server_url(url));
+        let has_host = urls.is_some_and(|(own, other)| own.host() == other.host());
+        same_url(self.server(), url) || has_host && self.connection.tls_server_name.is_some()
+    }
+
+    fn has_relative_ca(&self) -> bool {
+        self.certificate_authority
+            .as_deref()
+            .is_some_and(Path::is_relative)
+    }
+
+    fn read_ca(&self, path: &Path) -> Result<String, SettingsError> {
+        match &self.origin {
+            Some(kubeconfig) => read_text(&kubeconfig.with_file_name(path)),
+            None if path.is_absolute() => read_text(path),
+            None => Err(SettingsError::Unreadable {
+                path: path.into(),
+                source: io::Error::other("it is relative to a kubeconfig that only kubectl knows"),
+            }),
+        }
+    }
 }
 
 impl Context {
     /// Whether kubectl appears to run this plugin, even through a wrapper or under another name.
-    /// A wrapper that hides the arguments counts only if nothing suggests that it sets a profile.
+    /// A script counts only if nothing suggests that it hides a profile.
     pub fn uses_plugin(&self) -> bool {
         let exec = &self.user.exec;
         let receives_issuer = exec.provide_cluster_info && self.cluster.setting("issuer").is_some();
 
-        match exec.plugin_args() {
-            Some(_) => receives_issuer || exec.mentions_plugin(),
-            None => receives_issuer && !exec.has_profile_argument(),
+        if exec.plugin_args().is_some() {
+            return receives_issuer || exec.mentions_plugin();
         }
+
+        // Other plugins have an `--issuer` too, but theirs is not the cluster's server.
+        let names_gateway = exec
+            .setting("issuer")
+            .is_some_and(|url| self.cluster.refers_to(url));
+        (receives_issuer || names_gateway) && !exec.hides_profile()
     }
 
     /// The cluster as kubectl describes it to a plugin, with its CA inline.
     pub fn exec_cluster(&self) -> Result<ExecCluster, SettingsError> {
+        let mut cluster = self.exec_cluster_without_ca_file();
+        if cluster.certificate_authority_data.is_none()
+            && let Some(path) = &self.cluster.certificate_authority
+        {
+            let ca = self.cluster.read_ca(path)?;
+            cluster.certificate_authority_data = Some(BASE64.encode(ca.as_bytes()));
+        }
+        Ok(cluster)
+    }
+
+    pub fn exec_cluster_without_ca_file(&self) -> ExecCluster {
         let mut cluster = self.cluster.connection.clone();
         if let Some(data) = &mut cluster.certificate_authority_data {
             data.retain(|c| !c.is_whitespace());
-        } else if let Some(path) = &self.cluster.certificate_authority {
-            cluster.certificate_authority_data = Some(BASE64.encode(read_text(path)?.as_bytes()));
         }
 
         let config = extension(&self.cluster.other, EXTENSION);
         let is_provided = self.user.exec.provide_cluster_info && !config.is_null();
         cluster.config = is_provided.then(|| config.clone());
-        Ok(cluster)
+        cluster
     }
 }
 

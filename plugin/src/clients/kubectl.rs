@@ -73,7 +73,16 @@ pub(crate) async fn query(
         context: Some(context.into()),
         ..ConnectionArgs::default()
     };
-    tokio::time::timeout(timeout, run_with_retry(&connection, args, Show::Nothing))
+    query_with(&connection, args, timeout).await
+}
+
+/// Like [`query`], with any connection flags.
+pub(crate) async fn query_with(
+    connection: &ConnectionArgs,
+    args: &[&str],
+    timeout: Duration,
+) -> Result<Vec<u8>, KubectlError> {
+    tokio::time::timeout(timeout, run_with_retry(connection, args, Show::Nothing))
         .await
         .map_err(|_| KubectlError::Timeout(timeout))?
 }

@@ -21,6 +21,14 @@ pub fn kubeconfig_files(path: Option<&Path>, env: &Environment) -> Vec<PathBuf> 
     paths
 }
 
+/// Whether this is a pipe or a device, which a read may wait for or use up.
+pub fn is_special_file(path: &Path) -> bool {
+    let is_special = path
+        .metadata()
+        .is_ok_and(|found| !found.is_file() && !found.is_dir());
+    is_special && path != Path::new("/dev/null")
+}
+
 /// The path of a file in the `.kube` directory. On Windows, there are up to three home directories,
 /// and kubectl uses the first that contains a kubeconfig. If none does, kubectl prefers `HOME`,
 /// then `USERPROFILE`, because `HOMEDRIVE` may be a network drive that is not always reachable.

@@ -11,6 +11,7 @@ use std::path::Path;
 use clap::{Command, CommandFactory as _, ValueHint};
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate, complete};
 use gatepass_client::config::settings::Environment;
+use gatepass_client::os::runtime::block_on;
 
 use crate::cli::Cli;
 use crate::clients::kubeconfig::Config;
@@ -28,7 +29,7 @@ pub fn print_candidates(
     let last_index = args.len() - 1;
     let is_option = args[last_index].to_string_lossy().starts_with('-');
 
-    let mut command = with_candidates(Cli::command(), &context_names(env));
+    let mut command = with_candidates(Cli::command(), env);
     for candidate in complete(&mut command, args, last_index, None)? {
         let value = candidate.get_value().to_string_lossy();
         if is_option || !value.starts_with('-') {
@@ -43,26 +44,33 @@ pub fn print_candidates(
 
 /// Adds completion of context names to the options that take a context, and turns off completion of
 /// paths, which the shell provides.
-fn with_candidates(command: Command, contexts: &[String]) -> Command {
+fn with_candidates(command: Command, env: &Environment) -> Command {
     command
         // If values may start with a hyphen, clap_complete panics on `ssh --profile -x`.
         .mut_args(|arg| arg.allow_hyphen_values(false))
         .mut_args(|arg| match arg.get_long() {
             Some("context" | "from-kubelogin") => {
-                let names = contexts.to_vec();
-                let candidates = move || names.iter().map(CompletionCandidate::new).collect();
+                let env = env.clone();
+                let candidates = move || {
+                    context_names(&env)
+                        .into_iter()
+                        .map(CompletionCandidate::new)
+                        .collect()
+                };
                 arg.add(ArgValueCandidates::new(candidates))
             }
             _ if arg.get_value_hint() == ValueHint::AnyPath => arg.value_hint(ValueHint::Other),
             _ => arg,
         })
-        .mut_subcommands(|command| with_candidates(command, contexts))
+        .mut_subcommands(|command| with_candidates(command, env))
 }
 
 /// The kubeconfig's context names. A kubeconfig may be untrusted, so names that a shell or terminal
 /// would interpret are omitted.
 fn context_names(env: &Environment) -> Vec<String> {
-    let config = Config::read(None, env).unwrap_or_default();
+    let Ok(Ok(config)) = block_on(Config::load(None, env)) else {
+        return Vec::new();
+    };
 
     let is_safe = |name: &String| {
         name.chars()

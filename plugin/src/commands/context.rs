@@ -4,8 +4,10 @@ use gatepass_client::config::settings::{ConfigFile, Environment, SettingsError};
 use gatepass_client::error::Error;
 use gatepass_client::http::Route;
 use gatepass_client::os::paths::Paths;
+use gatepass_client::os::runtime::block_on;
 
-use crate::clients::kubeconfig::{Config, Context};
+use crate::cli::ContextArgs;
+use crate::clients::kubeconfig::{Config, Context, KubeconfigError, Unconfirmed};
 use crate::commands::error::UsageError;
 use crate::target::{Resolver, Target};
 
@@ -20,12 +22,32 @@ pub struct Contexts {
 }
 
 impl Contexts {
-    /// Fails if the `named` context cannot be used. Without one, commands need no kubeconfig.
+    /// Asks kubectl. Fails only if the `named` context cannot be used.
+    pub fn load(named: Option<&str>, env: &Environment, paths: &Paths) -> Result<Self, Error> {
+        Self::from_config(block_on(Config::load(named, env))?, named, env, paths)
+    }
+
+    /// Like [`Self::load`], but waits for neither kubectl nor a pipe unless a context is `named`.
     pub fn read(named: Option<&str>, env: &Environment, paths: &Paths) -> Result<Self, Error> {
+        match named {
+            Some(_) => Self::load(named, env, paths),
+            None => Self::from_config(Config::read_regular_files(env), None, env, paths),
+        }
+    }
+
+    fn from_config(
+        config: Result<Config, KubeconfigError>,
+        named: Option<&str>,
+        env: &Environment,
+        paths: &Paths,
+    ) -> Result<Self, Error> {
         let file = &ConfigFile::read(&paths.config_file())?;
         let resolver = Resolver { env, file, paths };
-        let config = match Config::read(None, env) {
-            Err(_) if named.is_none() => return Ok(Self::default()),
+        let config = match config {
+            Err(error) if named.is_none() => {
+                tracing::info!(%error, "continuing without the kubeconfig");
+                return Ok(Self::default());
+            }
             config => config?,
         };
 
@@ -38,13 +60,13 @@ impl Contexts {
                 return Err(UsageError::NotGatepass(name.into()).into());
             }
         }
-        Ok(Self::new(config, named, resolver))
+        Ok(Self::new(config, named, resolver).assuming_tunnels(resolver))
     }
 
     pub fn new(config: Config, named: Option<&str>, resolver: Resolver<'_>) -> Self {
         let mut all = Vec::new();
         for context in config.contexts.into_iter().filter(Context::uses_plugin) {
-            let target = resolver.resolve_context(&context);
+            let target = resolver.resolve_issuer(&context);
             all.push((context, target));
         }
 
@@ -54,6 +76,14 @@ impl Contexts {
             current: config.current_context,
             are_known: true,
         }
+    }
+
+    /// See [`Resolver::assume_tunnel`].
+    pub fn assuming_tunnels(mut self, resolver: Resolver<'_>) -> Self {
+        for target in self.all.iter_mut().flat_map(|(_, target)| target) {
+            resolver.assume_tunnel(target);
+        }
+        self
     }
 
     /// Whether this is the named context, or else the current one.
@@ -96,13 +126,34 @@ impl Contexts {
     }
 }
 
+/// The context in which `lend` or `sudo` runs a program. Its CA must be readable, because the
+/// program would otherwise trust the system's CAs.
+pub fn for_program(args: &ContextArgs, env: &Environment) -> Result<Context, Error> {
+    let context = load(args, Unconfirmed::Refuse, env)?;
+    context.exec_cluster()?;
+    Ok(context)
+}
+
+pub fn load(
+    args: &ContextArgs,
+    unconfirmed: Unconfirmed,
+    env: &Environment,
+) -> Result<Context, Error> {
+    Ok(block_on(Context::load(
+        args.context.as_deref(),
+        unconfirmed,
+        env,
+    ))??)
+}
+
 /// Resolves a context that must use Gatepass and have an issuer.
 pub fn resolve(context: &Context, resolver: Resolver<'_>) -> Result<Target, Error> {
     if !context.uses_plugin() {
         return Err(UsageError::NotGatepass(context.name.clone()).into());
     }
 
-    let target = resolver.resolve_context(context)?;
+    let mut target = resolver.resolve_issuer(context)?;
     target.settings.issuer()?;
+    resolver.assume_tunnel(&mut target);
     Ok(target)
 }

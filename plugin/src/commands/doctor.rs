@@ -124,7 +124,7 @@ pub async fn doctor(
         file: &settings.file,
         paths,
     };
-    let (contexts, kubeconfig_error) = match Config::read(None, env) {
+    let (contexts, kubeconfig_error) = match Config::load(command.context.as_deref(), env).await {
         Ok(config) => (
             Contexts::new(config, command.context.as_deref(), resolver),
             None,

@@ -129,3 +129,49 @@ fn arguments_and_variables_override_the_extension() {
         "variable"
     );
 }
+
+#[test]
+fn script_passes_on_the_issuer_and_profile() {
+    let exec = json!({"args": ["--verbose", "--issuer", ISSUER, "--profile=ops"]});
+
+    let target = with_resolver(|resolver| resolver.resolve_context(&context(&json!({}), &exec)));
+
+    let options = target.unwrap().options();
+    assert_eq!(options.issuer.as_deref(), Some(ISSUER));
+    assert_eq!(options.profile.as_deref(), Some("ops"));
+}
+
+#[test]
+fn only_the_kubeconfigs_variables_are_restricted() {
+    let env = &Environment::new([("GATEPASS_VERSION".into(), "1".into())]);
+    let is_accepted = |exec: Value| {
+        let context = context(&json!({}), &exec);
+        with_resolver(|resolver| {
+            Resolver { env, ..resolver }
+                .resolve_issuer(&context)
+                .is_ok()
+        })
+    };
+
+    assert!(is_accepted(json!({})));
+    assert!(!is_accepted(
+        json!({"env": [{"name": "GATEPASS_VERSION", "value": "1"}]})
+    ));
+}
+
+#[test]
+fn issuer_is_known_without_any_of_the_ca_files() {
+    let settings = json!({"issuer": ISSUER, "certificateAuthority": "/gone.crt"});
+    let cluster = json!({
+        "certificate-authority": "/gone.crt",
+        "extensions": [{"name": EXTENSION, "extension": settings}],
+    });
+    let exec = json!({
+        "args": ["get-credential", "--issuer-ca=/gone.crt"], "provideClusterInfo": true,
+        "env": [{"name": "GATEPASS_ISSUER_CA", "value": "/gone.crt"}],
+    });
+
+    let target = with_resolver(|resolver| resolver.resolve_issuer(&context(&cluster, &exec)));
+
+    assert_eq!(target.unwrap().issuer(), Some(ISSUER));
+}

@@ -45,8 +45,14 @@ fn is_service_variable(variable: &str) -> bool {
     variable.ends_with("_SERVICE_HOST") || variable.contains("_PORT")
 }
 
+fn is_forbidden_in_kubeconfig(variable: &str) -> bool {
+    variable.starts_with("GATEPASS_")
+        && !KUBECONFIG_VARIABLES.contains(&variable)
+        && !is_service_variable(variable)
+}
+
 /// A snapshot of the process's environment variables.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Environment(BTreeMap<String, String>);
 
 impl Environment {
@@ -68,6 +74,13 @@ impl Environment {
         let mut merged = self.0.clone();
         merged.extend(vars.map(|(name, value)| (name.to_owned(), value.to_owned())));
         Self(merged)
+    }
+
+    /// A copy without the variables that [`Settings::for_kubectl`] refuses.
+    pub fn without_forbidden(&self) -> Self {
+        let mut allowed = self.0.clone();
+        allowed.retain(|name, _| !is_forbidden_in_kubeconfig(name));
+        Self(allowed)
     }
 
     /// The value of a variable; `None` if it is missing or empty.
@@ -252,11 +265,7 @@ impl Settings {
         extension: Option<&Value>,
         file: ConfigFile,
     ) -> Result<Self, SettingsError> {
-        if let Some(name) = env.0.keys().find(|name| {
-            name.starts_with("GATEPASS_")
-                && !KUBECONFIG_VARIABLES.contains(&name.as_str())
-                && !is_service_variable(name)
-        }) {
+        if let Some(name) = env.0.keys().find(|name| is_forbidden_in_kubeconfig(name)) {
             return Err(SettingsError::NotAllowed {
                 place: "the environment (which a kubeconfig can control)",
                 name: name.clone(),

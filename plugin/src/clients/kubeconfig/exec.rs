@@ -1,12 +1,15 @@
 //! The command that a kubeconfig's user runs to get a credential.
 
 use std::env::{current_exe, split_paths};
+use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
 
-use gatepass_api::kubeconfig::GATEWAY_VARIABLE;
+use gatepass_api::kubeconfig::{GATEWAY_FLAG, GATEWAY_VARIABLE};
 use gatepass_client::os::paths::is_remote;
 use serde::Deserialize;
+
+use crate::cli::{GetCredentialArgs, TargetArgs, parse_get_credential};
 
 const GET_CREDENTIAL: &str = "get-credential";
 
@@ -33,6 +36,24 @@ impl Exec {
         Some(&self.args[start..])
     }
 
+    /// What the plugin receives, or `None` if that is invalid. A script is assumed to pass on the
+    /// plugin's flags, and may have others of its own.
+    pub fn plugin_command(&self) -> Option<GetCredentialArgs> {
+        if let Some(args) = self.plugin_args() {
+            return parse_get_credential(&args.iter().map(OsString::from).collect::<Vec<_>>());
+        }
+
+        Some(GetCredentialArgs {
+            target: TargetArgs {
+                issuer: self.flag("issuer").map(str::to_owned),
+                issuer_ca: None,
+                profile: self.flag("profile").map(str::to_owned),
+            },
+            gateway: self.args.iter().any(|arg| arg == GATEWAY_FLAG),
+            credential: None,
+        })
+    }
+
     /// The plugin's variables, including a wrapper's assignments, as in `env NAME=VALUE`.
     pub fn plugin_variables(&self) -> impl Iterator<Item = (&str, &str)> {
         let wrapper_args = self.args.iter().take_while(|arg| *arg != GET_CREDENTIAL);
@@ -45,19 +66,38 @@ impl Exec {
 
     /// Whether an argument or a variable has this setting, such as `issuer`.
     pub fn sets(&self, setting: &str) -> bool {
-        let flag = format!("--{setting}");
-        let variable = format!("GATEPASS_{}", setting.to_uppercase());
-        self.args
-            .iter()
-            .any(|arg| arg.split('=').next() == Some(&flag))
-            || self.plugin_variables().any(|(name, _)| name == variable)
+        self.setting(setting).is_some()
     }
 
-    /// Whether any argument selects a profile, even within a shell's command line.
-    pub fn has_profile_argument(&self) -> bool {
-        self.args
-            .iter()
-            .any(|arg| arg.contains("--profile") || arg.contains("GATEPASS_PROFILE"))
+    pub(super) fn setting(&self, setting: &str) -> Option<&str> {
+        let variable = format!("GATEPASS_{}", setting.to_uppercase());
+        let assignments = self
+            .plugin_variables()
+            .filter(|(name, _)| *name == variable);
+        self.flag(setting)
+            .or(assignments.last().map(|(_, value)| value))
+    }
+
+    /// The value in `--NAME VALUE` or `--NAME=VALUE`.
+    fn flag(&self, name: &str) -> Option<&str> {
+        self.args.iter().enumerate().find_map(|(index, arg)| {
+            match arg.strip_prefix("--")?.strip_prefix(name)? {
+                "" => self.args.get(index + 1).map(String::as_str),
+                rest => rest.strip_prefix('='),
+            }
+        })
+    }
+
+    /// Whether an argument selects a profile in a form that is not parsed here, such as within a
+    /// shell's command line.
+    pub(super) fn hides_profile(&self) -> bool {
+        const NAMES: [&str; 2] = ["--profile", "GATEPASS_PROFILE"];
+
+        self.args.iter().any(|arg| {
+            let key = arg.split('=').next().unwrap_or_default();
+            let is_parsed = NAMES.contains(&key) && !arg.contains(char::is_whitespace);
+            !is_parsed && NAMES.iter().any(|name| arg.contains(name))
+        })
     }
 
     pub fn mentions_plugin(&self) -> bool {

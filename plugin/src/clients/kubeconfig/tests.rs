@@ -77,10 +77,12 @@ fn recognizes_any_spelling_of_the_plugin() {
             "kubectl oidc-login get-token --oidc-client-id=gatepass",
             false,
         ),
+        ("login.sh --issuer https://gate.test", true),
+        ("pinniped login oidc --issuer=https://idp.test", false),
         ("aws eks get-token --cluster-name gatepass", false),
     ] {
         assert_eq!(
-            context(&json!({}), &exec(line)).uses_plugin(),
+            context(&json!({"server": "https://gate.test"}), &exec(line)).uses_plugin(),
             expected,
             "{line}"
         );
@@ -95,7 +97,11 @@ fn script_counts_unless_it_may_select_another_account() {
         ("login.sh", true),
         ("powershell -NoProfile login.ps1", true),
         ("/home/u/.nix-profile/bin/login", true),
-        ("login.sh --profile=work", false),
+        ("login.sh --profile=work", true),
+        ("env GATEPASS_PROFILE=work login.sh", true),
+        ("login.sh --profile-name=work", false),
+        ("sh -c login.sh\t--profile=work", false),
+        ("sh -c GATEPASS_PROFILE=work\tlogin.sh", false),
     ] {
         let mut exec = exec(line);
         exec["provideClusterInfo"] = true.into();

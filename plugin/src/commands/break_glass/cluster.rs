@@ -3,12 +3,14 @@
 use std::fmt::Display;
 
 use gatepass_break_glass::kit::{SYSTEM_CAS, Server};
+use gatepass_client::clients::exec_credential::ServerKind;
 use gatepass_client::config::settings::certificates_without;
+use gatepass_client::os::runtime::block_on;
 use gatepass_client::text::server::same_url;
 
 use super::BreakGlassContext;
 use crate::break_glass::error::BreakGlassError;
-use crate::clients::kubeconfig::{Config, Context};
+use crate::clients::kubeconfig::{Context, Unconfirmed};
 use crate::target::Resolver;
 
 pub struct ClusterEntry {
@@ -21,9 +23,9 @@ impl ClusterEntry {
         name: Option<&str>,
         ctx: &BreakGlassContext<'_>,
     ) -> Result<Self, BreakGlassError> {
-        let config = Config::read(None, ctx.env).map_err(invalid)?;
-        let context = config.context(name).map_err(invalid)?;
-        Self::from_context(context, ctx.resolver(), ctx.settings.proxy_ca.as_deref())
+        let context = block_on(Context::load(name, Unconfirmed::Refuse, ctx.env));
+        let context = context.map_err(invalid)?.map_err(invalid)?;
+        Self::from_context(&context, ctx.resolver(), ctx.settings.proxy_ca.as_deref())
     }
 
     /// A kit is shared, so it records neither this machine's tunnel to a gateway nor the CA of its
@@ -45,7 +47,10 @@ impl ClusterEntry {
             && let Some(resolved) = target.issuer()
         {
             issuer = Some(resolved.into());
-            if target.uses_gateway() {
+
+            // The system's CAs cannot stand in for a private CA that a tunnel's entry omits.
+            let omits_private_ca = target.server == ServerKind::Api && cluster.ca().is_none();
+            if target.uses_gateway() && !omits_private_ca {
                 url = resolved.into();
             }
         }
@@ -112,6 +117,22 @@ mod tests {
         let server = read(cluster, None).unwrap();
 
         assert_eq!((&*server.url, &*server.ca), ("https://i", SYSTEM_CAS));
+    }
+
+    #[test]
+    fn refuses_a_tunnel_that_omits_the_gateways_private_ca() {
+        let ca = BASE64.encode(pem::encode(&pem::Pem::new("CERTIFICATE", "CA")).as_bytes());
+        let settings = json!({"issuer": "https://i", "certificateAuthorityData": ca});
+        let cluster = json!({
+            "server": "https://127.0.0.1:8443", "tls-server-name": "i",
+            "extensions": [{"name": EXTENSION, "extension": settings}],
+        });
+        let exec = json!({"args": ["get-credential", "--gateway"], "provideClusterInfo": true});
+        let context = context(&cluster, &exec);
+
+        let entry = with_resolver(|resolver| ClusterEntry::from_context(&context, resolver, None));
+
+        assert!(entry.is_err_and(|error| error.to_string().contains("no CA")));
     }
 
     #[test]

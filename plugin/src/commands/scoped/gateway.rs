@@ -25,8 +25,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::time::timeout;
 
-use crate::cli::ContextArgs;
-use crate::clients::kubeconfig::{Config, Context};
+use crate::clients::kubeconfig::Context;
 use crate::commands::context::resolve;
 use crate::commands::logout::issuers::revoke_at;
 use crate::target::Resolver;
@@ -77,14 +76,12 @@ impl CommandError for ContextError {
 impl Gateway<'_> {
     /// Runs `command` with the gateway of the selected kubeconfig context.
     pub fn run_command(
-        context_args: &ContextArgs,
+        source: &Context,
         env: &Environment,
         paths: &Paths,
         clock: &dyn Clock,
         command: impl AsyncFnOnce(&Gateway<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let config = Config::read(None, env)?;
-        let source = config.context(context_args.context.as_deref())?;
         let file = &ConfigFile::read(&paths.config_file())?;
         let target = resolve(source, Resolver { env, file, paths })?;
         if !target.uses_gateway() {

@@ -1,31 +1,43 @@
 //! Finds the approver's context for an issuer. The requester cannot name it, because each user
 //! chooses their own context names.
 
-use gatepass_client::config::settings::Environment;
+use futures_util::future::join;
+use gatepass_client::config::settings::{ConfigFile, Environment};
 use gatepass_client::error::Error;
 use gatepass_client::os::paths::Paths;
+use gatepass_client::os::runtime::block_on;
 
-use crate::cli::{ApproveArgs, ContextArgs};
-use crate::commands::context::Contexts;
+use crate::cli::ApproveArgs;
+use crate::clients::kubeconfig::{Config, Context, Unconfirmed};
+use crate::commands::context::{self, Contexts};
 use crate::commands::scoped::gateway::ContextError;
+use crate::target::Resolver;
 
 pub fn approval_context(
     command: &ApproveArgs,
     env: &Environment,
     paths: &Paths,
-) -> Result<ContextArgs, Error> {
+) -> Result<Context, Error> {
     let Some(issuer) = &command.issuer else {
-        return Ok(command.cluster.clone());
+        return context::load(&command.cluster, Unconfirmed::Refuse, env);
     };
 
-    let contexts = Contexts {
-        named: command.cluster.context.clone(),
-        ..Contexts::read(None, env, paths)?
+    // A script named kubectl may use another context than the kubeconfig's current one.
+    let named = command.cluster.context.as_deref();
+    let (config, selected) = block_on(join(
+        Config::load(named, env),
+        Context::load(named, Unconfirmed::Refuse, env),
+    ))?;
+    let config = Config {
+        current_context: selected.ok().map(|context| context.name),
+        ..config?
     };
+
+    let file = &ConfigFile::read(&paths.config_file())?;
+    let resolver = Resolver { env, file, paths };
+    let contexts = Contexts::new(config.clone(), named, resolver).assuming_tunnels(resolver);
     let name = select(&contexts, issuer)?;
-    Ok(ContextArgs {
-        context: Some(name.into()),
-    })
+    Ok(config.context(Some(name))?.clone())
 }
 
 /// Selects the named context, or else the current one if it uses the issuer, or else any that does.
@@ -62,7 +74,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::clients::kubeconfig::Config;
     use crate::target::tests::with_resolver;
 
     #[test]
