@@ -348,6 +348,9 @@ pub struct LogoutArgs {
     /// Log out of all sessions in all profiles
     #[arg(long, conflicts_with_all = ["issuer", "profile"])]
     pub all: bool,
+    /// Log out of this issuer in all profiles, and stop trusting it, even if it cannot be reached
+    #[arg(long, requires = "issuer", conflicts_with_all = ["profile", "all", "context"])]
+    pub forget: bool,
 }
 
 impl LogoutArgs {
@@ -470,6 +473,24 @@ mod tests {
                 parse_get_credential(&args.map(OsString::from)[1..]).is_none(),
                 "{flag}"
             );
+        }
+    }
+
+    #[test]
+    fn forget_takes_only_a_url() {
+        let is_valid = |args: &[&str]| {
+            let command = ["kubectl-gatepass", "logout", "--forget"];
+            Cli::try_parse_from(command.iter().chain(args)).is_ok()
+        };
+
+        assert!(is_valid(&["https://i"]));
+        for args in [
+            &[][..],
+            &["--all"],
+            &["--context=c"],
+            &["https://i", "--profile=p"],
+        ] {
+            assert!(!is_valid(args), "{args:?}");
         }
     }
 

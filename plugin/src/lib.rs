@@ -247,7 +247,7 @@ fn run_logout(args: &LogoutArgs, context: Option<&str>, env: &Environment) -> Re
         .map_or(args.target(), Target::options);
     let settings = settings(&target, env, &paths)?;
 
-    let scope = logout::Scope::new(args.all, &target, env);
+    let scope = logout::Scope::new(args, &target, env);
     let ui = &Terminal::INTERACTIVE;
     block_on(logout::logout(
         scope,

@@ -19,6 +19,7 @@ pub mod cache;
 pub mod certificate;
 pub mod context;
 pub mod credential;
+pub mod discard;
 pub mod exchange;
 #[cfg(unix)]
 pub mod forwarded_sockets;

@@ -24,6 +24,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+pub(crate) use entry::is_credential_from;
 pub use entry::{Entry, SessionName};
 pub use error::StoreError;
 use serde::Deserialize;
@@ -330,6 +331,33 @@ impl Store {
         names.sort();
         names.dedup();
         Ok(names)
+    }
+
+    /// Deletes an issuer's credentials and host leases in all profiles.
+    pub(crate) fn delete_issued_by(&self, issuer: &str) -> Result<(), StoreError> {
+        let any_credential = Entry::Credential {
+            issuer,
+            profile: "",
+        };
+
+        for key in self.keys_beside(&any_credential)? {
+            if let Some([url, profile, _]) = &entry::parse_parts(&key, entry::CREDENTIAL)
+                && url == issuer
+            {
+                self.delete(&Entry::Credential { issuer, profile })?;
+            }
+            if let Some([url, profile, host]) = &entry::parse_parts(&key, entry::HOST_LEASE)
+                && url == issuer
+            {
+                self.delete(&Entry::HostLease {
+                    issuer,
+                    profile,
+                    host,
+                })?;
+            }
+        }
+
+        Ok(())
     }
 
     /// Deletes the tokens that `ssh` obtained from these issuers, for all hosts.

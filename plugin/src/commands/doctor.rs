@@ -151,7 +151,7 @@ pub async fn doctor(
     let mut gateways = Vec::new();
     match &trusted {
         Ok(trusted) => {
-            let unused = UnusedIssuers::find(trusted, &contexts, paths);
+            let unused = UnusedIssuers::find(trusted, &contexts);
             let report =
                 issuers::check(trusted, &unused, &contexts, settings, store.as_ref(), clock).await;
             results.extend(report.results);

@@ -1,6 +1,7 @@
 //! `logout`: revokes the session at the issuers where it was used, revokes its refresh token at the
 //! identity provider, and then deletes the session and its credentials from this machine.
 
+mod forget;
 pub(crate) mod issuers;
 mod remaining;
 mod selection;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use gatepass_client::auth::attempts::Attempts;
 use gatepass_client::clients::oidc;
-use gatepass_client::config::settings::Settings;
+use gatepass_client::config::settings::{IssuerUrl, Settings};
 use gatepass_client::config::trusted_issuers::{PinnedIdp, TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::{CommandError, Error};
 use gatepass_client::os::clock::Clock;
@@ -21,7 +22,7 @@ use gatepass_client::store::lock::{LockKind, Locks};
 use gatepass_client::store::{SessionName, Store, StoreError};
 use gatepass_client::text::escape::Escaped;
 pub use selection::Scope;
-use selection::{choose_sessions, fallback_session, recorded_sessions};
+use selection::{choose_sessions, fallback_session, recorded_sessions, sessions_used_at};
 
 use crate::commands::context::Contexts;
 
@@ -81,6 +82,7 @@ async fn end_sessions(
     let issuers_file = TrustedIssuersFile::new(paths.state_dir());
     let issuers = issuers_file.all()?;
 
+    let forgotten = settings.issuer.as_ref().filter(|_| scope == Scope::Forget);
     let mut failures = LogoutError::default();
     let mut selected_sessions = choose_sessions(scope, settings, &issuers)?;
 
@@ -97,6 +99,10 @@ async fn end_sessions(
     });
     if scope == Scope::All {
         selected_sessions.extend(stored);
+    } else if let Some(url) = forgotten {
+        if let Some(trusted) = issuers_file.find(url)? {
+            selected_sessions.extend(sessions_used_at(&trusted, stored, &store, clock.now()));
+        }
     } else if stored.iter().all(|name| !selected_sessions.contains(name)) {
         let fallback = fallback_session(scope, contexts, settings, &issuers, stored);
         selected_sessions.extend(fallback);
@@ -105,6 +111,7 @@ async fn end_sessions(
     if selected_sessions.is_empty() && failures.messages.is_empty() {
         let profile = match scope {
             Scope::All => String::new(),
+            Scope::Forget => " at this issuer".into(),
             Scope::Named | Scope::Unspecified => format!(" with the profile {}", settings.profile),
         };
         ui.say(&format!("kubectl-gatepass: you are not logged in{profile}"));
@@ -119,17 +126,13 @@ async fn end_sessions(
         clock,
         ui,
         locks: Locks::new(store.metadata_dir().join("locks")),
+        forgotten,
         failures,
+        needs_retry: false,
     };
-    for session in selected_sessions {
-        if let Err(error) = ctx.end_session(&session).await {
-            let hint = error.hint().unwrap_or_else(|| "log out again".into());
-            let message = format!(
-                "failed to log out of the session at {}: {error}",
-                describe_session(&session)
-            );
-            ctx.failures.add(message, hint);
-        }
+    ctx.end_each(&selected_sessions).await;
+    if let Some(url) = forgotten {
+        forget::forget(&mut ctx, url, paths);
     }
 
     if let Err(error) = store.delete_unfinished() {
@@ -163,11 +166,47 @@ struct LogoutContext<'a> {
     clock: &'a dyn Clock,
     ui: &'a dyn Ui,
     locks: Locks,
+    /// The issuer that `--forget` names.
+    forgotten: Option<&'a IssuerUrl>,
     failures: LogoutError,
+    /// Whether a session is still stored, and the same command could end it later.
+    needs_retry: bool,
+}
+
+#[derive(PartialEq, Eq)]
+enum Outcome {
+    LoggedOut,
+    NoSession,
+    Failed,
 }
 
 impl LogoutContext<'_> {
-    async fn end_session(&mut self, name: &SessionName) -> Result<(), Error> {
+    async fn end_each(&mut self, names: &BTreeSet<SessionName>) {
+        let mut found_none = true;
+        for name in names {
+            let outcome = self.end_session(name).await.unwrap_or_else(|error| {
+                let hint = error.hint().unwrap_or_else(|| "log out again".into());
+                let message = format!(
+                    "failed to log out of the session at {}: {error}",
+                    describe_session(name)
+                );
+                self.failures.add(message, hint);
+                self.needs_retry = true;
+                Outcome::Failed
+            });
+            found_none &= outcome == Outcome::NoSession;
+        }
+
+        if found_none {
+            for session in names.iter().map(describe_session) {
+                self.ui.say(&format!(
+                    "kubectl-gatepass: there was no session at {session}"
+                ));
+            }
+        }
+    }
+
+    async fn end_session(&mut self, name: &SessionName) -> Result<Outcome, Error> {
         let entry = name.entry();
 
         // Without these locks, a concurrent login or renewal could write the session back after it
@@ -230,13 +269,20 @@ impl LogoutContext<'_> {
             }
             Err(error) => {
                 self.record_failed_deletion(name, &error);
-                return Ok(());
+                return Ok(Outcome::Failed);
             }
         };
 
         self.forget_logins(name, &matching_issuers, &sessions);
-        self.report_logout(name, &matching_issuers, deleted, message_suffix);
-        Ok(())
+        if !deleted {
+            return Ok(Outcome::NoSession);
+        }
+
+        self.ui.say(&format!(
+            "kubectl-gatepass: logged out of the Gatepass session from {}{message_suffix}",
+            describe_session(name)
+        ));
+        Ok(Outcome::LoggedOut)
     }
 
     /// Revokes each stored copy of a session. Returns the rest of the "logged out …" message.
@@ -245,17 +291,27 @@ impl LogoutContext<'_> {
         name: &SessionName,
         matching_issuers: &[&TrustedIssuer],
         sessions: &[Session],
-    ) -> &'static str {
+    ) -> String {
+        let mut revoked_clusters = BTreeSet::new();
         let mut message_suffix = " on this machine only; the stored session was unreadable, so no \
             cluster was notified and its refresh token was not revoked";
 
         for session in sessions {
-            issuers::revoke_everywhere(self, session, matching_issuers, &name.profile).await;
+            let clusters =
+                issuers::revoke_everywhere(self, session, matching_issuers, &name.profile).await;
+            revoked_clusters.extend(clusters);
             message_suffix = self
                 .revoke_refresh_token(name, matching_issuers, session)
                 .await;
         }
-        message_suffix
+
+        if revoked_clusters.is_empty() {
+            return message_suffix.into();
+        }
+        format!(
+            "{message_suffix}; the session is revoked in these clusters: {}",
+            Escaped(Vec::from_iter(revoked_clusters).join(", "))
+        )
     }
 
     /// Deletes the credentials and host leases. Continues after an error, and returns the first.
@@ -297,16 +353,24 @@ impl LogoutContext<'_> {
 
     fn record_failed_deletion(&mut self, name: &SessionName, error: &StoreError) {
         if error.is_unavailable() {
+            // This does not stop `--forget`, which could otherwise never succeed without a desktop.
+            let command = match self.forgotten {
+                Some(_) => "`kubectl gatepass logout --all`",
+                None => "the logout again",
+            };
             self.failures.add(
                 format!(
                     "failed to log out of the session at {}, which may be in the desktop's \
                      keyring: {error}",
                     describe_session(name)
                 ),
-                "run the logout again in a terminal on the desktop; if this machine has no \
-                 desktop, you can ignore this error",
+                format!(
+                    "run {command} in a terminal on the desktop; if this machine has no desktop, \
+                     you can ignore this error"
+                ),
             );
         } else {
+            self.needs_retry = true;
             self.failures.add(
                 format!(
                     "some keys or tokens for {} could not be deleted and are still on this \
@@ -316,30 +380,6 @@ impl LogoutContext<'_> {
                 format!("{}; then log out again", error.hint()),
             );
         }
-    }
-
-    fn report_logout(
-        &self,
-        name: &SessionName,
-        matching_issuers: &[&TrustedIssuer],
-        deleted: bool,
-        message_suffix: &str,
-    ) {
-        let (message_prefix, message_suffix) = if deleted {
-            ("logged out of the Gatepass session from", message_suffix)
-        } else {
-            ("there was no session at", "")
-        };
-        let clusters: Vec<_> = matching_issuers
-            .iter()
-            .map(|trusted| trusted.cluster_name.as_str())
-            .collect();
-
-        self.ui.say(&format!(
-            "kubectl-gatepass: {message_prefix} {}{message_suffix}; clusters: {}",
-            describe_session(name),
-            Escaped(clusters.join(", "))
-        ));
     }
 
     /// Revokes the refresh token. Returns the rest of the "logged out …" message.

@@ -2,6 +2,7 @@
 //! run it once per cluster, or once per [`fleet`].
 
 mod ca;
+mod credentials;
 mod entries;
 mod error;
 mod exec_command;
@@ -18,7 +19,7 @@ use std::iter::once;
 use entries::{Names, context_entry, entries, server_settings};
 pub use error::SetupError;
 use gatepass_api::ClusterInfo;
-use gatepass_api::gateway::{BearerTokens, Discovery};
+use gatepass_api::gateway::Discovery;
 use gatepass_client::auth::context::AuthContext;
 use gatepass_client::auth::login;
 use gatepass_client::config::ca_bundle::same_cas;
@@ -79,10 +80,13 @@ pub async fn setup(
     }
     let prepared_files = prepare_all(&files)?;
     if !is_already_trusted {
-        ctx.trusted_issuers().save(pins, ctx.issuer, None)?;
+        ctx.trusted_issuers().save(pins.clone(), ctx.issuer, None)?;
+    }
+    if let Some(old_pins) = &old_pins {
+        credentials::discard_if_client_changed(ctx, old_pins, &pins);
     }
     prepared_files.into_iter().try_for_each(Prepared::write)?;
-    discard_unusable_credential(ctx, &discovery);
+    credentials::discard_if_token_missing(ctx, &discovery);
     let name = escape::argument(&names.context, "CONTEXT");
     ctx.say(&match entries.get("current-context") {
         Some(_) => "done; now run: kubectl get pods".into(),
@@ -203,21 +207,6 @@ fn confirm(ui: &dyn Ui, question: &str) -> Result<(), SetupError> {
     ui.confirm(question)
         .then_some(())
         .ok_or(SetupError::Declined)
-}
-
-/// Deletes a cached credential that has no bearer token, if the gateway requires one. Behind a
-/// proxy that terminates TLS, the gateway would reject that credential until its next renewal.
-fn discard_unusable_credential(ctx: &AuthContext<'_>, discovery: &Discovery) {
-    let needs_token = (discovery.gateway.as_ref())
-        .is_some_and(|gateway| gateway.bearer_tokens == BearerTokens::Always);
-    if needs_token
-        && ctx
-            .credential()
-            .is_some_and(|cached| cached.bearer_token.is_none())
-    {
-        // Ignore a failure, because the credential is renewed within minutes anyway.
-        let _ = ctx.store.delete(&ctx.credential_entry());
-    }
 }
 
 /// The address and CA of the server for the kubeconfig's cluster entry.

@@ -18,6 +18,8 @@ use crate::os::state_file::StateFile;
 use crate::session::Session;
 use crate::store::Entry;
 
+pub(super) const FILE_NAME: &str = "attempts.json";
+
 /// The time after a failed login during which no process opens another browser.
 const LOGIN_RETRY_INTERVAL: Duration = Duration::seconds(10);
 
@@ -129,7 +131,7 @@ impl Attempts {
     /// Uses `attempts.json` in the state directory. `now` is by the local clock.
     pub fn new(state_dir: &Path, entry: &Entry<'_>, now: OffsetDateTime) -> Self {
         Self {
-            file: StateFile::new(state_dir.join("attempts.json")),
+            file: StateFile::new(state_dir.join(FILE_NAME)),
             key: entry.key(state_dir),
             now,
         }

@@ -74,7 +74,7 @@ impl Entry<'_> {
     /// one user.
     pub(crate) fn key(&self, state_dir: &Path) -> String {
         let (kind, parts): (_, &[&str]) = match self {
-            Self::Credential { issuer, profile } => ("credential", &[issuer, profile]),
+            Self::Credential { issuer, profile } => (CREDENTIAL, &[issuer, profile]),
             Self::Session {
                 idp,
                 client_id,
@@ -114,6 +114,11 @@ pub(crate) fn parse_session_name(key: &str, state_dir: &Path) -> Option<SessionN
     (name.entry().key(state_dir) == key).then_some(name)
 }
 
+/// Whether this is the name of a credential from `issuer`, in any profile.
+pub(crate) fn is_credential_from(key: &str, issuer: &str) -> bool {
+    parse_parts(key, CREDENTIAL).is_some_and(|[url, ..]| url == issuer)
+}
+
 /// The first three parts of an entry's name, if the entry is of this kind.
 pub(super) fn parse_parts(key: &str, kind: &str) -> Option<[String; 3]> {
     let mut parts = key.split(':');
@@ -128,6 +133,7 @@ pub(super) fn parse_parts(key: &str, kind: &str) -> Option<[String; 3]> {
     Some([next_part()?, next_part()?, next_part()?])
 }
 
+pub(super) const CREDENTIAL: &str = "credential";
 pub(super) const SESSION: &str = "session";
 pub(super) const HOST_LEASE: &str = "host-lease";
 

@@ -3,8 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
-use gatepass_client::os::paths::Paths;
+use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::text::escape;
 
 use super::{CheckResult, CheckStatus};
@@ -12,17 +11,15 @@ use crate::commands::context::Contexts;
 
 pub(super) struct UnusedIssuers {
     urls: BTreeSet<String>,
-    file: TrustedIssuersFile,
 }
 
 impl UnusedIssuers {
     /// Without a readable kubeconfig, every issuer may be in use.
-    pub(super) fn find(trusted: &[TrustedIssuer], contexts: &Contexts, paths: &Paths) -> Self {
+    pub(super) fn find(trusted: &[TrustedIssuer], contexts: &Contexts) -> Self {
         let urls = trusted.iter().map(|issuer| issuer.url.clone());
         let is_unused = |url: &String| contexts.are_known && !may_use(contexts, url);
         Self {
             urls: urls.filter(is_unused).collect(),
-            file: TrustedIssuersFile::new(paths.state_dir()),
         }
     }
 
@@ -32,14 +29,16 @@ impl UnusedIssuers {
         result: CheckResult,
         affected: impl IntoIterator<Item = &'a TrustedIssuer>,
     ) -> CheckResult {
-        let is_in_use = affected
-            .into_iter()
-            .any(|issuer| !self.urls.contains(&issuer.url));
+        let urls: Vec<_> = affected.into_iter().map(|issuer| &issuer.url).collect();
+        let is_in_use = urls.iter().any(|url| !self.urls.contains(*url));
         if is_in_use || result.state != CheckStatus::Failed {
             return result;
         }
 
-        let path = escape::path(self.file.path());
+        let url = match urls[..] {
+            [url] => escape::argument(url, "URL"),
+            _ => "URL".into(),
+        };
         let otherwise = result
             .hint
             .map(|hint| format!("; otherwise, {hint}"))
@@ -49,7 +48,7 @@ impl UnusedIssuers {
             state: CheckStatus::Warning,
             message: format!("{} (no context in the kubeconfig uses it)", result.message),
             hint: Some(format!(
-                "if the cluster is gone, remove its entry from {path}{otherwise}"
+                "if the cluster is gone, run `kubectl gatepass logout {url} --forget`{otherwise}"
             )),
         }
     }

@@ -9,11 +9,10 @@ use gatepass_client::clients::issuer::{IssuerClient, IssuerError, IssuerRequest}
 use gatepass_client::clients::ssh_agent::{SshAgent, extra_timeout, with_signing_queue};
 use gatepass_client::config::settings::IssuerUrl;
 use gatepass_client::config::trusted_issuers::TrustedIssuer;
-use gatepass_client::error::Error;
+use gatepass_client::error::{Error, with_hint};
 use gatepass_client::http::Route;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::session::Session;
-use gatepass_client::text::escape::Escaped;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
@@ -23,17 +22,16 @@ use crate::parallel::for_each_cluster;
 
 /// Timeout for each issuer request. Issuers are called in parallel.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum certificate lifetime. Messages use it if the actual expiry is unknown.
-const MAX_LIFETIME_MINUTES: i64 = 60;
 
 /// Revokes the session, and the earlier sessions that it replaced, at each issuer where they were
 /// used. Issuers are called in parallel, so that an unresponsive issuer does not delay the others.
+/// Returns the names of the clusters that confirmed the revocation.
 pub(super) async fn revoke_everywhere(
     ctx: &mut LogoutContext<'_>,
     session: &Session,
     matching_issuers: &[&TrustedIssuer],
     profile: &str,
-) {
+) -> Vec<String> {
     let session_uses = session_uses(ctx, session, matching_issuers, profile);
     let agent = SshAgent {
         settings: ctx.settings,
@@ -77,9 +75,11 @@ pub(super) async fn revoke_everywhere(
     let mut revoked_clusters = Vec::new();
     for (usage, result) in session_uses.iter().zip(results) {
         let trusted = &usage.trusted;
+        let is_forgotten = ctx.forgotten.is_some_and(|url| url.as_str() == trusted.url);
+        let may_be_uninstalled = is_forgotten && is_unreachable(&result);
         let reason = match result {
             Ok(Ok(())) => {
-                revoked_clusters.push(trusted.cluster_name.as_str());
+                revoked_clusters.push(trusted.cluster_name.clone());
                 continue;
             }
             Ok(Err(Error::Issuer(IssuerError::LogoutUnsupported(_)))) => {
@@ -95,37 +95,45 @@ pub(super) async fn revoke_everywhere(
             Err(_) => format!("it did not respond within {} s", request_timeout.as_secs()),
         };
 
-        let credential = usage.credential.as_ref();
-        let remaining_seconds =
-            credential.map(|cached| cached.remaining(ctx.clock.now()).whole_seconds());
-        let minutes =
-            remaining_seconds.map_or(MAX_LIFETIME_MINUTES, |seconds| (seconds.max(0) + 59) / 60);
-
-        let session_id = credential.map(|cached| &cached.session);
-        let target_flag = match session_id.filter(|session_id| is_session_id(session_id)) {
-            Some(session_id) => format!("--session {session_id}"),
-            None => "--user NAME".into(),
-        };
-
-        ctx.failures.add(
-            format!(
-                "the session was not revoked at the issuer {}: {reason}; its credentials remain \
-                 valid for at most {minutes} min, and nothing on this machine can renew them",
-                trusted.url
-            ),
-            format!(
-                "to revoke it immediately, ask your platform team to run: kubectl gatepass \
-                     revoke {target_flag}"
-            ),
-        );
+        let (message, hint) = describe_failure(usage, &reason, ctx.clock);
+        if may_be_uninstalled {
+            let hint = format!("if the cluster still exists: {hint}");
+            let warning = with_hint(message, Some(hint));
+            ctx.ui.say(&format!("kubectl-gatepass: WARNING: {warning}"));
+        } else {
+            ctx.failures.add(message, hint);
+        }
     }
+    revoked_clusters
+}
 
-    if !revoked_clusters.is_empty() {
-        ctx.ui.say(&format!(
-            "kubectl-gatepass: the session is revoked in these clusters: {}",
-            Escaped(revoked_clusters.join(", "))
-        ));
-    }
+/// The message and the hint for a session that was not revoked.
+fn describe_failure(usage: &SessionUse<'_>, reason: &str, clock: &dyn Clock) -> (String, String) {
+    let credential = usage.credential.as_ref();
+    let validity = match credential {
+        Some(cached) => {
+            let seconds = cached.remaining(clock.now()).whole_seconds();
+            format!("for at most {} min", (seconds.max(0) + 59) / 60)
+        }
+        None => "until they expire".into(),
+    };
+    let message = format!(
+        "the session was not revoked at the issuer {}: {reason}; its credentials remain valid \
+         {validity}, and nothing on this machine can renew them",
+        usage.trusted.url
+    );
+
+    let session_id = credential.map(|cached| &cached.session);
+    let target_flag = match session_id.filter(|session_id| is_session_id(session_id)) {
+        Some(session_id) => format!("--session {session_id}"),
+        None => "--user NAME".into(),
+    };
+    let hint = format!(
+        "to revoke it immediately, ask your platform team to run: kubectl gatepass revoke \
+         {target_flag}"
+    );
+
+    (message, hint)
 }
 
 fn is_unreachable(result: &Result<Result<(), Error>, Elapsed>) -> bool {
@@ -168,7 +176,8 @@ struct SessionUse<'s> {
     routes: Vec<Option<Route>>,
     sessions: Vec<&'s Session>,
     /// The stored credential, whose expiry and session ID appear in error messages. `None` if
-    /// `sessions` includes replaced sessions, whose expiry and ID differ.
+    /// `sessions` includes a replaced session or one of another OIDC client, whose expiry and ID
+    /// differ.
     credential: Option<Credential>,
 }
 
@@ -211,11 +220,7 @@ fn session_uses<'s>(
             .filter(|old| trusted.may_accept(old, now))
             .map(|old| &old.session)
             .collect();
-        let credential = if replaced.is_empty() {
-            credential
-        } else {
-            None
-        };
+        let credential = credential.filter(|_| is_matching && replaced.is_empty());
 
         let mut sessions = replaced;
         if was_used {

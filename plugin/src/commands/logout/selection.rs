@@ -5,8 +5,11 @@ use std::collections::BTreeSet;
 use gatepass_client::config::settings::{Environment, Settings, TargetOptions};
 use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::error::Error;
-use gatepass_client::store::SessionName;
+use gatepass_client::session::Session;
+use gatepass_client::store::{SessionName, Store};
+use time::OffsetDateTime;
 
+use crate::cli::LogoutArgs;
 use crate::commands::context::Contexts;
 use crate::commands::error::UsageError;
 
@@ -14,21 +17,25 @@ use crate::commands::error::UsageError;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
     All,
+    /// All sessions that were used at one issuer, which is then no longer trusted.
+    Forget,
     /// The user named an issuer, a profile or a context.
     Named,
     Unspecified,
 }
 
 impl Scope {
-    pub fn new(all: bool, target: &TargetOptions, env: &Environment) -> Self {
+    pub fn new(args: &LogoutArgs, target: &TargetOptions, env: &Environment) -> Self {
         let selectors = [
             target.issuer.as_deref(),
             target.profile.as_deref(),
             env.var("GATEPASS_ISSUER"),
             env.var("GATEPASS_PROFILE"),
         ];
-        if all {
+        if args.all {
             Self::All
+        } else if args.forget {
+            Self::Forget
         } else if selectors.iter().any(Option::is_some) {
             Self::Named
         } else {
@@ -50,6 +57,36 @@ pub(super) fn recorded_sessions(issuers: &[TrustedIssuer]) -> impl Iterator<Item
         let profiles = trusted.profiles();
         profiles.map(move |profile| session_name(trusted, profile))
     })
+}
+
+/// The sessions of all profiles that have used an issuer. Among the `stored` sessions, this also
+/// finds those of an OIDC client that the issuer had earlier.
+pub(super) fn sessions_used_at(
+    trusted: &TrustedIssuer,
+    stored: Vec<SessionName>,
+    store: &Store,
+    now: OffsetDateTime,
+) -> Vec<SessionName> {
+    let was_used = |name: &SessionName| {
+        let copies = store.all(&name.entry()).unwrap_or_default();
+        let mut sessions = copies
+            .iter()
+            .filter_map(|copy| Session::read_ignoring_age(&copy.secret));
+        sessions.any(|session| {
+            trusted.has_seen(&name.profile, &session.fingerprint())
+                || session
+                    .replaced
+                    .iter()
+                    .any(|old| trusted.may_accept(old, now))
+        })
+    };
+
+    let recorded = trusted
+        .profiles()
+        .map(|profile| session_name(trusted, profile));
+    recorded
+        .chain(stored.into_iter().filter(was_used))
+        .collect()
 }
 
 /// The `stored` session to end if [`choose_sessions`] found none: that of the current context, or
@@ -89,8 +126,10 @@ pub(super) fn choose_sessions(
 
     let profile = settings.profile.as_str();
     if let Some(url) = &settings.issuer {
+        let is_configured = settings.file.issuer_settings(url).is_some();
         return match issuers.iter().find(|trusted| trusted.url == url.as_str()) {
             Some(trusted) => Ok([session_name(trusted, profile)].into()),
+            None if scope == Scope::Forget && is_configured => Ok(BTreeSet::new()),
             None => Err(UsageError::NotLoggedOut(url.clone()).into()),
         };
     }

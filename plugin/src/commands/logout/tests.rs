@@ -1,3 +1,5 @@
+mod forget;
+
 use data_encoding::BASE64URL_NOPAD;
 use gatepass_client::auth::credential::Credential;
 use gatepass_client::config::settings::{ConfigFile, Environment, TargetOptions};
@@ -173,9 +175,10 @@ fn revokes_session_only_where_it_was_used() {
     let (result, output) = home.logout();
     result.unwrap();
     assert!(
-        output.contains("revoked in these clusters: with-login, with-credential"),
+        output.contains("revoked in these clusters: with-credential, with-login"),
         "{output}"
     );
+    assert_eq!(output.lines().count(), 1, "{output}");
     for (fake, cluster) in [
         (with_login, "id-of-with-login"),
         (with_credential, "id-of-with-credential"),
@@ -353,7 +356,7 @@ fn unresponsive_issuers_time_out_in_parallel() {
         2,
         "{text}"
     );
-    assert_eq!(text.matches("at most 60 min").count(), 2, "{text}");
+    assert_eq!(text.matches("until they expire").count(), 2, "{text}");
 }
 
 #[test]

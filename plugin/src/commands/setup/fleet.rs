@@ -18,12 +18,13 @@ use std::io::Write;
 use error::{ClusterError, FleetError};
 use file::{Entry, Source};
 use gatepass_client::auth::context::AuthContext;
-use gatepass_client::config::settings::{Environment, Settings, read_pem};
+use gatepass_client::config::settings::{Environment, IssuerUrl, Settings, read_pem};
 use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::Error;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::os::terminal::Ui;
+use gatepass_client::store::Store;
 use history::History;
 use ownership::Ownership;
 use plan::{ContactedIssuer, Planner};
@@ -32,7 +33,7 @@ use report::{Action, Report};
 use super::entries::server_settings;
 use super::kubeconfig::Kubeconfig;
 use super::yaml_file::{Prepared, YamlFile, prepare_all};
-use super::{ca, confirm, exec_command, kuberc, proxy};
+use super::{ca, confirm, credentials, exec_command, kuberc, proxy};
 use crate::cli::{FleetArgs, OutputFormat, SetupArgs};
 use crate::output::print;
 use crate::parallel::for_each_cluster;
@@ -71,19 +72,10 @@ impl FleetSetup<'_> {
         }
         let issuers_file = TrustedIssuersFile::new(self.paths.state_dir());
         let (trusted, store) = (issuers_file.all()?, self.settings.store(self.paths)?);
+        let old_pins = |url: &IssuerUrl| trusted.iter().find(|issuer| issuer.url == url.as_str());
         let responses = for_each_cluster(&selected, async |entry| {
-            let ctx = AuthContext::new(
-                &entry.url,
-                self.settings,
-                self.paths,
-                &store,
-                self.clock,
-                self.ui,
-            );
-            let old_pins = trusted
-                .iter()
-                .find(|issuer| issuer.url == entry.url.as_str());
-            contact_issuer(&ctx, entry, command.idp.clone(), old_pins).await
+            let ctx = self.auth_context(&entry.url, &store);
+            contact_issuer(&ctx, entry, command.idp.clone(), old_pins(&entry.url)).await
         })
         .await;
 
@@ -131,6 +123,12 @@ impl FleetSetup<'_> {
             let rows = plan.rows.iter();
             history.record(rows.filter_map(|row| Some((&row.name, row.pins.as_ref()?))))?;
             issuers_file.save_all(&plan.issuers)?;
+            for new in &plan.issuers {
+                if let Some(old) = old_pins(&new.url) {
+                    let ctx = self.auth_context(&new.url, &store);
+                    credentials::discard_if_client_changed(&ctx, old, &new.trusted);
+                }
+            }
             Ok(prepared_files.into_iter().try_for_each(Prepared::write)?)
         };
         let apply_result = apply();
@@ -146,6 +144,17 @@ impl FleetSetup<'_> {
             ));
         }
         Ok(report.check_failures()?)
+    }
+
+    fn auth_context<'a>(&'a self, issuer: &'a IssuerUrl, store: &'a Store) -> AuthContext<'a> {
+        AuthContext::new(
+            issuer,
+            self.settings,
+            self.paths,
+            store,
+            self.clock,
+            self.ui,
+        )
     }
 
     /// Fails unless the user accepts the whole report, at a prompt or with flags. Returns `false`

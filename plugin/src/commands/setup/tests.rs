@@ -3,6 +3,7 @@ use std::fs;
 use data_encoding::BASE64;
 use gatepass_api::kubeconfig::EXTENSION;
 use gatepass_client::os::clock::{Clock as _, SystemClock};
+use gatepass_client::store::Entry;
 use gatepass_client::testing::fake_home::{FakeHome, fresh_credential};
 use gatepass_client::testing::fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server, problem};
 use gatepass_client::testing::fixtures::info;
@@ -288,6 +289,43 @@ async fn changed_client_id_needs_a_prompt() {
     assert_eq!(machine.file_count(), 0);
     command.yes = false;
     machine.setup(&command).await.unwrap();
+}
+
+#[tokio::test]
+async fn accepted_client_change_deletes_only_this_issuers_certificates() {
+    let (issuer, mut command) = issuer_and_args(2, |_| {});
+    let machine = Machine::new(&issuer);
+    let old_pins = machine.home.trust(|trusted| {
+        trusted.identity_provider.issuer = "https://idp".into();
+        trusted.identity_provider.client_id = "mistyped".into();
+        trusted.shown.insert("default".into(), "old login".into());
+    });
+    let store = &machine.home.store;
+    let secrets = [
+        old_pins.credential_entry("default"),
+        old_pins.credential_entry("work"),
+        old_pins.identity_provider.session_entry("default"),
+        Entry::Credential {
+            issuer: "https://other",
+            profile: "default",
+        },
+    ];
+    for entry in &secrets {
+        store.save(entry, b"secret", None).unwrap();
+    }
+    let remaining = || secrets.map(|entry| store.load(&entry).unwrap().is_some());
+
+    command.yes = true;
+    machine.setup_error(&command).await;
+    assert_eq!(remaining(), [true; 4]);
+
+    command.yes = false;
+    machine.setup(&command).await.unwrap();
+    assert_eq!(remaining(), [false, false, true, true]);
+
+    let pins = machine.home.context().pinned().unwrap().pins;
+    assert_eq!(pins.logins, ["old login"], "a logout can revoke it");
+    assert_eq!(pins.shown["default"], "");
 }
 
 #[tokio::test]

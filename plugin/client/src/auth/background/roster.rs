@@ -14,6 +14,8 @@ use crate::os::state_file::StateFile;
 use crate::store::lock::{LockKind, Locks};
 use crate::store::{Entry, Store};
 
+pub(crate) const FILE_NAME: &str = "renewal-processes.json";
+
 const MAX_PROCESSES: usize = 3;
 /// The spare slots let new processes start before the surplus ones have exited.
 const SLOTS: u8 = 5;
@@ -138,10 +140,7 @@ impl<'a> Roster<'a> {
 
     fn file(&self) -> (StateFile<BTreeMap<String, Reports>>, String) {
         let dir = self.store.metadata_dir();
-        (
-            StateFile::new(dir.join("renewal-processes.json")),
-            self.entry.key(&dir),
-        )
+        (StateFile::new(dir.join(FILE_NAME)), self.entry.key(&dir))
     }
 
     fn read(&self) -> Reports {

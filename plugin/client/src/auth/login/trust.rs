@@ -2,6 +2,7 @@
 //! ID. These values are the issuer's *pins*. No token is sent to an issuer until it is trusted.
 
 use std::collections::BTreeMap;
+use std::mem;
 
 use gatepass_api::gateway::Discovery;
 use gatepass_api::{Binding, ClusterInfo, IdentityProvider};
@@ -237,6 +238,19 @@ fn carry_over(existing: &TrustedIssuer, proposed: &mut TrustedIssuer) {
     proposed.hosts = existing.hosts.clone();
     proposed.measured_offset = existing.measured_offset;
     proposed.longest_session = existing.longest_session;
+
+    // No profile has logged in with a new client yet. A logout still finds the old client's
+    // sessions through `logins`.
+    if !existing
+        .identity_provider
+        .shares_session_with(&proposed.identity_provider)
+    {
+        for fingerprint in proposed.shown.values_mut().map(mem::take) {
+            if !fingerprint.is_empty() && !proposed.logins.contains(&fingerprint) {
+                proposed.logins.push(fingerprint);
+            }
+        }
+    }
 
     let idp = &mut proposed.identity_provider;
     keep_order(

@@ -97,6 +97,13 @@ impl TrustedIssuersFile {
         result.map_err(|error| self.error(error))?
     }
 
+    pub fn remove(&self, url: &IssuerUrl) -> Result<(), TrustError> {
+        let result = self
+            .0
+            .update(|Document { issuers }| issuers.retain(|trusted| trusted.url != url.as_str()));
+        result.map_err(|error| self.error(error))
+    }
+
     /// Updates the unpinned fields of an issuer's entry. Does nothing if the issuer is no longer
     /// trusted.
     pub fn update(

@@ -719,3 +719,24 @@ fn rejects_invalid_flag_combinations() {
         assert!(parse_args(flags).is_none(), "{flags:?}");
     }
 }
+
+#[tokio::test]
+async fn only_a_changed_client_deletes_certificates() {
+    for (key, is_kept) in [("clientId", false), ("clientSecret", true)] {
+        let machine = Machine::new();
+        let a = changing_issuer("a", |info| {
+            info["apiServer"]["url"] = "https://moved".into();
+            info["identityProviders"][0][key] = "second".into();
+        });
+        machine.setup(&[entry("a", &a)], &[]).await;
+        let trusted = machine.home.context().trusted_issuers().all().unwrap();
+        let credential = trusted[0].credential_entry("work");
+        let store = &machine.home.store;
+        store.save(&credential, b"secret", None).unwrap();
+
+        let run = machine.setup(&[entry("a", &a)], &[]).await;
+
+        assert_eq!(run.actions(), ["change"]);
+        assert_eq!(store.load(&credential).unwrap().is_some(), is_kept, "{key}");
+    }
+}

@@ -1,0 +1,155 @@
+use std::fs;
+
+use gatepass_client::auth::background::roster::Roster;
+use gatepass_client::testing::fake_home::UNREACHABLE_URL;
+
+use super::*;
+
+impl Home {
+    async fn forget(&mut self, url: &str) -> Result<String, Error> {
+        self.machine.settings.issuer = Some(IssuerUrl::parse(url).unwrap());
+        let fake_home::FakeHome {
+            settings,
+            paths,
+            ui,
+            ..
+        } = &self.machine;
+
+        logout(
+            Scope::Forget,
+            &Contexts::default(),
+            settings,
+            paths,
+            &SystemClock,
+            ui,
+        )
+        .await?;
+        Ok(ui.output())
+    }
+
+    fn issuers_file(&self) -> TrustedIssuersFile {
+        TrustedIssuersFile::new(self.machine.paths.state_dir())
+    }
+
+    fn trusted_names(&self) -> Vec<String> {
+        let issuers = self.issuers_file().all().unwrap();
+        issuers
+            .into_iter()
+            .map(|issuer| issuer.cluster_name)
+            .collect()
+    }
+
+    fn log_in(&self, url: &str, client_id: &str, profile: &str) {
+        let session = test_session("s", SystemClock.now(), &format!("{client_id} {profile}"));
+        let entry = Entry::Session {
+            idp: IDP,
+            client_id,
+            profile,
+        };
+        self.machine
+            .store
+            .save(&entry, &session.write(), None)
+            .unwrap();
+
+        self.issuers_file()
+            .update(url, |trusted| {
+                trusted.record_login(profile, &session.fingerprint())
+            })
+            .unwrap();
+    }
+}
+
+#[tokio::test]
+async fn revokes_the_sessions_of_all_profiles_and_earlier_clients() {
+    let mut home = Home::new();
+    let issuer = fake_server(vec![(204, Value::Null); 3]);
+    home.trust("trial", &issuer.url, Some(&issuer.ca), None);
+    home.log_in(&issuer.url, "earlier", "default");
+    home.log_in(&issuer.url, "k", "default");
+    home.log_in(&issuer.url, "k", "work");
+    home.trust("prod", UNREACHABLE_URL, None, None);
+    home.log_in(UNREACHABLE_URL, "k", "prod-only");
+
+    home.forget(&issuer.url).await.unwrap();
+
+    assert_eq!(issuer.requests.try_iter().count(), 3);
+    assert_eq!(home.trusted_names(), ["prod"]);
+    let sessions = home.machine.store.sessions().unwrap();
+    let profiles: Vec<_> = sessions.iter().map(|name| &name.profile).collect();
+    assert_eq!(profiles, ["prod-only"]);
+}
+
+#[tokio::test]
+async fn leaves_nothing_of_an_unreachable_issuer() {
+    let mut home = Home::new();
+    let issuer = &format!("{UNREACHABLE_URL}/uninstalled");
+    home.trust("trial", issuer, None, Some(home.session.fingerprint()));
+    let state_dir = home.machine.paths.state_dir().to_owned();
+    let profile = "unrecorded";
+    let credential = Entry::Credential { issuer, profile };
+    let lease = Entry::HostLease {
+        issuer,
+        profile,
+        host: "bastion",
+    };
+    for entry in [credential, lease] {
+        home.machine.store.save(&entry, b"secret", None).unwrap();
+    }
+    Attempts::new(&state_dir, &credential, SystemClock.now()).record_reported("kubectl");
+    Roster::new(&home.machine.store, credential)
+        .join(None)
+        .unwrap();
+
+    let output = home.forget(issuer).await.unwrap();
+
+    assert!(
+        output.contains("WARNING: the session was not revoked"),
+        "{output}"
+    );
+    assert_eq!(fs::read_dir(state_dir.join("secrets")).unwrap().count(), 0);
+    for file in fs::read_dir(state_dir).unwrap() {
+        let text = fs::read_to_string(file.unwrap().path()).unwrap_or_default();
+        assert!(!text.contains("uninstalled"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn fails_if_another_issuer_of_the_session_is_unreachable() {
+    let mut home = Home::new();
+    let issuer = fake_server(vec![(204, Value::Null)]);
+    let fingerprint = Some(home.session.fingerprint());
+    home.trust("trial", &issuer.url, Some(&issuer.ca), fingerprint.clone());
+    home.trust("prod", UNREACHABLE_URL, None, fingerprint);
+
+    let error = home.forget(&issuer.url).await.unwrap_err();
+
+    assert!(error.to_string().contains("was not revoked"), "{error}");
+    assert_eq!(home.trusted_names(), ["prod"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn keeps_the_trust_while_a_session_remains() {
+    let mut home = Home::new();
+    home.trust("trial", UNREACHABLE_URL, None, None);
+    let locks = Locks::new(home.machine.store.metadata_dir().join("locks"));
+    let _renewal = locks.try_acquire(&home.entry(), LockKind::Refresh).unwrap();
+
+    let error = home.forget(UNREACHABLE_URL).await.unwrap_err();
+
+    assert!(error.to_string().contains("is still trusted"), "{error}");
+    assert_eq!(home.trusted_names(), ["trial"]);
+}
+
+#[tokio::test]
+async fn names_the_settings_that_keep_the_trust() {
+    let mut home = Home::new();
+    let error = home.forget(UNREACHABLE_URL).await.unwrap_err();
+    assert_eq!(error.exit_code(), 2);
+
+    let issuers = json!([{"url": UNREACHABLE_URL}]);
+    home.machine.settings.file.issuers = serde_json::from_value(issuers).unwrap();
+    let output = home.forget(UNREACHABLE_URL).await.unwrap();
+
+    assert!(output.contains("config.yaml"), "{output}");
+    assert!(!output.contains("no longer trusted"), "{output}");
+}
