@@ -2,21 +2,26 @@
 //! run it once per cluster, or once per [`fleet`].
 
 mod ca;
+mod commit;
 mod credentials;
+mod edit;
 mod entries;
 mod error;
 mod exec_command;
 pub mod fleet;
 pub mod kubeconfig;
+mod kubectl_version;
 mod kuberc;
+mod lock;
 mod profile;
 mod proxy;
 mod yaml_file;
 
 use std::io::Write;
-use std::iter::once;
 
-use entries::{Names, context_entry, entries, server_settings};
+use commit::commit;
+use edit::{Applied, Edit};
+use entries::server_settings;
 pub use error::SetupError;
 use gatepass_api::ClusterInfo;
 use gatepass_api::gateway::Discovery;
@@ -30,7 +35,7 @@ use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::{self, Escaped};
 use kubeconfig::{Kubeconfig, merge};
 use serde_json::Value;
-use yaml_file::{Prepared, YamlFile, prepare_all};
+use yaml_file::{YamlFile, prepare_all};
 
 use crate::cli::SetupArgs;
 
@@ -45,19 +50,21 @@ pub async fn setup(
 ) -> Result<(), Error> {
     let old_pins = ctx.trusted_issuers().find(ctx.issuer)?;
     let (pins, discovery) = contact_issuer(command, ctx, old_pins.as_ref()).await?;
-    let mut kubeconfig = Kubeconfig::read(command.kubeconfig.as_deref(), env)?;
+
+    let read_kubeconfig = || Kubeconfig::read(command.kubeconfig.as_deref(), env);
+    let mut kubeconfig = read_kubeconfig()?;
     let mut server = api_server(command, ctx, &discovery.cluster, &kubeconfig)?;
     proxy::add_proxy_ca(ctx, &mut server).await;
     let program = exec_command::command(env).await;
-    let mut names = kubeconfig.names(&discovery.cluster.name, &pins.url, &server);
-    if let Some(source) = &command.from_kubelogin {
-        names.context = kubeconfig.migrated_context_name(source, &names)?;
-    }
-    let profile = kubeconfig.user(&names.user).and_then(profile::argument);
-    let mut entries = entries(&names, &server, &pins, &discovery, &program, profile);
-    add_contexts(command, &kubeconfig, &names, &mut entries)?;
-    kubeconfig.merge(&entries);
-    profile::copy_to_arguments(&mut kubeconfig, &[pins.url.as_str()].into());
+
+    let edit = Edit {
+        command,
+        pins: &pins,
+        discovery: &discovery,
+        server: &server,
+        program: &program,
+    };
+    let mut applied = edit.apply_to(&mut kubeconfig)?;
     let mut files = kubeconfig.into_changed_files();
 
     login::show_pins(ctx, "the issuer", &pins);
@@ -65,11 +72,13 @@ pub async fn setup(
         warn_about_changes(command, ctx, old_pins, &pins, &discovery.cluster)?;
     }
     files.extend(kuberc::propose_entry(env, &program, ctx.ui)?);
-    show_entry(ctx, &names.context, &server, &program, &files);
+    show_entry(ctx, &applied.context, &server, &program, &files);
+    show_replaced_settings(ctx, &applied);
+    kubectl_version::warn_if_too_old(env, ctx.ui).await;
     proxy::warn_if_incompatible(ctx, &pins, discovery.gateway.as_ref()).await;
     if command.dry_run {
         let mut file = Value::Null;
-        merge(&mut file, entries);
+        merge(&mut file, applied.entries);
         let text = escape::yaml(&file).map_err(Error::Output)?;
         return out.write_all(text.as_bytes()).map_err(Error::Output);
     }
@@ -78,6 +87,7 @@ pub async fn setup(
     if !(command.yes || is_already_trusted && files.is_empty()) {
         confirm(ctx.ui, "Trust this issuer and write the entry?")?;
     }
+
     let prepared_files = prepare_all(&files)?;
     if !is_already_trusted {
         ctx.trusted_issuers().save(pins.clone(), ctx.issuer, None)?;
@@ -85,17 +95,31 @@ pub async fn setup(
     if let Some(old_pins) = &old_pins {
         credentials::discard_if_client_changed(ctx, old_pins, &pins);
     }
-    prepared_files.into_iter().try_for_each(Prepared::write)?;
+
+    let edit_again = || {
+        let mut kubeconfig = read_kubeconfig()?;
+        applied = edit.apply_to(&mut kubeconfig)?;
+
+        let mut files = kubeconfig.into_changed_files();
+        files.extend(kuberc::propose_entry(env, &program, ctx.ui)?);
+        Ok(files)
+    };
+    commit(prepared_files, ctx.ui, edit_again).await?;
     credentials::discard_if_token_missing(ctx, &discovery);
-    let name = escape::argument(&names.context, "CONTEXT");
-    ctx.say(&match entries.get("current-context") {
+
+    show_next_step(ctx, &applied);
+    Ok(())
+}
+
+fn show_next_step(ctx: &AuthContext<'_>, applied: &Applied) {
+    let name = escape::argument(&applied.context, "CONTEXT");
+    ctx.say(&match applied.entries.get("current-context") {
         Some(_) => "done; now run: kubectl get pods".into(),
         None => format!(
             "done; now run: kubectl --context {name} get pods\n  to make it the current context: \
              kubectl config use-context {name}"
         ),
     });
-    Ok(())
 }
 
 /// Fetches the proposed pins, without sending a token.
@@ -121,34 +145,6 @@ async fn contact_issuer(
         SetupError::UnknownCa(ctx.issuer.clone())
     };
     proxy::propose_pins(ctx, ca, command.idp.clone(), old_pins, unknown_ca.into()).await
-}
-
-/// Adds the contexts to update, and `current-context` if it will be this cluster's.
-fn add_contexts(
-    command: &SetupArgs,
-    kubeconfig: &Kubeconfig,
-    names: &Names,
-    entries: &mut Value,
-) -> Result<(), SetupError> {
-    let name = names.context.as_str();
-    // Also switch the cluster's other contexts from the legacy shared user entry to the new one.
-    let others = kubeconfig.contexts_with_legacy_user(&names.cluster);
-    let contexts = once(name).chain(others.filter(|other| *other != name));
-    entries["contexts"] = contexts.map(|name| context_entry(name, names)).collect();
-
-    if command.switch
-        || kubeconfig
-            .current_context()
-            .is_none_or(|current| current == name)
-    {
-        entries["current-context"] = name.into();
-    }
-
-    if let Some(source) = &command.from_kubelogin {
-        entries["contexts"][0]["context"]["namespace"] =
-            kubeconfig.context(source)?["namespace"].clone();
-    }
-    Ok(())
 }
 
 fn warn_about_changes(
@@ -198,6 +194,18 @@ fn show_entry(
         paths.join(", ")
     ));
     proxy::show_proxy_ca(ctx.settings, ctx.ui);
+}
+
+/// Another value of these settings usually needs the repair, but may be the user's choice.
+fn show_replaced_settings(ctx: &AuthContext<'_>, applied: &Applied) {
+    for key in ["command", "provideClusterInfo"] {
+        let old = &applied.old_user["exec"][key];
+        let new = &applied.entries["users"][0]["user"]["exec"][key];
+        if !old.is_null() && old != new {
+            let old = Escaped(old.to_string());
+            ctx.say(&format!("this replaces `{key}: {old}` in the user entry"));
+        }
+    }
 }
 
 fn confirm(ui: &dyn Ui, question: &str) -> Result<(), SetupError> {

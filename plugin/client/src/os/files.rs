@@ -92,7 +92,14 @@ pub fn lock(file: File) -> io::Result<LockGuard> {
 }
 
 /// Atomically renames a finished file to `path`. A crash leaves either the old file or the new one.
-pub fn persist(mut file: NamedTempFile, path: &Path) -> io::Result<()> {
+pub fn persist(file: NamedTempFile, path: &Path) -> io::Result<()> {
+    rename(file, path)?;
+    sync_parent_dir(path);
+    Ok(())
+}
+
+/// Like [`persist`], but does not wait for the disk.
+pub fn rename(mut file: NamedTempFile, path: &Path) -> io::Result<()> {
     // On Windows the rename fails briefly while a process reads the old file or a virus scanner
     // reads the new one.
     let mut failures = 0;
@@ -108,8 +115,6 @@ pub fn persist(mut file: NamedTempFile, path: &Path) -> io::Result<()> {
         )]
         thread::sleep(Duration::from_millis(10));
     }
-
-    sync_parent_dir(path);
     Ok(())
 }
 

@@ -9,6 +9,13 @@ use serde_json::{Value, json};
 
 pub(super) const PROFILE_FLAG: &str = "--profile";
 
+/// Valid exec settings that `setup` never writes, so the user must have chosen them.
+const USER_CHOICES: [(&str, &str); 3] = [
+    ("apiVersion", "client.authentication.k8s.io/v1beta1"),
+    ("interactiveMode", "Never"),
+    ("interactiveMode", "Always"),
+];
+
 /// The names of a cluster's three kubeconfig entries.
 #[derive(Clone)]
 pub(super) struct Names {
@@ -24,15 +31,15 @@ pub(super) fn server_settings(server: &ApiServer) -> Value {
 }
 
 /// Returns a kubeconfig with one context, to be merged into the user's. `server` has the settings
-/// of its cluster entry, and `program` is the command that runs this plugin. `profile` is the
-/// argument of the existing user entry, which an update must not lose.
+/// of its cluster entry, and `program` is the command that runs this plugin. `old_user` is the
+/// existing user entry or null. Its profile and [`USER_CHOICES`] are kept.
 pub(super) fn entries(
     names: &Names,
     server: &Value,
     trusted: &TrustedIssuer,
     discovery: &Discovery,
     program: &str,
-    profile: Option<&str>,
+    old_user: &Value,
 ) -> Value {
     // Clear these keys first, because kubectl rejects a cluster entry that has more than one of
     // them. When the entries are merged, a null value removes the key.
@@ -61,8 +68,14 @@ pub(super) fn entries(
         if accepts_certificate_alone && cluster["server"] == trusted.url {
             args.push(GATEWAY_FLAG.into());
         }
-        if let Some(profile) = profile {
+        if let Some(profile) = profile_argument(old_user) {
             args.extend([PROFILE_FLAG.into(), profile.into()]);
+        }
+    }
+
+    for (key, choice) in USER_CHOICES {
+        if old_user["exec"][key] == choice {
+            entries["users"][0]["user"]["exec"][key] = choice.into();
         }
     }
 
@@ -74,4 +87,12 @@ pub(super) fn entries(
 /// A context entry called `name` that uses the cluster and user of `names`.
 pub(super) fn context_entry(name: &str, names: &Names) -> Value {
     json!({"name": name, "context": {"cluster": names.cluster, "user": names.user}})
+}
+
+/// The value of `--profile` in a user entry.
+pub(super) fn profile_argument(user: &Value) -> Option<&str> {
+    let args = user["exec"]["args"].as_array()?;
+    let mut args = args.iter().filter_map(Value::as_str);
+    let rest = args.find_map(|arg| arg.strip_prefix(PROFILE_FLAG))?;
+    rest.strip_prefix('=').or_else(|| args.next())
 }

@@ -6,7 +6,8 @@ use gatepass_client::config::trusted_issuers::TrustError;
 use gatepass_client::error::CommandError;
 use gatepass_client::text::escape::Escaped;
 
-/// Why `setup` failed. Only [`SetupError::WriteFailed`] leaves changes behind.
+/// Why `setup` failed. Only [`SetupError::WriteFailed`] and [`SetupError::ConcurrentChange`] leave
+/// changes behind.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
     /// The issuer has a private CA, and `--ca-hash` is missing.
@@ -48,6 +49,22 @@ pub enum SetupError {
         path = path.display()
     )]
     WriteFailed { path: PathBuf, source: io::Error },
+    #[error(
+        "the issuer is now trusted, but the kubeconfig was not written, because another program \
+         changed it while setup was running"
+    )]
+    ConcurrentChange,
+}
+
+impl SetupError {
+    /// Replaces an error that says that nothing was written.
+    pub(super) fn after_trusting(self) -> Self {
+        match self {
+            Self::File { path, source } => Self::WriteFailed { path, source },
+            Self::NoEntry(_) => Self::ConcurrentChange,
+            other => other,
+        }
+    }
 }
 
 impl CommandError for SetupError {
@@ -80,6 +97,7 @@ impl CommandError for SetupError {
             }
             Self::NoEntry(_) => "list the entries: kubectl config view",
             Self::NoTerminal => "review the changes with --dry-run, then add --yes",
+            Self::ConcurrentChange => "run the command again",
             Self::Declined => return None,
             Self::File { .. } => {
                 "make sure that the file is valid YAML, and that you can write to it and its \

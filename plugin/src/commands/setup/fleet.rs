@@ -27,13 +27,14 @@ use gatepass_client::os::terminal::Ui;
 use gatepass_client::store::Store;
 use history::History;
 use ownership::Ownership;
-use plan::{ContactedIssuer, Planner};
+use plan::{ContactedIssuer, Plan, Planner};
 use report::{Action, Report};
 
+use super::commit::commit;
 use super::entries::server_settings;
 use super::kubeconfig::Kubeconfig;
-use super::yaml_file::{Prepared, YamlFile, prepare_all};
-use super::{ca, confirm, credentials, exec_command, kuberc, proxy};
+use super::yaml_file::{YamlFile, prepare_all};
+use super::{SetupError, ca, confirm, credentials, exec_command, kubectl_version, kuberc, proxy};
 use crate::cli::{FleetArgs, OutputFormat, SetupArgs};
 use crate::output::print;
 use crate::parallel::for_each_cluster;
@@ -72,29 +73,45 @@ impl FleetSetup<'_> {
         }
         let issuers_file = TrustedIssuersFile::new(self.paths.state_dir());
         let (trusted, store) = (issuers_file.all()?, self.settings.store(self.paths)?);
-        let old_pins = |url: &IssuerUrl| trusted.iter().find(|issuer| issuer.url == url.as_str());
         let responses = for_each_cluster(&selected, async |entry| {
             let ctx = self.auth_context(&entry.url, &store);
-            contact_issuer(&ctx, entry, command.idp.clone(), old_pins(&entry.url)).await
+            contact_issuer(
+                &ctx,
+                entry,
+                command.idp.clone(),
+                find_pins(&trusted, &entry.url),
+            )
+            .await
         })
         .await;
 
         let program = exec_command::command(self.env).await;
-        let mut kubeconfig = Kubeconfig::read(command.kubeconfig.as_deref(), self.env)?;
+        kubectl_version::warn_if_too_old(self.env, self.ui).await;
+
+        let read_kubeconfig = || Kubeconfig::read(command.kubeconfig.as_deref(), self.env);
+        let kubeconfig = read_kubeconfig()?;
         let history = History::read(self.paths, source)?;
-        let ownership = Ownership::new(&kubeconfig, source.as_str());
-        let is_first_run = !history.has_confirmed_run() && !ownership.has_entries_from(source);
-        let mut planner = Planner::new(fleet_entries, ownership, &history, &trusted, &program);
-        for (entry, response) in selected.into_iter().zip(responses) {
-            planner.add(entry, response);
-        }
-        if args.prune {
-            planner.prune(args);
-        }
-        let plan = planner.finish();
-        plan.apply_to(&mut kubeconfig, is_first_run);
-        let mut files = kubeconfig.into_changed_files();
-        files.extend(kuberc::propose_entry(self.env, &program, self.ui)?);
+        let is_first_run = !history.has_confirmed_run()
+            && !Ownership::new(&kubeconfig, source.as_str()).has_entries_from(source);
+
+        let edit = |mut kubeconfig: Kubeconfig| -> Result<_, SetupError> {
+            let ownership = Ownership::new(&kubeconfig, source.as_str());
+            let mut planner = Planner::new(fleet_entries, ownership, &history, &trusted, &program);
+            for (entry, response) in selected.iter().zip(&responses) {
+                planner.add(entry, response);
+            }
+            if args.prune {
+                planner.prune(args);
+            }
+
+            let plan = planner.finish();
+            plan.apply_to(&mut kubeconfig, is_first_run);
+            let mut files = kubeconfig.into_changed_files();
+            files.extend(kuberc::propose_entry(self.env, &program, self.ui)?);
+            Ok((plan, files))
+        };
+        let (plan, files) = edit(kubeconfig)?;
+
         let paths: Vec<_> = files.iter().flat_map(YamlFile::paths_to_write).collect();
         let mut report = Report {
             source: source.as_str(),
@@ -112,26 +129,28 @@ impl FleetSetup<'_> {
         }
         self.ui.say(&report.summary());
         proxy::show_proxy_ca(self.settings, self.ui);
-        let apply = || -> Result<(), Error> {
+
+        let mut revised_plan = None;
+        let edit_again = || {
+            let (revised, files) = edit(read_kubeconfig()?)?;
+            if !revised.is_covered_by(&plan) {
+                return Err(SetupError::ConcurrentChange);
+            }
+            revised_plan = Some(revised);
+            Ok(files)
+        };
+        let apply = async {
             if !self.require_consent(&report, is_first_run)? {
                 return Ok(());
             }
             let prepared_files = prepare_all(&files)?;
-            // Write the history first. Otherwise, a failure could leave issuers trusted without a
-            // history, and the next run would be treated as a first run, in which `--yes` accepts
-            // new clusters.
-            let rows = plan.rows.iter();
-            history.record(rows.filter_map(|row| Some((&row.name, row.pins.as_ref()?))))?;
-            issuers_file.save_all(&plan.issuers)?;
-            for new in &plan.issuers {
-                if let Some(old) = old_pins(&new.url) {
-                    let ctx = self.auth_context(&new.url, &store);
-                    credentials::discard_if_client_changed(&ctx, old, &new.trusted);
-                }
-            }
-            Ok(prepared_files.into_iter().try_for_each(Prepared::write)?)
+            self.trust(&plan, &history, &trusted, &store)?;
+            commit(prepared_files, self.ui, edit_again).await
         };
-        let apply_result = apply();
+        let apply_result = apply.await;
+
+        let plan = revised_plan.as_ref().unwrap_or(&plan);
+        report.clusters = &plan.rows;
         report.applied = apply_result.is_ok();
         if args.output() != OutputFormat::Text {
             print(args.output(), &report, out, |_| Ok(()))?;
@@ -144,6 +163,29 @@ impl FleetSetup<'_> {
             ));
         }
         Ok(report.check_failures()?)
+    }
+
+    fn trust(
+        &self,
+        plan: &Plan,
+        history: &History<'_>,
+        old_pins: &[TrustedIssuer],
+        store: &Store,
+    ) -> Result<(), Error> {
+        // Write the history first. Otherwise, a failure could leave issuers trusted without a
+        // history, and the next run would be treated as a first run, in which `--yes` accepts new
+        // clusters.
+        let rows = plan.rows.iter();
+        history.record(rows.filter_map(|row| Some((&row.name, row.pins.as_ref()?))))?;
+        TrustedIssuersFile::new(self.paths.state_dir()).save_all(&plan.issuers)?;
+
+        for new in &plan.issuers {
+            if let Some(old) = find_pins(old_pins, &new.url) {
+                let ctx = self.auth_context(&new.url, store);
+                credentials::discard_if_client_changed(&ctx, old, &new.trusted);
+            }
+        }
+        Ok(())
     }
 
     fn auth_context<'a>(&'a self, issuer: &'a IssuerUrl, store: &'a Store) -> AuthContext<'a> {
@@ -184,6 +226,10 @@ impl FleetSetup<'_> {
         confirm(self.ui, question)?;
         Ok(true)
     }
+}
+
+fn find_pins<'a>(trusted: &'a [TrustedIssuer], url: &IssuerUrl) -> Option<&'a TrustedIssuer> {
+    trusted.iter().find(|issuer| issuer.url == url.as_str())
 }
 
 /// Fetches the proposed pins from the entry's issuer, without sending a token. `old_pins` has the

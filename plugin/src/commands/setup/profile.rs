@@ -8,17 +8,9 @@ use std::collections::{HashMap, HashSet};
 use gatepass_api::kubeconfig::EXTENSION;
 use serde_json::{Value, json};
 
-use super::entries::PROFILE_FLAG;
+use super::entries::{PROFILE_FLAG, profile_argument};
 use super::kubeconfig::{Kubeconfig, List, is_user_entry_for_issuer};
 use crate::clients::kubeconfig::extension;
-
-/// The value of `--profile` in a user entry.
-pub(super) fn argument(user: &Value) -> Option<&str> {
-    let args = user["exec"]["args"].as_array()?;
-    let mut args = args.iter().filter_map(Value::as_str);
-    let rest = args.find_map(|arg| arg.strip_prefix(PROFILE_FLAG))?;
-    rest.strip_prefix('=').or_else(|| args.next())
-}
 
 /// Updates the contexts of these issuers. A context gets its own user entry if it shares one with a
 /// context that has another profile. Customized user entries are left for `doctor` to report.
@@ -44,7 +36,7 @@ pub(super) fn copy_to_arguments(kubeconfig: &mut Kubeconfig, issuers: &HashSet<&
         };
         if !issuers.contains(issuer)
             || !is_user_entry_for_issuer(user, issuer)
-            || argument(user).is_some()
+            || profile_argument(user).is_some()
         {
             continue;
         }
@@ -57,8 +49,9 @@ pub(super) fn copy_to_arguments(kubeconfig: &mut Kubeconfig, issuers: &HashSet<&
         });
         if is_shared {
             name = format!("{name}-{profile}");
-            let is_reusable =
-                |other| is_user_entry_for_issuer(other, issuer) && argument(other) == Some(profile);
+            let is_reusable = |other| {
+                is_user_entry_for_issuer(other, issuer) && profile_argument(other) == Some(profile)
+            };
             while users
                 .get(name.as_str())
                 .is_some_and(|&other| !is_reusable(other))

@@ -1,10 +1,11 @@
 use std::fs;
+use std::path::Path;
 
 use data_encoding::BASE64;
 use gatepass_api::kubeconfig::EXTENSION;
 use gatepass_client::os::clock::{Clock as _, SystemClock};
 use gatepass_client::store::Entry;
-use gatepass_client::testing::fake_home::{FakeHome, fresh_credential};
+use gatepass_client::testing::fake_home::{FakeHome, FakeUi, fresh_credential};
 use gatepass_client::testing::fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server, problem};
 use gatepass_client::testing::fixtures::info;
 use serde_json::json;
@@ -683,22 +684,91 @@ fn parse_error_does_not_leak_secrets() {
     assert!(!error.to_string().contains("SECRET"), "{error}");
 }
 
-#[test]
-fn detects_concurrent_modification() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("config");
-    for before in [None, Some("kind: Config")] {
-        let _ = fs::remove_file(&path);
-        if let Some(before) = before {
-            fs::write(&path, before).unwrap();
+/// Runs `setup` while another program holds the kubeconfig's lock, and writes `content` after the
+/// prompt.
+pub(super) async fn beside_writer<T>(
+    setup: impl Future<Output = T>,
+    ui: &FakeUi,
+    path: &Path,
+    content: &Value,
+) -> T {
+    let lock = path.with_added_extension("lock");
+    fs::write(&lock, "").unwrap();
+    ui.output.lock().unwrap().clear();
+
+    let writer = async {
+        while !ui.output().ends_with('?') {
+            tokio::task::yield_now().await;
         }
-        let mut kubeconfig = Kubeconfig::read(Some(&path), &Environment::default()).unwrap();
-        kubeconfig.merge(&json!({"kind": "ours"}));
-        fs::write(&path, "kind: theirs").unwrap();
-        let error = kubeconfig.files[0].prepare().err().unwrap().to_string();
-        assert!(error.contains("another program"), "{error}");
-        assert_eq!(fs::read_to_string(&path).unwrap(), "kind: theirs");
+        fs::write(path, content.to_string()).unwrap();
+        fs::remove_file(&lock).unwrap();
+        std::future::pending().await
+    };
+    tokio::select! {
+        result = setup => result,
+        never = writer => never,
     }
+}
+
+#[tokio::test]
+async fn does_not_take_over_a_context_that_was_added_meanwhile() {
+    let (issuer, command) = issuer_and_args(1, |_| {});
+    let machine = Machine::new(&issuer);
+    let ui = &machine.home.ui;
+    let theirs = kubelogin_config();
+
+    beside_writer(
+        machine.setup(&command),
+        ui,
+        machine.kubeconfig.as_ref(),
+        &theirs,
+    )
+    .await
+    .unwrap();
+
+    let config = machine.read("config");
+    assert_eq!(config["clusters"][0], theirs["clusters"][0]);
+    assert_eq!(config["contexts"][1]["name"], "prod-gatepass");
+    assert_eq!(config["current-context"], "prod");
+    assert!(ui.output().contains("kubectl --context prod-gatepass"));
+}
+
+#[tokio::test]
+async fn keeps_valid_choices_in_the_exec_entry() {
+    for (key, value, is_kept) in [
+        ("apiVersion", "client.authentication.k8s.io/v1beta1", true),
+        ("apiVersion", "client.authentication.k8s.io/v1alpha1", false),
+        ("interactiveMode", "Never", true),
+        ("interactiveMode", "never", false),
+    ] {
+        let (issuer, command) = issuer_and_args(2, enable_gateway);
+        let machine = Machine::new(&issuer);
+        let mut before = legacy_kubeconfig(&issuer.url);
+        before["users"][0]["user"]["exec"][key] = value.into();
+        machine.write("config", &before);
+
+        for run in ["migration", "repetition"] {
+            machine.setup(&command).await.unwrap();
+            let exec = &machine.read("config")["users"][1]["user"]["exec"];
+            assert_eq!(exec[key] == value, is_kept, "{run} with {value}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn names_the_command_that_it_replaces() {
+    let (issuer, command) = issuer_and_args(2, |_| {});
+    let machine = Machine::new(&issuer);
+    machine.setup(&command).await.unwrap();
+    let mut config = machine.read("config");
+    config["users"][0]["user"]["exec"]["command"] = "wrapper".into();
+    machine.write("config", &config);
+
+    machine.setup(&command).await.unwrap();
+
+    let output = machine.home.ui.output();
+    assert_eq!(output.matches("this replaces").count(), 1, "{output}");
+    assert!(output.contains(r#"`command: "wrapper"`"#), "{output}");
 }
 
 #[tokio::test]

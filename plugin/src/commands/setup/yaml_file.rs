@@ -5,7 +5,7 @@ use std::io::{self, Seek as _, Write as _};
 use std::iter::once;
 use std::path::{Path, PathBuf, absolute};
 
-use gatepass_client::os::files::persist;
+use gatepass_client::os::files::rename;
 use gatepass_client::text::document;
 use serde_json::Value;
 use tempfile::NamedTempFile;
@@ -119,15 +119,13 @@ impl YamlFile {
             return Err(error);
         }
 
-        // Check for concurrent changes last, because the confirmation prompt may have been open for
-        // minutes.
-        if document::read_if_exists(&path)? == self.original_text {
-            Ok(Prepared { path, text, file })
-        } else {
-            Err(io::Error::other(
-                "another program changed the file while setup was running; try again",
-            ))
-        }
+        Ok(Prepared {
+            given_path: self.path.clone(),
+            path,
+            original_text: self.original_text.clone(),
+            text,
+            file,
+        })
     }
 }
 
@@ -136,24 +134,43 @@ pub(super) fn prepare_all(files: &[YamlFile]) -> Result<Vec<Prepared>, SetupErro
 }
 
 pub(super) struct Prepared {
+    given_path: PathBuf,
+    /// The path after resolving links.
     path: PathBuf,
+    original_text: Option<String>,
     text: String,
     /// The replacement file, or `None` if the original can only be overwritten in place.
     file: Option<NamedTempFile>,
 }
 
 impl Prepared {
-    /// Replaces the file atomically. If the file cannot be replaced, overwrites it in place.
-    pub(super) fn write(self) -> Result<(), SetupError> {
-        let written = match self.file.map(|file| persist(file, &self.path)) {
+    /// The names under which other programs may lock the file.
+    pub(super) fn names(&self) -> [&Path; 2] {
+        [&self.given_path, &self.path]
+    }
+
+    /// Whether another program has changed the file since it was read.
+    pub(super) fn is_outdated(&self) -> Result<bool, SetupError> {
+        let text = document::read_if_exists(&self.path).map_err(|source| SetupError::File {
+            path: self.path.clone(),
+            source,
+        })?;
+        Ok(text != self.original_text)
+    }
+
+    /// Replaces the file atomically, and returns its path. If the file cannot be replaced,
+    /// overwrites it in place.
+    pub(super) fn write(self) -> Result<PathBuf, SetupError> {
+        let written = match self.file.map(|file| rename(file, &self.path)) {
             Some(Err(error)) if !is_not_replaceable(&error) => Err(error),
             Some(Ok(())) => Ok(()),
             _ => overwrite(&self.path, &self.text),
         };
         written.map_err(|source| SetupError::WriteFailed {
-            path: self.path,
+            path: self.path.clone(),
             source,
-        })
+        })?;
+        Ok(self.path)
     }
 }
 

@@ -63,6 +63,17 @@ impl Plan {
         }
     }
 
+    /// Whether this plan adds, changes and removes only the clusters that `confirmed` does.
+    pub(super) fn is_covered_by(&self, confirmed: &Self) -> bool {
+        let rows = confirmed.rows.iter();
+        let actions: HashMap<_, _> = rows.map(|row| (&row.name, row.action)).collect();
+
+        self.rows.iter().all(|row| {
+            let needs_consent = !matches!(row.action, Action::Keep | Action::Update);
+            !needs_consent || actions.get(&row.name) == Some(&row.action)
+        })
+    }
+
     /// The context of the first new cluster.
     pub(super) fn first_added(&self) -> Option<&str> {
         let added = self.rows.iter().find(|row| row.action == Action::Add);
@@ -110,15 +121,19 @@ impl<'a> Planner<'a> {
 
     /// Plans the changes for one cluster, given its issuer's response. If the cluster fails, its
     /// existing entries and pins stay unchanged.
-    pub(super) fn add(&mut self, entry: &Entry, response: Result<ContactedIssuer, Error>) {
+    pub(super) fn add(&mut self, entry: &Entry, response: &Result<ContactedIssuer, Error>) {
         let owned_names = self.ownership.owned.get(entry.name.as_str()).cloned();
         let mut row = Row::new(&entry.name, Action::Fail, entry.labels.clone());
         row.url = Some(entry.url.to_string());
         row.context = owned_names.as_ref().map(|names| names.context.clone());
-        if let Err(error) =
-            response.and_then(|response| self.try_add(entry, owned_names, response, &mut row))
-        {
-            (row.error, row.next) = (Some(error.to_string()), error.hint());
+
+        match response {
+            Ok(issuer) => {
+                if let Err(error) = self.try_add(entry, owned_names, issuer, &mut row) {
+                    row.set_error(&error);
+                }
+            }
+            Err(error) => row.set_error(error),
         }
         self.plan.rows.push(row);
     }
@@ -131,7 +146,7 @@ impl<'a> Planner<'a> {
             issuer,
             discovery,
             server,
-        }: ContactedIssuer,
+        }: &ContactedIssuer,
         row: &mut Row,
     ) -> Result<(), Error> {
         let api_server = discovery
@@ -139,7 +154,7 @@ impl<'a> Planner<'a> {
             .api_server
             .as_ref()
             .ok_or(ClusterError::NoApiServer)?;
-        let pins = Pins::from_cluster(&issuer, api_server);
+        let pins = Pins::from_cluster(issuer, api_server);
         let context_pins = owned_names.as_ref().map_or_else(Pins::default, |names| {
             Pins::from_kubeconfig(self.ownership.settings(List::Clusters, &names.cluster))
         });
@@ -147,18 +162,19 @@ impl<'a> Planner<'a> {
         // Use the kubeconfig's pins only if the history has none, because the user may have edited
         // the kubeconfig.
         let accepted_pins = recorded_pins.cloned().unwrap_or(context_pins);
-        let replaced_url = self.claim_cluster_id(entry, &issuer, accepted_pins.url.as_deref())?;
+        let replaced_url = self.claim_cluster_id(entry, issuer, accepted_pins.url.as_deref())?;
         let trusted = self.trusted.get(entry.url.as_str()).copied();
         row.changes = pins.changes_from(&[
             &accepted_pins,
             &trusted.map(Pins::from_issuer).unwrap_or_default(),
         ]);
 
-        let entries_for = |names: &Names, profile: Option<&str>| {
-            entries(names, &server, &issuer, &discovery, self.program, profile)
+        let entries_for = |names: &Names, old_user: &Value| {
+            entries(names, server, issuer, discovery, self.program, old_user)
         };
-        let has_current_cluster =
-            |names: &Names| self.is_list_up_to_date(List::Clusters, &entries_for(names, None));
+        let has_current_cluster = |names: &Names| {
+            self.is_list_up_to_date(List::Clusters, &entries_for(names, &Value::Null))
+        };
         // Without a record, the cluster entry shows what the user accepted.
         let is_known = trusted.is_some()
             && owned_names
@@ -173,7 +189,7 @@ impl<'a> Planner<'a> {
         });
         let names = existing_names.unwrap_or_else(|| self.ownership.reserve(&entry.name));
         let user = self.ownership.settings(List::Users, &names.user);
-        let mut update = entries_for(&names, profile::argument(user));
+        let mut update = entries_for(&names, user);
         self.ownership.add_extension(&mut update, entry, &names);
         // Keep the user entry if the user has customized its command, for example with
         // `--credential`.
@@ -198,9 +214,9 @@ impl<'a> Planner<'a> {
         if !is_up_to_date {
             self.plan.updates.push(update);
         }
-        if matches!(row.action, Action::Add | Action::Change) && trusted != Some(&issuer) {
+        if matches!(row.action, Action::Add | Action::Change) && trusted != Some(issuer) {
             self.plan.issuers.push(NewIssuer {
-                trusted: issuer,
+                trusted: issuer.clone(),
                 url: entry.url.clone(),
                 replaces: replaced_url,
             });

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use gatepass_client::error::Error;
 use gatepass_client::error::with_hint;
 use gatepass_client::text::escape::{self, Escaped};
 use serde::Serialize;
@@ -122,6 +123,11 @@ impl Row {
             Escaped(pins.client_id.as_ref()?),
             Escaped(self.scopes.join(" ")),
         ))
+    }
+
+    pub(super) fn set_error(&mut self, error: &Error) {
+        self.error = Some(error.to_string());
+        self.next = error.hint();
     }
 }
 

@@ -12,6 +12,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::*;
 use crate::cli::{Cli, Command};
+use crate::commands::setup::tests::beside_writer;
 
 /// How many `setup` runs a fake issuer serves after the first. No test needs more.
 const LATER_RUNS: usize = 12;
@@ -739,4 +740,52 @@ async fn only_a_changed_client_deletes_certificates() {
         assert_eq!(run.actions(), ["change"]);
         assert_eq!(store.load(&credential).unwrap().is_some(), is_kept, "{key}");
     }
+}
+
+#[tokio::test]
+async fn keeps_v1beta1() {
+    let machine = Machine::new();
+    let a = issuer("a");
+    machine.setup(&[entry("a", &a)], &[]).await;
+    machine.edit_kubeconfig(|config| {
+        config["users"][0]["user"]["exec"]["apiVersion"] =
+            "client.authentication.k8s.io/v1beta1".into();
+    });
+
+    let run = machine.setup(&[entry("a", &a)], &[]).await;
+
+    assert_eq!(run.actions(), ["keep"]);
+}
+
+#[tokio::test]
+async fn reports_the_name_that_it_took_after_a_concurrent_change() {
+    let machine = Machine::new();
+    let a = issuer("a");
+    let clusters = [entry("a", &a)];
+    let theirs = json!({"contexts": [{"name": "a", "context": {"cluster": "other"}}]});
+
+    let setup = machine.setup(&clusters, &[]);
+    let run = beside_writer(setup, &machine.home.ui, &machine.path("config"), &theirs).await;
+
+    assert_eq!(run.exit_code, 0);
+    let contexts = &machine.kubeconfig()["contexts"];
+    assert_eq!(contexts[0], theirs["contexts"][0]);
+    assert_eq!(contexts[1]["name"], run.report["clusters"][0]["context"]);
+}
+
+#[tokio::test]
+async fn does_not_prune_a_context_that_appeared_after_the_prompt() {
+    let machine = Machine::new();
+    let [a, b] = ["a", "b"].map(issuer);
+    machine.setup(&[entry("a", &a)], &[]).await;
+    let theirs = machine.kubeconfig();
+    fs::remove_file(machine.path("config")).unwrap();
+    let clusters = [entry("b", &b)];
+
+    let setup = machine.setup(&clusters, &["--prune"]);
+    let run = beside_writer(setup, &machine.home.ui, &machine.path("config"), &theirs).await;
+
+    assert_eq!(run.exit_code, 1);
+    assert_eq!(run.report["applied"], false);
+    assert_eq!(machine.kubeconfig(), theirs);
 }

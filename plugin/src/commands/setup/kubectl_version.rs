@@ -1,0 +1,46 @@
+//! Warns of a kubectl that cannot use the entries that `setup` writes.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use gatepass_client::config::settings::Environment;
+use gatepass_client::os::terminal::Ui;
+use serde_json::Value;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+/// kubectl 1.22 introduced `client.authentication.k8s.io/v1`.
+const OLDEST_MINOR: u32 = 22;
+
+const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Says nothing if the version is unknown, because `setup` does not need kubectl.
+pub(super) async fn warn_if_too_old(env: &Environment, ui: &dyn Ui) {
+    if let Some(minor) = minor_version(env).await
+        && minor < OLDEST_MINOR
+    {
+        ui.say(&format!(
+            "kubectl-gatepass: WARNING: kubectl 1.{minor} is too old; Gatepass needs kubectl \
+             1.{OLDEST_MINOR} or later\n  next: upgrade kubectl"
+        ));
+    }
+}
+
+async fn minor_version(env: &Environment) -> Option<u32> {
+    let mut kubectl = Command::new("kubectl");
+    kubectl
+        .args(["version", "--client", "--output=json"])
+        .env("PATH", env.var("PATH")?)
+        .stdin(Stdio::null())
+        .kill_on_drop(true);
+    let output = timeout(VERSION_TIMEOUT, kubectl.output())
+        .await
+        .ok()?
+        .ok()?;
+
+    // The member `minor` is empty in some builds, and has a suffix in others.
+    let versions: Value = serde_json::from_slice(&output.stdout).ok()?;
+    let version = versions["clientVersion"]["gitVersion"].as_str()?;
+    let (minor, _patch) = version.strip_prefix("v1.")?.split_once('.')?;
+    minor.parse().ok()
+}
