@@ -6,6 +6,7 @@ mod help;
 mod revocation;
 mod scoped;
 mod setup;
+mod suggestions;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -53,7 +54,9 @@ pub fn parse(args: &[OsString]) -> Command {
         return Command::GetCredential(args);
     }
 
-    let matches = help::with_groups(Cli::command()).get_matches_from(args);
+    let matches = help::with_groups(Cli::command())
+        .try_get_matches_from(args)
+        .unwrap_or_else(|error| suggestions::with_tip(error).exit());
     Command::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
 }
 

@@ -10,6 +10,7 @@ use gatepass_client::config::ca_bundle::same_cas;
 use gatepass_client::config::settings::{IssuerUrl, normalize_certificates};
 use gatepass_client::http;
 use pem::Pem;
+use serde_json::Value;
 use x509_parser::parse_x509_certificate;
 
 use super::SetupError;
@@ -35,6 +36,7 @@ pub(super) async fn fetch_by_hash(
     let blocks =
         pem::parse_many(get_unverified(issuer, path::AUTHORITY).await?).unwrap_or_default();
     if blocks.is_empty() {
+        reject_identity_provider(issuer).await?;
         require_issuer(issuer).await?;
     }
     let cas = select_by_hash(&blocks, hash);
@@ -59,6 +61,21 @@ pub(super) async fn require_issuer(issuer: &IssuerUrl) -> Result<(), IssuerError
         path => format!("no issuer responds at the path {path}; try the URL without it"),
     };
     Err(IssuerError::InvalidResponse(issuer.clone(), problem))
+}
+
+/// Fails if this is the URL of an identity provider, which OpenID Connect also calls the issuer.
+/// The response is not verified, so it may only select an error message.
+pub(super) async fn reject_identity_provider(url: &IssuerUrl) -> Result<(), IssuerError> {
+    let response = get_unverified(url, "/.well-known/openid-configuration").await;
+    let metadata = serde_json::from_slice::<Value>(&response.unwrap_or_default());
+    let is_provider = metadata.is_ok_and(|metadata| metadata["authorization_endpoint"].is_string());
+    if !is_provider || require_issuer(url).await.is_ok() {
+        return Ok(());
+    }
+
+    let problem = "it is an identity provider, and setup needs the URL of the cluster's Gatepass \
+                   server";
+    Err(IssuerError::InvalidResponse(url.clone(), problem.into()))
 }
 
 async fn get_unverified(issuer: &IssuerUrl, path: &str) -> Result<Vec<u8>, IssuerError> {

@@ -5,8 +5,8 @@ use gatepass_api::Code;
 use gatepass_api::gateway::{Authentication, Discovery};
 use gatepass_client::auth::context::AuthContext;
 use gatepass_client::auth::login::{self, LoginOptions};
-use gatepass_client::clients::issuer::IssuerClient;
 use gatepass_client::clients::issuer::proxy::{Interception, Target};
+use gatepass_client::clients::issuer::{IssuerClient, IssuerError};
 use gatepass_client::config::settings::Settings;
 use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::error::Error;
@@ -15,9 +15,9 @@ use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape;
 use serde_json::Value;
 
-use super::ca::require_issuer;
+use super::ca::{reject_identity_provider, require_issuer};
 
-/// Like [`login::propose_pins`], with a specific error if the URL has a wrong path, or if a proxy
+/// Like [`login::propose_pins`], with a specific error if the URL is not an issuer's, or if a proxy
 /// has replaced the issuer's certificate. Any other certificate that `ca` does not verify fails
 /// with `unknown_ca`.
 pub(super) async fn propose_pins(
@@ -37,6 +37,9 @@ pub(super) async fn propose_pins(
         return proposal;
     };
 
+    if error.is_unknown_ca() || matches!(error, IssuerError::InvalidResponse(..)) {
+        reject_identity_provider(ctx.issuer).await?;
+    }
     if !ctx.issuer.path().is_empty()
         && (error.is_unknown_ca() || error.code() == Some(&Code::NotFound))
     {

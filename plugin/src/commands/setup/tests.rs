@@ -179,7 +179,7 @@ async fn private_ca_requires_matching_hash() {
 
 #[tokio::test]
 async fn wrong_path_is_not_reported_as_wrong_ca() {
-    let issuer = fake_server(vec![problem(404, "not_found", ""); 2]);
+    let issuer = fake_server(vec![problem(404, "not_found", ""); 3]);
     let mut machine = Machine::new(&issuer);
     machine.home = FakeHome::new(&format!("{}/v1", issuer.url), true);
     let command = SetupArgs {

@@ -5,16 +5,33 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use gatepass_api::gateway::Discovery;
+use gatepass_api::kubeconfig::EXTENSION;
 use gatepass_api::{Binding, ClusterInfo, IdentityProvider};
 use time::Duration;
 
 use super::{LoginOptions, SupportedFlow, choose_flow};
 use crate::auth::context::{AuthContext, TrustedContext};
+use crate::clients::issuer::IssuerError;
 use crate::config::ca_bundle::same_cas;
 use crate::config::settings::{IssuerSettings, IssuerUrl, normalize_certificates, read_pem};
 use crate::config::trusted_issuers::{self, PinnedIdp, TrustError, TrustedIssuer};
-use crate::error::Error;
+use crate::error::{CommandError, Error};
 use crate::text::escape::{Escaped, is_plain};
+
+/// The system's CAs do not verify a new issuer, and nothing names another CA.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0}\n  if the issuer has a private CA, the kubeconfig must pass it to the plugin: as \
+     `certificateAuthorityData` in the cluster's extension {EXTENSION}, with `provideClusterInfo: \
+     true` in the exec entry"
+)]
+struct MissingCa(IssuerError);
+
+impl CommandError for MissingCa {
+    fn hint(&self) -> Option<String> {
+        self.0.hint()
+    }
+}
 
 /// Returns the issuer's pins for a command that logs in on demand, such as `get-credential`. A new
 /// issuer is trusted if the configuration file lists it or the user confirms it at the terminal.
@@ -31,7 +48,13 @@ pub async fn ensure_trusted<'a>(ctx: &AuthContext<'a>) -> Result<TrustedContext<
         None => return Err(TrustError::NotTrusted(ctx.issuer.clone()).into()),
     };
 
-    let (proposed, _) = propose_pins(ctx, ca, &LoginOptions::default(), None).await?;
+    let kubeconfig_lacks_ca = configured.is_none() && ca.is_none();
+    let (proposed, _) = match propose_pins(ctx, ca, &LoginOptions::default(), None).await {
+        Err(Error::Issuer(error)) if kubeconfig_lacks_ca && error.is_unknown_ca() => {
+            return Err(MissingCa(error).into());
+        }
+        proposal => proposal?,
+    };
     show_pins(ctx, "new issuer", &proposed);
 
     // Repeat the URL: the issuer controls the names shown above, and long ones could push the URL

@@ -4,8 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use gatepass_client::error::Error;
-use gatepass_client::error::with_hint;
+use gatepass_client::error::{Error, with_hint};
 use gatepass_client::text::escape::{self, Escaped};
 use serde::Serialize;
 
