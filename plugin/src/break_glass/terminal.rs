@@ -26,6 +26,8 @@ use super::error::BreakGlassError;
 pub struct CeremonyTerminal {
     input: Mutex<Input>,
     home: Option<PathBuf>,
+    /// Whether an empty line skips a prompt for a path or a secret, instead of repeating it.
+    can_skip: bool,
 }
 
 struct Input {
@@ -72,7 +74,13 @@ impl CeremonyTerminal {
                 was_read: false,
             }),
             home: None,
+            can_skip: true,
         }
+    }
+
+    /// For a command that cannot go on without the answers, so that an extra Enter does not end it.
+    pub fn disable_skipping(&mut self) {
+        self.can_skip = false;
     }
 
     pub fn say(&self, text: &str) {
@@ -105,9 +113,26 @@ impl CeremonyTerminal {
         }
     }
 
-    /// Prompts for a file path. Returns `None` for an empty line.
+    /// Prompts until the answer is not empty. The answer `no` declines.
+    pub fn prompt_required(&self, question: &str) -> Result<String, BreakGlassError> {
+        loop {
+            let answer = self.prompt_line(question)?;
+            if answer.eq_ignore_ascii_case("no") {
+                return Err(BreakGlassError::Declined);
+            }
+            if !answer.is_empty() {
+                return Ok(answer);
+            }
+        }
+    }
+
+    /// Prompts for a file path. Returns `None` if the user skips the prompt.
     pub fn prompt_path(&self, question: &str) -> Result<Option<PathBuf>, BreakGlassError> {
-        let answer = self.prompt_line(question)?;
+        let answer = if self.can_skip {
+            self.prompt_line(question)?
+        } else {
+            self.prompt_required(question)?
+        };
         if answer.is_empty() {
             return Ok(None);
         }
@@ -250,17 +275,22 @@ impl Prompter for CeremonyTerminal {
     }
 
     fn prompt_secret(&self, question: &str) -> Option<Zeroizing<String>> {
-        // Lines pasted after a message must not be read as passphrases, because each would use up
-        // one of the holder's attempts.
-        self.input().consume_pending(self).ok()?;
-        // Read from the terminal without echo. Secrets are never read from a pipe.
-        let config = rpassword::ConfigBuilder::new().build();
         let prompt = format!("{}: ", escape::message(question));
-        let secret = rpassword::prompt_password_with_config(prompt, config);
-        secret
-            .ok()
-            .map(Zeroizing::new)
-            .filter(|secret| !secret.is_empty())
+        loop {
+            // Lines pasted after a message must not be read as passphrases, because each would use
+            // up one of the holder's attempts.
+            self.input().consume_pending(self).ok()?;
+
+            // Read from the terminal without echo. Secrets are never read from a pipe.
+            let config = rpassword::ConfigBuilder::new().build();
+            let secret = rpassword::prompt_password_with_config(&prompt, config).ok()?;
+            if !secret.is_empty() {
+                return Some(Zeroizing::new(secret));
+            }
+            if self.can_skip {
+                return None;
+            }
+        }
     }
 }
 

@@ -108,7 +108,11 @@ pub fn run(
         return Err(BreakGlassError::AgeDebugEnabled.into());
     }
 
-    let terminal = CeremonyTerminal::stdio(env.var(HOME).map(PathBuf::from));
+    let mut terminal = CeremonyTerminal::stdio(env.var(HOME).map(PathBuf::from));
+    if matches!(command, BreakGlassCommand::Approve(_)) {
+        terminal.disable_skipping();
+    }
+
     // Invalid settings must not block a ceremony in an emergency, but a drill must fail on them.
     let settings = match settings {
         Ok(settings) => settings,

@@ -102,12 +102,12 @@ fn signs_nothing_after_wrong_words_or_refusal() {
     let mut bob = quorum.approve("bob");
     bob.send(&tampered_request);
     bob.wait_for("a drill, no harm done");
-    let prompt = "Type the six words (four letters of each are enough), or press Enter to decline:";
+    let prompt = "Type the six words (four letters of each are enough), or `no` to decline:";
     bob.wait_for(prompt);
     bob.send(&verification_words(&request));
     bob.wait_for("The words do not match this request.");
     bob.wait_for(prompt);
-    bob.send("");
+    bob.send("no");
     let run = bob.finish().expect_refused(&["nothing was signed"]);
     assert_eq!(run.stdout, "");
     assert!(!read_log(quorum.participant("bob")).contains(r#""signed""#));
@@ -125,6 +125,52 @@ fn signs_nothing_after_wrong_words_or_refusal() {
         emergency_sessions(quorum.participant("alice")),
         [Value::Null; 0]
     );
+}
+
+#[test]
+fn approve_repeats_each_question_after_an_empty_line() {
+    let dir = DIRS.dir("empty-lines");
+    let participants = vec![
+        Participant::new(&dir, "alice", KeyKind::X25519),
+        Participant::new(&dir, "bob", KeyKind::SshEd25519Locked(PASSPHRASE)),
+    ];
+    let quorum = Quorum::with_participants(&dir, participants);
+    let request = quorum.start_with_share("alice", &OPEN_ARGS).next_message();
+    let mut bob = quorum
+        .participant("bob")
+        .start_in_terminal(&["approve", "--share", SHARE_FILE]);
+    bob.wait_for("Paste the request");
+    bob.press(&request);
+
+    for (question, answer) in [
+        ("or `no` to decline:", verification_words(&request)),
+        ("private key that decrypts ", "key.txt".into()),
+    ] {
+        bob.wait_for(question);
+        bob.type_line("");
+        bob.wait_for(question);
+        bob.type_line(&answer);
+    }
+    for secret in ["", PASSPHRASE] {
+        bob.wait_for("passphrase");
+        bob.type_secret(secret);
+    }
+
+    let output = bob.finish().expect_ok().output;
+    assert!(output.contains("BEGIN GATEPASS ANSWER"), "{output}");
+}
+
+#[test]
+fn end_of_input_declines_a_request() {
+    let quorum = Quorum::new(&DIRS.dir("end-of-input"));
+    let request = quorum.start_with_share("alice", &OPEN_ARGS).next_message();
+    let mut bob = quorum.approve("bob");
+    bob.send(&request);
+
+    bob.close_stdin();
+
+    assert_eq!(bob.finish().expect_refused(&["the input ended"]).stdout, "");
+    assert!(read_log(quorum.participant("bob")).contains(r#""declined""#));
 }
 
 #[test]
@@ -173,16 +219,18 @@ fn pasted_trailing_text_does_not_answer_prompts() {
         let mut bob = quorum.approve_in_terminal("bob");
         bob.wait_for("Paste the request, from its BEGIN line to its END line.");
         bob.press(&format!("{request}{trailing_text}"));
-        let output = bob.wait_for(
-            "Type the six words (four letters of each are enough), or press Enter to decline:",
-        );
+        let output = bob
+            .wait_for("Type the six words (four letters of each are enough), or `no` to decline:");
         // An incomplete line is discarded silently.
         assert_eq!(
             output.contains("Ignored input that was entered before the next prompt"),
             trailing_text.ends_with('\n'),
             "{output}"
         );
+        // If the prompt had kept the pasted words, this Enter would submit them.
         bob.type_line("");
+        bob.wait_for("or `no` to decline:");
+        bob.type_line("no");
         let result = bob.finish();
         assert!(
             !result.status.success() && !result.output.contains("BEGIN GATEPASS ANSWER"),
@@ -195,9 +243,7 @@ fn pasted_trailing_text_does_not_answer_prompts() {
     let mut bob = quorum.approve_in_terminal("bob");
     bob.wait_for("Paste the request, from its BEGIN line to its END line.");
     bob.press(&request);
-    bob.wait_for(
-        "Type the six words (four letters of each are enough), or press Enter to decline:",
-    );
+    bob.wait_for("Type the six words (four letters of each are enough), or `no` to decline:");
     bob.press(&format!("{words}\nalice: thanks!\n"));
     bob.wait_for("Ignored input that was entered before the next prompt");
     bob.wait_for("passphrase for the share file: ");
@@ -231,12 +277,14 @@ fn approver_with_clock_skew_must_confirm_time() {
             ));
             bob.wait_for("  valid from   ");
             let start_time = bob.wait_for(" UTC\n");
-            bob.wait_for("(YYYY-MM-DD HH:MM), or press Enter to decline:");
+            bob.wait_for("(YYYY-MM-DD HH:MM), or `no` to decline:");
+            bob.send("");
+            bob.wait_for("(YYYY-MM-DD HH:MM), or `no` to decline:");
             bob.send(wrong_time.unwrap_or(&start_time));
             if wrong_time.is_some() {
                 bob.wait_for("That is not the certificate's start time.");
-                bob.wait_for("(YYYY-MM-DD HH:MM), or press Enter to decline:");
-                bob.send("");
+                bob.wait_for("(YYYY-MM-DD HH:MM), or `no` to decline:");
+                bob.send("no");
                 bob.finish().expect_refused(&["nothing was signed"]);
                 continue;
             }

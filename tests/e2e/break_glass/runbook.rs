@@ -195,9 +195,8 @@ fn runbook_works_with_remote_holders() {
         terminal.press(&request);
         // The request is shown before any prompt for a secret. The verification words are not
         // shown: they are only read out on a call.
-        let output = terminal.wait_for(
-            "Type the six words (four letters of each are enough), or press Enter to decline:",
-        );
+        let output = terminal
+            .wait_for("Type the six words (four letters of each are enough), or `no` to decline:");
         assert!(
             output.contains("IdP down, ticket 4711")
                 && output.contains("dave")

@@ -179,7 +179,7 @@ fn check_break_glass_approval(world: &World, userland: &Userland) {
     let mut approver = Terminal::start(&userland.command(&["sh", "-c", script]));
     approver.wait_for("Paste the request");
     approver.press(&request);
-    approver.wait_for("or press Enter to decline:");
+    approver.wait_for("to decline:");
     approver.type_line(&verification_words(&request));
     approver.wait_for("Type passphrase for OpenSSH key");
     approver.type_secret(KEY_PASSPHRASE);

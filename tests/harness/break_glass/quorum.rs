@@ -225,7 +225,7 @@ impl Issuer {
 
 /// Types the verification words that the requester would read out.
 pub fn enter_verification_words(approver: &mut PipedProcess, request: &str) {
-    approver.wait_for("or press Enter to decline:");
+    approver.wait_for("to decline:");
     approver.send(&verification_words(request));
 }
 

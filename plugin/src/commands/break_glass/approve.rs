@@ -37,10 +37,11 @@ pub(super) fn approve(
     terminal.say("\nYou are asked to approve:");
     terminal.print_table(&request.describe(kit));
     let requester = &request.terms().by;
-    if !confirm_words(&request, ctx)? || !confirm_validity(&request, ctx)? {
+    let consent = confirm_words(&request, ctx).and_then(|()| confirm_validity(&request, ctx));
+    if let Err(BreakGlassError::Declined | BreakGlassError::InputEnded) = consent {
         ctx.log_event(Event::Declined(request.clone()));
-        return Err(BreakGlassError::Declined);
     }
+    consent?;
 
     let (share, share_files) = shares::decrypt(share_files, terminal)?;
     if let Err(error) = KitStore::new(ctx.paths).save_share_files(kit, &share_files) {
@@ -149,7 +150,7 @@ fn read_request<'k>(
 
 /// Prompts for the six verification words that the requester reads out, so that a holder cannot
 /// approve by mistake or without a call.
-fn confirm_words(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<bool, BreakGlassError> {
+fn confirm_words(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
     let (terminal, requester) = (&ctx.terminal, &request.terms().by);
     terminal.say(&format!(
         "\nTo approve, call {requester}, make sure that you recognize their voice, and have them \
@@ -157,32 +158,26 @@ fn confirm_words(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<bool,
          their name."
     ));
     loop {
-        let input = terminal.prompt_line(
-            "Type the six words (four letters of each are enough), or press Enter to decline:",
+        let input = terminal.prompt_required(
+            "Type the six words (four letters of each are enough), or `no` to decline:",
         )?;
-        if input.is_empty() {
-            return Ok(false);
-        }
         if request.words().matches(&input) {
             terminal.say(&format!("The words match: {}", request.words()));
-            return Ok(true);
+            return Ok(());
         }
         terminal.say(
             "The words do not match this request. Ask to hear them again. If they still differ, \
-             the request has been tampered with: press Enter to decline.",
+             the request has been tampered with: type `no` to decline.",
         );
     }
 }
 
 /// Asks for confirmation if the validity period disagrees with the local clock, which means that
 /// one of the two clocks is wrong.
-fn confirm_validity(
-    request: &Request,
-    ctx: &BreakGlassContext<'_>,
-) -> Result<bool, BreakGlassError> {
+fn confirm_validity(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
     let now = ctx.clock.now();
     let Some((not_before, not_after)) = request.validity() else {
-        return Ok(true);
+        return Ok(());
     };
 
     let problem = if not_after <= now {
@@ -190,7 +185,7 @@ fn confirm_validity(
     } else if not_before - now > MAX_CLOCK_SKEW {
         "starts too far in the future"
     } else {
-        return Ok(true);
+        return Ok(());
     };
 
     let not_before = format_time(not_before);
@@ -205,12 +200,12 @@ fn confirm_validity(
     ));
 
     loop {
-        let input = ctx.terminal.prompt_line(
+        let input = ctx.terminal.prompt_required(
             "If the certificate's validity period is correct, type its start time (YYYY-MM-DD \
-             HH:MM), or press Enter to decline:",
+             HH:MM), or `no` to decline:",
         )?;
-        if input.is_empty() || input == not_before {
-            return Ok(input == not_before);
+        if input == not_before {
+            return Ok(());
         }
         ctx.terminal
             .say("That is not the certificate's start time.");
