@@ -89,35 +89,37 @@ pub fn check_offline(paths: &Paths) -> Result<Vec<KitHealth>, BreakGlassError> {
     Ok(kits.map(health).collect())
 }
 
+impl Finding {
+    /// Names the kit, because there may be several.
+    fn about(kit: &Kit, severity: Severity, message: &str, remedy: &str) -> Self {
+        let cluster = Escaped(&kit.payload().cluster);
+        Self {
+            severity,
+            message: format!("the break-glass kit for {cluster}: {message}"),
+            remedy: remedy.into(),
+        }
+    }
+}
+
 impl KitHealth {
     pub fn findings(&self, now: OffsetDateTime) -> Vec<Finding> {
-        let finding = |severity, message: String, remedy: String| Finding {
-            severity,
-            message,
-            remedy,
-        };
-        let kit = match &self.kit {
-            Ok(kit) => kit,
-            Err(error) => {
-                return vec![finding(
-                    Severity::Failed,
-                    format!("a break-glass kit cannot be used: {error}"),
-                    "get another copy from any holder, then run: kubectl gatepass break-glass \
-                     verify KIT --keep"
-                        .into(),
-                )];
-            }
-        };
+        [self.drill_reminders(now), self.problems(now)].concat()
+    }
 
-        // Each finding names its kit, because there may be several.
-        let with_kit_name = |message: &str| {
-            format!(
-                "the break-glass kit for {}: {message}",
-                Escaped(&kit.payload().cluster)
-            )
+    /// Leaves out the reminders of drills unless this machine remembers a share. Other users take
+    /// no part in drills, so their log would never record one.
+    pub fn findings_for_user(&self, paths: &Paths, now: OffsetDateTime) -> Vec<Finding> {
+        let has_share = |kit| KitStore::new(paths).share_files(kit).is_some();
+        if self.kit.as_ref().is_ok_and(has_share) {
+            return self.findings(now);
+        }
+        self.problems(now)
+    }
+
+    fn drill_reminders(&self, now: OffsetDateTime) -> Vec<Finding> {
+        let Ok(kit) = &self.kit else {
+            return Vec::new();
         };
-        let kit_arg = argument(&self.path.to_string_lossy(), "KIT");
-        let mut findings = Vec::new();
 
         // A drill dated far in the future does not count: the requester chooses the time, and could
         // suppress the warning for years.
@@ -132,6 +134,16 @@ impl KitHealth {
             .filter(|name| !has_recent_drill(name));
         let (overdue, untested): (Vec<_>, Vec<_>) =
             due_holders.partition(|name| self.drills.contains_key(name));
+
+        let kit_arg = argument(&self.path.to_string_lossy(), "KIT");
+        let selection = if kit.payload().fleet {
+            " --all-contexts"
+        } else {
+            ""
+        };
+        let remedy = format!("kubectl gatepass break-glass drill --kit {kit_arg}{selection}");
+
+        let mut findings = Vec::new();
         let overdue_period = format!("for {} days", MAX_DRILL_AGE.whole_days());
         for (holders, period) in [(untested, "yet"), (overdue, &overdue_period)] {
             if !holders.is_empty() {
@@ -140,17 +152,27 @@ impl KitHealth {
                      {period}: {}",
                     Name::join(holders)
                 );
-                let selection = if kit.payload().fleet {
-                    " --all-contexts"
-                } else {
-                    ""
-                };
-                let remedy =
-                    format!("kubectl gatepass break-glass drill --kit {kit_arg}{selection}");
-                findings.push(finding(Severity::Warning, with_kit_name(&message), remedy));
+                findings.push(Finding::about(kit, Severity::Warning, &message, &remedy));
             }
         }
+        findings
+    }
 
+    fn problems(&self, now: OffsetDateTime) -> Vec<Finding> {
+        let kit = match &self.kit {
+            Ok(kit) => kit,
+            Err(error) => {
+                return vec![Finding {
+                    severity: Severity::Failed,
+                    message: format!("a break-glass kit cannot be used: {error}"),
+                    remedy: "get another copy from any holder, then run: kubectl gatepass \
+                        break-glass verify KIT --keep"
+                        .into(),
+                }];
+            }
+        };
+
+        let mut findings = Vec::new();
         let ca_remaining = kit.validity().end - now;
         if ca_remaining < CA_EXPIRY_WARNING_PERIOD {
             let (severity, message) = if ca_remaining.is_positive() {
@@ -161,19 +183,11 @@ impl KitHealth {
             } else {
                 (Severity::Failed, "its CA has expired".to_owned())
             };
-            findings.push(finding(
-                severity,
-                with_kit_name(&message),
-                REPLACE_KIT.into(),
-            ));
+            findings.push(Finding::about(kit, severity, &message, REPLACE_KIT));
         }
 
-        if let Some((severity, problem)) = self.readiness.problem.clone() {
-            findings.push(finding(
-                severity,
-                with_kit_name(&problem.reason),
-                problem.remedy,
-            ));
+        if let Some((severity, Problem { reason, remedy })) = &self.readiness.problem {
+            findings.push(Finding::about(kit, *severity, reason, remedy));
         }
         findings
     }

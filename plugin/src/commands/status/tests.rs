@@ -11,11 +11,11 @@ use serde_json::Value;
 
 use super::text::print_break_glass;
 use super::*;
-use crate::break_glass::health;
 use crate::break_glass::kits::KitStore;
 use crate::break_glass::session::tests::{
     NOW, certificate_and_key, open_session, paths_and_stores, session_at, session_for,
 };
+use crate::break_glass::{health, shares};
 use crate::commands::error::ChecksFailed;
 use crate::output::in_words;
 
@@ -220,21 +220,25 @@ fn predicts_next_command_without_credential() {
 }
 
 #[test]
-fn shows_overdue_drills() {
+fn reminds_only_holders_of_drills() {
     let dir = tempfile::tempdir().unwrap();
     let (paths, _, _) = paths_and_stores(dir.path());
-    let output = || {
+    let output = |now| {
         let mut out = Vec::new();
-        print_break_glass(&paths, NOW, &mut out).unwrap();
+        print_break_glass(&paths, now, &mut out).unwrap();
         String::from_utf8(out).unwrap()
     };
-    assert_eq!(output(), "");
-    KitStore::new(&paths).save(&health::tests::kit()).unwrap();
-    assert!(
-        output().contains("not taken part in a drill") && output().contains("next "),
-        "{}",
-        output()
-    );
+    let kit = health::tests::kit();
+    let kits = KitStore::new(&paths);
+
+    kits.save(&kit).unwrap();
+    assert_eq!(output(NOW), "");
+    assert!(output(kit.validity().end).contains("its CA has expired"));
+
+    let share = shares::share_files("alice.share".into(), &[]);
+    kits.save_share_files(&kit, &share).unwrap();
+    assert!(output(NOW).contains("not taken part in a drill"));
+    assert!(output(NOW).contains("break-glass drill --kit"));
 }
 
 #[test]

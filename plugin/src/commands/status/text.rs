@@ -243,7 +243,7 @@ pub(super) fn print_break_glass(
     out: &mut impl Write,
 ) -> io::Result<()> {
     for health in check_offline(paths).unwrap_or_default() {
-        for finding in health.findings(now) {
+        for finding in health.findings_for_user(paths, now) {
             let label = finding.severity.label();
             writeln!(
                 out,
