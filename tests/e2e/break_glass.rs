@@ -11,3 +11,4 @@ mod offline;
 mod outage;
 mod prompts;
 mod runbook;
+mod sole_administrator;

@@ -65,21 +65,25 @@ impl BreakGlassCommand {
     }
 }
 
+/// clap wraps each line on its own, so these must fit in 80 columns.
 const INIT_HELP: &str = "\
 Each holder sends you a public key, which is used to encrypt their share file:
-  age1…                      the public key that age-keygen prints
-  'ssh-ed25519 AAAA…'        an SSH public key (Ed25519 or RSA), or a .pub file with one key on each line
-  age1yubikey1…              the key of an age plugin, which must be installed in PATH
-  passphrase                 a last resort: the holder types a passphrase on this machine
+  age1…                the public key that age-keygen prints
+  'ssh-ed25519 AAAA…'  an SSH public key (Ed25519 or RSA)
+  FILE.pub             a file with one key on each line
+  age1yubikey1…        the key of an age plugin, which must be in PATH
+  passphrase           a last resort: the holder types one on this machine
 
   kubectl gatepass break-glass init --threshold 2 \\
     --holder alice=age1… --holder bob=bob.pub --holder carol=age1…
 
-If kubectl's current context uses the gateway, emergency access also goes through the gateway, and the API server
-needs no configuration change. With --fleet, one kit serves many gateways.
+If kubectl's current context uses the gateway, emergency access also goes
+through the gateway, and the API server needs no configuration change.
+With --fleet, one kit serves many gateways.
 
-An attacker could send you a key in a holder's name, so verify each key in a call. All shares are briefly in memory, so
-consider running this command on a dedicated offline machine.";
+An attacker could send you a key in a holder's name, so verify each key in a
+call. All shares are briefly in memory, so consider running this command on a
+dedicated offline machine.";
 
 /// Arguments that `open` and `drill` share.
 #[derive(Clone, Debug, Args)]
@@ -239,4 +243,17 @@ pub struct VerifyArgs {
     /// kubectl-gatepass
     #[arg(long, conflicts_with_all = ["keep", "print", "ca"])]
     pub kubeconfig: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn init_help_is_not_wrapped_in_80_columns() {
+        let command = clap::Command::new("init").after_long_help(INIT_HELP);
+        let help = command.term_width(80).render_long_help().to_string();
+
+        assert!(help.contains(INIT_HELP), "{help}");
+    }
 }

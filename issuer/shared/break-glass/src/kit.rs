@@ -438,10 +438,19 @@ pub fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<(), KitEr
 /// Validates the threshold and the holders. No user may form a quorum alone, so duplicate names and
 /// shared keys are rejected.
 pub fn check_quorum(threshold: usize, holders: &[Holder]) -> Result<(), KitError> {
+    const SOLE_ADMINISTRATOR: &str = "A sole administrator can be two holders, with two names and \
+        two keys: see docs/break-glass.md#if-you-are-the-only-administrator";
+
     if threshold < 2 {
-        return Err(KitError::Invalid(
-            "the threshold must be at least 2, so that no holder can gain access alone".into(),
-        ));
+        return Err(KitError::Invalid(format!(
+            "the threshold must be at least 2, so that no holder can gain access alone. \
+             {SOLE_ADMINISTRATOR}"
+        )));
+    }
+    if let [Holder { name, .. }] = holders {
+        return Err(KitError::Invalid(format!(
+            "{name} is the only holder, and a quorum needs at least two. {SOLE_ADMINISTRATOR}"
+        )));
     }
     if threshold > holders.len() || holders.len() > MAX_HOLDERS {
         return Err(KitError::Invalid(format!(
@@ -459,7 +468,7 @@ pub fn check_quorum(threshold: usize, holders: &[Holder]) -> Result<(), KitError
             if lock.shares_key_with(&other.lock) {
                 return Err(KitError::Invalid(format!(
                     "holders {} and {name} have the same key, so one user could decrypt both \
-                     shares; use a separate key for each holder",
+                     shares; use a separate key for each holder. {SOLE_ADMINISTRATOR}",
                     other.name
                 )));
             }

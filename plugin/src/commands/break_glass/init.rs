@@ -1,5 +1,7 @@
 //! `init`: creates a kit and its share files from the command line and a kubeconfig context.
 
+mod instructions;
+
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,15 +13,15 @@ use gatepass_break_glass::request::format_time;
 use gatepass_ceremony::encryption::{Prompter, parse_recipients};
 use gatepass_ceremony::keygen::{KitSpec, generate};
 use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
-use gatepass_client::text::escape::{self, Escaped, argument};
+use gatepass_client::text::escape::{self, Escaped};
 use gatepass_client::text::server::{same_url, server_url};
+use instructions::{missing_issuer_note, next_steps};
 use rand_core::OsRng;
 
 use super::BreakGlassContext;
 use super::cluster::ClusterEntry;
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::files::{check_writable, read_text, write_new};
-use crate::break_glass::hints::{ADD_KIT, BIND_GROUP, OPT_IN, trust_kit_ca};
 use crate::break_glass::kits::{KitStore, file_name};
 use crate::cli::break_glass::InitArgs;
 
@@ -70,7 +72,7 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
     }
 
     write_all(&files)?;
-    kits.save(&kit)?;
+    let stored_kit = kits.save(&kit)?;
     ctx.log_event(Event::Made {
         kit: kit.hash(),
         cluster: kit.payload().cluster.clone(),
@@ -79,6 +81,18 @@ pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), B
     let is_trusted_issuer = |server: &Server| trusted_issuer(&server.url, ctx).is_some();
     let is_for_gateway = gateway_url.is_some() || kit.server().is_some_and(is_trusted_issuer);
     terminal.say(&next_steps(&kit, is_for_gateway, &files));
+    if let Some(server) = kit.server()
+        && server.issuer.is_none()
+        && !is_for_gateway
+    {
+        let kit_file = file_name(&kit, "kit");
+        terminal.say(&missing_issuer_note(
+            &kit_file,
+            &stored_kit,
+            server,
+            &trusted_issuers(ctx),
+        ));
+    }
     for (path, previous_kit) in previous_kits {
         terminal.say(&format!(
             "\nThe previous kit still grants access wherever a gateway lists it or an API server \
@@ -135,74 +149,13 @@ fn write_all(files: &[(PathBuf, String)]) -> Result<(), BreakGlassError> {
     Ok(())
 }
 
-/// Each command names the kit, because another one may be stored on this machine.
-fn next_steps(kit: &Kit, is_for_gateway: bool, files: &[(PathBuf, String)]) -> String {
-    let kit_arg = argument(&files[0].0.to_string_lossy(), "KIT");
-    let share_paths: Vec<_> = files[1..]
-        .iter()
-        .map(|(path, _)| format!("       {}", escape::path(path)))
-        .collect();
-    let mut steps = vec![format!(
-        "give each holder only their own share file, then delete it from this machine:\n\
-         {}\n     Holders must be able to reach their share file and its key while your identity \
-         provider is down.",
-        share_paths.join("\n")
-    )];
-
-    let is_fleet = kit.payload().fleet;
-    if is_fleet {
-        steps.push(format!("at each gateway, {OPT_IN}"));
-    } else if is_for_gateway {
-        steps.push(ADD_KIT.into());
-    } else {
-        steps.extend([
-            format!(
-                "unless the kit's server is a gateway, {}",
-                trust_kit_ca(&kit_arg)
-            ),
-            format!("if the cluster has a gateway, {ADD_KIT}"),
-            BIND_GROUP.into(),
-            format!(
-                "write a kubeconfig that connects to the kit's server: kubectl gatepass \
-                 break-glass verify {kit_arg} --kubeconfig >break-glass.kubeconfig"
-            ),
-        ]);
-    }
-
-    let selection = if is_fleet { " --all-contexts" } else { "" };
-    steps.extend([
-        format!(
-            "run drills until every holder has taken part in one: kubectl gatepass break-glass \
-                 drill --kit {kit_arg}{selection}"
-        ),
-        format!(
-            "print the emergency runbook: kubectl gatepass break-glass verify {kit_arg} \
-                 --print"
-        ),
-        format!(
-            "send the kit, which is not secret, to everyone who may need emergency access. They \
-             store it with: kubectl gatepass break-glass verify {} --keep",
-            file_name(kit, "kit")
-        ),
-    ]);
-
-    let steps: Vec<_> = steps
-        .iter()
-        .zip(1..)
-        .map(|(step, number)| format!("  {number}. {step}"))
-        .collect();
-    format!(
-        "\nCreated the kit for {} in {kit_arg}. These verification words identify it:\n\n    {}\n\n\
-         Next steps:\n{}",
-        Escaped(&kit.payload().cluster),
-        kit.words(),
-        steps.join("\n")
-    )
+fn trusted_issuers(ctx: &BreakGlassContext<'_>) -> Vec<TrustedIssuer> {
+    let file = TrustedIssuersFile::new(ctx.paths.state_dir());
+    file.all().unwrap_or_default()
 }
 
 fn trusted_issuer(url: &str, ctx: &BreakGlassContext<'_>) -> Option<TrustedIssuer> {
-    let trusted = TrustedIssuersFile::new(ctx.paths.state_dir()).all().ok()?;
-    trusted
+    trusted_issuers(ctx)
         .into_iter()
         .find(|issuer| same_url(&issuer.url, url))
 }

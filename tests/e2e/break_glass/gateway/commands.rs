@@ -162,6 +162,24 @@ fn api_server_kit_works_at_gateway_once_listed() {
 }
 
 #[test]
+fn kit_without_an_issuer_works_with_the_entry_that_init_prints() {
+    let world = World::behind_gateway(&DIRS, "printed-entry");
+    let quorum = make_api_server_kit(&world, &[]);
+    let lines = quorum.output.lines();
+    let entry = lines.skip_while(|line| line.trim() != "breakGlass:");
+    let entry: Vec<_> = entry.take_while(|line| !line.is_empty()).collect();
+    let config: Value = serde_saphyr::from_str(&entry.join("\n")).expect("the entry is YAML");
+
+    let name = quorum.file.file_name().expect("a file");
+    std::fs::copy(&quorum.file, world.issuer.dir().join(name)).expect("the directory is writable");
+    world.issuer.trust_kits(&config["breakGlass"]);
+
+    quorum.run_ceremony(&OPEN_ARGS).expect_ok();
+    let alice = quorum.participant("alice");
+    alice.kubectl_in_emergency_session(&["get", "secrets"]);
+}
+
+#[test]
 fn api_server_kit_is_ready_only_if_that_server_accepts_it() {
     let mut world = World::behind_gateway(&DIRS, "issuer-outage");
     let alice =
@@ -287,6 +305,7 @@ fn kit_is_probed_by_the_route_of_its_context() {
     let alice = quorum.participant("alice");
     world.issuer.trust_kits(&json!([{"kit": quorum.file}]));
     assert!(!quorum.output.contains("#trust-a-ca"), "{}", quorum.output);
+    assert!(!quorum.output.contains("NOTE"), "{}", quorum.output);
 
     alice
         .machine
