@@ -26,7 +26,10 @@ use crate::config::{InvalidSetting, RuntimeConfig};
 
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
-    #[error("{0} is not empty, and `init` never overwrites files: choose another --dir")]
+    #[error(
+        "{0} is not empty, and `init` never overwrites files: choose another --dir. To correct an \
+         earlier `init`, edit its issuer.yaml, and run `check --online`"
+    )]
     NotEmpty(PathBuf),
     #[error(
         "{0} has the files of an `init` that did not finish: delete them, and repeat the command"

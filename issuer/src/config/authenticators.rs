@@ -187,7 +187,7 @@ fn build_authenticator(
             return Err(InvalidSetting::new(
                 format!("{key}.clientId"),
                 format!(
-                    "{id:?} is not one of the audiences: {}",
+                    "{id:?} is not one of the audiences: {}. Add it to `issuer.audiences`",
                     audiences.join(", ")
                 ),
             ));

@@ -377,7 +377,7 @@ fn explains_invalid_provider_values() {
         (
             "clientId: \"gatepass\"",
             "clientId: other",
-            r#"authentication.jwt[0].clients[0].clientId: "other" is not one of the audiences: gatepass"#,
+            r#"authentication.jwt[0].clients[0].clientId: "other" is not one of the audiences: gatepass. Add it to `issuer.audiences`"#,
         ),
         (
             "binding: required",
