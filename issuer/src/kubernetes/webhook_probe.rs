@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use gatepass_api::gateway::MESSAGE_PREFIX;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::policy::authorize::{AUTHENTICATED_GROUP, UserInfo};
@@ -11,17 +12,23 @@ use k8s_openapi::api::authorization::v1::{
 };
 use kube::Client;
 use kube::api::{Api, PostParams};
+use tokio::time::{Instant, timeout_at};
 use tower::util::rng::{HasherRng, Rng as _};
 
 use super::api_server::{Connections, sample};
 use crate::https::error_chain;
 
 const USER_PREFIX: &str = "gatepass:probe:";
-/// Each webhook entry of `authorization.yaml`, and a group that selects it. Neither group is a
-/// valid session marker, so every release of the webhook denies both.
-const ENTRIES: [(&str, &str); 2] = [
-    ("gatepass", "gatepass:session:probe"),
-    ("gatepass-others", "gatepass:probe"),
+/// Neither group is a valid session marker, so every release of the webhook denies both.
+const ENTRIES: [Entry; 2] = [
+    Entry {
+        name: "gatepass",
+        group: "gatepass:session:probe",
+    },
+    Entry {
+        name: "gatepass-others",
+        group: "gatepass:probe",
+    },
 ];
 /// Longer than the API server waits for the webhook. `revoke` has time for two probes in a row.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(8);
@@ -30,6 +37,13 @@ const MAX_ERROR_LEN: usize = 400;
 
 /// The operator's next step after a [`ProbeFailure`].
 pub(crate) const REMEDY: &str = "See docs/direct-mode.md#check-that-revocation-works";
+
+/// A webhook entry of `authorization.yaml`, and a group that selects it.
+#[derive(Clone, Copy)]
+struct Entry {
+    name: &'static str,
+    group: &'static str,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ProbeResult {
@@ -77,15 +91,25 @@ pub(crate) fn is_probe(user: &UserInfo<'_>) -> bool {
     user.user.starts_with(USER_PREFIX) && user.credential_ids.is_empty()
 }
 
-/// Probes on `count` new connections. One server's failure outweighs all other results.
+/// Probes each entry on `count` new connections. All reviews run at once, because an admission
+/// webhook can delay each by seconds.
 pub(crate) async fn probe(connections: &dyn Connections, count: usize) -> ProbeResult {
-    let test = || probe_server(connections.separate_client());
-    let results = match sample(count, TIMEOUT, test).await {
-        Ok(results) => results,
-        Err(error) => return no_review(&error),
-    };
+    let probes = ENTRIES.map(|entry| probe_entry(connections, entry, count));
+    worst(join_all(probes).await)
+}
 
-    let worst = results.into_iter().max_by_key(|result| match result {
+async fn probe_entry(connections: &dyn Connections, entry: Entry, count: usize) -> ProbeResult {
+    let deadline = Instant::now() + TIMEOUT;
+    let test = || probe_server(connections.separate_client(), entry, deadline);
+    match sample(count, TIMEOUT, test).await {
+        Ok(results) => worst(results),
+        Err(error) => no_review(&error),
+    }
+}
+
+/// One server's failure outweighs all other results. Among equals, the first is returned.
+fn worst(results: Vec<ProbeResult>) -> ProbeResult {
+    let worst = results.into_iter().rev().max_by_key(|result| match result {
         ProbeResult::Passed => 0,
         ProbeResult::NotTested => 1,
         ProbeResult::Failed(ProbeFailure::NoReview(_)) => 2,
@@ -94,22 +118,30 @@ pub(crate) async fn probe(connections: &dyn Connections, count: usize) -> ProbeR
     worst.expect("a sample is never empty")
 }
 
-/// Sends the reviews one after another, so that they reuse one connection. An error is temporary.
-async fn probe_server(client: Client) -> Result<ProbeResult, String> {
+/// An error is temporary.
+async fn probe_server(
+    client: Client,
+    entry: Entry,
+    deadline: Instant,
+) -> Result<ProbeResult, String> {
     // The API server can have no cached decision for a new name.
     let user = format!("{USER_PREFIX}{:016x}", HasherRng::new().next_u64());
 
     // RBAC allows the request for authenticated users, which exposes a webhook that comes after
-    // RBAC. But the API server reports a webhook's error only if nothing allows the request.
-    let unprivileged = ENTRIES.map(|(entry, group)| (entry, vec![group]));
-    let authenticated = ENTRIES.map(|(entry, group)| (entry, vec![group, AUTHENTICATED_GROUP]));
-    for (entry, groups) in unprivileged.iter().chain(&authenticated) {
-        let result = review(&client, entry, &user, groups).await?;
-        if result != ProbeResult::Passed {
-            return Ok(result);
-        }
+    // RBAC.
+    let authenticated = [entry.group, AUTHENTICATED_GROUP];
+    let result = review(&client, entry.name, &user, &authenticated).await?;
+    if !matches!(result, ProbeResult::Failed(ProbeFailure::NotCalled(_))) {
+        return Ok(result);
     }
-    Ok(ProbeResult::Passed)
+
+    // The API server reports a webhook's error only if nothing allows the request. The failure
+    // stands even if this review does not complete.
+    let unprivileged = [entry.group];
+    match timeout_at(deadline, review(&client, entry.name, &user, &unprivileged)).await {
+        Ok(Ok(cause @ ProbeResult::Failed(ProbeFailure::CallFailed(_)))) => Ok(cause),
+        _ => Ok(result),
+    }
 }
 
 async fn review(
@@ -205,7 +237,40 @@ mod tests {
 
     async fn probe_servers(behaviors: &str, count: usize) -> ProbeResult {
         let servers = behaviors.split(' ').map(server).collect();
-        probe(&RoundRobin(servers, AtomicUsize::new(0)), count).await
+        probe_entry(&RoundRobin(servers, AtomicUsize::new(0)), ENTRIES[0], count).await
+    }
+
+    /// Delays each request, as an admission webhook does that does not respond.
+    fn with_slow_admission(client: Client) -> Client {
+        let service = tower::service_fn(move |request| {
+            let client = client.clone();
+            async move {
+                tokio::time::sleep(Duration::from_millis(4500)).await;
+                client.send(request).await
+            }
+        });
+        Client::new(service, "default")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn passes_beside_a_slow_admission_webhook() {
+        let servers = vec![with_slow_admission(server("denies"))];
+
+        let result = probe(&RoundRobin(servers, AtomicUsize::new(0)), 2).await;
+
+        assert_eq!(result, ProbeResult::Passed);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn failure_stands_without_time_to_find_its_cause() {
+        let servers = vec![server("denies"), with_slow_admission(server("allows"))];
+
+        let result = probe(&RoundRobin(servers, AtomicUsize::new(0)), 2).await;
+
+        assert_eq!(
+            result,
+            ProbeResult::Failed(ProbeFailure::NotCalled("gatepass"))
+        );
     }
 
     #[tokio::test(start_paused = true)]

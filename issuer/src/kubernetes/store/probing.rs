@@ -15,7 +15,7 @@ use crate::sync::lock;
 
 /// Also the delay of the first probe, because API servers cannot reach a pod that is not ready yet.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
-/// The number of new connections that each probe tries.
+/// The number of new connections that a probe tries for each webhook entry.
 const PROBE_CONNECTIONS: usize = 8;
 
 type Observer = Box<dyn Fn(&ProbeResult) + Send + Sync>;
