@@ -115,13 +115,13 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: A serving or CA certificate expires soon, and the issuer does not renew it
+      summary: A configured certificate expires soon, and the issuer does not renew it
       description: Run `gatepass-issuer check`, which names it. See docs/keys.md.
   - alert: GatepassCertificateExpired
     expr: gatepass_certificate_expiry_seconds < time()
     labels: {severity: critical}
     annotations:
-      summary: A serving or CA certificate has expired
+      summary: A configured certificate has expired
       description: Run `gatepass-issuer check`, which names it. See docs/keys.md.
   - alert: GatepassIdentityProviderFailing
     expr: gatepass_identity_providers_failing > 0

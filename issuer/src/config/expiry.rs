@@ -7,6 +7,7 @@ use x509_cert::Certificate;
 use super::file::Configuration;
 use super::values::File;
 use crate::ca::pki;
+use crate::kubernetes::kubeconfig;
 
 /// The certificate that determines how long a setting works.
 #[derive(Clone, Copy, Debug)]
@@ -33,8 +34,7 @@ pub(super) fn is_renewal_overdue(validity: Validity, now: Timestamp) -> bool {
 }
 
 pub(super) fn list(config: &Configuration, client_ca: Validity) -> Vec<Expiry> {
-    // A chain needs all of its certificates, a trust bundle any, and a signing CA is the first.
-    let chain = |file| validities(file).min_by_key(|validity| validity.not_after);
+    // A trust bundle needs any of its certificates, and a signing CA is the first.
     let bundle = |file| validities(file).max_by_key(|validity| validity.not_after);
     let signing_ca = |file| validities(file).next();
 
@@ -51,7 +51,9 @@ pub(super) fn list(config: &Configuration, client_ca: Validity) -> Vec<Expiry> {
         ("signer", Some(client_ca)),
         (
             "listen.tls.certificate",
-            tls.certificate.as_ref().and_then(chain),
+            tls.certificate
+                .as_ref()
+                .and_then(|file| chain(&file.text, tls.authority.as_ref())),
         ),
         ("listen.tls.authority", serving_ca),
         (
@@ -60,7 +62,7 @@ pub(super) fn list(config: &Configuration, client_ca: Validity) -> Vec<Expiry> {
         ),
         (
             "webhooks.tls.certificate",
-            webhooks.and_then(|webhooks| chain(&webhooks.tls.certificate)),
+            webhooks.and_then(|webhooks| chain(&webhooks.tls.certificate.text, None)),
         ),
         (
             "webhooks.clients.ca",
@@ -70,6 +72,14 @@ pub(super) fn list(config: &Configuration, client_ca: Validity) -> Vec<Expiry> {
             "podCertificates.certificate",
             pods.and_then(|pods| signing_ca(&pods.certificate)),
         ),
+        (
+            "revocation.kubeconfig",
+            config
+                .revocation
+                .kubeconfig
+                .as_ref()
+                .and_then(client_certificate),
+        ),
     ];
     settings
         .into_iter()
@@ -77,9 +87,105 @@ pub(super) fn list(config: &Configuration, client_ca: Validity) -> Vec<Expiry> {
         .collect()
 }
 
+fn client_certificate(file: &File) -> Option<Validity> {
+    let kubeconfig = kubeconfig::read(&file.path).ok()?;
+    let pem = kubeconfig::required_client_certificate(&kubeconfig)?;
+    chain(&pki::extract_certificates(&pem)?, None)
+}
+
+/// The first certificate to expire among those that clients need. `authority` has the CAs that
+/// they trust, if those are known.
+fn chain(pem: &str, authority: Option<&File>) -> Option<Validity> {
+    let chain = certificates(pem);
+    let trusted = authority
+        .map(|file| certificates(&file.text))
+        .unwrap_or_default();
+    let (leaf, cas) = chain.split_first()?;
+
+    let is_needed = |ca: &&Certificate| {
+        let is_replaced = cas.iter().chain(&trusted).any(|other| replaces(other, ca));
+        // A CA may still deliver an expired cross-certificate for old clients.
+        let predates_leaf = pki::validity(ca).not_after < pki::validity(leaf).not_before;
+        let leads_to_trusted_ca = chain.iter().any(|child| is_issuer(ca, child))
+            && trusted.iter().any(|root| is_issuer(root, ca));
+        !is_replaced && (!predates_leaf || leads_to_trusted_ca)
+    };
+
+    let needed = cas.iter().filter(is_needed).chain([leaf]);
+    needed
+        .map(pki::validity)
+        .min_by_key(|validity| validity.not_after)
+}
+
+fn replaces(new: &Certificate, old: &Certificate) -> bool {
+    new.tbs_certificate().subject() == old.tbs_certificate().subject()
+        && pki::validity(new).not_after > pki::validity(old).not_after
+}
+
+fn is_issuer(parent: &Certificate, child: &Certificate) -> bool {
+    parent.tbs_certificate().subject() == child.tbs_certificate().issuer()
+}
+
+fn certificates(pem: &str) -> Vec<Certificate> {
+    Certificate::load_pem_chain(pem.as_bytes()).unwrap_or_default()
+}
+
 fn validities(file: &File) -> impl Iterator<Item = Validity> {
-    let certificates = Certificate::load_pem_chain(file.text.as_bytes()).unwrap_or_default();
-    certificates
+    certificates(&file.text)
         .into_iter()
         .map(|certificate| pki::validity(&certificate))
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, Issuer, KeyPair};
+
+    use super::*;
+
+    fn certificate(subject: &str, issuer: &str, from: i64, until: i64) -> String {
+        let [subject, issuer] = [subject, issuer].map(|name| {
+            let mut params = CertificateParams::default();
+            let validity = (Timestamp::from_unix(from), Timestamp::from_unix(until));
+            pki::set_name_and_validity(&mut params, name, validity).unwrap();
+            params
+        });
+
+        let key = KeyPair::generate().unwrap();
+        subject
+            .signed_by(&key, &Issuer::new(issuer, &key))
+            .unwrap()
+            .pem()
+    }
+
+    /// When a chain expires whose leaf was issued by `ca`, and is valid from 100 until 200.
+    fn expiry(cas: &[String], trusted: Option<String>) -> i64 {
+        let pem = certificate("leaf", "ca", 100, 200) + cas.concat().as_str();
+        let authority = trusted.map(|pem| File {
+            text: pem.into(),
+            ..File::default()
+        });
+        chain(&pem, authority.as_ref()).unwrap().not_after.to_unix()
+    }
+
+    #[test]
+    fn skips_a_cross_certificate_that_expired_before_the_leaf_was_issued() {
+        assert_eq!(expiry(&[certificate("ca", "old root", 0, 50)], None), 200);
+    }
+
+    #[test]
+    fn skips_a_certificate_that_has_a_later_one_with_its_subject() {
+        let old = || certificate("ca", "old root", 0, 150);
+        let new = || certificate("ca", "root", 0, 300);
+
+        assert_eq!(expiry(&[old(), new()], None), 200);
+        assert_eq!(expiry(&[old()], Some(new())), 200);
+    }
+
+    #[test]
+    fn reports_a_needed_intermediate() {
+        let root = certificate("root", "root", 0, 300);
+
+        assert_eq!(expiry(&[certificate("ca", "root", 0, 150)], None), 150);
+        assert_eq!(expiry(&[certificate("ca", "root", 0, 50)], Some(root)), 50);
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use data_encoding::BASE64_MIME;
 use gatepass_text::Reader;
 use kube::config::{Kubeconfig, KubeconfigError};
 
@@ -38,6 +39,32 @@ pub(crate) fn read(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
         *file = directory.join(file.as_str()).display().to_string();
     }
     Ok(kubeconfig)
+}
+
+/// The current user's client certificate as PEM, unless that user also has another credential.
+pub(crate) fn required_client_certificate(kubeconfig: &Kubeconfig) -> Option<Vec<u8>> {
+    let name = kubeconfig.current_context.as_ref()?;
+    let context = kubeconfig
+        .contexts
+        .iter()
+        .find(|entry| entry.name == *name)?;
+    let name = context.context.as_ref()?.user.as_ref()?;
+    let user = kubeconfig
+        .auth_infos
+        .iter()
+        .find(|entry| entry.name == *name)?;
+    let user = user.auth_info.as_ref()?;
+
+    // The API server accepts a valid token beside an expired certificate.
+    if user.token.is_some() || user.token_file.is_some() || user.exec.is_some() {
+        return None;
+    }
+
+    if let Some(data) = &user.client_certificate_data {
+        return BASE64_MIME.decode(data.as_bytes()).ok();
+    }
+    let file = Path::new(user.client_certificate.as_ref()?);
+    Some(Reader::LARGE.read(file).ok()?.as_bytes().to_vec())
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Which settings are reported before their certificates expire.
 
+use serde_json::json;
+
 use super::*;
 use crate::ca::pki;
 
@@ -45,4 +47,36 @@ fn old_ca_matters_only_in_a_chain() {
     }
 
     assert_eq!(fixture.expiring_settings(NOW), ["webhooks.tls.certificate"]);
+}
+
+#[test]
+fn reports_the_client_certificate_that_the_kubeconfig_depends_on() {
+    let mut fixture = Fixture::new();
+    fixture.yaml = fixture
+        .yaml
+        .replace("# kubeconfig: FILE", "kubeconfig: api.kubeconfig #");
+    let old = pki::generate_ca("old", &[], NOW.add_seconds(-9 * YEAR)).unwrap();
+    std::fs::write(fixture.dir.path().join("old.crt"), old.pem()).unwrap();
+    let data = data_encoding::BASE64.encode(old.pem().as_bytes());
+
+    for (user, is_reported) in [
+        (json!({"client-certificate-data": data}), true),
+        (json!({"client-certificate": "old.crt"}), true),
+        (
+            json!({"client-certificate": "old.crt", "token": "t"}),
+            false,
+        ),
+    ] {
+        let kubeconfig = json!({
+            "current-context": "a",
+            "contexts": [{"name": "a", "context": {"cluster": "a", "user": "issuer"}}],
+            "users": [{"name": "other", "user": {}}, {"name": "issuer", "user": user}],
+        });
+        let file = fixture.dir.path().join("api.kubeconfig");
+        std::fs::write(&file, kubeconfig.to_string()).unwrap();
+        std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
+
+        let settings = fixture.expiring_settings(NOW);
+        assert_eq!(settings == ["revocation.kubeconfig"], is_reported, "{user}");
+    }
 }

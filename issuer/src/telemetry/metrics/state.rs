@@ -55,7 +55,7 @@ impl StateGauges {
             self.configuration_refused.clone(),
         );
 
-        let help = "Unix time at which the first configured serving or CA certificate expires";
+        let help = "Unix time at which the first configured certificate expires";
         registry.register(
             "certificate_expiry_seconds",
             help,
