@@ -5,7 +5,7 @@ use std::error::Error;
 use std::iter::successors;
 use std::time::Duration;
 
-use gatepass_api::proxy::Proxy;
+use gatepass_http::connector::proxy_from_environment;
 pub(crate) use gatepass_http::root_cause;
 use gatepass_http::{CONNECT_TIMEOUT, tls};
 
@@ -22,23 +22,10 @@ pub(crate) enum ClientError {
     Client(#[from] reqwest::Error),
 }
 
-/// Returns the proxy settings from the environment.
-pub(crate) fn proxy() -> Proxy {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "reqwest would otherwise read these variables itself, and interpret them \
-                  differently"
-    )]
-    Proxy::new(|name| std::env::var(name).ok())
-}
-
 /// Returns a builder for a client that trusts the system's CAs.
 pub(crate) fn client_builder() -> reqwest::ClientBuilder {
-    let proxy = proxy();
-    let proxy_for_url =
-        move |url: &reqwest::Url| proxy.to(url.host_str()?, url.port_or_known_default()?);
     reqwest::Client::builder()
-        .proxy(reqwest::Proxy::custom(proxy_for_url))
+        .proxy(reqwest::Proxy::custom(proxy_from_environment))
         .https_only(true)
         .redirect(reqwest::redirect::Policy::none())
         .connect_timeout(CONNECT_TIMEOUT)

@@ -13,6 +13,8 @@ mod read_ahead;
 mod sampling;
 mod shared_body;
 mod tcp;
+#[cfg(test)]
+pub(crate) mod test_support;
 mod transport;
 
 use std::error::Error;
@@ -22,25 +24,28 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::uri::InvalidUri;
-use axum::http::{Request, Response, StatusCode};
+use axum::http::{Request, Response, StatusCode, Uri};
 pub(crate) use batch::batched;
-use gatepass_http::{CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, tls};
+use gatepass_http::connector::proxy_from_environment;
+use gatepass_http::{CONNECT_TIMEOUT, tls};
 use hyper_util::client::legacy as client;
 use k8s_openapi::apimachinery::pkg::version::Info;
 use kube::Config;
 use kube::client::ConfigExt as _;
 use kube::client::middleware::{AuthLayer, ExtraHeadersLayer};
-use kube::config::{Cluster as KubeconfigCluster, KubeConfigOptions, Kubeconfig, KubeconfigError};
+use kube::config::{
+    AuthInfo, Cluster as KubeconfigCluster, KubeConfigOptions, Kubeconfig, KubeconfigError,
+};
 pub(crate) use multiplex::AllowMultiplexing;
 use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 pub(crate) use sampling::sample;
+use tcp::HANDSHAKE_TIMEOUT;
 use tower::util::{BoxCloneSyncService, option_layer};
 use tower::{BoxError, Layer as _, ServiceExt as _, service_fn};
 use transport::Transport;
-
-use crate::https;
+use url::Url;
 
 /// An HTTP client for the API server that authenticates with the configured credentials.
 #[derive(Clone)]
@@ -117,7 +122,18 @@ impl ApiServer {
         Ok(endpoint.api_server(Arc::clone(&endpoint.transport)))
     }
 
-    fn into_client(self) -> kube::Client {
+    /// A client with the same credentials and connections, which sends the impersonation settings
+    /// of `user`.
+    pub(crate) fn impersonating(&self, user: AuthInfo) -> Result<Self, kube::Error> {
+        // kube builds these headers only from a whole configuration.
+        let mut config = Config::new(Uri::default());
+        config.auth_info = user;
+
+        let service = config.extra_headers_layer()?.layer(self.0.clone());
+        Ok(Self(BoxCloneSyncService::new(service)))
+    }
+
+    pub(crate) fn into_client(self) -> kube::Client {
         let to_body = |request: Request<kube::client::Body>| request.map(Body::new);
         kube::Client::new(self.0.map_request(to_body), "default")
     }
@@ -242,11 +258,8 @@ pub(crate) async fn config_from_kubeconfig(
     // Choose the proxy here, because kube honors the proxy environment variables but ignores
     // `NO_PROXY`.
     if proxy.is_none_or(|proxy| proxy.is_empty()) {
-        let url = &config.cluster_url;
-        let proxy = https::proxy().to(
-            url.host().unwrap_or_default(),
-            url.port_u16().unwrap_or(443),
-        );
+        let url = Url::parse(&config.cluster_url.to_string()).ok();
+        let proxy = url.as_ref().and_then(proxy_from_environment);
         config.proxy_url = proxy.and_then(|proxy| proxy.parse().ok());
     }
     Ok(config)

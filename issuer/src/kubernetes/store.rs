@@ -35,8 +35,9 @@ pub(crate) use claim::Claim;
 use futures_util::TryStreamExt as _;
 use gatepass_api::revocation::KIND;
 use gatepass_core::policy::revocation::{RevocationCache, RevocationView};
+use hyper_util::client::legacy::connect::capture_connection;
 use kube::Config;
-use kube::api::{ListParams, WatchParams};
+use kube::api::{DynamicObject, ListParams, ObjectList, Request, WatchParams};
 use probing::Probes;
 use report::{Observations, STATUS_QUEUE_SIZE, StatusQueue};
 pub(crate) use resource::{ResourceClient, WatchChange};
@@ -268,7 +269,10 @@ impl Store {
                 }
                 Err(error) => {
                     retry.log_once(&error);
-                    self.connections.reconnect();
+                    // A read that reached no server says nothing about the watch's connection.
+                    if !api_server::was_not_sent(&error) {
+                        self.connections.reconnect();
+                    }
                 }
             }
         }
@@ -356,17 +360,34 @@ impl Store {
 
     /// Performs a consistent read from etcd and returns its resource version.
     async fn consistent_read(&self) -> Result<u64, kube::Error> {
+        let version = self.etcd_version().await?;
+        tokio::time::sleep(WATCH_LAG).await;
+        Ok(version)
+    }
+
+    async fn etcd_version(&self) -> Result<u64, kube::Error> {
+        const TIMED_OUT: &str = "timed out waiting for the API server to read from etcd";
+
         // No object can have this name.
         let no_objects = ListParams::default().fields("metadata.name=-");
-        let timed_out = |_| {
-            kube::Error::Service("timed out waiting for the API server to read from etcd".into())
+        let request = Request::new(self.resource.api.resource_url()).list(&no_objects);
+        let mut request = request.map_err(kube::Error::BuildRequest)?;
+
+        // Connecting has its own timeout, and its duration says nothing about etcd.
+        let mut connection = capture_connection(&mut request);
+        let deadline = async {
+            connection.wait_for_connection_metadata().await;
+            tokio::time::sleep(CONSISTENT_READ_TIMEOUT).await;
         };
-        let response =
-            tokio::time::timeout(CONSISTENT_READ_TIMEOUT, self.resource.api.list(&no_objects))
-                .await;
-        let version = response.map_err(timed_out)??.metadata.resource_version;
-        tokio::time::sleep(WATCH_LAG).await;
-        Ok(parse_version(&version.unwrap_or_default()))
+
+        let list: ObjectList<DynamicObject> = tokio::select! {
+            biased;
+            response = self.resource.client.request(request) => response?,
+            () = deadline => return Err(kube::Error::Service(TIMED_OUT.into())),
+        };
+        Ok(parse_version(
+            &list.metadata.resource_version.unwrap_or_default(),
+        ))
     }
 }
 

@@ -188,3 +188,39 @@ fn address_of(server: &Url) -> Option<Uri> {
     let (host, port) = (server.host_str()?, server.port_or_known_default()?);
     format!("https://{host}:{port}").parse().ok()
 }
+
+#[cfg(unix)]
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+    use crate::tls;
+
+    #[test]
+    fn builds_a_client_without_a_route() {
+        let ca = rcgen::generate_simple_self_signed([]).unwrap().cert.pem();
+        let tls = tls::client_config(&ca).unwrap();
+
+        Connector::new("https://issuer.test", None, tls, "test").unwrap();
+    }
+
+    /// Runs the test above in a child process, because the proxy comes from the environment.
+    #[test]
+    fn ignores_unusable_proxy_variables() {
+        for (name, value) in [
+            ("all_proxy", "socks://127.0.0.1:1080/"),
+            ("HTTPS_PROXY", "%PROXY%"),
+            ("HTTPS_PROXY", "http://:"),
+            ("https_proxy", "http://proxy.test:port"),
+            ("https_proxy", " "),
+        ] {
+            let mut child = Command::new(env::current_exe().unwrap());
+            child.arg("builds_a_client_without_a_route");
+            let output = child.env_clear().env(name, value).output().unwrap();
+
+            let stdout = String::from_utf8(output.stdout).unwrap();
+            assert!(stdout.contains("ok. 1 passed"), "{value}: {stdout}");
+        }
+    }
+}

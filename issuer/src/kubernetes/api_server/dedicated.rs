@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{Request, Uri};
-use futures_util::TryFutureExt as _;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
+use hyper_rustls::{
+    FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream,
+};
 use hyper_timeout::TimeoutConnector;
 use hyper_util::client::legacy::{Builder, Client, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -19,7 +21,7 @@ use tokio::time::timeout;
 use tower::{BoxError, Service, ServiceExt as _};
 
 use super::expiring::Expiring;
-use super::tcp::{self, TcpConnector};
+use super::tcp::{self, HANDSHAKE_TIMEOUT, TcpConnector};
 use crate::sync::lock;
 use crate::workers::PerWorker;
 
@@ -47,6 +49,8 @@ type TlsConnector = HttpsConnector<TimeoutConnector<TcpConnector>>;
 struct Connector {
     tls: Arc<TlsConnector>,
     timeout: Duration,
+    /// Takes effect after the TLS handshake.
+    read_timeout: Option<Duration>,
 }
 
 impl Http1Pool {
@@ -57,9 +61,14 @@ impl Http1Pool {
         user_timeout: Duration,
     ) -> Self {
         let connector = |user_timeout| {
-            // Below TLS, the read timeout also ends a handshake with a frozen server.
-            let mut tcp = TimeoutConnector::new(tcp::connector(config, user_timeout));
-            tcp.set_read_timeout(config.read_timeout);
+            // Below TLS, the read timeout also ends a handshake with a frozen server. It
+            // must not end one that is only slow.
+            let mut tcp = TimeoutConnector::new(tcp::connector(config, tls, user_timeout));
+            tcp.set_read_timeout(
+                config
+                    .read_timeout
+                    .map(|limit| limit.max(HANDSHAKE_TIMEOUT)),
+            );
             // Restart the read timeout for each request. Otherwise, the time that a pooled
             // connection was idle would count toward it.
             tcp.set_reset_reader_on_write(true);
@@ -73,6 +82,7 @@ impl Http1Pool {
             Connector {
                 tls: Arc::new(tls),
                 timeout: config.connect_timeout.unwrap_or(Duration::MAX),
+                read_timeout: config.read_timeout,
             }
         };
 
@@ -129,6 +139,16 @@ impl Service<Uri> for Connector {
 
     fn call(&mut self, url: Uri) -> Self::Future {
         let connection = timeout(self.timeout, TlsConnector::clone(&self.tls).oneshot(url));
-        Box::pin(connection.unwrap_or_else(|elapsed| Err(elapsed.into())))
+        let read_timeout = self.read_timeout;
+
+        Box::pin(connection.map(move |result| {
+            let mut stream = result??;
+            let tcp = match &mut stream {
+                MaybeHttpsStream::Http(tcp) => tcp,
+                MaybeHttpsStream::Https(tls) => tls.inner_mut().get_mut().0.inner_mut(),
+            };
+            tcp.as_mut().set_read_timeout_pinned(read_timeout);
+            Ok(stream)
+        }))
     }
 }

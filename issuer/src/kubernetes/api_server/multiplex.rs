@@ -101,7 +101,7 @@ impl Http2Pool {
         tls.alpn_protocols = vec![H2.into(), b"http/1.1".into()];
         let url = config.cluster_url.clone();
         Self {
-            tcp: tcp::connector(config, Some(USER_TIMEOUT)),
+            tcp: tcp::connector(config, &tls, Some(USER_TIMEOUT)),
             tls: Arc::new(tls).into(),
             server_name,
             connect_timeout: connect_timeout(config),

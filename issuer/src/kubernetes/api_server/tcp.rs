@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use axum::http::Uri;
-use gatepass_http::HANDSHAKE_TIMEOUT;
+use gatepass_http::dialer::{Dialer, Proxy, Stream, dialer};
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
-use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioIo;
 use kube::Config;
-use tokio::net::TcpStream;
-use tower::util::BoxCloneSyncService;
-use tower::{BoxError, ServiceExt as _};
+use rustls::ClientConfig;
+use tower::ServiceExt as _;
 
 use super::read_ahead::ReadAhead;
+use crate::https::USER_AGENT;
 
+/// Timeout for a TCP or TLS handshake. It allows a connection that takes six seconds to open, and
+/// still reveals a failed server before the revocation cache is 10 s old.
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(7);
 /// The idle time before TCP keepalive probes start. Firewalls drop connections that are idle for
 /// minutes.
 pub(super) const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
@@ -26,13 +26,15 @@ pub(super) const KEEPALIVE_RETRIES: u32 = 3;
 /// that time. Linux also applies this timeout to a live peer that has stopped reading.
 pub(super) const USER_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) type TcpConnector = BoxCloneSyncService<Uri, TokioIo<ReadAhead<TcpStream>>, BoxError>;
+pub(super) type TcpConnector = Dialer<TokioIo<ReadAhead<TokioIo<Stream>>>>;
 
 /// Creates a connector that reaches the API server directly or through a proxy.
-pub(super) fn connector(config: &Config, user_timeout: Option<Duration>) -> TcpConnector {
+pub(super) fn connector(
+    config: &Config,
+    tls: &ClientConfig,
+    user_timeout: Option<Duration>,
+) -> TcpConnector {
     let mut connector = HttpConnector::new();
-    connector.enforce_http(false);
-    connector.set_nodelay(true);
     // This timeout begins after the DNS lookup.
     connector.set_connect_timeout(Some(HANDSHAKE_TIMEOUT));
     connector.set_keepalive(Some(KEEPALIVE_IDLE));
@@ -42,31 +44,9 @@ pub(super) fn connector(config: &Config, user_timeout: Option<Duration>) -> TcpC
     connector.set_tcp_user_timeout(user_timeout);
     #[cfg(not(target_os = "linux"))]
     let _unsupported = user_timeout;
-    let connector = connector.map_response(|tcp| TokioIo::new(ReadAhead::new(tcp.into_inner())));
 
-    let proxy = config.proxy_url.as_ref().and_then(|url| {
-        let proxy = Matcher::builder().all(url.to_string()).build();
-        proxy.intercept(&config.cluster_url)
-    });
-    let Some(proxy) = proxy else {
-        return BoxCloneSyncService::new(connector.map_err(BoxError::from));
-    };
-
-    let url = proxy.uri().clone();
-    if url
-        .scheme_str()
-        .is_some_and(|scheme| scheme.starts_with("socks"))
-    {
-        let mut socks = SocksV5::new(url, connector);
-        if let Some((user, password)) = proxy.raw_auth() {
-            socks = socks.with_auth(user.to_owned(), password.to_owned());
-        }
-        return BoxCloneSyncService::new(socks.map_err(BoxError::from));
-    }
-
-    let mut tunnel = Tunnel::new(url, connector);
-    if let Some(credentials) = proxy.basic_auth() {
-        tunnel = tunnel.with_auth(credentials.clone());
-    }
-    BoxCloneSyncService::new(tunnel.map_err(BoxError::from))
+    let proxy_url = config.proxy_url.as_ref();
+    let proxy = proxy_url.and_then(|url| Proxy::parse(&url.to_string()));
+    let read_ahead = |stream| TokioIo::new(ReadAhead::new(TokioIo::new(stream)));
+    Dialer::new(dialer(connector, proxy, tls, USER_AGENT).map_response(read_ahead))
 }

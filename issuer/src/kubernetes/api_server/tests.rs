@@ -1,9 +1,13 @@
+use axum::http::request::Builder;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 
+use super::test_support::{acceptor_and_ca, read_head};
 use super::*;
+use crate::https;
 
 /// Starts a server that responds to every request with these headers. Returns its URL and its
 /// certificate, which is self-signed and marked as a CA.
@@ -77,6 +81,64 @@ async fn trusts_self_signed_certificate_only_if_pinned() {
     let mut config = anonymous_config(&url, Some(&ca)).unwrap();
     config.tls_server_name = Some("other.example.com".into());
     assert!(post(&config).await.is_err());
+}
+
+/// Sends a request through an HTTPS proxy that has a password. Returns the proxy's connection.
+async fn send_through_https_proxy(
+    url: &str,
+    ca_bundle: &str,
+    request: Builder,
+) -> (JoinHandle<Result<Response<Body>, BoxError>>, TcpStream) {
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy_url = format!("https://user:secret@{}", proxy.local_addr().unwrap());
+    let mut config = anonymous_config(url, Some(ca_bundle)).unwrap();
+    config.proxy_url = Some(proxy_url.parse().unwrap());
+
+    let api_server = ApiServer::new(&config).unwrap();
+    let request = request.body(Body::empty()).unwrap();
+    let call = tokio::spawn(async move { api_server.send(request).await });
+    (call, proxy.accept().await.unwrap().0)
+}
+
+#[tokio::test]
+async fn speaks_tls_to_an_https_proxy() {
+    let (url, ca) = serve(String::new()).await;
+    let (proxy, proxy_ca) = acceptor_and_ca();
+    let (call, tcp) =
+        send_through_https_proxy(&url, &[ca, proxy_ca].concat(), Request::get("/")).await;
+
+    let mut client = proxy.accept(tcp).await.unwrap();
+    let head = read_head(&mut client).await;
+    let address = url.trim_start_matches("https://");
+    assert!(head.starts_with(&format!("CONNECT {address} ")), "{head}");
+    assert!(head.contains("Basic dXNlcjpzZWNyZXQ="), "{head}");
+
+    let mut server = TcpStream::connect(address).await.unwrap();
+    client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+    tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+    assert_eq!(call.await.unwrap().unwrap().status(), 201);
+}
+
+#[tokio::test]
+async fn shared_connection_does_not_offer_http2_to_the_proxy() {
+    let (url, _) = serve(String::new()).await;
+    let (proxy, proxy_ca) = acceptor_and_ca();
+    let watch = Request::get("/").extension(AllowMultiplexing);
+    let (_call, tcp) = send_through_https_proxy(&url, &proxy_ca, watch).await;
+
+    let client = proxy.accept(tcp).await.unwrap();
+    assert_eq!(client.get_ref().1.alpn_protocol().unwrap(), b"http/1.1");
+}
+
+#[tokio::test]
+async fn refuses_an_untrusted_https_proxy() {
+    let (url, ca) = serve(String::new()).await;
+    let (proxy, _) = acceptor_and_ca();
+    let (call, tcp) = send_through_https_proxy(&url, &ca, Request::get("/")).await;
+
+    assert!(proxy.accept(tcp).await.is_err());
+    let error = https::error_chain(&*call.await.unwrap().unwrap_err());
+    assert!(error.contains("invalid peer certificate"), "{error}");
 }
 
 #[test]

@@ -1,3 +1,5 @@
+mod connections;
+
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use gatepass_api::revocation::{RevocationSpec, Target};

@@ -8,10 +8,11 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::{Instant, advance};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 
+use super::super::test_support::{acceptor_and_ca, hold_clock, pass};
 use super::super::{AllowMultiplexing, anonymous_config, client, server_name, tls_config};
 use super::*;
 
@@ -37,19 +38,6 @@ impl Arrival {
     fn respond(self, body: impl Into<Body>) {
         self.responder.send(Response::new(body.into())).unwrap();
     }
-}
-
-fn acceptor_and_ca() -> (TlsAcceptor, String) {
-    drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
-    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let key = identity.signing_key.serialize_der().try_into().unwrap();
-
-    let tls = rustls::ServerConfig::builder().with_no_client_auth();
-    let mut tls = tls
-        .with_single_cert(vec![identity.cert.der().clone()], key)
-        .unwrap();
-    tls.alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
-    (Arc::new(tls).into(), identity.cert.pem())
 }
 
 async fn serve(
@@ -107,16 +95,12 @@ impl Fixture {
             ..Transport::new(&config, &tls, &name)
         });
 
-        // While a blocking task runs, a paused clock does not skip ahead during network waits.
-        let (_clock_guard, released) = std::sync::mpsc::channel();
-        spawn_blocking(move || released.recv_timeout(Duration::from_secs(60)));
-
         Self {
             transport,
             url,
             arrivals,
             closed_connections,
-            _clock_guard,
+            _clock_guard: hold_clock(),
         }
     }
 
@@ -147,12 +131,6 @@ impl Fixture {
         text(call).await;
         connection
     }
-}
-
-/// Moves the clock, and runs the tasks whose timers are then due.
-async fn pass(seconds: u64) {
-    advance(Duration::from_secs(seconds)).await;
-    tokio::task::yield_now().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -307,5 +285,10 @@ async fn read_timeout_ends_a_handshake_with_a_frozen_server() {
     config.read_timeout = Some(Duration::from_millis(50));
 
     let client = client(&config).unwrap();
-    assert!(unless_hung(client.apiserver_version()).await.is_err());
+    let call = tokio::spawn(async move { client.apiserver_version().await });
+    let (connection, _) = frozen.accept().await.unwrap();
+    connection.peek(&mut [0]).await.unwrap();
+
+    tokio::time::pause();
+    assert!(unless_hung(call).await.unwrap().is_err());
 }

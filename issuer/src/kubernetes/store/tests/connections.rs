@@ -1,0 +1,109 @@
+//! The store tells a slow or failed connection from a failed API server.
+
+use axum::http::Request;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use super::*;
+use crate::kubernetes::api_server::anonymous_config;
+use crate::kubernetes::api_server::test_support::{acceptor_and_ca, hold_clock, pass, read_head};
+
+/// A server whose TLS handshakes take six seconds.
+struct SlowServer {
+    listener: TcpListener,
+    tls: TlsAcceptor,
+}
+
+impl SlowServer {
+    async fn with_store() -> (Self, Store) {
+        let (tls, ca) = acceptor_and_ca();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("https://{}", listener.local_addr().unwrap());
+
+        let config = anonymous_config(&url, Some(&ca)).unwrap();
+        let revocations = Arc::new(RevocationCache::new(Mode::BestEffort));
+        let store = Store::new(config, revocations, Arc::new(|| NOW)).unwrap();
+        (Self { listener, tls }, store)
+    }
+
+    async fn receive_request(&self) -> TlsStream<TcpStream> {
+        let _clock_guard = hold_clock();
+        let (tcp, _) = self.listener.accept().await.unwrap();
+        tcp.peek(&mut [0]).await.unwrap();
+        pass(6).await;
+
+        let mut stream = self.tls.accept(tcp).await.unwrap();
+        read_head(&mut stream).await;
+        stream
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn consistent_read_waits_for_a_slow_connection() {
+    let (server, store) = SlowServer::with_store().await;
+    let read = tokio::spawn(async move { store.etcd_version().await });
+    let _clock_guard = hold_clock();
+
+    let mut stream = server.receive_request().await;
+    let list = json!({"metadata": {"resourceVersion": "7"}, "items": []});
+    let response = format!("HTTP/1.1 200 OK\r\n\r\n{list}");
+    stream.write_all(response.as_bytes()).await.unwrap();
+    stream.shutdown().await.unwrap();
+
+    assert_eq!(read.await.unwrap().unwrap(), 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn consistent_read_times_out_three_seconds_after_it_is_sent() {
+    let (server, store) = SlowServer::with_store().await;
+    let read = tokio::spawn(async move { store.consistent_read().await });
+
+    let _silent_stream = server.receive_request().await;
+    let sent_at = Instant::now();
+
+    assert!(read.await.unwrap().is_err());
+    assert_eq!(sent_at.elapsed().as_secs(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_connection_fails_five_seconds_after_its_handshake() {
+    let (server, store) = SlowServer::with_store().await;
+    let list = tokio::spawn(async move { store.check().await });
+
+    let _silent_stream = server.receive_request().await;
+    let sent_at = Instant::now();
+
+    assert!(list.await.unwrap().is_err());
+    assert_eq!(sent_at.elapsed().as_secs(), 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_that_cannot_connect_discards_no_connection_and_confirms_nothing() {
+    let (_, ca) = acceptor_and_ca();
+    let closed_port = TcpSocket::new_v4().unwrap();
+    closed_port.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let url = format!("https://{}", closed_port.local_addr().unwrap());
+    let unreachable = api_server::client(&anonymous_config(&url, Some(&ca)).unwrap()).unwrap();
+
+    let mut fixture = Fixture::new();
+    let reachable = fixture.api_server.client();
+    let service = tower::service_fn(move |request: Request<kube::client::Body>| {
+        let is_consistent_read = request.uri().to_string().contains("fieldSelector");
+        let client = if is_consistent_read {
+            unreachable.clone()
+        } else {
+            reachable.clone()
+        };
+        async move { client.send(request).await }
+    });
+    let store = Arc::get_mut(&mut fixture.store).unwrap();
+    store.resource = ResourceClient::gatepass(kube::Client::new(service, "default"), KIND);
+
+    tokio::spawn(Arc::clone(&fixture.store).watch_forever());
+    fixture.advance_clocks(20).await;
+
+    assert_eq!(fixture.api_server.state().reconnects, 0);
+    assert_eq!(fixture.cache_age(), Some(20));
+}
