@@ -74,7 +74,7 @@ const IDLE_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// The impersonating proxy in front of one cluster's API server.
 pub struct Gateway {
     app: App,
-    api_server: ApiServer,
+    pub(crate) api_server: ApiServer,
     registry: Registry,
     /// Permits for authenticated connections. These have a separate limit, so that they cannot use
     /// up the connections that logins need.

@@ -29,7 +29,7 @@ use crate::clock::Clock;
 use crate::config::sections::recording::Recording;
 use crate::config::{Configuration, RuntimeConfig};
 use crate::https::{self, error_chain, root_cause};
-use crate::kubernetes::api_server;
+use crate::kubernetes::api_server::{self, ApiServer};
 use crate::kubernetes::store::{self, ConnectError, Store};
 
 /// The result of one check. The message includes the next step if there is a problem.
@@ -201,15 +201,11 @@ async fn check_issuer(cluster: &Cluster) -> CheckResult {
 /// constrained impersonation if the API server supports it, and unrestricted impersonation
 /// otherwise.
 async fn check_gateway(configuration: &Configuration) -> CheckResult {
-    let connection = async {
-        let mut config = store::client_config(kubeconfig_path(configuration)).await?;
-        config.read_timeout = config.connect_timeout;
-        Ok::<_, ConnectError>((api_server::client(&config)?, config))
-    };
-    let (own_client, config) = match connection.await {
-        Ok(connection) => connection,
+    let server = match connect(configuration).await {
+        Ok(server) => server,
         Err(error) => return Failed(format!("gateway: {error}")),
     };
+    let own_client = server.clone().into_client();
 
     let constrained_permission = [
         "impersonate:user-info",
@@ -219,7 +215,16 @@ async fn check_gateway(configuration: &Configuration) -> CheckResult {
     ];
     let masters_permission = ["impersonate", "", "groups", "system:masters"];
 
-    match impersonation_probe::probe(&config, &[]).await {
+    match impersonation_probe::probe(&server, &[]).await {
+        Err(kube::Error::Api(status))
+            if status.code == 403 && impersonation_probe::is_limited_to_other_names(&server).await =>
+        {
+            Warning(format!(
+                "gateway: impersonation is not tested, because the issuer's role limits it to \
+                 certain names. To test it, add {} to the role's resourceNames",
+                impersonation_probe::NAME
+            ))
+        }
         Err(kube::Error::Api(status))
             if status.code == 403 && is_allowed(&own_client, constrained_permission).await =>
         {
@@ -238,7 +243,7 @@ async fn check_gateway(configuration: &Configuration) -> CheckResult {
              service account the required permissions, follow docs/upgrades.md#upgrade-the-issuer",
             error_chain(&error)
         )),
-        Ok(36..) if is_allowed(&own_client, masters_permission).await => Warning(
+        Ok(()) if matches!(api_server::minor_version(&own_client).await, Ok(36..)) && is_allowed(&own_client, masters_permission).await => Warning(
             "gateway: the issuer's service account may impersonate system:masters. On Kubernetes \
              1.36 and later, it needs this permission only if the feature gate \
              ConstrainedImpersonation is off. The permission can be left over from a cluster \
@@ -246,7 +251,7 @@ async fn check_gateway(configuration: &Configuration) -> CheckResult {
              without setting constrainedImpersonation to false"
                 .into(),
         ),
-        Ok(_) => Passed("gateway: the issuer's service account can impersonate users".into()),
+        Ok(()) => Passed("gateway: the issuer's service account can impersonate users".into()),
     }
 }
 
@@ -265,6 +270,12 @@ async fn is_allowed(client: &kube::Client, [verb, group, resource, name]: [&str;
         .create(&PostParams::default(), &review)
         .await;
     response.is_ok_and(|review| review.status.is_some_and(|status| status.allowed))
+}
+
+async fn connect(configuration: &Configuration) -> Result<ApiServer, ConnectError> {
+    let mut config = store::client_config(kubeconfig_path(configuration)).await?;
+    config.read_timeout = config.connect_timeout;
+    Ok(ApiServer::new(&config)?)
 }
 
 fn kubeconfig_path(configuration: &Configuration) -> Option<&Path> {

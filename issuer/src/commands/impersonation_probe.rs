@@ -5,21 +5,30 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::Request;
 use gatepass_core::cluster::Cluster;
 use gatepass_core::policy::authorize::{EXTRA_CREDENTIAL_ID, EXTRA_SESSION};
-use kube::{Client, Config};
-use tokio::time::sleep;
+use gatepass_http::CONNECT_TIMEOUT;
+use k8s_openapi::api::authorization::v1::{SelfSubjectRulesReview, SubjectRulesReviewStatus};
+use kube::Client;
+use kube::api::{Api, PostParams};
+use kube::config::AuthInfo;
+use kube::core::Status;
+use tokio::time::{sleep, timeout};
 
-use crate::kubernetes::api_server;
+use crate::kubernetes::api_server::ApiServer;
 
 /// The name and every other attribute of the user that is impersonated.
 pub(super) const NAME: &str = "gatepass-check";
 const INTERVAL: Duration = Duration::from_secs(30);
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for a request, including a new connection.
+const TIMEOUT: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_secs(10));
+/// Constrained impersonation has one rule for resources, and one for other paths.
+const PATHS: [&str; 2] = ["/api/v1/namespaces/default", "/version"];
 
 /// Tells `observer` whether each probe was denied. Other failures say nothing about permissions.
 pub(super) async fn probe_forever(
-    config: Config,
+    api_server: ApiServer,
     current_cluster: impl Fn() -> Arc<Cluster>,
     observer: impl Fn(bool),
 ) {
@@ -27,8 +36,13 @@ pub(super) async fn probe_forever(
         sleep(INTERVAL).await;
         let cluster = current_cluster();
 
-        match probe(&config, &mapped_extra_keys(&cluster)).await {
-            Ok(_) => observer(false),
+        match probe(&api_server, &mapped_extra_keys(&cluster)).await {
+            Ok(()) => observer(false),
+            Err(kube::Error::Api(status))
+                if status.code == 403 && is_limited_to_other_names(&api_server).await =>
+            {
+                observer(false)
+            }
             Err(kube::Error::Api(status)) if matches!(status.code, 401 | 403) => {
                 tracing::error!(
                     error = status.message,
@@ -42,26 +56,78 @@ pub(super) async fn probe_forever(
     }
 }
 
-/// Sends one impersonated request, and returns the API server's minor version.
-pub(super) async fn probe(config: &Config, extra_keys: &[&str]) -> kube::Result<u32> {
-    api_server::minor_version(&client(config, NAME, extra_keys)?).await
+/// Succeeds if the API server accepts the impersonation, whatever the user may do.
+pub(super) async fn probe(api_server: &ApiServer, extra_keys: &[&str]) -> kube::Result<()> {
+    let client = client(api_server, NAME, extra_keys)?;
+
+    for path in PATHS {
+        let request = Request::get(path).body(Vec::new());
+        let request = request.map_err(kube::Error::HttpError)?;
+        match with_timeout(client.request_text(request)).await {
+            Ok(_) => {}
+            Err(kube::Error::Api(status)) if denies_impersonated_user(&status) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// If the impersonation itself is denied, the message names the issuer's account instead.
+fn denies_impersonated_user(status: &Status) -> bool {
+    status.code == 403 && status.message.contains(&format!("User \"{NAME}\" cannot"))
+}
+
+/// Whether the issuer's role lists the names that it may impersonate, and omits [`NAME`]. A denied
+/// probe then says nothing about real users.
+pub(super) async fn is_limited_to_other_names(api_server: &ApiServer) -> bool {
+    let Ok(rules) = rules(api_server.clone().into_client()).await else {
+        return false;
+    };
+
+    let is_impersonation = |verb: &String| verb == "impersonate" || verb == "impersonate:user-info";
+    let names: BTreeSet<_> = rules
+        .resource_rules
+        .into_iter()
+        .filter(|rule| rule.verbs.iter().any(is_impersonation))
+        .flat_map(|rule| rule.resource_names.unwrap_or_default())
+        .collect();
+    !names.is_empty() && !names.contains(NAME)
+}
+
+/// The permissions of the client's user.
+pub(super) async fn rules(client: Client) -> kube::Result<SubjectRulesReviewStatus> {
+    let mut review = SelfSubjectRulesReview::default();
+    review.spec.namespace = Some("default".into());
+
+    let review = with_timeout(Api::all(client).create(&PostParams::default(), &review)).await?;
+    Ok(review.status.unwrap_or_default())
+}
+
+async fn with_timeout<T>(request: impl Future<Output = kube::Result<T>>) -> kube::Result<T> {
+    let response = timeout(TIMEOUT, request).await;
+    response.map_err(|_| kube::Error::Service("the request timed out".into()))?
 }
 
 /// A client that impersonates a member of `group`. It sends `extra_keys` and each attribute that
 /// every user has, because each needs a permission of its own.
-pub(super) fn client(config: &Config, group: &str, extra_keys: &[&str]) -> kube::Result<Client> {
+pub(super) fn client(
+    api_server: &ApiServer,
+    group: &str,
+    extra_keys: &[&str],
+) -> kube::Result<Client> {
     let keys = [EXTRA_CREDENTIAL_ID, EXTRA_SESSION]
         .iter()
         .chain(extra_keys);
     let extra = keys.map(|&key| (key.into(), vec![NAME.into()]));
 
-    let mut config = config.clone();
-    config.read_timeout = Some(TIMEOUT);
-    config.auth_info.impersonate = Some(NAME.into());
-    config.auth_info.impersonate_uid = Some(NAME.into());
-    config.auth_info.impersonate_groups = Some(vec![group.into()]);
-    config.auth_info.impersonate_user_extra = Some(extra.collect());
-    api_server::client(&config)
+    let user = AuthInfo {
+        impersonate: Some(NAME.into()),
+        impersonate_uid: Some(NAME.into()),
+        impersonate_groups: Some(vec![group.into()]),
+        impersonate_user_extra: Some(extra.collect()),
+        ..AuthInfo::default()
+    };
+    Ok(api_server.impersonating(user)?.into_client())
 }
 
 /// The distinct keys of `claimMappings.extra`.

@@ -156,17 +156,8 @@ impl Replica {
             audit,
             clock,
         );
-        let metrics = Arc::clone(&app.metrics);
-        if targets.startup.gateway.is_some() {
-            let active = Arc::clone(&app.config);
-            tasks.spawn(impersonation_probe::probe_forever(
-                client_config.clone(),
-                move || Arc::clone(&active.load().cluster),
-                move |is_denied| {
-                    metrics.state.impersonation_denied.set(is_denied.into());
-                },
-            ));
-        } else {
+        if targets.startup.gateway.is_none() {
+            let metrics = Arc::clone(&app.metrics);
             app.store
                 .enable_probes(move |result| metrics.webhook_probed(result.label()));
         }
@@ -187,6 +178,7 @@ impl Replica {
                 );
                 let gateway = Arc::new(gateway.map_err(ConnectError::from)?);
                 tasks.spawn(Arc::clone(&gateway).reauthorize_streams());
+                spawn_impersonation_probe(&app, &gateway, tasks);
                 let workers =
                     Workers::start().map_err(io_error("failed to start the gateway's threads"))?;
                 (Some(gateway), workers)
@@ -289,6 +281,21 @@ impl Replica {
         stop_auxiliary.send_replace(true);
         while auxiliary.join_next().await.is_some() {}
     }
+}
+
+/// The probe uses the gateway's client, because a new one would run the kubeconfig's credential
+/// program again.
+fn spawn_impersonation_probe(app: &App, gateway: &Gateway, tasks: &mut JoinSet<()>) {
+    let active = Arc::clone(&app.config);
+    let gauge = app.metrics.state.impersonation_denied.clone();
+
+    tasks.spawn(impersonation_probe::probe_forever(
+        gateway.api_server.clone(),
+        move || Arc::clone(&active.load().cluster),
+        move |is_denied| {
+            gauge.set(is_denied.into());
+        },
+    ));
 }
 
 /// Spawns the tasks that follow the keys' Secret, rotate the keys and publish the CAs.

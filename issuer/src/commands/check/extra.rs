@@ -4,10 +4,9 @@
 use futures_util::future::join_all;
 use gatepass_core::cluster::Cluster;
 
-use super::{CheckResult, kubeconfig_path};
+use super::{CheckResult, connect};
 use crate::commands::impersonation_probe::{mapped_extra_keys, probe};
 use crate::config::Configuration;
-use crate::kubernetes::store;
 
 /// Returns one result per key. Returns no results if impersonation fails even without these
 /// keys, because the gateway check reports that failure.
@@ -17,15 +16,15 @@ pub(super) async fn check(configuration: &Configuration, cluster: &Cluster) -> V
         return Vec::new();
     }
 
-    let Ok(config) = store::client_config(kubeconfig_path(configuration)).await else {
+    let Ok(api_server) = connect(configuration).await else {
         return Vec::new();
     };
-    if probe(&config, &[]).await.is_err() {
+    if probe(&api_server, &[]).await.is_err() {
         return Vec::new();
     }
 
-    let check_key = async |key| match probe(&config, &[key]).await {
-        Ok(_) => CheckResult::Passed(format!("extra {key}: the API server accepts it")),
+    let check_key = async |key| match probe(&api_server, &[key]).await {
+        Ok(()) => CheckResult::Passed(format!("extra {key}: the API server accepts it")),
         Err(error) => CheckResult::Failed(format!(
             "extra {key}: the API server refuses requests with this key ({error}). The key must \
              begin with a valid DNS name, and the issuer's ClusterRole must allow it to \

@@ -5,12 +5,11 @@ use std::error::Error;
 use gatepass_break_glass::kit::Kit;
 use gatepass_core::cluster::Cluster;
 use gatepass_core::policy::authorize::BREAK_GLASS_GROUP;
-use k8s_openapi::api::authorization::v1::{SelfSubjectRulesReview, SubjectRulesReviewStatus};
-use kube::api::{Api, PostParams};
+use k8s_openapi::api::authorization::v1::SubjectRulesReviewStatus;
 use url::Url;
 use x509_parser::pem::Pem;
 
-use super::{CheckResult, kubeconfig_path};
+use super::{CheckResult, connect};
 use crate::commands::impersonation_probe;
 use crate::config::Configuration;
 use crate::kubernetes::store;
@@ -73,14 +72,11 @@ async fn rules_of(
     group: &str,
     configuration: &Configuration,
 ) -> Result<SubjectRulesReviewStatus, Box<dyn Error>> {
-    let config = store::client_config(kubeconfig_path(configuration)).await?;
-    let reviews = Api::all(impersonation_probe::client(&config, group, &[])?);
+    let api_server = connect(configuration).await?;
+    let member = impersonation_probe::client(&api_server, group, &[])?;
 
-    let mut review = SelfSubjectRulesReview::default();
-    review.spec.namespace = Some("default".into());
-    let response = reviews.create(&PostParams::default(), &review).await;
-    let review = response.map_err(|error| store::error_message(&error))?;
-    Ok(review.status.unwrap_or_default())
+    let rules = impersonation_probe::rules(member).await;
+    Ok(rules.map_err(|error| store::error_message(&error))?)
 }
 
 fn check_kit(kit: &Kit, url: &str, serving_keys: &[Vec<u8>]) -> CheckResult {
