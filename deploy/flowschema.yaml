@@ -1,5 +1,5 @@
-# Lets the issuer read and write revocations while other service accounts fill the priority level `workload-low`.
-# A gateway that cannot read them refuses all requests. Users' requests are not affected by this schema.
+# Keeps the issuer's own requests working while other service accounts fill the priority level `workload-low`.
+# A gateway that cannot read revocations refuses all requests. Users' requests are not affected by this schema.
 apiVersion: flowcontrol.apiserver.k8s.io/v1
 kind: FlowSchema
 metadata:
@@ -20,7 +20,11 @@ spec:
     - kind: ServiceAccount
       serviceAccount: {namespace: gatepass, name: gatepass-issuer}
     resourceRules:
-    - apiGroups: [gatepass.dev]
-      resources: [revocations, revocations/status]
+    - apiGroups: ["*"]
+      resources: ["*"]
       verbs: ["*"]
       clusterScope: true
+      namespaces: ["*"]
+    nonResourceRules:
+    - nonResourceURLs: ["*"]
+      verbs: ["*"]
