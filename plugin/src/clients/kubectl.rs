@@ -3,7 +3,7 @@
 
 mod failure;
 
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::pin::pin;
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -11,6 +11,7 @@ use std::time::Duration;
 pub(crate) use failure::Failure;
 use futures_util::future::join;
 use gatepass_client::os::runtime::block_on;
+use gatepass_client::os::terminal::dialog::RELAY_VARIABLE;
 use gatepass_client::text::escape::Escaped;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::{Child, Command};
@@ -123,6 +124,7 @@ async fn run_once(
         .arg(command)
         .args(built_in_defaults(command))
         .args(args)
+        .env(RELAY_VARIABLE, io::stderr().is_terminal().to_string())
         .stdin(stdin)
         .stdout(stdout)
         .stderr(Stdio::piped())

@@ -22,7 +22,7 @@ use gatepass_client::os::clock::Clock;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::os::platform::parent_pid;
 use gatepass_client::os::runtime::block_on;
-use gatepass_client::os::terminal::{DeferredUi, Terminal, Ui};
+use gatepass_client::os::terminal::{DeferredUi, Terminal, Ui, dialog};
 use gatepass_client::store::Entry;
 use invocation::{Invocation, Services};
 use recovery::replace_if_rejected;
@@ -74,7 +74,10 @@ pub fn get_credential(
         })
     };
     let opens_browser = settings.opens_browser_without_terminal();
-    let terminal = Terminal::for_kubectl(info.interactive, opens_browser);
+    let terminal = Terminal {
+        is_relayed: env.var(dialog::RELAY_VARIABLE) == Some("true"),
+        ..Terminal::for_kubectl(info.interactive, opens_browser)
+    };
     let result = if stderr::may_be_parsed(command, info) {
         let deferred = DeferredUi::new(opens_browser);
         run(&deferred).inspect_err(|_| deferred.flush(&terminal))

@@ -1,5 +1,7 @@
 //! Logging in on a machine without a browser, by pasting the redirect URL or with the device flow.
 
+mod captured_stderr;
+
 use std::fs;
 use std::net::TcpListener;
 

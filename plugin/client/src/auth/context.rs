@@ -103,6 +103,11 @@ impl<'a> AuthContext<'a> {
         self.ui.say(&format!("kubectl-gatepass: {text}"));
     }
 
+    /// Like [`Self::say`], for a [`Ui::prompt`].
+    pub(crate) fn prompt(&self, text: &str) {
+        self.ui.prompt(&format!("kubectl-gatepass: {text}"));
+    }
+
     pub fn locks(&self) -> Locks {
         Locks::new(self.store.metadata_dir().join("locks"))
     }

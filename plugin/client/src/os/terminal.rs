@@ -1,5 +1,7 @@
 //! Terminal interaction. All messages for the user go to stderr, because kubectl reads stdout.
 
+pub mod dialog;
+
 use std::io::{self, BufRead as _, Write as _};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
@@ -16,6 +18,11 @@ use crate::text::escape;
 /// Shows messages and prompts to the user.
 pub trait Ui: Sync {
     fn say(&self, text: &str);
+    /// Says what the user must do for the command to continue. They see it even if stderr is
+    /// captured.
+    fn prompt(&self, text: &str) {
+        self.say(text);
+    }
     /// Whether the user can respond to prompts.
     fn interactive(&self) -> bool;
     /// Whether the user can log in, through a browser that opens or a URL printed here.
@@ -66,6 +73,8 @@ pub struct Terminal {
     pub interactive: bool,
     /// Whether a browser may open even if the terminal is not interactive.
     pub opens_browser: bool,
+    /// Whether stderr reaches the terminal through a pipe. See [`dialog::RELAY_VARIABLE`].
+    pub is_relayed: bool,
 }
 
 impl Terminal {
@@ -73,12 +82,14 @@ impl Terminal {
     pub const INTERACTIVE: Self = Self {
         interactive: true,
         opens_browser: true,
+        is_relayed: false,
     };
 
     /// For shell completion, where the shell hides all messages and blocks until the command exits.
     pub const NON_INTERACTIVE: Self = Self {
         interactive: false,
         opens_browser: false,
+        is_relayed: false,
     };
 
     /// For `get-credential`. `stdin_is_terminal` is the ExecCredential's `spec.interactive`. A
@@ -88,6 +99,13 @@ impl Terminal {
         Self {
             interactive: stdin_is_terminal && !is_in_raw_mode(io::stdin()) && can_read_stdin(),
             opens_browser,
+            is_relayed: false,
+        }
+    }
+
+    fn reveal_prompt(&self) {
+        if self.interactive && !self.is_relayed {
+            dialog::reveal();
         }
     }
 }
@@ -96,9 +114,14 @@ impl Ui for Terminal {
     fn say(&self, text: &str) {
         // Only errors justify writing over a full-screen program such as k9s.
         if !is_in_raw_mode(io::stderr()) {
-            // A closed stderr must not abort a login.
-            let _ = writeln!(io::stderr(), "{}", escape::message(text));
+            dialog::write(&format!("{text}\n"));
         }
+    }
+
+    fn prompt(&self, text: &str) {
+        dialog::restart();
+        self.say(text);
+        self.reveal_prompt();
     }
 
     fn interactive(&self) -> bool {
@@ -113,8 +136,10 @@ impl Ui for Terminal {
         if !self.interactive {
             return false;
         }
-        let _ = write!(io::stderr(), "{question} [yes/no] ");
-        let _ = io::stderr().flush();
+
+        dialog::write(&format!("{question} [yes/no] "));
+        self.reveal_prompt();
+
         let mut answer = String::new();
         io::stdin().lock().read_line(&mut answer).is_ok()
             && matches!(answer.trim(), "yes" | "y" | "Yes" | "Y")

@@ -78,8 +78,8 @@ const DEFAULT_ASKPASS: &str = "/usr/bin/ssh-askpass";
 /// The UI while ssh is running. ssh controls the terminal, so the plugin cannot prompt the user or
 /// print messages there.
 const NO_PROMPTS: Terminal = Terminal {
-    interactive: false,
     opens_browser: true,
+    ..Terminal::NON_INTERACTIVE
 };
 
 /// Serves the requests of one host.

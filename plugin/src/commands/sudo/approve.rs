@@ -1,11 +1,10 @@
 //! `approve`: an approver reviews a `sudo` request and approves or denies it.
 
-use std::io::{self, Write as _};
-
 use gatepass_api::sudo::{Action, State, SudoRequest};
 use gatepass_client::auth::exchange::require_scope;
 use gatepass_client::error::Error;
 use gatepass_client::os::platform::{drain_input, stdin_lines};
+use gatepass_client::os::terminal::dialog;
 use gatepass_client::text::escape::Escaped;
 
 use super::call::{SudoError, call, call_with_confirmation};
@@ -60,7 +59,9 @@ fn prompt_approval(question: &str) -> Result<bool, SudoError> {
     let mut lines = stdin_lines();
     drain_input(&mut *lines);
 
-    let _ = write!(io::stderr(), "{question} [yes/no] ");
+    dialog::write(&format!("{question} [yes/no] "));
+    dialog::reveal();
+
     let mut response = String::new();
     let _ = lines.input().read_line(&mut response);
 

@@ -55,12 +55,13 @@ pub(super) async fn get_tokens(
     let mut lines = reads_input.then(|| ctx.ui.lines());
 
     let paste_uri = reads_input.then_some(&redirect_uri);
-    ctx.say(&instructions(input, &authorization.url, opened, paste_uri));
+    let instructions = instructions(input, &authorization.url, opened, paste_uri);
+    show_url(ctx, &instructions, opened);
     input.stage.set(Stage::AfterPrompt);
     if listener.is_some()
         && let Some(pending) = input.pending
     {
-        pending.publish(&authorization.url);
+        pending.publish(&authorization.url, opened);
     }
 
     let timeout = ctx.settings.login_timeout();
@@ -78,7 +79,7 @@ pub(super) async fn get_tokens(
             };
             match paste::parse(&text, &redirect_uri, &authorization.state) {
                 Ok(redirect) => return Ok((redirect, None)),
-                Err(problem) => ctx.say(&format!(
+                Err(problem) => ctx.prompt(&format!(
                     "{problem}\n  Paste the correct URL and press Enter:"
                 )),
             }
@@ -146,6 +147,15 @@ fn instructions(input: &FlowInput<'_>, url: &Url, opened: bool, paste_uri: Optio
         );
     }
     text
+}
+
+/// Shows a message with a login URL. The user depends on it only if no browser has opened the page.
+pub(super) fn show_url(ctx: &AuthContext<'_>, message: &str, opened: bool) {
+    if opened {
+        ctx.say(message);
+    } else {
+        ctx.prompt(message);
+    }
 }
 
 /// Opens a login page if the login uses a browser on this machine. Returns whether it did.

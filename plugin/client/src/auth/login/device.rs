@@ -37,7 +37,7 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<Tokens, Error> {
     let qr = code.verification_uri_complete();
     let qr = qr.and_then(|url| qr_code(url.secret(), terminal::columns()));
     input.stage.set(Stage::AfterPrompt);
-    input.context.say(&format!(
+    input.context.prompt(&format!(
         "{} with a browser on any device\
          \n  open      {}\
          \n  and type  {}\n{}  waiting for you to finish there; the code is valid for {} s",

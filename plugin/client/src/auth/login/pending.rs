@@ -26,6 +26,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 struct LoginPage {
     url: String,
     pid: u32,
+    /// Whether a browser has opened the page.
+    #[serde(default)]
+    opened: bool,
 }
 
 /// Reads and writes the record of one session's login in progress.
@@ -44,10 +47,11 @@ impl PendingLogin {
     }
 
     /// Publishes the URL to waiting commands. The caller must hold the lock from [`lock_login`].
-    pub(super) fn publish(&self, url: &Url) {
+    pub(super) fn publish(&self, url: &Url, opened: bool) {
         let page = LoginPage {
             url: url.to_string(),
             pid: process::id(),
+            opened,
         };
         // If this fails, other commands wait without the URL.
         let _ = self
@@ -72,14 +76,15 @@ impl PendingLogin {
             // Sleep first, so that a new lock holder can clear the URL that a killed process left
             // behind.
             sleep(POLL_INTERVAL).await;
-            if let Some(LoginPage { url, pid }) = self.page()
+            if let Some(LoginPage { url, pid, opened }) = self.page()
                 && let Ok(url) = Url::parse(&url)
                 && printed_url.as_ref() != Some(&url)
             {
-                ctx.say(&format!(
+                let message = format!(
                     "process {pid} is waiting for you to log in; stop it to cancel the login, or \
                      open this page in a browser on this machine:\n  {url}"
-                ));
+                );
+                browser::show_url(ctx, &message, opened);
                 if let Some(args) = args {
                     browser::open(ctx, args, &url);
                 }

@@ -4,7 +4,7 @@ mod line_editor;
 
 use std::env::{args_os, current_exe};
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read, Write as _};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::os::unix::process::CommandExt as _;
@@ -219,6 +219,18 @@ pub fn is_in_raw_mode(terminal: impl AsFd) -> bool {
 /// would suspend it with `SIGTTIN`.
 pub fn can_read_stdin() -> bool {
     tcgetpgrp(io::stdin()).map_or(true, |group| group == getpgrp())
+}
+
+/// Writes to the terminal that stdin reads from.
+pub(crate) fn write_to_terminal(text: &str) -> io::Result<()> {
+    // There is no `/dev/tty` under `su -c`, and stdin is read-only after `< /dev/tty`.
+    let mut stdin = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+    if stdin.write_all(text.as_bytes()).is_ok() {
+        return Ok(());
+    }
+
+    let mut terminal = OpenOptions::new().write(true).open("/dev/tty")?;
+    terminal.write_all(text.as_bytes())
 }
 
 /// Whether typed or pasted input is unread or still arriving.

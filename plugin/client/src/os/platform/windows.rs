@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::env::{current_dir, current_exe, set_current_dir};
 use std::fs::{self, File, Metadata, OpenOptions};
-use std::io::{self, BufRead, BufReader, IsTerminal, Stdin};
+use std::io::{self, BufRead, BufReader, IsTerminal, Stdin, Write as _};
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
@@ -180,6 +180,17 @@ pub fn is_in_raw_mode(terminal: impl IsTerminal) -> bool {
 /// of a console.
 pub fn can_read_stdin() -> bool {
     !io::stdin().is_terminal() || io::stdin().is_tty()
+}
+
+/// Writes to the console. As a file, it decodes bytes with its own code page, so only ASCII is safe.
+pub(crate) fn write_to_terminal(text: &str) -> io::Result<()> {
+    let text = text
+        .replace('…', "...")
+        .replace(|c: char| !c.is_ascii(), "?")
+        .replace('\n', "\r\n");
+
+    let mut console = OpenOptions::new().read(true).write(true).open("CONOUT$")?;
+    console.write_all(text.as_bytes())
 }
 
 /// Consumes unread console input until no more arrives.

@@ -1,0 +1,50 @@
+//! Keeps prompts visible while stderr is captured. Terraform, kubie and `$(kubectl … 2>&1)` leave
+//! the terminal on stdin, so the plugin would otherwise wait at a blank screen.
+
+use std::io::{self, IsTerminal as _, Write as _};
+use std::mem;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::is_completing;
+use crate::os::platform::{can_read_stdin, is_in_raw_mode, write_to_terminal};
+use crate::text::escape;
+
+/// Tells the plugin that a command of ours relays kubectl's stderr to the terminal. The name cannot
+/// begin with `GATEPASS_`, because `get-credential` refuses unknown variables with that prefix.
+pub const RELAY_VARIABLE: &str = "KUBECTL_GATEPASS_RELAYS_STDERR";
+
+/// What a captured stderr has received since the last prompt. A question must not appear without
+/// it, because it describes what the user agrees to, such as a changed CA.
+static UNSEEN: Mutex<String> = Mutex::new(String::new());
+
+/// Escapes `text` and writes it to stderr.
+pub fn write(text: &str) {
+    let text = escape::message(text);
+    // A closed stderr must not abort a login or a ceremony.
+    let _ = io::stderr().write_all(text.as_bytes());
+
+    if io::stdin().is_terminal() && !io::stderr().is_terminal() {
+        unseen().push_str(&text);
+    }
+}
+
+/// Shows on the terminal what the user has not seen. Call this before waiting for their response.
+pub fn reveal() {
+    let text = mem::take(&mut *unseen());
+    if text.is_empty() || is_in_raw_mode(io::stdin()) || !can_read_stdin() || is_completing() {
+        return;
+    }
+
+    if let Err(error) = write_to_terminal(&text) {
+        tracing::debug!(%error, "cannot show a prompt on the terminal");
+    }
+}
+
+/// Leaves the messages so far out of the next prompt.
+pub(super) fn restart() {
+    unseen().clear();
+}
+
+fn unseen() -> MutexGuard<'static, String> {
+    UNSEEN.lock().unwrap_or_else(PoisonError::into_inner)
+}
