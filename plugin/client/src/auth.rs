@@ -23,6 +23,7 @@ pub mod discard;
 pub mod exchange;
 #[cfg(unix)]
 pub mod forwarded_sockets;
+pub mod groups;
 pub mod login;
 pub mod renewal;
 pub mod store;

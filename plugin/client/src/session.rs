@@ -304,6 +304,10 @@ impl Session {
         }
     }
 
+    pub(crate) fn is_refreshed(&self) -> bool {
+        self.refreshed.is_some()
+    }
+
     /// Whether the latest ID token has passed half of its lifetime, or most of the maximum age that
     /// the issuer accepts. `now` is the issuer's time.
     pub(crate) fn needs_refresh(&self, now: OffsetDateTime, max_token_age: Duration) -> bool {

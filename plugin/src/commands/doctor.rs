@@ -196,6 +196,7 @@ pub async fn doctor(
     let local_state = kubeconfig::LocalState {
         break_glass_servers: &break_glass_servers,
         sessions: &sessions,
+        store: store.as_ref(),
         certificate_gateways: &certificate_gateways,
         search_path: env.var("PATH").unwrap_or_default(),
     };

@@ -13,7 +13,7 @@ use std::io::Write;
 
 use gatepass_client::auth::attempts::Attempts;
 use gatepass_client::auth::cache::{self, Cached};
-use gatepass_client::auth::{background, login};
+use gatepass_client::auth::{background, groups, login};
 use gatepass_client::clients::exec_credential::{ExecCredential, ExecInfo};
 use gatepass_client::config::settings::{ConfigFile, Environment};
 use gatepass_client::error::Error;
@@ -117,6 +117,7 @@ fn run_steps(
     let cached = cache::load(&ctx);
     background::restart_if_needed(&ctx, &cached);
     if let Cached::Fresh(cached) = cached {
+        groups::report_loss(&ctx, &cached);
         return replace_if_rejected(invocation, &ctx, caller.id(), cached);
     }
 
@@ -129,6 +130,7 @@ fn run_steps(
     }
 
     let issued = block_on(refresh::renew_or_log_in(&ctx, cached.valid()))??;
+    groups::report_loss(&ctx, &issued);
     invocation.select(issued)
 }
 

@@ -78,6 +78,8 @@ struct SessionRow {
     account: Option<String>,
     #[serde(skip)]
     advice: Option<(String, String)>,
+    #[serde(skip)]
+    lost_groups: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     stored_in: Option<&'static str>,
 }
@@ -249,6 +251,7 @@ fn session_row(
         username: last_credential.map(|last| last.username.clone()),
         account: account_name(idp, session).map(|name| Escaped(name).to_string()),
         advice: advice::for_session(session, idp),
+        lost_groups: last_credential.and_then(|last| last.lost_groups.clone()),
         stored_in: None,
     }
 }

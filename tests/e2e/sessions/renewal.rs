@@ -3,6 +3,7 @@
 
 use harness::client::machine::{Context, Machine, groups};
 use harness::kubernetes::cluster::Cluster;
+use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;
@@ -50,6 +51,66 @@ fn silent_renewal_picks_up_group_changes() {
     );
     assert_eq!(world.idp.stats().refreshes(), 1);
     assert_eq!(world.issuer.issued_count(), 2);
+}
+
+#[test]
+fn explains_groups_lost_at_refresh() {
+    const LOSS: &str = "your groups were lost";
+
+    for (name, claim, reason) in [
+        (
+            "no-claim",
+            json!(null),
+            "the ID token has no claim `groups`",
+        ),
+        ("empty-claim", json!([]), "the cluster finds none"),
+    ] {
+        let (world, alice) = logged_in_hours_ago(name, 1);
+        world
+            .idp
+            .set(&json!({"tamper": {"refresh_token": {"groups": claim}}}));
+        advance_to_present(&world);
+
+        // The kubectl that `doctor` runs renews the credential out of sight.
+        for command in ["doctor", "status"] {
+            let report = alice.gatepass(&[command]).expect_ok().stdout;
+            assert!(report.contains(LOSS) && report.contains(reason), "{report}");
+            assert!(!report.contains("RoleBinding"), "{report}");
+        }
+
+        for expected in [1, 0] {
+            let kubectl = Terminal::start(alice.command("kubectl").args(["auth", "whoami"]));
+            let screen = kubectl.finish().expect_ok().output;
+            assert_eq!(screen.matches(reason).count(), expected, "{screen}");
+        }
+
+        alice.gatepass(&["login"]).expect_ok();
+        assert!(!alice.gatepass(&["status"]).stdout.contains(LOSS));
+    }
+}
+
+#[test]
+fn user_who_never_had_groups_is_warned_only_at_login() {
+    let world = World::with_clock(&DIRS, "never-groups", -HOUR);
+    let no_groups = json!({"groups": null});
+    world
+        .idp
+        .set(&json!({"tamper": {"authorization_code": no_groups, "refresh_token": no_groups}}));
+    let alice = world.machine("alice");
+
+    let login = alice.get_credential(&world.issuer).expect_ok();
+    advance_to_present(&world);
+    let renewal = alice.get_credential(&world.issuer).expect_ok();
+
+    assert_eq!(
+        login.stderr.matches("you have no groups").count(),
+        1,
+        "{login:?}"
+    );
+    assert!(
+        !renewal.stderr.contains("you have no groups"),
+        "{renewal:?}"
+    );
 }
 
 #[test]

@@ -87,6 +87,21 @@ struct Attempt {
     recovery: Option<OffsetDateTime>,
     /// When a process last asked the cluster whether it rejects the credential.
     probe: Option<OffsetDateTime>,
+    /// What has become of the session's groups, by issuer URL. The next login clears it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    groups: BTreeMap<String, GroupState>,
+}
+
+/// The states of a session's groups at one cluster, in the order in which they occur.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum GroupState {
+    /// A credential had groups, and no loss has been reported since.
+    Granted,
+    /// The loss was reported where the user may not have seen it.
+    LossLogged,
+    /// The loss was reported at a terminal.
+    LossShown,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -298,6 +313,18 @@ impl Attempts {
 
     pub fn is_revoked(&self, session: &Session) -> bool {
         self.last().revoked == Some(session.fingerprint())
+    }
+
+    pub(crate) fn group_states(&self) -> BTreeMap<String, GroupState> {
+        self.last().groups
+    }
+
+    /// Returns whether this process changed the state.
+    pub(crate) fn replace_group_state(&self, issuer: &str, state: GroupState) -> bool {
+        let mut previous = None;
+        let is_recorded =
+            self.update(|attempt| previous = attempt.groups.insert(issuer.into(), state));
+        is_recorded && previous != Some(state)
     }
 
     /// Whether this process may ask the cluster if it rejects the credential.

@@ -69,6 +69,9 @@ pub struct Credential {
     /// Explanations for missing groups. Not stored, because they are shown only at login.
     #[serde(skip)]
     pub warnings: Vec<String>,
+    /// Why there are no groups, if the session had some before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_groups: Option<String>,
     pub session: String,
     /// Session expiry, RFC 3339.
     pub session_end: String,
@@ -152,6 +155,7 @@ impl Credential {
             uid: escaped(&issued.uid),
             groups: issued.groups.iter().map(escaped).collect(),
             warnings: issued.warnings.iter().map(escaped).collect(),
+            lost_groups: None,
             session: escaped(&issued.session),
             session_end: escaped(&issued.session_end),
             clusters: BTreeSet::new(),

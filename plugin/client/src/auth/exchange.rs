@@ -9,6 +9,7 @@ use time::Duration;
 use crate::auth::certificate::check;
 use crate::auth::context::{AuthContext, TrustedContext};
 use crate::auth::credential::{Credential, Origin};
+use crate::auth::groups;
 use crate::clients::issuer::{IssuerClient, IssuerError, IssuerRequest, clock_offset};
 use crate::error::Error;
 use crate::keys::{CredentialKey, KeyError, random};
@@ -35,7 +36,10 @@ pub async fn request_credential(
 
     let issued = send(ctx, client, session, key.csr()?, Scope::Standard).await?;
     record_lifetime(ctx, &issued, session);
-    Ok(accept(ctx, issued, &key)?.with_origin(origin, previous))
+
+    let mut credential = accept(ctx, issued, &key)?.with_origin(origin, previous);
+    credential.lost_groups = groups::track(ctx, session, &credential);
+    Ok(credential)
 }
 
 /// Obtains a certificate for this CSR, and records the lifetime that the issuer grants the session.

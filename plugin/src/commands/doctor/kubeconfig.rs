@@ -2,7 +2,10 @@
 
 use std::iter::once;
 
+use gatepass_client::auth::credential::Credential;
+use gatepass_client::auth::groups;
 use gatepass_client::error::HINT_MARKER;
+use gatepass_client::store::{Entry, Store};
 use gatepass_client::text::escape::{Escaped, argument};
 use gatepass_client::text::hints::SETUP_HINT;
 use serde_json::Value;
@@ -27,6 +30,7 @@ pub(super) struct LocalState<'a> {
     pub(super) break_glass_servers: &'a [&'a str],
     /// The issuers and profiles for which this machine has a session.
     pub(super) sessions: &'a [(&'a str, &'a str)],
+    pub(super) store: Option<&'a Store>,
     /// The issuers whose gateway accepts a client certificate without a gateway token.
     pub(super) certificate_gateways: &'a [String],
     /// The value of `PATH`.
@@ -155,7 +159,15 @@ async fn check_access(
     }
 
     let line = interpret_whoami(name, target.uses_gateway(), whoami(name).await);
-    if line.state == CheckStatus::Failed || !lacks_permissions(name).await {
+    if line.state == CheckStatus::Failed {
+        return line;
+    }
+
+    if let Some(loss) = lost_groups(target, local_state.store) {
+        let message = format!("{}; {loss}", line.message);
+        return CheckResult::warning(CHECK, message, groups::LOSS_HINT);
+    }
+    if !lacks_permissions(name).await {
         return line;
     }
 
@@ -166,6 +178,15 @@ async fn check_access(
     let hint = "if kubectl reports Forbidden, use another namespace, or ask your platform team \
                 for a RoleBinding for your username or one of your groups";
     CheckResult::warning(CHECK, message, hint)
+}
+
+/// Why the credential that kubectl has just used lacks the session's earlier groups.
+fn lost_groups(target: &Target, store: Option<&Store>) -> Option<String> {
+    let entry = Entry::Credential {
+        issuer: target.issuer()?,
+        profile: &target.settings.profile,
+    };
+    Credential::read(&store?.load(&entry).ok()??)?.lost_groups
 }
 
 /// Whether the user may access no resource other than the self-reviews that Kubernetes allows every

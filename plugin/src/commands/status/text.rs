@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use gatepass_client::auth::background;
+use gatepass_client::auth::{background, groups};
 use gatepass_client::os::paths::Paths;
 use gatepass_client::text::escape::{self, Escaped};
 use gatepass_client::text::hints::SETUP_HINT;
@@ -140,6 +140,12 @@ fn details(
     }
     if let Some((problem, hint)) = &row.session.advice {
         lines.extend([("warning", problem.clone()), ("next", hint.clone())]);
+    }
+    if let Some(loss) = &row.session.lost_groups {
+        lines.extend([
+            ("warning", loss.clone()),
+            ("next", groups::LOSS_HINT.into()),
+        ]);
     }
 
     lines.push(("issuer", row.issuer.clone()));
