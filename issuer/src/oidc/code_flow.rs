@@ -2,12 +2,13 @@
 //! `gatepass-core` validates the ID token.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 
 use gatepass_api::Token;
 use gatepass_http::oauth::{self, Client};
 use oauth2::{
-    AuthUrl, AuthorizationCode, CsrfToken, HttpRequest, HttpResponse, PkceCodeChallenge,
-    PkceCodeVerifier, RedirectUrl, TokenUrl,
+    AsyncHttpClient, AuthUrl, AuthorizationCode, CsrfToken, HttpRequest, HttpResponse,
+    PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, TokenUrl,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -87,10 +88,9 @@ impl CodeFlow<'_> {
         let request = client
             .exchange_code(AuthorizationCode::new(code))
             .set_pkce_verifier(flow_state.verifier);
-        let http = self.http.clone();
-        let tokens = request
-            .request_async(&move |request| send(http.clone(), request))
-            .await;
+        let transport = TokenTransport::new(&self.http, self.client_id, self.secret);
+
+        let tokens = request.request_async(&transport).await;
         let tokens = tokens.map_err(|error| FlowError::Token(error_chain(&error)))?;
         let token = tokens.id_token().cloned();
         token.ok_or_else(|| FlowError::Token("the token response has no `id_token`".into()))
@@ -109,6 +109,39 @@ impl CodeFlow<'_> {
         let redirect =
             RedirectUrl::new(self.redirect.clone()).expect("the redirect URI is a valid URL");
         oauth::client(self.client_id, self.secret).set_redirect_uri(redirect)
+    }
+}
+
+/// Sends one client's requests to the token endpoint.
+pub(crate) struct TokenTransport {
+    http: reqwest::Client,
+    client_id: String,
+    secret: Option<Token>,
+}
+
+impl TokenTransport {
+    pub(crate) fn new(http: &reqwest::Client, client_id: &str, secret: Option<&str>) -> Self {
+        Self {
+            http: http.clone(),
+            client_id: client_id.to_owned(),
+            secret: secret.map(|secret| Token::new(secret.to_owned())),
+        }
+    }
+}
+
+impl<'c> AsyncHttpClient<'c> for TokenTransport {
+    type Error = reqwest::Error;
+    type Future = Pin<Box<dyn Future<Output = reqwest::Result<HttpResponse>> + Send + 'c>>;
+
+    fn call(&'c self, request: HttpRequest) -> Self::Future {
+        let secret = self.secret.as_ref().map(Token::expose);
+        let send = |request| send(self.http.clone(), request);
+        Box::pin(oauth::send_with_secret(
+            request,
+            &self.client_id,
+            secret,
+            send,
+        ))
     }
 }
 
@@ -138,17 +171,30 @@ mod tests {
         let provider = FakeProvider::start().await;
         let response = json!({"access_token": "a", "expires_in": "3599", "scope": ["openid"], "id_token": "as.it.is"});
         provider.respond("/token", &response.to_string());
+
+        assert_eq!(redeem(&provider, None).await.unwrap().expose(), "as.it.is");
+    }
+
+    #[tokio::test]
+    async fn redeem_falls_back_to_secret_in_form() {
+        let provider = FakeProvider::start().await;
+        provider.respond_with("/token with Basic", 401, None, "");
+        provider.respond("/token", r#"{"access_token": "a", "id_token": "i"}"#);
+
+        assert_eq!(redeem(&provider, Some("s")).await.unwrap().expose(), "i");
+    }
+
+    async fn redeem(provider: &FakeProvider, secret: Option<&str>) -> Result<Token, FlowError> {
         let endpoint = format!("{}/token", provider.idp.issuer());
         let metadata = json!({"authorization_endpoint": endpoint, "token_endpoint": endpoint});
         let flow = CodeFlow {
             http: https::client(Some(&provider.ca)).unwrap(),
             metadata: serde_json::from_value(metadata).unwrap(),
             client_id: "gatepass",
-            secret: None,
+            secret,
             redirect: "https://gatepass.example.com/callback".into(),
         };
         let (_, flow_state) = flow.begin(Vec::new(), &BTreeMap::new(), None).unwrap();
-        let token = flow.redeem("code".into(), flow_state).await.unwrap();
-        assert_eq!(token.expose(), "as.it.is");
+        flow.redeem("code".into(), flow_state).await
     }
 }

@@ -3,9 +3,12 @@
 //! Identity providers deviate from RFC 6749 in the other parts: `expires_in` may be a string,
 //! `scope` may be a list, and `token_type` may be missing.
 
+mod client_auth;
+
 use std::iter;
 use std::time::Duration;
 
+pub use client_auth::{rejects_client, send_with_secret};
 use gatepass_api::Token;
 use oauth2::basic::{
     BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse,

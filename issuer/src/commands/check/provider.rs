@@ -1,5 +1,6 @@
 //! Checks that an identity provider is reachable and accepts login requests.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::error::Error;
 
@@ -7,14 +8,19 @@ use gatepass_api::Flow;
 use gatepass_core::cluster::{BrowserAuth, JwtAuthenticator};
 use gatepass_core::token::id_token::{Algorithm, KeySetError};
 use gatepass_core::token::idp::Client;
-use reqwest::header::{CONTENT_TYPE, LOCATION};
+use gatepass_http::oauth;
+use oauth2::{
+    AsyncHttpClient as _, AuthorizationCode, PkceCodeVerifier, RedirectUrl, RequestTokenError,
+    TokenUrl,
+};
+use reqwest::header::LOCATION;
 use serde_json::{Map, Value};
 use strsim::osa_distance;
 use url::Url;
-use url::form_urlencoded::{Serializer, byte_serialize};
 
 use super::CheckResult::{self, Failed, Passed, Warning};
 use super::{CheckOutcome, check_result};
+use crate::oidc::code_flow::TokenTransport;
 use crate::oidc::jwks::{FetchError, Fetcher, supported_scopes};
 
 /// The configuration key of the browser login.
@@ -324,33 +330,29 @@ impl LoginProbe<'_> {
     /// Tries to redeem a made-up authorization code. The provider's error reveals whether the
     /// client secret is missing or wrong.
     async fn check_client_auth(&self) -> Result<(), Box<dyn Error>> {
-        let form = [
-            ("grant_type", "authorization_code"),
-            ("client_id", &self.client.id),
-            ("redirect_uri", &self.redirect_uri),
-            ("code", PLACEHOLDER),
-            ("code_verifier", PLACEHOLDER),
-        ];
-        let request = self
-            .http
-            .post(self.endpoint("token_endpoint")?)
-            .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
-            .body(Serializer::new(String::new()).extend_pairs(form).finish());
+        let client = oauth::client(&self.client.id, self.secret)
+            .set_token_uri(TokenUrl::from_url(self.endpoint("token_endpoint")?))
+            .set_redirect_uri(RedirectUrl::new(self.redirect_uri.clone())?);
+        let request = client
+            .exchange_code(AuthorizationCode::new(PLACEHOLDER.into()))
+            .set_pkce_verifier(PkceCodeVerifier::new(PLACEHOLDER.into()));
 
-        // RFC 6749, section 2.3.1, requires form encoding of the client ID and secret.
-        let encode = |text: &str| byte_serialize(text.as_bytes()).collect::<String>();
-        let request = match self.secret {
-            Some(secret) => request.basic_auth(encode(&self.client.id), Some(encode(secret))),
-            None => request,
+        // Inspect the response itself, because the library's errors lack its status.
+        let transport = TokenTransport::new(self.http, &self.client.id, self.secret);
+        let is_rejected = Cell::new(false);
+        let send = |request| async {
+            let response = transport.call(request).await?;
+            // Google uses no such error code, but its error message mentions `client_secret`.
+            let mentions_secret =
+                String::from_utf8_lossy(response.body()).contains("client_secret");
+            is_rejected.set(oauth::rejects_client(&response) || mentions_secret);
+            Ok::<_, reqwest::Error>(response)
         };
+        if let Err(RequestTokenError::Request(error)) = request.request_async(&send).await {
+            return Err(error.into());
+        }
 
-        let body = request.send().await?.text().await?;
-        let error: Value = serde_json::from_str(&body).unwrap_or_default();
-        let is_client_rejected =
-            error["error"] == "invalid_client" || error["error"] == "unauthorized_client";
-
-        // Google uses neither error code, but its error message mentions `client_secret`.
-        if is_client_rejected || body.contains("client_secret") {
+        if is_rejected.get() {
             if self.secret.is_some() {
                 Err("the provider rejected the client secret")?;
             } else if self.key == WEB_KEY {

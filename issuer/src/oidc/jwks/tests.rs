@@ -47,15 +47,20 @@ impl FakeProvider {
         let router = {
             let (responses, discovery_requests) =
                 (Arc::clone(&responses), Arc::clone(&discovery_requests));
-            axum::Router::new().fallback(move |uri: axum::http::Uri| {
+            axum::Router::new().fallback(move |request: axum::extract::Request| {
+                let uri = request.uri();
                 // A path registered with `?prompt=none` matches only requests that have this
                 // parameter.
                 let is_silent = uri
                     .query()
                     .is_some_and(|query| query.contains("prompt=none"));
                 let silent_path = is_silent.then(|| format!("{}?prompt=none", uri.path()));
+                // Likewise for ` with Basic` and the Authorization header.
+                let has_basic = request.headers().contains_key("authorization");
+                let basic_path = has_basic.then(|| format!("{} with Basic", uri.path()));
                 let responses = responses.lock().unwrap();
                 let response = silent_path
+                    .or(basic_path)
                     .and_then(|path| responses.get(&path))
                     .or(responses.get(uri.path()))
                     .cloned();

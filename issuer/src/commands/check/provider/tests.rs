@@ -11,6 +11,14 @@ use crate::oidc::jwks::tests::{FakeProvider, METADATA};
 /// Runs the check against a provider whose metadata also has the members in `extra_metadata`, and
 /// returns the output.
 async fn run_check(provider: &FakeProvider, extra_metadata: Value) -> String {
+    run_check_with_secret(provider, extra_metadata, None).await
+}
+
+async fn run_check_with_secret(
+    provider: &FakeProvider,
+    extra_metadata: Value,
+    secret: Option<&str>,
+) -> String {
     let issuer = provider.idp.issuer();
     let mut metadata = provider.idp.metadata(&format!("{issuer}/jwks"));
     let members = metadata.as_object_mut().unwrap();
@@ -27,7 +35,7 @@ async fn run_check(provider: &FakeProvider, extra_metadata: Value) -> String {
         scopes: None,
         parameters: Default::default(),
         redirect_port: None,
-        public_secret: None,
+        public_secret: secret.map(Into::into),
         flows: vec![Flow::Browser],
         binding: Binding::Required,
     };
@@ -119,6 +127,29 @@ async fn predicts_login_outcome() {
         provider.respond_with("/token", token_response.0, None, token_response.1);
         let report = run_check(&provider, json!({})).await;
         assert!(report.contains(expected), "{expected}:\n{report}");
+    }
+}
+
+#[tokio::test]
+async fn secret_fails_only_if_header_and_form_are_rejected() {
+    let provider = FakeProvider::start().await;
+    provider.respond("/auth", "");
+    provider.respond_with("/token with Basic", 401, None, "");
+
+    for (error, is_rejected) in [
+        ("invalid_grant", false),
+        ("invalid_client", true),
+        ("invalid_request", true),
+    ] {
+        provider.respond_with("/token", 400, None, &json!({"error": error}).to_string());
+
+        let report = run_check_with_secret(&provider, json!({}), Some("s")).await;
+
+        assert_eq!(
+            report.contains("rejected the client secret"),
+            is_rejected,
+            "{report}"
+        );
     }
 }
 

@@ -3,7 +3,7 @@ use gatepass_api::LOGIN_PARAMETERS;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::testing::fake_issuer::{OWN_URL, fake_server};
+use crate::testing::fake_issuer::{FakeServer, OWN_URL, fake_server};
 use crate::testing::fixtures::idp as requested_idp;
 
 pub(super) fn idp() -> PinnedIdp {
@@ -299,5 +299,68 @@ async fn revocation_succeeds_only_with_success_status() {
         let result = revoke(&idp(), trust, &server.url, &Token::new("r".into())).await;
 
         assert_eq!(result.is_ok(), is_revoked, "{status}");
+    }
+}
+
+async fn refresh_at(server: &FakeServer, secret: Option<&str>) -> Result<(), OidcError> {
+    let idp = PinnedIdp {
+        client_secret: secret.map(Into::into),
+        ..idp()
+    };
+    let trust = Trust {
+        ca: Some(&server.ca),
+        proxy_ca: None,
+    };
+
+    refresh(&idp, trust, &server.url, &Token::new("r".into()), &[], "n").await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn sends_secret_in_form_after_header_is_rejected() {
+    for rejection in [
+        (400, json!({"error": "invalid_client"})),
+        (401, Value::Null),
+    ] {
+        let server = fake_server(vec![rejection, (200, json!({"access_token": "a"}))]);
+
+        refresh_at(&server, Some("a+b&%41")).await.unwrap();
+
+        let first = server.next();
+        assert!(first.authorization.unwrap().starts_with("Basic "));
+        assert_eq!(first.body, b"grant_type=refresh_token&refresh_token=r");
+
+        let second = server.next();
+        assert_eq!(second.authorization, None);
+        assert_eq!(
+            second.body,
+            b"grant_type=refresh_token&refresh_token=r&client_id=k&client_secret=a%2Bb%26%2541"
+        );
+    }
+}
+
+#[tokio::test]
+async fn does_not_repeat_other_refused_requests() {
+    for (secret, code) in [(Some("s"), "invalid_grant"), (None, "invalid_client")] {
+        let server = fake_server(vec![
+            (400, json!({"error": code})),
+            (200, json!({"access_token": "a"})),
+        ]);
+
+        assert_eq!(refresh_at(&server, secret).await.unwrap_err().problem, code);
+    }
+}
+
+#[tokio::test]
+async fn reports_error_of_the_accepted_method() {
+    for codes in [
+        ["invalid_grant", "invalid_client"],
+        ["invalid_client", "invalid_grant"],
+    ] {
+        let server = fake_server(codes.map(|code| (401, json!({"error": code}))).into());
+
+        let error = refresh_at(&server, Some("s")).await.unwrap_err();
+
+        assert_eq!(error.problem, "invalid_grant");
     }
 }

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::fmt::Display;
 
+use gatepass_http::oauth::send_with_secret;
 use oauth2::{ErrorResponseType, RequestTokenError, StandardErrorResponse};
 
 use super::{ErrorKind, OauthError, OidcError};
@@ -39,7 +40,10 @@ impl<'a> Transport<'a> {
         &self,
         request: oauth2::HttpRequest,
     ) -> Result<oauth2::HttpResponse, HttpError> {
-        let response = http::send(&self.http, request).await?;
+        let secret = self.idp.client_secret.as_deref();
+        let send = |request| http::send(&self.http, request);
+        let response = send_with_secret(request, &self.idp.client_id, secret, send).await?;
+
         self.status.set(response.status().as_u16());
         Ok(response)
     }
