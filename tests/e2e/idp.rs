@@ -2,6 +2,7 @@
 
 mod backchannel_logout;
 mod claims;
+mod doctor;
 mod expressions;
 mod failures;
 mod nanoidp;

@@ -1,7 +1,6 @@
 //! Checks that an identity provider is reachable and accepts login requests.
 
 use std::cell::Cell;
-use std::collections::HashMap;
 use std::error::Error;
 
 use gatepass_api::Flow;
@@ -9,11 +8,14 @@ use gatepass_core::cluster::{BrowserAuth, JwtAuthenticator};
 use gatepass_core::token::id_token::{Algorithm, KeySetError};
 use gatepass_core::token::idp::Client;
 use gatepass_http::oauth;
+use gatepass_http::oauth::login_probe::{
+    LoginRequest, PLACEHOLDER, Verdict, loopback_redirect_uri,
+};
 use oauth2::{
     AsyncHttpClient as _, AuthorizationCode, PkceCodeVerifier, RedirectUrl, RequestTokenError,
     TokenUrl,
 };
-use reqwest::header::LOCATION;
+use reqwest::StatusCode;
 use serde_json::{Map, Value};
 use strsim::osa_distance;
 use url::Url;
@@ -25,12 +27,6 @@ use crate::oidc::jwks::{FetchError, Fetcher, supported_scopes};
 
 /// The configuration key of the browser login.
 const WEB_KEY: &str = "web";
-/// The port in the redirect URI if the client has no `redirectPort`. The check does not listen on
-/// this port.
-const ANY_PORT: u16 = 49152;
-/// Replaces the random values in a probe login, which is never completed. It has the length of a
-/// PKCE challenge.
-const PLACEHOLDER: &str = "gatepass-issuer-check--online-0000000000000";
 
 /// Checks one provider. `key` is its configuration key, such as `authentication.jwt[0]`.
 pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<CheckResult> {
@@ -71,10 +67,7 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
         let key = format!("{key}.clients[{position}]");
         let scopes = authenticator.scopes(client, supported_scopes(&metadata).as_deref());
         let login = LoginProbe {
-            redirect_uri: format!(
-                "http://127.0.0.1:{}/callback",
-                client.redirect_port.unwrap_or(ANY_PORT)
-            ),
+            redirect_uri: loopback_redirect_uri(client.redirect_port),
             scopes: scopes.join(" "),
             key: &key,
             secret: client.public_secret.as_deref(),
@@ -221,110 +214,78 @@ struct LoginProbe<'a> {
 
 impl LoginProbe<'_> {
     async fn check(&self) -> CheckOutcome {
-        let Self {
-            key,
-            scopes,
-            redirect_uri,
-            ..
-        } = self;
-
-        // The dashboard's browser login has no scopes or parameters of its own. It takes them from
-        // the client whose `flows` include `browser`.
-        let client_key = if *key == WEB_KEY {
-            "authentication.jwt[].clients[]"
-        } else {
-            key
+        let request = LoginRequest {
+            endpoint: &self.endpoint("authorization_endpoint")?,
+            client_id: &self.client.id,
+            redirect_uri: &self.redirect_uri,
+            scopes: &self.scopes,
+            parameters: &self.client.parameters,
+        };
+        let get = async |url: Url| {
+            let response = self.http.get(url).send().await;
+            response.map(|response| (response.status(), response.headers().clone()))
         };
 
-        // With `prompt=none`, the provider reports errors immediately instead of showing a page.
-        let mut request_url = self.authorization_url(Some("none"))?;
-        let mut response = self.http.get(request_url.clone()).send().await?;
-        let is_error =
-            |status: reqwest::StatusCode| status.is_client_error() || status.is_server_error();
-        if is_error(response.status()) {
-            // Retry without `prompt=none`, because some providers fail on it.
-            request_url = self.authorization_url(None)?;
-            response = self.http.get(request_url.clone()).send().await?;
-        }
-
-        if is_error(response.status()) {
-            let port_hint = if *key == WEB_KEY {
-                ""
-            } else {
-                " (for any port, or for the one in `redirectPort`)"
-            };
-            Err(format!(
-                "the provider returned {}: it does not recognize the client ID or the redirect URI \
-                 {redirect_uri}. Fix `clientId` in {key}, or register the redirect URI at the \
-                 provider{port_hint}",
-                response.status()
-            ))?;
-        }
-
-        let location = response
-            .headers()
-            .get(LOCATION)
-            .and_then(|url| url.to_str().ok());
-        let location = location
-            .and_then(|url| request_url.join(url).ok())
-            .unwrap_or(request_url);
-
-        // The provider may also redirect to its own error page, with the error in the query string.
-        let query: HashMap<_, _> = location.query_pairs().collect();
-        let parameter = |name: &str| query.get(name).map_or("", |value| value);
-        let advice = match parameter("error") {
-            ""
-            | "login_required"
-            | "interaction_required"
-            | "consent_required"
-            | "account_selection_required" => {
-                self.check_client_auth().await?;
-                return Ok(if location.as_str().starts_with(redirect_uri) {
-                    "the provider accepts the client ID, redirect URI and scopes"
-                } else {
-                    "the provider shows a page instead of redirecting, so the client ID, \
-                         redirect URI and scopes could not be checked. Log in once to verify them"
-                });
+        let message = match request.probe(get).await? {
+            Verdict::Accepted => "the provider accepts the client ID, redirect URI and scopes",
+            Verdict::Inconclusive => {
+                "the provider shows a page instead of redirecting, so the client ID, redirect URI \
+                 and scopes could not be checked. Log in once to verify them"
             }
-            "invalid_scope" | "not_allowed" => format!(
-                "Allow the scopes {scopes} for this client at the provider, or fix \
-                 {client_key}.scopes"
-            ),
-            _ => format!(
-                "Check {key}.clientId and {client_key}.parameters, and that the client is \
-                 registered as a public client with the authorization code flow and PKCE"
-            ),
+            Verdict::ErrorPage(status) => return Err(self.explain_error_page(status).into()),
+            Verdict::Rejected { error, description } => {
+                return Err(self.explain_rejection(&error, &description).into());
+            }
         };
 
-        let (error, description) = (parameter("error"), parameter("error_description"));
-        Err(
-            format!("the provider rejected the login request ({error}: {description}). {advice}")
-                .into(),
+        self.check_client_auth().await?;
+        Ok(message)
+    }
+
+    fn explain_error_page(&self, status: StatusCode) -> String {
+        let port_hint = match self.key {
+            WEB_KEY => "",
+            _ => " (for any port, or for the one in `redirectPort`)",
+        };
+
+        format!(
+            "the provider returned {status}: it does not recognize the client ID or the redirect \
+             URI {}. Fix {}, or register the redirect URI at the provider{port_hint}",
+            self.redirect_uri,
+            self.client_id_settings()
         )
     }
 
-    fn authorization_url(&self, prompt: Option<&str>) -> Result<Url, Box<dyn Error>> {
-        let mut url = self.endpoint("authorization_endpoint")?;
-        let parameters = self
-            .client
-            .parameters
-            .iter()
-            .map(|(name, value)| (name.as_str(), value.as_str()));
+    fn explain_rejection(&self, error: &str, description: &str) -> String {
+        // The dashboard's browser login has no scopes or parameters of its own. It takes them from
+        // the client whose `flows` include `browser`.
+        let client_key = match self.key {
+            WEB_KEY => "authentication.jwt[].clients[]",
+            key => key,
+        };
 
-        url.query_pairs_mut()
-            .extend_pairs([
-                ("response_type", "code"),
-                ("client_id", &self.client.id),
-                ("redirect_uri", &self.redirect_uri),
-                ("scope", &self.scopes),
-                ("state", PLACEHOLDER),
-                ("nonce", PLACEHOLDER),
-                ("code_challenge", PLACEHOLDER),
-                ("code_challenge_method", "S256"),
-            ])
-            .extend_pairs(parameters.filter(|(name, _)| prompt.is_none() || *name != "prompt"))
-            .extend_pairs(prompt.map(|prompt| ("prompt", prompt)));
-        Ok(url)
+        let advice = match error {
+            "invalid_scope" | "not_allowed" => format!(
+                "Allow the scopes {} for this client at the provider, or fix {client_key}.scopes",
+                self.scopes
+            ),
+            _ => format!(
+                "Check {}, {client_key}.parameters, and that the client is registered as a public \
+                 client with the authorization code flow and PKCE",
+                self.client_id_settings()
+            ),
+        };
+        format!("the provider rejected the login request ({error}: {description}). {advice}")
+    }
+
+    fn client_id_settings(&self) -> String {
+        match self.key {
+            WEB_KEY => format!("`clientId` in {WEB_KEY}"),
+            key => format!(
+                "`clientId` in {key} together with `issuer.audiences` (the chart value is \
+                 idp.clientId)"
+            ),
+        }
     }
 
     /// Tries to redeem a made-up authorization code. The provider's error reveals whether the

@@ -6,6 +6,7 @@
 mod device;
 mod id_token;
 mod metadata;
+mod probe;
 mod refresh;
 mod revoke;
 mod transport;
@@ -23,6 +24,7 @@ use oauth2::{
     AuthUrl, AuthorizationCode, CsrfToken, EndpointSet, PkceCodeChallenge, PkceCodeVerifier,
     RedirectUrl, TokenResponse as _, TokenUrl,
 };
+pub use probe::Registration;
 pub use refresh::refresh;
 pub use revoke::revoke;
 use transport::{Transport, unreachable_error};

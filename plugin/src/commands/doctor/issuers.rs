@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use gatepass_api::IdentityProvider;
 use gatepass_api::gateway::Authentication;
 use gatepass_client::clients::issuer::proxy::Interception;
 use gatepass_client::clients::issuer::{Fallback, IssuerClient};
-use gatepass_client::clients::oidc::Provider;
+use gatepass_client::clients::oidc::{Provider, Registration};
 use gatepass_client::config::settings::{IssuerUrl, Settings};
-use gatepass_client::config::trusted_issuers::{self, TrustedIssuer};
+use gatepass_client::config::trusted_issuers::{self, PinnedIdp, TrustedIssuer};
 use gatepass_client::error::Error;
 use gatepass_client::http::Route;
 use gatepass_client::os::clock::{Clock, describe_offset};
@@ -37,6 +38,7 @@ struct IssuerResponse<'a> {
     /// The issuer's clock minus the local clock.
     offset: Duration,
     gateway: Option<Authentication>,
+    clients: Vec<IdentityProvider>,
 }
 
 pub(super) async fn check<'a>(
@@ -77,7 +79,12 @@ pub(super) async fn check<'a>(
 
     // A workload's identity provider has no login page.
     if settings.workload.is_none() {
-        results.extend(check_identity_providers(trusted, unused, settings).await);
+        let offered: Vec<_> = responses
+            .iter()
+            .flatten()
+            .flat_map(|response| &response.clients)
+            .collect();
+        results.extend(check_identity_providers(trusted, &offered, unused, settings).await);
     }
 
     let gateways = responses
@@ -121,6 +128,7 @@ async fn report_failed_route(
 /// Returns one result for each identity provider, even if several clusters share it.
 async fn check_identity_providers(
     trusted: &[TrustedIssuer],
+    offered: &[&IdentityProvider],
     unused: &UnusedIssuers,
     settings: &Settings,
 ) -> Vec<CheckResult> {
@@ -132,20 +140,56 @@ async fn check_identity_providers(
     let idps: Vec<_> = by_client.into_values().collect();
 
     for_each_cluster(&idps, async |idp| {
-        let discover = async {
-            let ca = idp.ca(settings)?;
-            Provider::discover(idp, settings.trust(ca.as_deref())).await?;
-            Ok(CheckResult::ok(
-                "idp",
-                format!("{} is reachable", idp.issuer),
-            ))
-        };
-        let result = run_probe("idp", &idp.issuer, discover).await;
+        let client = offered
+            .iter()
+            .find(|client| client.issuer == idp.issuer && client.client_id == idp.client_id);
+        let result = check_identity_provider(idp, client.copied(), settings).await;
 
         let uses_idp = |issuer: &&TrustedIssuer| issuer.identity_provider.shares_session_with(idp);
         unused.downgrade(result, trusted.iter().filter(uses_idp))
     })
     .await
+}
+
+/// `client` has the login settings, if an issuer has responded with them.
+async fn check_identity_provider(
+    idp: &PinnedIdp,
+    client: Option<&IdentityProvider>,
+    settings: &Settings,
+) -> CheckResult {
+    const CHECK: &str = "idp";
+    const HINT: &str =
+        "if logins fail, ask your platform team to run: gatepass-issuer check --online";
+
+    let mut provider = None;
+    let discover = async {
+        let ca = idp.ca(settings)?;
+        provider = Some(Provider::discover(idp, settings.trust(ca.as_deref())).await?);
+        Ok(CheckResult::ok(
+            CHECK,
+            format!("{} is reachable", idp.issuer),
+        ))
+    };
+    let result = run_probe(CHECK, &idp.issuer, discover).await;
+    let (Some(provider), Some(client)) = (provider, client) else {
+        return result;
+    };
+
+    match tokio::time::timeout(CHECK_TIMEOUT, provider.probe_login(client)).await {
+        Ok(Registration::Accepted) => result,
+        // This is not a failure, because a firewall may refuse the probe and admit a browser.
+        Ok(Registration::Rejected(reason)) => {
+            let message = format!(
+                "{} rejects a login with the client ID {}: {reason}",
+                idp.issuer, idp.client_id
+            );
+            CheckResult::warning(CHECK, message, HINT)
+        }
+        Ok(Registration::Unknown) | Err(_) => {
+            let message = format!("{}, but the client ID could not be tested", result.message);
+            CheckResult::new(CHECK, CheckStatus::Ok, message, Some(HINT.into()))
+        }
+    }
 }
 
 async fn check_issuer<'a>(
@@ -187,6 +231,7 @@ async fn check_issuer<'a>(
             issuer: trusted,
             offset,
             gateway: discovery.gateway,
+            clients: discovery.cluster.identity_providers.clone(),
         });
 
         let scopes = &trusted_issuers::check_pins(trusted, &parsed, &discovery.cluster)?.scopes;
@@ -266,7 +311,6 @@ fn check_clock(offsets: &[(&str, Duration)]) -> CheckResult {
 
 #[cfg(test)]
 mod tests {
-    use super::super::CheckStatus;
     use super::*;
 
     #[test]

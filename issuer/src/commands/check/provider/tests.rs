@@ -60,11 +60,8 @@ async fn run_check_with_secret(
 async fn predicts_login_outcome() {
     let provider = FakeProvider::start().await;
     let redirect_to = |url: &str| Some(("location", url.to_owned()));
-    let callback_with_error = |error: &str| {
-        redirect_to(&format!(
-            "http://127.0.0.1:{ANY_PORT}/callback?error={error}"
-        ))
-    };
+    let callback_with_error =
+        |error: &str| redirect_to(&format!("{}?error={error}", loopback_redirect_uri(None)));
     let invalid_grant = (400, r#"{"error": "invalid_grant"}"#);
     for (prompt_none_response, authorize_response, token_response, expected) in [
         (
