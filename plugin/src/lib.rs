@@ -91,9 +91,7 @@ pub fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     };
 
-    // Do not repeat an error that a child process or an earlier run has printed. kubectl runs a
-    // failing plugin several times.
-    if !matches!(error, Error::AlreadyReported | Error::ChildExited(_)) {
+    if !error.is_silent() {
         terminal::show_error(&format!(
             "kubectl-gatepass: {}",
             with_hint(&error, error.hint())

@@ -49,3 +49,23 @@ fn refuses_4_gib_file_within_256_mib_of_memory() {
         );
     }
 }
+
+#[test]
+fn closed_pipe_ends_output_quietly() {
+    let home = tempfile::tempdir().unwrap();
+
+    for args in [&["status"][..], &["status", "-o", "json"], &["version"]] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+
+        let output = Command::new(env!("CARGO_BIN_EXE_kubectl-gatepass"))
+            .args(args)
+            .env_clear()
+            .env("HOME", home.path())
+            .stdout(writer)
+            .output()
+            .unwrap();
+
+        assert_eq!(String::from_utf8_lossy(&output.stderr), "", "{args:?}");
+    }
+}

@@ -91,7 +91,8 @@ impl CodeFlow<'_> {
         let transport = TokenTransport::new(&self.http, self.client_id, self.secret);
 
         let tokens = request.request_async(&transport).await;
-        let tokens = tokens.map_err(|error| FlowError::Token(error_chain(&error)))?;
+        let tokens =
+            tokens.map_err(|error| FlowError::Token(oauth::single_line(&error_chain(&error))))?;
         let token = tokens.id_token().cloned();
         token.ok_or_else(|| FlowError::Token("the token response has no `id_token`".into()))
     }

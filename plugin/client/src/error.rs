@@ -129,6 +129,17 @@ impl<E: CommandError + 'static> From<E> for Error {
 }
 
 impl Error {
+    /// Whether the user needs no message.
+    pub fn is_silent(&self) -> bool {
+        match self {
+            // A child process or an earlier run has printed the error.
+            Self::AlreadyReported | Self::ChildExited(_) => true,
+            // The reader has seen enough, as in `status | head`.
+            Self::Output(error) => error.kind() == io::ErrorKind::BrokenPipe,
+            _ => false,
+        }
+    }
+
     pub fn hint(&self) -> Option<String> {
         let hint = match self {
             Self::Settings(error) => return error.hint(),

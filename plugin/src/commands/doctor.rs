@@ -10,6 +10,7 @@ mod gateway;
 mod issuers;
 mod kubeconfig;
 mod renewal;
+mod text;
 mod unused;
 
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile
 use gatepass_client::error::Error;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::os::paths::Paths;
+use gatepass_client::os::terminal::stdout_columns;
 use gatepass_client::session::Session;
 use gatepass_client::store::{self, Entry, Store, StoreError};
 use gatepass_client::text::escape;
@@ -109,7 +111,7 @@ const NETWORK_HINT: &str = "check your network, VPN and proxy variables";
 /// files, and a hundred kubectl processes would starve each other until they time out.
 const MAX_HEAVY_CHECKS: usize = 16;
 
-/// Runs all checks and prints one line for each. Returns an error if a check fails.
+/// Runs all checks and prints their results. Returns an error if a check fails.
 pub async fn doctor(
     command: &DoctorArgs,
     settings: &Settings,
@@ -231,7 +233,7 @@ pub async fn doctor(
         )],
     });
 
-    print(&results, command.format.output, out)?;
+    print(&results, command.format.output, stdout_columns(), out)?;
 
     let failed = results
         .iter()
@@ -293,25 +295,15 @@ fn sessions_by_profile<'a>(
     trusted.profiles().filter_map(session).collect()
 }
 
-fn print(results: &[CheckResult], output: OutputFormat, out: &mut impl Write) -> Result<(), Error> {
+fn print(
+    results: &[CheckResult],
+    output: OutputFormat,
+    columns: Option<usize>,
+    out: &mut impl Write,
+) -> Result<(), Error> {
     output::print(output, &results, out, |out| {
         for result in results {
-            let state = match result.state {
-                CheckStatus::Ok => "ok",
-                CheckStatus::Warning => "WARNING",
-                CheckStatus::Failed => "FAILED",
-                CheckStatus::Unknown => "unknown",
-            };
-            let hint = result
-                .hint
-                .as_ref()
-                .map(|hint| format!("; next: {hint}"))
-                .unwrap_or_default();
-            writeln!(
-                out,
-                "{state:<9}{:<13}{}{hint}",
-                result.check, result.message
-            )?;
+            writeln!(out, "{}", text::format(result, columns))?;
         }
         Ok(())
     })

@@ -100,7 +100,10 @@ fn describe_session(session: &NewSession, settings: &Settings, clock: &dyn Clock
     };
 
     let validity = if settings.workload.is_some() || session.can_renew {
-        format!("renews automatically until {}", credential.session_end)
+        match credential.session_remaining(clock.now()) {
+            Some(remaining) => format!("renews automatically for another {}", in_words(remaining)),
+            None => "renews automatically".to_owned(),
+        }
     } else {
         let remaining = in_words(credential.remaining(clock.now()));
         format!("is valid for at least {remaining}, after which you must log in again")

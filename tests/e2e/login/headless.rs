@@ -93,13 +93,17 @@ fn accepts_only_redirect_url_of_own_login() {
     login.type_line(&format!("<{}>", own_url.replace("&state", "\n  &state")));
     let output = login.finish().expect_ok().output;
     assert!(output.contains("logged in as alice"), "{output}");
+    assert!(
+        output.contains("renews automatically for another "),
+        "{output}"
+    );
     assert_eq!(alice.whoami()["username"], "alice");
 
     let mut device_login = alice.command("kubectl-gatepass");
     let device_login = device_login.args(["login", &world.issuer.url, "--flow", "device"]);
     alice
         .run(device_login)
-        .expect_refused(&["does not offer this login flow"]);
+        .expect_refused(&["does not offer this login flow", "idp.flows"]);
 }
 
 /// Starts a login in a shell that survives Ctrl-C and then prints the terminal's modes.

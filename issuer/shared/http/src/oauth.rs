@@ -51,6 +51,13 @@ pub fn scopes(configured: &[String]) -> impl Iterator<Item = Scope> {
     iter::once(OPENID.to_owned()).chain(others).map(Scope::new)
 }
 
+/// Joins the lines of a provider's error description. Entra ID sends several, whose line breaks
+/// would be displayed as escapes.
+pub fn single_line(description: &str) -> String {
+    let words: Vec<_> = description.split_ascii_whitespace().collect();
+    words.join(" ")
+}
+
 /// A successful response of the token endpoint (RFC 6749 section 5.1).
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct TokenResponse {

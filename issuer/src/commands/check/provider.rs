@@ -275,6 +275,8 @@ impl LoginProbe<'_> {
                 self.client_id_settings()
             ),
         };
+
+        let description = oauth::single_line(description);
         format!("the provider rejected the login request ({error}: {description}). {advice}")
     }
 

@@ -12,6 +12,7 @@ use gatepass_core::refusal::Refusal;
 use gatepass_core::token::csr::VerifiedCsr;
 use gatepass_core::token::id_token::Claims;
 use gatepass_core::token::marker::MacDomain;
+use gatepass_http::oauth::single_line;
 use rcgen::{CertificateParams, KeyPair};
 
 use super::approval;
@@ -69,7 +70,7 @@ async fn redeem_code(
         return Err(login_failed(
             format!(
                 "the identity provider refused the login: {}",
-                sanitize(detail.trim(), 300)
+                sanitize(&single_line(&detail), 300)
             ),
             &next_path,
         ));

@@ -312,6 +312,11 @@ impl Credential {
         self.not_after - self.issuer_time(now)
     }
 
+    /// The time until the session expires. `now` is by the local clock.
+    pub fn session_remaining(&self, now: OffsetDateTime) -> Option<Duration> {
+        Some(from_rfc3339(&self.session_end)? - self.issuer_time(now))
+    }
+
     /// The expiry reported to kubectl, by the local clock. It is slightly early, so that the
     /// certificate does not expire with a request in flight. It is still later than the time at
     /// which [`Self::freshness`] starts to return [`Freshness::Expired`], so kubectl never receives

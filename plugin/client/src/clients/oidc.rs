@@ -58,7 +58,7 @@ impl fmt::Display for OauthError {
         write!(f, "{}", Escaped(&self.code))?;
         self.description
             .iter()
-            .try_for_each(|text| write!(f, ": {}", Escaped(text)))
+            .try_for_each(|text| write!(f, ": {}", Escaped(oauth::single_line(text))))
     }
 }
 

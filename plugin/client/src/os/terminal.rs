@@ -2,7 +2,7 @@
 
 pub mod dialog;
 
-use std::io::{self, BufRead as _, Write as _};
+use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -221,6 +221,16 @@ pub(crate) fn columns() -> usize {
     terminal_size::terminal_size_of(io::stderr()).map_or(0, |(width, _)| width.0.into())
 }
 
+/// The width of the terminal on stdout, if there is one.
+pub fn stdout_columns() -> Option<usize> {
+    /// For a terminal that reports no size.
+    const DEFAULT_COLUMNS: usize = 80;
+
+    let size = terminal_size::terminal_size_of(io::stdout());
+    let columns = size.map_or(DEFAULT_COLUMNS, |(width, _)| width.0.into());
+    io::stdout().is_terminal().then_some(columns)
+}
+
 /// Shows why the command failed.
 pub fn show_error(text: &str) {
     let text = escape::message(text);
@@ -240,7 +250,7 @@ pub fn show_error(text: &str) {
 }
 
 /// Wraps text to `width` characters without breaking words.
-fn wrap_words(text: &str, width: usize) -> Vec<String> {
+pub fn wrap_words(text: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
     for words in text.lines().map(str::split_whitespace) {
         lines.push(String::new());

@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use gatepass_ceremony::log;
+use gatepass_client::error::Error;
 
 use super::BreakGlassContext;
 use crate::break_glass::error::BreakGlassError;
@@ -15,7 +16,7 @@ pub(super) fn report(
     args: &ReportArgs,
     ctx: &BreakGlassContext<'_>,
     out: &mut impl Write,
-) -> Result<(), BreakGlassError> {
+) -> Result<(), Error> {
     let mut kits = KitStore::new(ctx.paths).usable()?;
     for path in &args.kits {
         kits.push(kits::read(path)?);
@@ -25,10 +26,10 @@ pub(super) fn report(
     for path in &args.logs {
         report.add(&path.display().to_string(), &read_log(path)?, &kits);
     }
-    write!(out, "{report}").map_err(BreakGlassError::Output)?;
+    write!(out, "{report}").map_err(Error::Output)?;
     if report.findings().is_empty() {
         Ok(())
     } else {
-        Err(BreakGlassError::SuspiciousLog)
+        Err(BreakGlassError::SuspiciousLog.into())
     }
 }

@@ -84,7 +84,7 @@ fn prints_one_escaped_line_per_check() {
         CheckResult::unknown("clock", "not reported", None),
     ];
     let mut text = Vec::new();
-    print(&lines, OutputFormat::Text, &mut text).unwrap();
+    print(&lines, OutputFormat::Text, None, &mut text).unwrap();
     let text = String::from_utf8(text).unwrap();
     assert_eq!(
         text,
@@ -93,7 +93,7 @@ fn prints_one_escaped_line_per_check() {
          unknown  clock        not reported\n"
     );
     let mut json = Vec::new();
-    print(&lines, OutputFormat::Json, &mut json).unwrap();
+    print(&lines, OutputFormat::Json, None, &mut json).unwrap();
     let json: Value = serde_json::from_slice(&json).unwrap();
     assert_eq!(
         json[0],

@@ -364,3 +364,19 @@ async fn reports_error_of_the_accepted_method() {
         assert_eq!(error.problem, "invalid_grant");
     }
 }
+
+#[tokio::test]
+async fn joins_lines_of_error_description() {
+    let description = "AADSTS50057: Disabled.\r\nTrace ID: 1\u{1b}\r\n";
+    let server = fake_server(vec![(
+        400,
+        json!({"error": "invalid_grant", "error_description": description}),
+    )]);
+
+    let error = refresh_at(&server, None).await.unwrap_err();
+
+    assert_eq!(
+        error.problem,
+        r"invalid_grant: AADSTS50057: Disabled. Trace ID: 1\u{1b}"
+    );
+}

@@ -89,9 +89,10 @@ impl TrustError {
                 "run the command again with --idp <URL> to choose one".into()
             }
             Self::NoIdp { .. } => "send this message to your platform team".into(),
-            Self::NoFlow(_) => {
-                "omit --flow. If that does not help, send this message to your platform team".into()
-            }
+            Self::NoFlow(_) => "omit --flow, or ask your platform team to add the flow to \
+                 authentication.jwt[].clients[].flows in the issuer's configuration (chart value \
+                 idp.flows)"
+                .into(),
             Self::File { path, source } => match source.kind() {
                 io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => format!(
                     "the file is corrupt: rename or delete {}, then run `kubectl gatepass setup` \
