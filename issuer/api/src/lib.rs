@@ -1,7 +1,7 @@
 //! The protocol between `kubectl-gatepass` and `gatepass-issuer`: paths, limits, requests,
 //! responses and error codes.
 //!
-//! `docs/reference/protocol.md` describes the protocol for authors of other clients. Bodies are
+//! `issuer/api/PROTOCOL.md` describes the protocol for authors of other clients. Bodies are
 //! JSON in camelCase. Unknown members are rejected in requests and ignored in responses, so a new
 //! issuer can add members without breaking old plugins. Timestamps are RFC 3339 strings, in UTC and
 //! whole seconds.

@@ -15,6 +15,11 @@
 //! | [`keys`] | encryption and decryption |
 //! | [`storage`] | directories and buckets, and the names of segments in them |
 //!
+//! The header's `gatepass` field holds the session's details. Standard output and standard error
+//! are both `o` events, and gaps are `m` events. The event types `s` (standard error), `b` (binary
+//! data) and `e` (the end) are specific to Gatepass. In the export format `text`, anything that the
+//! user erased or overwrote stays visible.
+//!
 //! This crate may depend on `gatepass-api`, the crates in `issuer/shared`, and `gatepass-core` for
 //! its timestamps. It must not depend on the issuer, an HTTP server or a Kubernetes client.
 

@@ -1,5 +1,9 @@
 //! Tracks open requests and closes them when their user loses access. The API server authorizes a
 //! request only when it starts.
+//!
+//! A WebSocket shell receives the reason, which kubectl prints. A JSON watch that is between two
+//! events receives a last event of type `ERROR`, with the reason in a `Status`. For any other
+//! request, or a client that does not read in time, the stream or its connection is aborted.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -1,5 +1,11 @@
 //! Delivers queued messages one at a time, within the receiver's rate limit and with bounded
 //! retries.
+//!
+//! A message is retried after a connection error, a timeout, or the status 408, 429 or 5xx, and
+//! `Retry-After` is obeyed. The receiver gets a duplicate if an attempt times out after it has
+//! accepted the message. Break-glass messages have their own queue and are sent first. The queues
+//! are in memory, so a replica that shuts down drops what it cannot send within five seconds. Teams
+//! connectors also limit a channel to 100 messages an hour.
 
 use std::sync::Arc;
 use std::time::Duration;

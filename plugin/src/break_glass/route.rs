@@ -1,5 +1,13 @@
 //! Checks which servers would accept a kit's certificates. A route is one way into the cluster:
 //! either its API server or its gateway.
+//!
+//! A probe connects as kubectl does, with a context's server, CA, `proxy-url` and
+//! `tls-server-name`. The server must name the kit's CA in the TLS handshake, and a fleet's gateway
+//! must report the URL that the certificate would list.
+//!
+//! Besides the route and the clocks, a drill checks this machine's settings and state directory,
+//! and that the group is bound to a role with rules. It starts no login, so the binding is "not
+//! checked" if the user is logged out or may not read bindings.
 
 use std::time::Duration;
 

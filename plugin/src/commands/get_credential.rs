@@ -2,6 +2,11 @@
 //!
 //! [`run_steps`] is the main path of the plugin. The [`invocation`] holds its inputs, and
 //! [`recipient`] chooses which parts of the credential to print.
+//!
+//! Shell completion and kuberlr's version probes use an existing session, but never start a login.
+//! kuberlr marks its probes with `KUBERLR_RESOLVING_VERSION`. With the gateway, a library's
+//! credential has at least half of its lifetime left, unless a renewal fails. In direct mode, it
+//! may have less.
 
 pub mod invocation;
 mod recipient;

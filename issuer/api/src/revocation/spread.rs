@@ -4,6 +4,16 @@
 //! from all selected clusters, and gives each cluster that lacks one a second revocation, which
 //! lists them in an annotation. Every version of the CRD stores annotations, and operators can
 //! create revocations but not update them.
+//!
+//! A compromised cluster could report other users' accounts, so these are skipped, even with
+//! `--exact`:
+//!
+//! - The operator's own account. The outcome is `probably-missed`.
+//! - An account that the receiving cluster knows by another name. The outcome is `probably-missed`,
+//!   unless that name is blocked too.
+//! - All accounts, if there are more than ten. The outcome is `unconfirmed`.
+//!
+//! A retry carries the accounts in `--account`, whose subject ID is a hash and not the `sub` claim.
 
 use serde_json::{Value, json};
 

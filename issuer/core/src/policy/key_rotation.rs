@@ -10,6 +10,12 @@
 //!
 //! A replica thus never signs with a key that another one does not trust. An emergency rotation
 //! goes straight to `remove`.
+//!
+//! In the Secret, `ca.crt`, `ca.key` and `marker.key` always hold the signing keys, and
+//! `rotation.json` holds the step and all other keys. If an operator switches to direct mode, an
+//! external signer or their own key files during a rotation, only the configured keys stay trusted.
+//!
+//! A step does not wait for a pod that was deleted by force, although its process may still run.
 
 use std::fmt;
 use std::time::Duration;

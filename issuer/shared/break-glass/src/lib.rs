@@ -8,6 +8,8 @@
 //! A kit belongs to one cluster or to a fleet. A fleet kit names no cluster, so each of its
 //! requests and certificates lists [`issuers`].
 //!
+//! `issuer/shared/break-glass/FORMATS.md` specifies the formats and the cryptography.
+//!
 //! This crate handles no secrets: key generation, shares and signing are in `gatepass-ceremony`.
 //! The issuer's core uses it, so it may depend only on `gatepass-escape` and on libraries for
 //! signatures and encodings. It must not depend on age, or do any I/O.

@@ -6,6 +6,9 @@
 //! An error never quotes the file. The caller adds the file's name, because only the caller knows
 //! whether the path is safe to print.
 //!
+//! A file is UTF-8 or UTF-16. Only the comments in certificate files and fleet files may be in a
+//! legacy encoding such as Windows-1252. Certificates and their keys are PEM, not DER.
+//!
 //! This crate may depend only on libraries that decode text, and on `zeroize`.
 
 mod decode;

@@ -1,5 +1,8 @@
 //! Limits the memory that recorded shells use, so that they cannot cause a replica to be
 //! OOM-killed.
+//!
+//! Until its recording is stored, a closed shell still counts toward the limit, in proportion to
+//! the recording's size.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};

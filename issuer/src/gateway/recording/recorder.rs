@@ -4,6 +4,10 @@
 //! the buffer when it is full or [`FLUSH_INTERVAL`] old, encrypts it and stores it. A session
 //! therefore needs at most three buffers, regardless of its traffic: one for new events, and two
 //! for the plaintext and the ciphertext of the previous segment.
+//!
+//! A write fails after ten seconds, so a `required` shell is closed within 12 seconds of the first
+//! data that cannot be stored. A `bestEffort` shell buffers up to 1 MiB, and marks the rest as a
+//! gap. A replica that is killed loses its buffers and any write in progress.
 
 use std::io;
 use std::mem::{swap, take};

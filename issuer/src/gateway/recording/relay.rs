@@ -1,5 +1,8 @@
 //! Copies a recorded stream in both directions. Bytes are forwarded unchanged, and only after the
 //! recorder has seen them.
+//!
+//! The echo of a command can be lost if the client disconnects at once. The recording then ends
+//! with the number of bytes typed after the last output.
 
 use std::io;
 use std::time::Duration;

@@ -1,6 +1,16 @@
 //! Chooses the connection for each request, and repeats a read that a frozen server has received.
 //!
 //! There is no general deadline, because a slow request cannot be told from a lost one.
+//!
+//! If the server fails after a request was sent:
+//!
+//! - A watch or a followed log ends when the pings of its shared connection time out. On a server
+//!   that has only lost etcd, it receives no changes, as without the gateway.
+//! - If the server's address goes silent, other requests fail after a minute on Linux. A shell or a
+//!   large upload does so only if it is idle, and otherwise waits for the system's TCP timeout.
+//! - If the server freezes behind a load balancer, a read is sent once more on a new connection,
+//!   and the first response wins. Writes, shells, other logs, `proxy` and `pprof` requests, and
+//!   responses that have begun wait for the load balancer's timeout.
 
 use std::pin::pin;
 use std::time::Duration;

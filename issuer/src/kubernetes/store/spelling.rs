@@ -1,4 +1,13 @@
 //! Compares a revoked name with the names that an issuer has seen.
+//!
+//! Two names are spellings of each other if they differ only in these ways:
+//!
+//! - Their letter case differs, or one lacks a zero-width joiner that the other has.
+//! - One has an `@domain`, and the other has none.
+//! - One has a prefix that the other lacks. This can be a prefix from the issuer's configuration,
+//!   or any text that ends in `:`, `/` or `#`.
+//! - They have different prefixes, each of which is from the configuration or is a single word such
+//!   as `okta:`.
 
 use gatepass_escape::JOINERS;
 use strsim::osa_distance;

@@ -1,4 +1,8 @@
 //! Selects the kubeconfig contexts that use Gatepass, and connects to their servers.
+//!
+//! A wrapper around the plugin, such as `env`, is not run: only its `NAME=VALUE` arguments apply.
+//! If a script hides the plugin's arguments, the context fails, and the user needs `--context` for
+//! it.
 
 use std::path::Path;
 

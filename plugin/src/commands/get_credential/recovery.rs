@@ -2,6 +2,11 @@
 //! That renewal never involves the user, and replaces only a login's own credential.
 //!
 //! A cluster rejects one if its keys were rotated, or if the local clock stood still during sleep.
+//!
+//! For each cluster and profile, the plugin probes at most every ten seconds, and renews at most
+//! once a minute. It probes only for client-go, and cannot recognize a repeated call behind a
+//! wrapper that does not `exec` it. A failed renewal leaves the cached credential in place, unless
+//! the session is revoked.
 
 mod probe;
 

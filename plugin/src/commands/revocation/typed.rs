@@ -1,5 +1,9 @@
 //! Checks the values that an operator gives to `revoke`. They are compared exactly, so a mistyped
 //! one would revoke nobody.
+//!
+//! Without `--exact`, a name is refused if it contains an invisible character, such as the carriage
+//! return from a Windows list, or if it starts or ends with a space, a quote or one of `<>,;`.
+//! Balanced quotes around part of a name, as in `Project "Atlas"`, are accepted.
 
 use data_encoding::BASE32_NOPAD;
 use gatepass_api::revocation::Target;

@@ -1,4 +1,12 @@
 //! A role request, from its creation to the token that it grants.
+//!
+//! The rules in force at the grant apply. While a request is pending:
+//!
+//! - A requester who no longer meets `for`, `longest`, `reason` or `login` must make a new request.
+//! - An approval is no longer valid if its approver logs out, is revoked or no longer meets
+//!   `approval.by` or `login`, or if their identity provider is removed. They can approve again.
+//! - If `approval.count` is lowered, the role is granted only at the next approval, even if that
+//!   comes from a user who has already approved.
 
 use std::time::Duration;
 

@@ -1,4 +1,10 @@
 //! Chooses the set of keys that a replica and the Secret should hold.
+//!
+//! A Secret that is empty, lacks a configured entry or holds a dropped key is restored at once. One
+//! with an entry that does not load, such as an expired CA, is restored after `EDIT_TIMEOUT`.
+//!
+//! Entries that the issuer neither creates nor is configured with stay as they are. An invalid
+//! configuration or an unreachable signer changes no key.
 
 use std::time::Duration;
 

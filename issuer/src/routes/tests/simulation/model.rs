@@ -211,7 +211,7 @@ impl Model {
     }
 
     /// Whether the ID token or the session is too old for a certificate, which lasts at least a
-    /// minute. *Credential lifetime.*
+    /// minute. *Narrow cases.*
     fn is_too_old(&self, session: &Session) -> Truth {
         let token_end = session.claims.issued_at + MAX_TOKEN_AGE;
         let session_end = session.login_time + MAX_SESSION_AGE;
@@ -367,8 +367,8 @@ impl Model {
     }
 
     /// Applies a command that has exited with 0 if `has_succeeded`. Returns whether it had to fail,
-    /// and the accounts for its retry. *What the exit code means*, and *Blocks in several
-    /// clusters*.
+    /// and the accounts for its retry. *What the exit code means*, and the rules in
+    /// `issuer/api/src/revocation/spread.rs`.
     pub(super) fn revoke(&mut self, command: &Command, has_succeeded: bool) -> (Truth, Accounts) {
         let mut clusters = command.clusters.clone();
         clusters.retain(|cluster| self.is_reachable(*cluster));

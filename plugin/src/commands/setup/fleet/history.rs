@@ -3,6 +3,9 @@
 //! Records are never deleted. Otherwise, an attacker who controls the fleet file could remove a
 //! cluster, wait until it is pruned, and then add it again with another issuer. The cluster would
 //! be reported as new instead of changed.
+//!
+//! URLs with different queries are different fleets. A query may contain a token, so only its hash
+//! is printed or stored.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -3,6 +3,10 @@
 //! Each context, cluster and user that `setup --fleet` creates has a kubeconfig extension with the
 //! fleet's source and the cluster's name. kubectl preserves extensions when it rewrites the file.
 //! The context's extension also has the cluster's labels.
+//!
+//! A fleet never moves or removes other entries. It adopts a context that `setup URL` wrote for the
+//! cluster, under its existing name. If the cluster's name is otherwise taken, the new context gets
+//! the suffix `-gatepass`. A context that the user copies by hand has the extension too.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 

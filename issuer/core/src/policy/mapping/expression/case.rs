@@ -1,5 +1,8 @@
 //! Case-insensitive patterns. Go ignores the case of all letters, but `regex-lite` does so only for
 //! ASCII letters.
+//!
+//! A case-insensitive pattern with non-ASCII letters must therefore start with `(?i)`, and must not
+//! write those letters as ranges or escapes. Otherwise, the issuer refuses the login.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
