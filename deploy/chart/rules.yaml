@@ -51,6 +51,8 @@ gateway:
   - impersonate-on:user-info:patch
   - impersonate-on:user-info:delete
   - impersonate-on:user-info:deletecollection
+  - impersonate-on:user-info:proxy
+  - "impersonate-on:user-info:" # OPTIONS and all other methods have an empty verb
 - nonResourceURLs: ["*"]
   verbs:
   - impersonate-on:user-info:get
@@ -60,6 +62,8 @@ gateway:
   - impersonate-on:user-info:delete
   - impersonate-on:user-info:head
   - impersonate-on:user-info:options
+  - impersonate-on:user-info:trace
+  - impersonate-on:user-info:connect
 gatewayBefore136:
 - *requests
 - apiGroups: ["", authentication.k8s.io]

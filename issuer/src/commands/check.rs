@@ -7,6 +7,7 @@ pub(super) mod keys;
 mod kits;
 mod provider;
 mod proxy;
+mod verbs;
 
 use std::error::Error;
 use std::fmt;
@@ -94,6 +95,7 @@ pub async fn online(
         web_login,
         issuer,
         api_server,
+        verbs,
         binding,
         extra,
         secret,
@@ -116,6 +118,7 @@ pub async fn online(
                 None => direct::check(configuration, cluster).await,
             }
         },
+        verbs::check(configuration),
         kits::check_binding(configuration, cluster),
         extra::check(configuration, cluster),
         keys::check_secret(configuration, clock()),
@@ -125,6 +128,7 @@ pub async fn online(
     let other_results = issuer
         .into_iter()
         .chain(api_server)
+        .chain(verbs)
         .chain(kits::check(cluster))
         .chain(binding)
         .chain(extra)

@@ -191,3 +191,30 @@ fn warns_of_unconstrained_impersonation() {
         &["system:masters", "helm rollback"],
     );
 }
+
+#[test]
+#[ignore = "extended: needs Kubernetes 1.36 or later"]
+fn role_of_an_earlier_release_works_with_a_warning() {
+    let world = World::behind_gateway_with(&DIRS, "earlier-role", &[]);
+    let cluster = &world.cluster;
+    let check = || check_as_gateway(world.issuer.dir(), cluster.issuer_kubeconfig());
+    assert!(!check().contains("WARNING  gateway"));
+
+    let new_verbs = ["proxy", "", "trace", "connect"]
+        .map(|verb| format!(r#""impersonate-on:user-info:{verb}""#));
+    let mut role = cluster.admin_ok(&["get", "clusterrole", "gatepass-issuer", "--output=json"]);
+    for verb in &new_verbs {
+        role = role.replace(verb, r#""impersonate-on:user-info:get""#);
+    }
+    cluster.apply(&serde_json::from_str(&role).expect("kubectl prints JSON"));
+    cluster.allow_list_pods("dev");
+
+    let output = check();
+    for verb in &new_verbs {
+        assert_line(&output, "WARNING  gateway", &[verb, "docs/upgrades.md"]);
+    }
+    assert!(!output.contains("user-info:list"), "{output}");
+
+    let alice = world.machine_via_gateway("alice");
+    alice.kubectl(&["get", "pods"]).expect_ok();
+}

@@ -2,11 +2,16 @@
 //! `endpoints/request/requestinfo.go`). This module must parse URLs exactly as the API server does.
 //! Otherwise, a user who is allowed to impersonate for one verb could impersonate for another.
 
+mod field_selector;
+
 use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::{Value, json};
+
+/// Recent versions of Go ignore a whole query that has more parameters.
+const MAX_QUERY_PARAMETERS: usize = 10_000;
 
 /// A path after percent-decoding, which the API server does before it splits the path.
 pub struct DecodedPath<'a>(Cow<'a, str>);
@@ -33,6 +38,10 @@ struct ResourceAttributes<'a> {
     resource: &'a str,
     name: &'a str,
     subresource: &'a str,
+    /// Whether a field selector can supply the name. Only an access review needs that name, so it
+    /// is not parsed for every request.
+    #[serde(skip)]
+    reads_collection: bool,
 }
 
 impl<'a> DecodedPath<'a> {
@@ -63,7 +72,20 @@ impl<'a> RequestInfo<'a> {
 
         let mut review = json!({"resourceAttributes": resource});
         review["resourceAttributes"]["verb"] = verb(resource.verb).into();
+        if resource.reads_collection
+            && let Some(name) = field_selector::selected_name(self.query)
+        {
+            review["resourceAttributes"]["name"] = name.into();
+        }
         review
+    }
+
+    /// Whether the API server might derive another verb or name from the query than
+    /// [`Self::impersonation_review`] does. For example, it reads `watch=falſe` as true if another
+    /// parameter is invalid.
+    pub fn has_ambiguous_query(&self) -> bool {
+        self.query.split('&').count() > MAX_QUERY_PARAMETERS
+            || parameter(self.query, "watch").is_some_and(|value| !value.is_ascii())
     }
 
     /// Whether this is API discovery, whose response is the same for every authenticated user.
@@ -95,12 +117,12 @@ impl<'a> RequestInfo<'a> {
         self.path.starts_with("/api/v1/namespaces/") && self.resource.as_ref().is_some_and(is_proxy)
     }
 
-    /// Whether the response is a single object or list. Watches, subresources and non-resource
-    /// paths may stream.
+    /// Whether the response is a single object or list. Watches, proxies, subresources and
+    /// non-resource paths may stream.
     pub fn returns_one_document(&self) -> bool {
-        self.resource
-            .as_ref()
-            .is_some_and(|resource| resource.verb != "watch" && resource.subresource.is_empty())
+        self.resource.as_ref().is_some_and(|resource| {
+            !matches!(resource.verb, "watch" | "proxy") && resource.subresource.is_empty()
+        })
     }
 
     pub fn is_watch(&self) -> bool {
@@ -132,8 +154,7 @@ impl<'a> RequestInfo<'a> {
             return self.path.starts_with("/debug/pprof/");
         };
 
-        let is_legacy_proxy = resource.resource == "proxy";
-        is_legacy_proxy
+        resource.verb == "proxy"
             || ["attach", "exec", "log", "portforward", "proxy"].contains(&resource.subresource)
     }
 }
@@ -147,8 +168,12 @@ impl<'a> ResourceAttributes<'a> {
             _ => return None,
         };
 
-        let is_legacy_watch = *parts.first()? == "watch";
-        if is_legacy_watch {
+        let verb_in_path = match *parts.first()? {
+            "watch" => Some("watch"),
+            "proxy" => Some("proxy"),
+            _ => None,
+        };
+        if verb_in_path.is_some() {
             parts = &parts[1..];
         }
 
@@ -163,17 +188,17 @@ impl<'a> ResourceAttributes<'a> {
 
         let [resource, name, subresource] =
             [0, 1, 2].map(|index| parts.get(index).copied().unwrap_or_default());
-        let verb = match (method, name) {
-            _ if is_legacy_watch => "watch",
+        let verb = verb_in_path.unwrap_or_else(|| match (method, name) {
+            ("GET" | "HEAD", "") if flag(query, "watch") => "watch",
+            ("GET" | "HEAD", "") => "list",
+            ("GET" | "HEAD", _) => "get",
             ("POST", _) => "create",
             ("PUT", _) => "update",
             ("PATCH", _) => "patch",
             ("DELETE", "") => "deletecollection",
             ("DELETE", _) => "delete",
-            (_, "") if flag(query, "watch") => "watch",
-            (_, "") => "list",
-            _ => "get",
-        };
+            _ => "",
+        });
 
         Some(Self {
             verb,
@@ -182,7 +207,9 @@ impl<'a> ResourceAttributes<'a> {
             namespace,
             resource,
             name,
-            subresource,
+            // The rest of the path belongs to the proxy's target.
+            subresource: if verb == "proxy" { "" } else { subresource },
+            reads_collection: verb_in_path.is_none() && matches!(verb, "list" | "watch"),
         })
     }
 }
@@ -199,11 +226,15 @@ pub(crate) fn query_pairs(query: &str) -> impl Iterator<Item = (Cow<'_, str>, Co
     pairs.flat_map(|pair| form_urlencoded::parse(pair.as_bytes()))
 }
 
+/// The first value of a query parameter, which is the one that the API server uses.
+fn parameter<'a>(query: &'a str, name: &str) -> Option<Cow<'a, str>> {
+    query_pairs(query).find_map(|(key, value)| (key == name).then_some(value))
+}
+
 /// Reads a boolean query parameter as the API server does. Go's case folding treats `falſe` (with
 /// U+017F) as `false`. Uppercasing has the same effect, but lowercasing does not.
 pub(crate) fn flag(query: &str, name: &str) -> bool {
-    let first = query_pairs(query).find(|(key, _)| key == name);
-    first.is_some_and(|(_, value)| value != "0" && value.to_uppercase() != "FALSE")
+    parameter(query, name).is_some_and(|value| value != "0" && value.to_uppercase() != "FALSE")
 }
 
 #[cfg(test)]
@@ -230,6 +261,9 @@ mod tests {
             "POST /api/v1/namespaces/a/pods/b/exec?x => create /v1/a/pods/b/exec",
             "PUT /api/v1/namespaces/a/finalize => update /v1/a/namespaces/a/finalize",
             "PATCH /api/v1/namespaces/a => patch /v1/a/namespaces/a/",
+            "PUT /apis/g/v1/proxy/namespaces/a/targets/b/c => proxy g/v1/a/targets/b/",
+            "OPTIONS /api/v1/pods?watch=1 =>  /v1//pods//",
+            "GET /api/v1/pods?fieldSelector=metadata.name%3Db => list /v1//pods/b/",
             "GET /api/v1/namespaces => list /v1//namespaces//",
             "DELETE /apis/apps/v1/namespaces/a/deployments => deletecollection \
              apps/v1/a/deployments//",
@@ -299,6 +333,7 @@ mod tests {
         let neither = [
             "GET /api/v1/namespaces/a/pods/b/log?follow=FALSE",
             "GET /api/v1/namespaces/a/services/b/proxy/events",
+            "GET /apis/g/v1/proxy/namespaces/a/targets/b",
             "GET /logs/kube-apiserver.log",
         ];
         for request in [&streams[..], &documents, &neither].concat() {
