@@ -10,13 +10,15 @@
 //! | `credential_source`, `cookie` | reads the credential from a request |
 //! | `pipeline` | the steps from an authenticated request to its response |
 //! | `delegation`, `impersonation` | enforces the limits of `lend`; handles `kubectl --as` |
+//! | `access_review` | asks the API server about permissions |
 //! | `headers` | header filtering and the impersonation headers |
 //! | `registry` | tracks, limits and closes open requests |
 //! | `shell_closer` | tells the user why a shell is closed |
-//! | `open_request`, `break_glass` | audit records, metrics and findings |
+//! | `open_request`, `refusals`, `break_glass` | audit records, metrics and findings |
 //! | `recording` | records `exec` and `attach` |
 //! | `rejection` | errors in the form that kubectl displays |
 
+mod access_review;
 mod break_glass;
 pub(crate) mod cookie;
 mod credential_source;
@@ -26,6 +28,7 @@ mod impersonation;
 mod open_request;
 mod pipeline;
 mod recording;
+mod refusals;
 mod registry;
 mod rejection;
 mod shell_closer;
@@ -38,18 +41,22 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
+use axum::http::Extensions;
 use axum::http::header::UPGRADE;
-use axum::http::{Extensions, HeaderMap};
+use axum::http::request::Parts;
 use axum::response::Response;
 pub(crate) use credential_source::CredentialSource;
 use gatepass_api::people::Activity;
+use gatepass_core::cluster::Cluster;
 use gatepass_core::encoding::escape::sanitize;
 use gatepass_core::flows::credential::{GatewayCredential, Origin};
 use gatepass_core::policy::request_info::{DecodedPath, RequestInfo};
+use gatepass_core::timestamp::Timestamp;
 pub(crate) use headers::websocket_accept;
 use http_body_util::BodyExt as _;
 use open_request::{MAX_PATH_LEN, OpenRequest};
 use pipeline::Pipeline;
+use refusals::{Attempt, RefusalLog};
 use registry::Registry;
 pub(crate) use rejection::Rejection;
 use tokio::sync::Semaphore;
@@ -82,6 +89,7 @@ pub struct Gateway {
     /// Permits for [`MAX_DEDICATED_CONNECTIONS`]. A short request holds one until its response is
     /// complete. A read without a permit shares an HTTP/2 connection.
     pub(crate) dedicated_slots: Arc<Semaphore>,
+    refusals: RefusalLog,
     /// Limits the memory that recorded shells use.
     pub(crate) recording_budget: recording::Budget,
 }
@@ -112,6 +120,7 @@ impl Gateway {
         app.store.mark_enforced();
 
         Self {
+            refusals: RefusalLog::new(app.clone()),
             app,
             api_server,
             registry: Registry::new(max_stream_age),
@@ -153,7 +162,9 @@ impl Gateway {
         request: Request,
         source: CredentialSource,
     ) -> Result<Response, Rejection> {
-        let credential = self.authenticate(request.headers(), request.extensions(), source)?;
+        let (head, body) = request.into_parts();
+        let credential = self.authenticate(&head, source)?;
+        let request = Request::from_parts(head, body);
         let (connection, remote) = peer(request.extensions())?;
 
         let method = request.method().clone();
@@ -192,15 +203,14 @@ impl Gateway {
     /// connection against the gateway's and the user's connection limits.
     pub(crate) fn authenticate(
         &self,
-        headers: &HeaderMap,
-        extensions: &Extensions,
+        head: &Parts,
         source: CredentialSource,
     ) -> Result<Arc<GatewayCredential>, Rejection> {
         let cluster = Arc::clone(&self.app.config.load().cluster);
         let now = (self.app.clock)();
-        let (connection, RemoteAddr(remote)) = peer(extensions)?;
+        let (connection, RemoteAddr(remote)) = peer(&head.extensions)?;
 
-        let credential = source.credential(headers, &connection, &cluster, now)?;
+        let credential = source.credential(&head.headers, &connection, &cluster, now)?;
         if connection.take_credential_change() {
             self.app.store.record_credential(&credential, &cluster);
         }
@@ -208,20 +218,53 @@ impl Gateway {
         match credential.origin {
             Origin::Login(_) => {}
             Origin::Emergency(_) => {
-                break_glass::report_use(&self.app, &credential, headers, remote, now)
+                break_glass::report_use(&self.app, &credential, &head.headers, remote, now)
             }
         }
 
-        cluster
-            .authorize_new_request(&credential, &self.app.revocations, now)
-            .map_err(Rejection::from)
-            .inspect_err(|rejection| self.record_denial(&credential, remote, rejection))?;
+        self.authorize(&cluster, &credential, remote, now)
+            .inspect_err(|rejection| self.audit_refusal(head, &credential, rejection))?;
         self.app
             .activity
             .record_request(&credential, remote.ip(), now);
 
         self.count_connection(&connection, &credential)?;
         Ok(credential)
+    }
+
+    /// Checks that a verified credential may start a request.
+    fn authorize(
+        &self,
+        cluster: &Cluster,
+        credential: &GatewayCredential,
+        remote: SocketAddr,
+        now: Timestamp,
+    ) -> Result<(), Rejection> {
+        cluster
+            .authorize_new_request(credential, &self.app.revocations, now)
+            .map_err(Rejection::from)
+            .inspect_err(|rejection| self.record_denial(credential, remote, rejection))
+    }
+
+    /// Records the refusal of a request that has not become an [`OpenRequest`].
+    pub(crate) fn audit_refusal(
+        &self,
+        head: &Parts,
+        credential: &Arc<GatewayCredential>,
+        rejection: &Rejection,
+    ) {
+        let Some(&RemoteAddr(remote)) = head.extensions.get() else {
+            return;
+        };
+
+        let attempt = Attempt {
+            credential,
+            remote,
+            method: &head.method,
+            path: &sanitize(head.uri.path(), MAX_PATH_LEN),
+            headers: &head.headers,
+        };
+        self.refusals.record(&attempt, rejection);
     }
 
     /// Counts the connection against the user's limit and the replica's.
@@ -303,11 +346,13 @@ impl Gateway {
     pub async fn reauthorize_streams(self: Arc<Self>) {
         let mut reauthorize_timer = interval(REAUTHORIZE_INTERVAL);
         let mut sweep_timer = interval(IDLE_SWEEP_INTERVAL);
+        let mut report_timer = interval(refusals::REPORT_INTERVAL);
         let Self { app, registry, .. } = &*self;
 
         loop {
             tokio::select! {
                 _ = reauthorize_timer.tick() => self.reauthorize(),
+                _ = report_timer.tick() => self.refusals.report_left_out(),
                 _ = sweep_timer.tick() => {
                     app.activity.forget_idle(&registry.open_paths(), (app.clock)());
                 }
@@ -358,7 +403,6 @@ fn stream_response(mut response: Response, guard: impl Send + 'static) -> Respon
 #[cfg(test)]
 mod tests {
     use gatepass_core::flows::credential::{AccessDenied, CredentialError, Login};
-    use gatepass_core::timestamp::Timestamp;
     use gatepass_core::token::marker::MacDomain;
     use serde_json::json;
 

@@ -11,8 +11,8 @@ use gatepass_core::policy::delegation;
 use gatepass_core::policy::request_info::RequestInfo;
 use serde_json::json;
 
+use super::access_review::{SELF_ACCESS_REVIEWS, SELF_RULES_REVIEWS, forward_review};
 use super::headers::has_impersonation;
-use super::impersonation::{SELF_ACCESS_REVIEWS, SELF_RULES_REVIEWS, forward_review};
 use super::rejection::Rejection;
 use crate::kubernetes::api_server::ApiServer;
 
@@ -26,7 +26,7 @@ pub(super) fn authorize(delegation: &Delegation, request: &Request) -> Result<()
         return Ok(());
     }
 
-    Err(Rejection::forbidden(format!(
+    Err(Rejection::outside_delegation(format!(
         "Gatepass: this access was lent to {}: it cannot read Secrets, open shells or make changes",
         delegation::describe_for_denial(delegation)
     )))

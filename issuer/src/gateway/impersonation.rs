@@ -1,23 +1,21 @@
 //! `kubectl --as`: a user impersonates another identity if the API server authorizes it.
 
 use axum::Json;
-use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use gatepass_core::flows::credential::GatewayCredential;
 use gatepass_core::policy::request_info::RequestInfo;
-use http_body_util::BodyExt as _;
 use serde_json::{Value, json};
 
+use super::access_review::{
+    ACCESS_REVIEWS, SELF_ACCESS_REVIEWS, SELF_RULES_REVIEWS, create_review, forward_review,
+    honors_constrained_verbs,
+};
 use super::headers::{self, GROUP, IMPERSONATE_PREFIX, UID, USER};
 use super::rejection::Rejection;
 use crate::kubernetes::api_server::ApiServer;
 
-pub(super) const SELF_ACCESS_REVIEWS: &str =
-    "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
-const ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
-pub(super) const SELF_RULES_REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
 const AUTHENTICATION_GROUP: &str = "authentication.k8s.io";
 
 /// The identity that a client requests in its impersonation headers.
@@ -68,13 +66,15 @@ impl Impersonation {
         }))
     }
 
-    /// Returns the namespace and name if the impersonated user is a service account.
+    /// Returns the namespace and name if the impersonated user is a service account. The API server
+    /// treats an invalid account name as the name of an ordinary user.
     fn service_account(&self) -> Option<(&str, &str)> {
         let account = self.user.strip_prefix("system:serviceaccount:")?;
         let (namespace, name) = account.split_once(':')?;
 
-        let is_valid = !namespace.is_empty() && !name.is_empty() && !name.contains(':');
-        is_valid.then_some((namespace, name))
+        let is_valid_namespace = namespace.len() <= 63 && is_dns_label(namespace);
+        let is_valid_name = name.len() <= 253 && name.split('.').all(is_dns_label);
+        (is_valid_namespace && is_valid_name).then_some((namespace, name))
     }
 
     /// Whether the request is `kubectl auth can-i --as` for a service account.
@@ -134,18 +134,10 @@ impl Impersonation {
             return Ok(());
         };
 
-        let (mode, is_supported) = match self.service_account() {
-            None => ("user-info", true),
-            // With constrained impersonation, the API server derives a service account's groups
-            // itself and accepts no others.
-            Some(_) => (
-                "serviceaccount",
-                self.groups.is_empty() && self.uid.is_empty(),
-            ),
-        };
-        let mut specs = self.review_specs(AUTHENTICATION_GROUP, &format!("impersonate:{mode}"));
-        specs.push(request_info.impersonation_review(mode));
-        if is_supported && first_denied(specs).await?.is_none() {
+        if let Some(specs) = self.constrained_review_specs(request_info)
+            && first_denied(specs).await?.is_none()
+            && honors_constrained_verbs(api_server, &credential.identity.username).await?
+        {
             return Ok(());
         }
 
@@ -162,6 +154,24 @@ impl Impersonation {
             attribute("group"),
             resource = attribute("resource"),
         )))
+    }
+
+    /// Returns `None` if no constrained verb can allow the request.
+    fn constrained_review_specs(&self, request_info: &RequestInfo<'_>) -> Option<Vec<Value>> {
+        if request_info.has_ambiguous_query() {
+            return None;
+        }
+
+        let mode = match self.service_account() {
+            None => "user-info",
+            Some(_) if self.groups.is_empty() && self.uid.is_empty() => "serviceaccount",
+            // The API server derives a service account's groups itself and accepts no others.
+            Some(_) => return None,
+        };
+
+        let mut specs = self.review_specs(AUTHENTICATION_GROUP, &format!("impersonate:{mode}"));
+        specs.push(request_info.impersonation_review(mode));
+        Some(specs)
     }
 
     /// Builds one access review spec for each impersonated name.
@@ -239,72 +249,8 @@ impl Impersonation {
     }
 }
 
-/// Creates an access review, using the impersonation headers in `identity`.
-async fn create_review(
-    api_server: &ApiServer,
-    path: &str,
-    identity: &HeaderMap,
-    spec: &Value,
-) -> Result<(StatusCode, Value), Rejection> {
-    let kind = match path {
-        ACCESS_REVIEWS => "SubjectAccessReview",
-        _ => "SelfSubjectAccessReview",
-    };
-    let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": kind, "spec": spec});
-
-    let mut headers = identity.clone();
-    headers.insert(
-        header::CONTENT_TYPE,
-        HeaderValue::from_static("application/json"),
-    );
-    send_review(api_server, path, headers, Body::from(review.to_string())).await
-}
-
-/// Forwards a client's access review, impersonating the client's user. kubectl sends protobuf,
-/// which the gateway does not need to decode, because the API server's JSON response repeats the
-/// review's `spec`.
-pub(super) async fn forward_review(
-    api_server: &ApiServer,
-    credential: &GatewayCredential,
-    request: Request,
-) -> Result<(StatusCode, Value), Rejection> {
-    let mut headers = headers::for_user(credential)?;
-    let (head, body) = request.into_parts();
-    if let Some(media_type) = head.headers.get(header::CONTENT_TYPE) {
-        headers.insert(header::CONTENT_TYPE, media_type.clone());
-    }
-
-    send_review(api_server, head.uri.path(), headers, body).await
-}
-
-/// Sends an access review and parses the JSON response.
-async fn send_review(
-    api_server: &ApiServer,
-    path: &str,
-    headers: HeaderMap,
-    review: Body,
-) -> Result<(StatusCode, Value), Rejection> {
-    let mut request = Request::post(path)
-        .body(review)
-        .expect("the review path is a valid URI");
-    *request.headers_mut() = headers;
-    request
-        .headers_mut()
-        .insert(header::ACCEPT, HeaderValue::from_static("application/json"));
-
-    let response = api_server
-        .send(request)
-        .await
-        .map_err(|_| Rejection::unreachable())?;
-    let status = response.status();
-    if status == StatusCode::UNAUTHORIZED || status.is_server_error() {
-        return Err(Rejection::unreachable());
-    }
-
-    let response = response.into_body().collect().await;
-    let response = response.map_err(|_| Rejection::unreachable())?.to_bytes();
-    Ok((
-        status,
-        serde_json::from_slice(&response).unwrap_or_default(),
-    ))
+/// Checks the characters of an RFC 1123 label, but not its maximum length.
+fn is_dns_label(label: &str) -> bool {
+    let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+    !label.is_empty() && label.bytes().all(is_allowed) && label.trim_matches('-') == label
 }

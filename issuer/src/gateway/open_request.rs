@@ -15,9 +15,10 @@ use gatepass_core::shell::exit::ExitStatusReader;
 use gatepass_core::shell::target::Target;
 use gatepass_recordings::storage::RecordingId;
 
-use super::Gateway;
 use super::headers::AUDIT_ID;
+use super::refusals::Attempt;
 use super::registry::Registration;
+use super::{Gateway, Rejection};
 use crate::app::App;
 use crate::server::RemoteAddr;
 use crate::telemetry::audit::{
@@ -89,6 +90,24 @@ impl OpenRequest {
 
     pub(super) fn is_long_running(&self) -> bool {
         self.registration.stream_path.is_some()
+    }
+
+    /// Records that the gateway refuses the request, and returns the rejection. A break-glass
+    /// request has its `gateway.passed` record instead.
+    pub(super) fn refuse(&self, headers: &HeaderMap, rejection: Rejection) -> Rejection {
+        let attempt = Attempt {
+            credential: &self.registration.credential,
+            remote: self.remote.0,
+            method: &self.method,
+            path: &self.path,
+            headers,
+        };
+
+        match attempt.credential.origin {
+            Origin::Login(_) => self.gateway.refusals.record(&attempt, &rejection),
+            Origin::Emergency(_) => {}
+        }
+        rejection
     }
 
     /// Call this just before the request is sent to the API server.
@@ -230,6 +249,9 @@ impl Drop for OpenRequest {
         app.metrics.add_in_flight(-1);
         if let Some(reason) = self.registration.close_reason() {
             app.metrics.gateway_closed(reason);
+            if !self.is_forwarded {
+                self.refuse(&HeaderMap::new(), reason.clone().into());
+            }
         }
 
         let credential = &self.registration.credential;

@@ -51,7 +51,7 @@ impl Pipeline<'_> {
         if let Some(delegation) = credential.delegation() {
             if let Err(rejection) = delegation::authorize(delegation, &request) {
                 gateway.record_denial(credential, self.remote, &rejection);
-                return Err(rejection);
+                return Err(open_request.refuse(request.headers(), rejection));
             }
 
             if delegation::is_access_review(&self.info) {
@@ -62,17 +62,19 @@ impl Pipeline<'_> {
 
         headers::check_upgrade(request.headers())?;
 
-        let Some(impersonation) = Impersonation::from_headers(request.headers())? else {
+        let impersonation =
+            Impersonation::from_headers(request.headers()).map_err(|rejection| {
+                open_request.refuse(request.headers(), rejection.of_impersonation())
+            })?;
+        let Some(impersonation) = impersonation else {
             let identity = open_request.registration().identity_headers()?;
             return self.forward(request, open_request, identity, None).await;
         };
 
-        let identity = impersonation.identity(credential, &self.info)?;
-        with_review_timeout(impersonation.authorize(api_server, credential, &self.info)).await?;
-
-        // The access reviews, one for each impersonated name, take time. Authenticate again in case
-        // the user was revoked during them.
-        gateway.authenticate(request.headers(), request.extensions(), self.source)?;
+        let identity = self
+            .authorize_impersonation(&impersonation)
+            .await
+            .map_err(|rejection| open_request.refuse(request.headers(), rejection))?;
 
         if impersonation.is_service_account_review(&self.info)? {
             let review = impersonation.review_service_account(api_server, credential, request);
@@ -81,6 +83,32 @@ impl Pipeline<'_> {
 
         self.forward(request, open_request, identity, Some(impersonation.user))
             .await
+    }
+
+    /// Returns the impersonation headers for a request that uses `--as`.
+    async fn authorize_impersonation(
+        &self,
+        impersonation: &Impersonation,
+    ) -> Result<HeaderMap, Rejection> {
+        let Self {
+            gateway,
+            credential,
+            info,
+            ..
+        } = self;
+
+        let identity = impersonation
+            .identity(credential, info)
+            .map_err(Rejection::of_impersonation)?;
+        with_review_timeout(impersonation.authorize(&gateway.api_server, credential, info))
+            .await
+            .map_err(Rejection::of_impersonation)?;
+
+        // The access reviews, one for each impersonated name, take time. The user may have been
+        // revoked during them.
+        let cluster = &gateway.app.config.load().cluster;
+        gateway.authorize(cluster, credential, self.remote, (gateway.app.clock)())?;
+        Ok(identity)
     }
 
     async fn answer(

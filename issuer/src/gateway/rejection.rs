@@ -21,11 +21,17 @@ pub(crate) struct Rejection {
     is_retryable: bool,
     /// Whether an authenticated user was denied. `kubectl gatepass who` lists such requests.
     pub(super) is_denial: bool,
+    /// The `reason` of a `gateway.refused` record. `None` if the rejection gets no such record.
+    pub(super) audit_reason: Option<&'static str>,
 }
 
 impl From<AccessDenied> for Rejection {
     fn from(denied: AccessDenied) -> Self {
-        match denied {
+        // Expiry and outages are no sign of what a user tried.
+        let label = denied.label();
+        let is_audited = !matches!(label, "expired" | "revocations-unavailable");
+
+        let rejection = match denied {
             AccessDenied::RevocationsUnknown(_) => {
                 Self::unavailable(&denied.to_string()).retryable()
             }
@@ -48,6 +54,10 @@ impl From<AccessDenied> for Rejection {
             | AccessDenied::LostPermissions
             | AccessDenied::NotRenewed
             | AccessDenied::OpenTooLong => Self::unauthorized(denied),
+        };
+        Self {
+            audit_reason: is_audited.then_some(label),
+            ..rejection
         }
     }
 }
@@ -61,6 +71,7 @@ impl Rejection {
             message,
             is_retryable: false,
             is_denial: false,
+            audit_reason: None,
         }
     }
 
@@ -76,6 +87,14 @@ impl Rejection {
             message: detail.to_string(),
             is_denial: true,
             ..Self::new(StatusCode::FORBIDDEN, "Forbidden", "")
+        }
+    }
+
+    /// A credential from `lend` does not allow the request.
+    pub(crate) fn outside_delegation(detail: impl Display) -> Self {
+        Self {
+            audit_reason: Some("outside-delegation"),
+            ..Self::forbidden(detail)
         }
     }
 
@@ -129,6 +148,14 @@ impl Rejection {
     pub(super) fn retryable(self) -> Self {
         Self {
             is_retryable: true,
+            ..self
+        }
+    }
+
+    /// Marks this as a refusal of `--as`, unless it is a failure.
+    pub(super) fn of_impersonation(self) -> Self {
+        Self {
+            audit_reason: (!self.is_failure()).then_some("impersonation-denied"),
             ..self
         }
     }

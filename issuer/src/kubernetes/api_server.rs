@@ -178,23 +178,19 @@ pub(crate) fn client(config: &Config) -> Result<kube::Client, kube::Error> {
 
 /// Returns the API server's effective minor version, such as 36, or `u32::MAX` if it is unknown.
 pub(crate) async fn minor_version(client: &kube::Client) -> Result<u32, kube::Error> {
-    Ok(effective_minor(&client.apiserver_version().await?))
+    Ok(effective_minor(&client.apiserver_version().await?).unwrap_or(u32::MAX))
 }
 
 /// With `--emulated-version`, features follow the emulated version, while `gitVersion` still names
 /// the binary.
-fn effective_minor(version: &Info) -> u32 {
+pub(crate) fn effective_minor(version: &Info) -> Option<u32> {
     let minors = [
         version.emulation_minor.as_deref(),
         version.git_version.split('.').nth(1),
     ];
     // Some distributions append a plus sign.
     let parse = |minor: &str| minor.trim_end_matches('+').parse().ok();
-    minors
-        .into_iter()
-        .flatten()
-        .find_map(parse)
-        .unwrap_or(u32::MAX)
+    minors.into_iter().flatten().find_map(parse)
 }
 
 /// kube's TLS configuration, extended to accept a pinned self-signed certificate as kubectl does.

@@ -69,6 +69,9 @@ pub enum Event {
     /// closed.
     #[serde(rename = "gateway.opened")]
     StreamOpened,
+    /// The gateway denied a request that had a verified credential.
+    #[serde(rename = "gateway.refused")]
+    GatewayRefused,
     /// The gateway verified why a break-glass certificate was signed, and by whom.
     #[serde(rename = "break-glass.granted")]
     BreakGlassGranted,
@@ -136,6 +139,7 @@ impl<'a> RefusalDetails<'a> {
 pub enum GatewayDetails<'a> {
     Passed(GatewayRequest<'a>),
     Opened { stream: GatewayRequest<'a> },
+    Refused(GatewayRefusal<'a>),
     Segment { segment: RecordingSegment<'a> },
     Failure { failure: RecordingFailure<'a> },
     Granted { grant: BreakGlassGrant<'a> },
@@ -202,6 +206,35 @@ pub struct GatewayRequest<'a> {
     pub closed: Option<Closed>,
     #[serde(flatten)]
     pub pod: Option<PodAccess>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct GatewayRefusal<'a> {
+    pub refused: RefusedRequest<'a>,
+    /// How many earlier refusals, of any user, have no record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub left_out: Option<NonZeroU64>,
+}
+
+/// A request that the gateway denied.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RefusedRequest<'a> {
+    pub username: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub acting_as: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lent_to: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sudo: Option<&'a Elevation>,
+    pub session: &'a str,
+    pub credential_id: &'a str,
+    pub method: &'a str,
+    pub path: &'a str,
+    pub status: u16,
+    pub reason: &'static str,
+    pub message: &'a str,
 }
 
 /// Why the gateway closed a request.

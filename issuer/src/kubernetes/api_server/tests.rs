@@ -159,11 +159,11 @@ fn connect_timeout_is_longer_for_hostnames() {
 #[test]
 fn prefers_the_emulated_version() {
     for (git_version, emulated_minor, expected) in [
-        ("v1.36.3-gke.100", Some("35"), 35),
-        ("v1.36.3", Some("35+"), 35),
-        ("v1.36.3", Some("36"), 36),
-        ("v1.32.0", None, 32),
-        ("unknown", None, u32::MAX),
+        ("v1.36.3-gke.100", Some("35"), Some(35)),
+        ("v1.36.3", Some("35+"), Some(35)),
+        ("v1.36.3", Some("36"), Some(36)),
+        ("v1.32.0", None, Some(32)),
+        ("unknown", None, None),
     ] {
         let version = Info {
             git_version: git_version.into(),

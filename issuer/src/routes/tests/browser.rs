@@ -12,10 +12,14 @@ use super::*;
 use crate::telemetry::audit::Audited;
 
 pub(super) fn issuer() -> TestIssuer {
+    issuer_with(|yaml| yaml)
+}
+
+fn issuer_with(change: fn(String) -> String) -> TestIssuer {
     TestIssuer::configured(|yaml| {
         // `web` requires a serving certificate file. Any certificate works here.
         let yaml = yaml.replace("authority: serving-ca.crt", "certificate: serving-ca.crt");
-        yaml + "gateway: {}\nweb: {clientId: browsers}\n"
+        change(yaml) + "gateway: {}\nweb: {clientId: browsers}\n"
     })
 }
 
@@ -117,4 +121,25 @@ async fn revoked_cookie_does_not_continue_its_session() {
         .await;
     let second = browser_credential(&issuer, "two", json!({}), Some(&first)).await;
     assert_ne!(second.session_id(), first.session_id());
+}
+
+#[tokio::test]
+async fn login_obeys_claim_validation_rules() {
+    let issuer = issuer_with(|yaml| {
+        let rules = "[{claim: tenant, requiredValue: ours}, {expression: '!claims.guest'}]";
+        yaml.replacen(
+            "    claimMappings:",
+            &format!("    claimValidationRules: {rules}\n    claimMappings:"),
+            1,
+        )
+    });
+
+    for (claims, is_accepted) in [
+        (json!({"tenant": "ours", "guest": false}), true),
+        (json!({"tenant": "theirs", "guest": false}), false),
+        (json!({"tenant": "ours", "guest": true}), false),
+    ] {
+        let login = log_in(&issuer, "one", claims.clone(), None).await;
+        assert_eq!(login.is_ok(), is_accepted, "{claims}: {login:?}");
+    }
 }

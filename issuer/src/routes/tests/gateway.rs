@@ -1,14 +1,17 @@
 //! The gateway, tested against a fake API server that echoes request headers.
 
+mod constrained_verbs;
 mod credentials;
 mod delegation;
 mod pings;
 mod recording;
 mod records;
+mod refusals;
 mod renewals;
 mod shared_connection;
 mod streams;
 mod upgrades;
+mod upstream;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -369,16 +372,15 @@ async fn rechecks_revocation_after_impersonation_review() {
             Json(json!({"status": {"allowed": true}}))
         };
         Router::new().route(SELF_ACCESS_REVIEWS, post(review))
-    });
-    let (status, body) = fixture
-        .await
-        .list_pods(&[("impersonate-user", "bob")])
-        .await;
+    })
+    .await;
+    let (status, body) = fixture.list_pods(&[("impersonate-user", "bob")]).await;
     assert_eq!(status, 401, "{body}");
     assert!(
         body["message"].as_str().unwrap().contains("team closed"),
         "{body}"
     );
+    assert_eq!(fixture.refusal_reasons().await, ["revoked"]);
 }
 
 #[tokio::test]
@@ -613,7 +615,10 @@ fn authorizing_api_server(
         review["status"] = json!({"allowed": allowed});
         Json(review)
     };
-    Router::new().route(SELF_ACCESS_REVIEWS, post(review))
+    let version = async || Json(json!({"gitVersion": "v1.36.0"}));
+    Router::new()
+        .route(SELF_ACCESS_REVIEWS, post(review))
+        .route("/version", get(version))
 }
 
 #[tokio::test]
@@ -1047,13 +1052,10 @@ async fn browser_token_expires() {
         let request = Request::get("/api").header("cookie", cookie);
         let request = request.extension(Connection::new(None, None, CancelHandle::default()));
         let request = request.extension(RemoteAddr("192.0.2.1:1".parse().unwrap()));
-        let (headers, extensions) = (
-            request.headers_ref().unwrap(),
-            request.extensions_ref().unwrap(),
-        );
+        let (head, ()) = request.body(()).unwrap().into_parts();
         fixture
             .gateway
-            .authenticate(headers, extensions, CredentialSource::Cookie)
+            .authenticate(&head, CredentialSource::Cookie)
             .is_ok()
     };
     assert_eq!([3599, 3600].map(is_authenticated), [true, false]);
@@ -1068,13 +1070,10 @@ async fn enforces_authenticated_connection_limit() {
         let request = request
             .extension(connection.clone())
             .extension(RemoteAddr("192.0.2.1:1".parse().unwrap()));
-        let (headers, extensions) = (
-            request.headers_ref().unwrap(),
-            request.extensions_ref().unwrap(),
-        );
+        let (head, ()) = request.body(()).unwrap().into_parts();
         fixture
             .gateway
-            .authenticate(headers, extensions, CredentialSource::TokenOrCertificate)
+            .authenticate(&head, CredentialSource::TokenOrCertificate)
             .is_ok()
     };
     let [excess_connection, connections @ ..] =

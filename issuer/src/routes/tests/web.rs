@@ -228,3 +228,52 @@ async fn landing_page_shows_context_name() {
         "{page}"
     );
 }
+
+#[tokio::test]
+async fn dashboard_responses_are_not_stored_even_if_a_backend_allows_it() {
+    let issuer = issuer();
+    let mut browser = Browser::log_in(&issuer, "bob").await;
+
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    browser.api_server = format!("http://{}", listener.local_addr().unwrap());
+    let backend = Router::new().fallback(async || [("cache-control", "public, max-age=600")]);
+    tokio::spawn(async { axum::serve(listener, backend).await });
+
+    for (path, destination) in [
+        ("/ui/", "document"),
+        ("/ui/clusters/main/me", "empty"),
+        ("/ui/clusters/main/api/v1/secrets", "empty"),
+    ] {
+        let response = browser.send(Method::GET, path, destination).await;
+        assert_eq!(response.status(), 200, "{path}");
+        assert_eq!(response.headers()["cache-control"], "no-store", "{path}");
+    }
+}
+
+#[tokio::test]
+async fn dashboard_request_is_audited_if_revoked_but_not_if_expired() {
+    let issuer = issuer();
+    let mut browser = Browser::log_in(&issuer, "bob").await;
+    let path = "/ui/clusters/main/api/v1/secrets";
+
+    issuer.set_clock_offset(3600);
+    assert_eq!(browser.send(Method::GET, path, "empty").await.status(), 401);
+
+    issuer.set_clock_offset(0);
+    issuer.revoke(Target::User("idp:bob".into())).await;
+    browser.send(Method::GET, path, "empty").await;
+
+    // Issuing a certificate waits for its audit record, which flushes all earlier records.
+    issuer
+        .exchange(&ExchangeRequest::new())
+        .await
+        .assert_issued();
+    let records = issuer.audit_sink.records();
+    let refusals: Vec<_> = records
+        .iter()
+        .filter_map(|record| record.get("refused"))
+        .collect();
+    assert_eq!(refusals.len(), 1, "{refusals:?}");
+    assert_eq!(refusals[0]["reason"], "revoked");
+    assert_eq!(refusals[0]["path"], path);
+}

@@ -41,10 +41,15 @@ pub(super) async fn show(browser: BrowserRequest) -> Result<Response, EarlyRespo
     }
 
     let response = match browser.authenticate(CredentialSource::TokenOrCertificate) {
-        Ok(credential) if credential.delegation().is_some() => Rejection::forbidden(
-            "Gatepass: a credential from `kubectl gatepass lend` cannot list active users",
-        )
-        .into_response(false),
+        Ok(credential) if credential.delegation().is_some() => {
+            let refusal = Rejection::outside_delegation(
+                "Gatepass: a credential from `kubectl gatepass lend` cannot list active users",
+            );
+            browser
+                .gateway
+                .audit_refusal(&browser.context.head, &credential, &refusal);
+            refusal.into_response(false)
+        }
         Ok(_) => call_revocations_api(&browser, CredentialSource::TokenOrCertificate, None).await,
         Err(refusal) => refusal.into_response(false),
     };

@@ -102,11 +102,7 @@ impl BrowserRequest {
         &self,
         source: CredentialSource,
     ) -> Result<Arc<GatewayCredential>, Rejection> {
-        self.gateway.authenticate(
-            &self.context.head.headers,
-            &self.context.head.extensions,
-            source,
-        )
+        self.gateway.authenticate(&self.context.head, source)
     }
 
     /// Returns the credential in the cookie, even if it has expired or was revoked. The session's

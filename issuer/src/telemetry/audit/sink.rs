@@ -13,10 +13,12 @@ use super::{Audited, LogRateLimiter, Record, Unavailable};
 
 /// The maximum number of queued records. When the queue is full, certificate requests are rejected,
 /// which bounds memory use.
-const QUEUE_CAPACITY: usize = 1024;
-/// How many queued records may be best-effort. The rest of the queue is reserved for the records of
+const QUEUE_CAPACITY: usize = 1024 + MAX_GATEWAY_REFUSALS;
+/// How many queued records may be best-effort. As many are reserved for the records of
 /// certificates and `sudo`, so that a flood of best-effort records cannot block logins.
-const MAX_BEST_EFFORT: usize = QUEUE_CAPACITY / 2;
+const MAX_BEST_EFFORT: usize = 512;
+/// The gateway's refusals have their own share of the queue, so that they displace no other record.
+const MAX_GATEWAY_REFUSALS: usize = 256;
 /// The maximum number of records per write.
 const MAX_BATCH_SIZE: usize = 256;
 /// How long a request waits for its record to be written.
@@ -56,6 +58,7 @@ struct Entry {
 pub struct AuditLog {
     queue: Arc<SyncSender<Entry>>,
     best_effort_slots: Arc<Semaphore>,
+    gateway_refusal_slots: Arc<Semaphore>,
     /// Limits how many lines requests can add to the audit log and to the issuer's own log.
     pub rate_limiter: Arc<LogRateLimiter>,
     /// Counts the records that were dropped or could not be written.
@@ -76,6 +79,7 @@ impl AuditLog {
             Self {
                 queue: Arc::new(queue),
                 best_effort_slots: Arc::new(Semaphore::new(MAX_BEST_EFFORT)),
+                gateway_refusal_slots: Arc::new(Semaphore::new(MAX_GATEWAY_REFUSALS)),
                 rate_limiter: Arc::default(),
                 lost,
             },
@@ -101,21 +105,31 @@ impl AuditLog {
     /// Queues a record without waiting, or drops it if too many are queued. Used for rejections,
     /// logouts and gateway requests, which must keep working when the disk is full.
     pub fn record_best_effort(&self, record: &Record<'_>) {
-        let permit = Arc::clone(&self.best_effort_slots).try_acquire_owned().ok();
-        let entry = permit
-            .zip(record.to_json_line().ok())
-            .map(|(permit, line)| Entry {
-                line,
-                result_sender: None,
-                _permit: Some(permit),
-            });
-        if entry.is_none_or(|entry| self.queue.try_send(entry).is_err()) {
+        if self.try_queue(&self.best_effort_slots, record).is_err() {
             self.lost.inc();
             tracing::warn!(
                 "an audit record was dropped: the queue is full; check that audit.file is not on a \
                  slow or blocked device"
             );
         }
+    }
+
+    /// Queues a record without waiting. A record that does not fit is not counted in
+    /// [`Self::lost`], which raises an alert: the caller reports it in a later record.
+    pub fn record_gateway_refusal(&self, record: &Record<'_>) -> Result<(), Unavailable> {
+        self.try_queue(&self.gateway_refusal_slots, record)
+    }
+
+    fn try_queue(&self, slots: &Arc<Semaphore>, record: &Record<'_>) -> Result<(), Unavailable> {
+        let permit = Arc::clone(slots)
+            .try_acquire_owned()
+            .map_err(|_| Unavailable)?;
+        let entry = Entry {
+            line: record.to_json_line()?,
+            result_sender: None,
+            _permit: Some(permit),
+        };
+        self.queue.try_send(entry).map_err(|_| Unavailable)
     }
 }
 

@@ -93,3 +93,31 @@ async fn delegated_certificate_omits_username() {
         assert_eq!(subject.contains("alice"), has_username, "{subject}");
     }
 }
+
+#[tokio::test]
+async fn fragment_does_not_change_what_a_delegation_allows() {
+    let echo_target = async |target: axum::http::Uri| Json(target.to_string());
+    let routes = Router::new().route("/api/{*path}", get(echo_target));
+    let fixture = with_delegation(GatewayFixture::with_api_routes(|_| routes).await).await;
+    let read = async |path: &str| {
+        let request = Request::get(format!("/api/v1/namespaces/a/{path}"));
+        read_json(fixture.start_request(request, &[]).await).await
+    };
+
+    for path in [
+        "secrets#",
+        "secrets#/../pods",
+        "secrets%23",
+        "pods/web%23/log",
+    ] {
+        assert_eq!(read(path).await.0, 403, "{path}");
+    }
+
+    // The API server would read a fragment as part of the path, so it must not receive one.
+    for path in ["pods/web#/exec", "pods/web#/../../secrets"] {
+        assert_eq!(
+            read(path).await,
+            (200, json!("/api/v1/namespaces/a/pods/web"))
+        );
+    }
+}

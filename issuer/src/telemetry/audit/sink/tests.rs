@@ -162,3 +162,22 @@ async fn fails_on_full_device() {
     let (log, _writer) = AuditLog::start(dev_full).unwrap();
     assert_eq!(write_record(&log, "one").await.unwrap_err(), Unavailable);
 }
+
+#[tokio::test]
+async fn gateway_refusals_displace_no_other_record() {
+    let (log, _writer) = AuditLog::start(StuckSink).unwrap();
+    let audit_context = AuditContext::default();
+    let record = record_with_id("", &audit_context);
+
+    let queued = (0..2 * QUEUE_CAPACITY).filter(|_| log.record_gateway_refusal(&record).is_ok());
+    assert_eq!(queued.count(), MAX_GATEWAY_REFUSALS);
+
+    for _ in 0..MAX_BEST_EFFORT {
+        log.record_best_effort(&record);
+        assert!(
+            log.record(&record).now_or_never().is_none(),
+            "the record should be queued"
+        );
+    }
+    assert_eq!(log.lost.get(), 0);
+}
