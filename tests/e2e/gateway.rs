@@ -4,6 +4,7 @@
 mod audit;
 mod credentials;
 mod diagnosis;
+mod differential;
 mod failover;
 mod flow_schema;
 pub(crate) mod proxies;
