@@ -23,6 +23,15 @@ const POD: &str = "behind-proxy";
 const SCRIPT: &str = "mkdir /tmp/www; echo hello >/tmp/www/index.html; httpd -p 8080 -h /tmp/www; \
     while sleep 1; do echo tick; done";
 
+/// Checks the protocol in the output of `kubectl -v=6`. kubectl falls back to SPDY silently, and
+/// from 1.38 it ignores the variables with which the tests of pods select SPDY.
+#[track_caller]
+fn assert_last_upgrade_used(method: &str, log: &str) {
+    let upgrade = log.lines().rfind(|line| line.contains(r#"status="101"#));
+    let verb = format!("verb={method:?}");
+    assert!(upgrade.is_some_and(|line| line.contains(&verb)), "{log}");
+}
+
 #[test]
 #[ignore = "extended: needs a node, Traefik, nginx and HAProxy"]
 fn kubectl_works_through_every_proxy() {
@@ -108,19 +117,29 @@ fn check_kubectl_through_proxy(
         .next();
     assert_eq!(line.expect("a line").expect("text"), "tick");
     drop(logs);
-    for websockets in ["true", "false"] {
+
+    // WebSocket starts with a GET request, and SPDY with a POST request.
+    for (websockets, method) in [("true", "GET"), ("false", "POST")] {
         let mut exec = user.command("kubectl");
-        exec.args(["exec", POD, "--", "echo", "executed"])
+        exec.args(["exec", "-v=6", POD, "--", "echo", "executed"])
             .env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", websockets);
-        assert_eq!(user.run(&mut exec).expect_ok().stdout, "executed\n");
+        let output = user.run(&mut exec).expect_ok();
+        assert_eq!(output.stdout, "executed\n");
+        assert_last_upgrade_used(method, &output.stderr);
+
         let port = free_port();
-        let _forward = spawn_kubectl(&["port-forward", POD, &format!("{port}:8080")], websockets);
+        let _forward = spawn_kubectl(
+            &["port-forward", "-v=6", POD, &format!("{port}:8080")],
+            websockets,
+        );
         let page = until("the port is forwarded (see kubectl.log)", || {
             Http::plain()
                 .send("GET", &format!("http://127.0.0.1:{port}/"), &[], Vec::new())
                 .ok()
         });
         assert_eq!(page.body, b"hello\n");
+        let log = std::fs::read_to_string(dir.join("kubectl.log")).expect("kubectl's log");
+        assert_last_upgrade_used(method, &log);
     }
 
     let issued_count = || {
