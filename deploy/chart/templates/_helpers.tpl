@@ -1,6 +1,7 @@
 {{/*
 `helm upgrade --reuse-values` uses the previous release's values.yaml, which lacks newer values. The templates must therefore work when a
 newer value is missing: access it as (.Values.a).b, and repeat its default in the template unless the default is empty.
+A value that is set to null is missing too, because Helm then removes its default.
 */}}
 
 {{/* A Deployment's selector is immutable, so these labels must never change. */}}
@@ -70,7 +71,7 @@ release's digest. The default digest is not used if the repository or tag is ove
 {{- end }}
 
 {{- define "gatepass.tls" -}}
-{{ if .Values.tls.issuerRef }}{{ .Release.Name }}-tls{{ else }}{{ .Values.tls.secret }}{{ end }}
+{{ if .Values.tls.issuerRef }}{{ .Release.Name }}-tls{{ else }}{{ .Values.tls.secret | default "" }}{{ end }}
 {{- end }}
 
 {{- define "gatepass.port" -}}
@@ -271,12 +272,12 @@ authentication:
       {{- if $idp.usernameExpression }}
       username: {expression: {{ $idp.usernameExpression | quote }}}
       {{- else }}
-      username: {claim: {{ $idp.usernameClaim | quote }}, prefix: {{ $idp.usernamePrefix | quote }}}
+      username: {claim: {{ $idp.usernameClaim | default "preferred_username" | quote }}, prefix: {{ $idp.usernamePrefix | default "" | quote }}}
       {{- end }}
       {{- if $idp.groupsExpression }}
       groups: {expression: {{ $idp.groupsExpression | quote }}}
       {{- else if $idp.groupsClaim }}
-      groups: {claim: {{ $idp.groupsClaim | quote }}, prefix: {{ $idp.groupsPrefix | quote }}}
+      groups: {claim: {{ $idp.groupsClaim | quote }}, prefix: {{ $idp.groupsPrefix | default "" | quote }}}
       {{- end }}
       {{- with $idp.uidClaim }}
       uid: {claim: {{ . | quote }}}

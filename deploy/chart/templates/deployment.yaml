@@ -137,7 +137,7 @@ spec:
       {{- end }}
       {{- if $web.enabled }}
       - name: headlamp
-        image: {{ $web.image | quote }}
+        image: {{ $web.image | required "web.image has no value: set one, or remove the key to use the default" | quote }}
         command: [cp, -R, /headlamp/frontend/., /run/headlamp]
         securityContext:
           allowPrivilegeEscalation: false

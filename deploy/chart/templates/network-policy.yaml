@@ -96,7 +96,7 @@ spec:
     - port: {{ . }}
       protocol: TCP
     {{- end }}
-  {{- $ports := list (print "https://" $config.listen.address | include "gatepass.port") (include "gatepass.port" .Values.idp.proxy) }}
+  {{- $ports := list (print "https://" $config.listen.address | include "gatepass.port") (.Values.idp.proxy | default "" | include "gatepass.port") }}
   {{- range $config.authentication.jwt }}{{ $ports = include "gatepass.port" .issuer.url | append $ports }}{{ end }}
   {{- range list ($config.signer.vault).url ($config.signer.aws).url ($config.signer.aws).stsUrl | compact }}
   {{- $ports = include "gatepass.port" . | append $ports }}

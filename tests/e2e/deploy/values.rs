@@ -1,6 +1,7 @@
 //! The chart's workload values, as `helm template` renders them.
 
 mod break_glass;
+mod nulls;
 
 use std::fs;
 use std::path::Path;
