@@ -5,14 +5,14 @@ mod path;
 mod table;
 
 use std::collections::VecDeque;
-use std::io::{self, Write as _};
-use std::mem;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{io, mem};
 
 use gatepass_break_glass::armor::{Armored, Block, ParsedLine, Reader};
 use gatepass_ceremony::encryption::Prompter;
 use gatepass_client::os::platform::{LineInput, can_read_stdin, drain_input, stdin_lines};
+use gatepass_client::os::terminal::dialog;
 use gatepass_client::text::escape;
 use zeroize::Zeroizing;
 
@@ -84,8 +84,7 @@ impl CeremonyTerminal {
     }
 
     pub fn say(&self, text: &str) {
-        // A closed stderr must not abort a ceremony.
-        let _ = writeln!(io::stderr(), "{}", escape::message(text));
+        dialog::write(&format!("{text}\n"));
     }
 
     /// Prints rows of names and values.
@@ -102,8 +101,7 @@ impl CeremonyTerminal {
 
     fn read_answer(&self, question: &str) -> Result<String, BreakGlassError> {
         let mut input = self.input();
-        let _ = write!(io::stderr(), "{} ", escape::message(question));
-        let _ = io::stderr().flush();
+        dialog::write(&format!("{question} "));
         loop {
             match input.next_item(self)? {
                 // A message was pasted early. Keep it for later.
@@ -200,6 +198,8 @@ impl Input {
             return Err(BreakGlassError::Input(io::Error::other(problem)));
         }
 
+        dialog::reveal();
+
         let mut line = Vec::new();
         let mut limited = io::Read::take(self.lines.input(), MAX_LINE_LENGTH);
         let bytes_read = io::BufRead::read_until(&mut limited, b'\n', &mut line)
@@ -280,6 +280,7 @@ impl Prompter for CeremonyTerminal {
             // Lines pasted after a message must not be read as passphrases, because each would use
             // up one of the holder's attempts.
             self.input().consume_pending(self).ok()?;
+            dialog::reveal();
 
             // Read from the terminal without echo. Secrets are never read from a pipe.
             let config = rpassword::ConfigBuilder::new().build();
@@ -372,6 +373,7 @@ mod tests {
     #[test]
     fn input_pasted_before_prompt_does_not_answer_it() {
         use std::fs::File;
+        use std::io::Write as _;
 
         use gatepass_client::os::platform::TerminalInput;
         use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};

@@ -509,3 +509,21 @@ fn long_reason_cannot_imitate_another_row() {
         assert!(rows.lines().all(|line| line.len() < 80), "{rows}");
     }
 }
+
+#[test]
+fn prompts_are_visible_while_stderr_is_captured() {
+    let quorum = Quorum::new(&DIRS.dir("captured-stderr"));
+    let request = quorum
+        .start_with_share("alice", &OPEN_ARGS[..])
+        .next_message();
+    let share_args = quorum.share_args(&["bob"]).join(" ");
+    let mut shell = quorum.participant("bob").shell();
+
+    shell.type_line(&format!(
+        "kubectl-gatepass break-glass approve {share_args} 2>/dev/null"
+    ));
+    shell.wait_for("Paste the request");
+    shell.type_line(&request);
+
+    shell.wait_for("words");
+}
