@@ -1,14 +1,15 @@
 //! The quick start's "Try it with your own cluster", run from its text by a user without root.
 
+use std::net::TcpListener;
 use std::os::unix::fs::chown;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use harness::idp::Keycloak;
 use harness::kubernetes::cluster::Cluster;
-use harness::net::http::{Http, free_port};
-use harness::system::paths::{asset, binary, control_plane, node_program, program};
+use harness::system::paths::{asset, binary, control_plane, node_program, program, root};
 use harness::system::process::{ManagedProcess, StopSignal, combined_output, until};
+use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 use serde_json::json;
 use tempfile::TempDir;
@@ -19,12 +20,17 @@ use crate::issuer::init::gatepass_objects;
 static DIRS: TestDirs = TestDirs::new("trial");
 const NOBODY: u32 = 65534;
 
-const CLAIM_CLUSTER: &str = "create namespace gatepass";
-const INIT: &str = "init --gateway --dir ~";
-const REMOVE: &str = "delete namespace gatepass";
+const START: &str = "deploy/trial start";
+const REMOVE: &str = "deploy/trial remove";
+const UNREACHABLE_IDP: &str = "https://localhost:1";
+const ADMIN_KUBECONFIG: &str = "gatepass-trial/admin.kubeconfig";
 
 fn step(text: &str) -> String {
     block_with("docs/quick-start.md", text)
+}
+
+fn start_command(idp: &str) -> String {
+    step(START).replace("https://idp.example.com", idp)
 }
 
 /// A user whose home directory is also the repository's root. It has copies of the programs,
@@ -39,7 +45,8 @@ impl User {
         chown(&home, Some(NOBODY), Some(NOBODY)).expect("the extended tier runs as root");
         let user = Self { home };
 
-        user.run("mkdir -p bin target/debug .kube .config/gatepass");
+        user.run("mkdir -p bin deploy target/debug .kube .config/gatepass");
+        user.receive(root().join("deploy/trial"), "deploy/trial");
         user.receive(control_plane("kubectl"), "bin/kubectl");
         user.receive(cluster.admin_kubeconfig(), ".kube/config");
         for name in ["gatepass-issuer", "kubectl-gatepass"] {
@@ -96,33 +103,44 @@ impl User {
         self.run(&format!("echo '{settings}' >.config/gatepass/config.yaml"));
     }
 
-    /// Runs the step that starts the issuer, with a free port for its health checks.
-    fn start_issuer(&self) -> ManagedProcess {
-        let health = format!("127.0.0.1:{}", free_port());
-        self.run(&format!(
-            "sed -i s/127.0.0.1:8081/{health}/ gatepass-trial/issuer/issuer.yaml"
-        ));
+    /// Leaves a trial whose check has failed, because its identity provider is unreachable.
+    fn start_without_provider(&self) {
+        let output = self.is_refused(&start_command(UNREACHABLE_IDP));
+        assert!(output.contains("FAILED   identity provider"), "{output}");
+    }
 
-        let serve = self.shell(&format!("exec {}", step("serve --config ~")));
-        let log = DIRS.dir("issuer").join("issuer.log");
-        let issuer = ManagedProcess::spawn("the issuer", &serve, &log, None, StopSignal::Term);
-        until("the issuer is ready", || {
-            let url = format!("http://{health}/readyz");
-            Http::plain().responds_ok(&url).then_some(())
-        });
-        issuer
+    #[track_caller]
+    fn is_stopped_by_installation(&self, commands: &str) {
+        let output = self.is_refused(commands);
+        assert!(output.contains("has another installation"), "{output}");
+    }
+
+    fn running_issuers(&self) -> usize {
+        let arguments = format!("serve --config {}/", self.home.path().display());
+        self.run("ps -e -ww -o args=").matches(&arguments).count()
+    }
+
+    fn has_trial(&self) -> bool {
+        self.home.path().join("gatepass-trial").exists()
+    }
+}
+
+impl Drop for User {
+    /// The issuer runs in the background, and must not outlive a failed test.
+    fn drop(&mut self) {
+        drop(self.shell("deploy/trial remove --local").output());
     }
 }
 
 /// Starts the controllers that fill the role `view` and finish the deletion of a namespace.
-fn start_controllers(cluster: &Cluster) -> ManagedProcess {
+fn start_controllers(cluster: &Cluster, dir: &Path) -> ManagedProcess {
     let mut command = Command::new(node_program("kube-controller-manager"));
     command
         .args(["--secure-port=0", "--leader-elect=false"])
         .arg("--controllers=clusterrole-aggregation,namespace")
         .arg("--kubeconfig")
         .arg(cluster.admin_kubeconfig());
-    let log = DIRS.dir("controllers").join("controllers.log");
+    let log = dir.join("controllers.log");
     let process = ManagedProcess::spawn("controllers", &command, &log, None, StopSignal::Kill);
 
     until("the role `view` has its rules", || {
@@ -137,84 +155,123 @@ fn start_controllers(cluster: &Cluster) -> ManagedProcess {
 fn trial_logs_in_and_removes_itself() {
     let dir = DIRS.dir("login");
     let cluster = Cluster::start(&dir.join("cluster"));
-    let _controllers = start_controllers(&cluster);
+    let _controllers = start_controllers(&cluster, &dir);
     let keycloak = Keycloak::start(&dir.join("idp"), &["alice"]);
     let alice = User::administering(&cluster);
     alice.install_browser(&keycloak);
-    let port = free_port().to_string();
+    // If this fails, another program has the default port already.
+    let _health_port = TcpListener::bind("127.0.0.1:8081");
+    let start = start_command(&keycloak.issuer) + " --idp-ca idp-ca.crt";
 
-    alice.run(&step(CLAIM_CLUSTER));
-    let init = step(INIT).replace("https://idp.example.com", &keycloak.issuer);
-    let next_steps = alice.run(&format!(
-        "{init} --idp-ca idp-ca.crt --listen 127.0.0.1:{port}"
+    let output = alice.is_refused(&start.replace("--client-id gatepass", "--client-id gatepas"));
+    assert!(output.contains("FAILED   login with client ID"), "{output}");
+    assert!(!output.contains("gatepass setup"), "{output}");
+
+    let output = alice.run(&format!(
+        "{start} --client-setting 'scopes: [openid, profile]'"
     ));
-    let mut issuer = alice.start_issuer();
+    assert_eq!(alice.running_issuers(), 1);
+    alice.run("grep '^      scopes:' gatepass-trial/issuer/issuer.yaml");
 
-    let setup = next_steps.lines().last().expect("the setup command");
-    let second_terminal = [
-        "set -eo pipefail",
-        &step("export KUBECONFIG"),
-        &format!("{setup} --yes"),
-        &step("openssl x509"),
-        &step("gatepass logout"),
-    ];
-    let commands = second_terminal.join("\n");
-    let output = alice.run(&commands.replace("localhost:8443", &format!("localhost:{port}")));
+    let lines: Vec<_> = output
+        .lines()
+        .filter(|line| line.starts_with("  "))
+        .collect();
+    let [export, setup, get_pods, ..] = lines[..] else {
+        panic!("{output}");
+    };
+    let output = alice.run(&format!(
+        "set -eo pipefail\n{export}\n{setup} --yes\n{get_pods}\n{}",
+        step("openssl x509")
+    ));
     for expected in [
         "No resources found",
         "[dev system:authenticated]",
         "CN = alice, O = dev, O = gatepass:session:",
-        "the session is revoked",
     ] {
         assert!(output.contains(expected), "{expected}: {output}");
     }
 
-    issuer.stop();
+    let mut watch = Terminal::start(&alice.shell(&format!("{export}\n{}", step("--watch"))));
+    watch.wait_for("kube-system");
+    cluster.admin_ok(&["create", "namespace", "watched"]);
+    watch.wait_for("watched");
+    alice.run(&step("revoke --group"));
+    watch.finish();
+
+    let url = alice.run("cat gatepass-trial/url");
+    let find_in_state = format!("grep -rF {} .local/state", url.trim());
+    alice.run(&find_in_state);
     alice.run(&step(REMOVE));
-    until("the cluster has none of the trial's objects", || {
-        gatepass_objects(&cluster).is_empty().then_some(())
-    });
-    assert!(!alice.home.path().join("gatepass-trial").exists());
+    alice.is_refused(&find_in_state);
+    assert_eq!(gatepass_objects(&cluster), [""; 0]);
+    assert_eq!(alice.running_issuers(), 0);
+    assert!(!alice.has_trial());
+
+    let reports =
+        alice.run("for c in status doctor; do target/debug/kubectl-gatepass $c || :; done");
+    assert!(!reports.contains(url.trim()), "{reports}");
 }
 
 #[test]
-#[ignore = "extended: needs root"]
+#[ignore = "extended: needs the controller manager and root"]
 fn trial_leaves_an_installation_alone() {
     let dir = DIRS.dir("installation");
     let production = Cluster::start(&dir.join("production"));
     production.issuer_kubeconfig();
     let installed = gatepass_objects(&production);
     let alice = User::administering(&production);
+    let start = start_command(UNREACHABLE_IDP);
 
-    // The user goes on although the first step stops.
-    assert!(alice.is_refused(&step(CLAIM_CLUSTER)).contains("Stop"));
-    alice.is_refused(&step(INIT));
+    alice.is_stopped_by_installation(&start);
     alice.is_refused(&step(REMOVE));
+    assert!(!alice.has_trial());
 
-    // Another cluster takes the address of the trial's cluster.
     let test_cluster = Cluster::start(&dir.join("test"));
-    let saved_kubeconfig = "gatepass-trial/admin.kubeconfig";
+    let _controllers = start_controllers(&test_cluster, &dir);
     alice.receive(test_cluster.admin_kubeconfig(), ".kube/config");
-    alice.run(&step(CLAIM_CLUSTER));
-    alice.run(&step(INIT));
-    alice.receive(production.admin_kubeconfig(), saved_kubeconfig);
-    alice.is_refused(&step(REMOVE));
+    alice.start_without_provider();
+    let trial_objects = gatepass_objects(&test_cluster);
 
-    // The current context changes, and the chart is installed beside the trial.
-    alice.receive(test_cluster.admin_kubeconfig(), saved_kubeconfig);
-    alice.receive(production.admin_kubeconfig(), ".kube/config");
+    // The chart is installed beside the trial.
     test_cluster.apply(&json!({
         "apiVersion": "v1", "kind": "Secret",
         "metadata": {"name": "gatepass-keys", "labels": {"app.kubernetes.io/name": "gatepass"}},
     }));
-    alice.is_refused(&step(REMOVE));
-    assert_eq!(gatepass_objects(&test_cluster), installed);
-
+    alice.is_stopped_by_installation(&start);
+    alice.is_stopped_by_installation(&step(REMOVE));
     test_cluster.admin_ok(&["delete", "secret", "gatepass-keys"]);
+
+    // The current context changes.
+    alice.receive(production.admin_kubeconfig(), ".kube/config");
+    alice.is_stopped_by_installation(&start);
+
+    // Another cluster takes the address of the trial's cluster.
+    alice.receive(production.admin_kubeconfig(), ADMIN_KUBECONFIG);
+    alice.is_stopped_by_installation(&step(REMOVE));
+    assert_eq!(gatepass_objects(&test_cluster), trial_objects);
+    assert_eq!(alice.running_issuers(), 1);
+
+    alice.receive(test_cluster.admin_kubeconfig(), ADMIN_KUBECONFIG);
     alice.run(&step(REMOVE));
-    assert_eq!(gatepass_objects(&test_cluster), ["namespace/gatepass"]);
+    assert_eq!(gatepass_objects(&test_cluster), [""; 0]);
 
     assert_eq!(gatepass_objects(&production), installed);
     let namespace = production.admin_ok(&["get", "namespace", "gatepass"]);
     assert!(namespace.contains("Active"), "{namespace}");
+}
+
+#[test]
+#[ignore = "extended: needs root"]
+fn trial_can_be_removed_after_its_cluster() {
+    let cluster = Cluster::start(&DIRS.dir("deleted-cluster"));
+    let alice = User::administering(&cluster);
+    alice.start_without_provider();
+    drop(cluster);
+
+    assert!(alice.is_refused(&step(REMOVE)).contains("remove --local"));
+    alice.run("deploy/trial remove --local");
+
+    assert_eq!(alice.running_issuers(), 0);
+    assert!(!alice.has_trial());
 }
