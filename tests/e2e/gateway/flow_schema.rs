@@ -1,4 +1,4 @@
-//! `deploy/flowschema.yaml` separates the issuer's reads from those of other service accounts.
+//! `deploy/flowschema.yaml` separates the issuer's requests from those of other service accounts.
 
 use harness::kubernetes::cluster::Cluster;
 use harness::system::paths::root;
@@ -16,10 +16,16 @@ fn matches_the_accounts_of_init_and_the_chart() {
     let chart_account = cluster.issue_certificate("system:serviceaccount:gatepass:gatepass", &[]);
     let chart_kubeconfig = cluster.kubeconfig_for(&chart_account);
     for kubeconfig in [cluster.issuer_kubeconfig(), &chart_kubeconfig] {
-        until("a response header names the schema", || {
-            let path = "/apis/gatepass.dev/v1alpha1/revocations";
-            let output = cluster.kubectl(kubeconfig, &["get", "--raw", path, "-v=8"]);
-            combined_output(&output).contains(&uid).then_some(())
-        });
+        for path in [
+            "/apis/gatepass.dev/v1alpha1/revocations",
+            "/apis/gatepass.dev/v1alpha1/sudorequests",
+            "/api/v1/namespaces/gatepass/secrets",
+            "/version",
+        ] {
+            until("a response header names the schema", || {
+                let output = cluster.kubectl(kubeconfig, &["get", "--raw", path, "-v=8"]);
+                combined_output(&output).contains(&uid).then_some(())
+            });
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The output of `gatepass-issuer check --online` before the first login.
 
 mod alerts;
+mod impersonation;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,0 +1,124 @@
+//! The impersonation probe fails only in clusters in which users cannot work.
+
+use std::fs;
+
+use harness::system::process::{until, write_secret};
+use harness::system::test_dirs::TestDirs;
+use harness::world::World;
+use serde_json::{Value, json};
+
+use super::{assert_line, check};
+
+static DIRS: TestDirs = TestDirs::new("impersonation-probe");
+
+#[test]
+fn passes_where_version_is_restricted() {
+    let world = World::behind_gateway_with(&DIRS, "version", &[]);
+    for binding in ["system:discovery", "system:public-info-viewer"] {
+        world
+            .cluster
+            .admin_ok(&["delete", "clusterrolebinding", binding]);
+    }
+    until("/version is forbidden", || {
+        let output = world.cluster.admin(&["get", "--raw=/version", "--as=bob"]);
+        (!output.status.success()).then_some(())
+    });
+
+    let (_, output) = check(world.issuer.dir(), |_| {});
+
+    assert_line(&output, "ok       gateway", &["can impersonate"]);
+}
+
+#[test]
+fn only_warns_about_a_role_that_lists_the_allowed_names() {
+    let world = World::behind_gateway_with(&DIRS, "names", &[]);
+    let role = json!({"rules": [
+        {"apiGroups": ["gatepass.dev", "authentication.k8s.io"], "resources": ["*"], "verbs": ["*"]},
+        {"apiGroups": [""], "resources": ["users"], "verbs": ["impersonate"]},
+        {"apiGroups": [""], "resources": ["groups"], "verbs": ["impersonate"], "resourceNames": ["dev"]},
+    ]});
+    world.cluster.admin_ok(&[
+        "patch",
+        "clusterrole",
+        "gatepass-issuer",
+        "-p",
+        &role.to_string(),
+    ]);
+
+    let output = until("the role takes effect", || {
+        let (_, output) = check(world.issuer.dir(), |_| {});
+        (!output.contains("can impersonate users")).then_some(output)
+    });
+
+    assert_line(&output, "WARNING  gateway", &["resourceNames"]);
+}
+
+#[test]
+#[ignore = "extended: needs 30 seconds for a probe"]
+fn does_not_run_the_token_program_again() {
+    let world = World::behind_gateway_with(&DIRS, "token-program", &[]);
+    let text = fs::read_to_string(world.cluster.issuer_kubeconfig()).expect("init wrote the file");
+    let mut kubeconfig: Value = serde_saphyr::from_str(&text).expect("YAML");
+    let user = &mut kubeconfig["users"][0]["user"];
+
+    let runs = world.dir.join("runs");
+    let version = "client.authentication.k8s.io/v1";
+    let credential = json!({"apiVersion": version, "kind": "ExecCredential", "status": {"token": user["token"]}});
+    let args = json!([
+        "-c",
+        r#"echo ran >>"$0"; echo "$1""#,
+        runs,
+        credential.to_string()
+    ]);
+    *user = json!({"exec": {"apiVersion": version, "command": "/bin/sh", "args": args, "interactiveMode": "Never"}});
+
+    let file = world.dir.join("program.kubeconfig");
+    write_secret(&file, &kubeconfig.to_string());
+    let issuer = world
+        .issuer
+        .restart_with(|config| config["revocation"]["kubeconfig"] = json!(file));
+    fs::remove_file(&runs).expect("the program ran at startup");
+
+    // Only a denied probe shows in the metrics.
+    world
+        .cluster
+        .admin_ok(&["delete", "clusterrole", "gatepass-issuer"]);
+    until("a probe has run", || {
+        issuer
+            .metrics()
+            .contains("\ngatepass_impersonation_denied 1")
+            .then_some(())
+    });
+
+    assert!(!runs.exists());
+}
+
+#[test]
+#[ignore = "extended: needs Kubernetes 1.37"]
+fn reports_the_loss_of_either_constrained_rule() {
+    let world = World::behind_gateway_with(&DIRS, "constrained", &[]);
+    let role = world
+        .cluster
+        .admin_ok(&["get", "clusterrole", "gatepass-issuer", "-ojson"]);
+    let role: Value = serde_json::from_str(&role).expect("JSON");
+    let rules = role["rules"].as_array().expect("a list");
+
+    for lost_key in ["resources", "nonResourceURLs"] {
+        let remaining = rules.iter().filter(|rule| rule[lost_key] != json!(["*"]));
+        let remaining: Vec<_> = remaining.collect();
+
+        for (rules, expected) in [
+            (json!(remaining), "FAILED   gateway"),
+            (json!(rules), "ok       gateway"),
+        ] {
+            let patch = json!({"rules": rules}).to_string();
+            world
+                .cluster
+                .admin_ok(&["patch", "clusterrole", "gatepass-issuer", "-p", &patch]);
+            until(expected, || {
+                let (_, output) = check(world.issuer.dir(), |_| {});
+                output.contains(expected).then_some(())
+            });
+        }
+    }
+}
