@@ -3,11 +3,12 @@
 use std::fs;
 use std::process::Command;
 
+use data_encoding::BASE64;
 use harness::client::machine::{CommandOutput, Context, Machine};
 use harness::kubernetes::cluster::Cluster;
 use harness::system::netns::require_namespaces;
-use harness::system::paths::binary;
-use harness::system::process::until;
+use harness::system::paths::{binary, code_blocks};
+use harness::system::process::{install_script, send_signal, until};
 use harness::system::terminal::{Input, Terminal};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -242,4 +243,145 @@ fn doctor_diagnoses_kubectl_failures() {
     assert_check(&check, "failed", "Unauthorized");
     let next_step = check["next"].as_str().expect("a next step");
     assert_contains(next_step, "trusts the issuer's CA");
+}
+
+/// A new user's machine, with a gateway to set up.
+fn before_setup(name: &'static str) -> (World, Machine) {
+    let world = World::behind_gateway(&DIRS, name);
+    let alice = Machine::without_desktop(&world.dir.join("alice"), "alice", &world.idp, None);
+    (world, alice)
+}
+
+/// The plugin's arguments in the command that the platform team hands out.
+fn setup_arguments(world: &World) -> Vec<String> {
+    let command = world.issuer.setup_command();
+    let arguments = command.split(' ').skip_while(|word| *word != "setup");
+    arguments.chain(["--yes"]).map(str::to_owned).collect()
+}
+
+#[test]
+fn setup_warns_of_an_old_kubectl() {
+    let (world, alice) = before_setup("old-kubectl");
+    let mut setup = alice.command("kubectl-gatepass");
+    setup.args(setup_arguments(&world)).env("PATH", &world.dir);
+
+    for (version, is_too_old) in [("v1.21.14-eks-1", true), ("v1.22.0", false)] {
+        let output = json!({"clientVersion": {"gitVersion": version}});
+        install_script(
+            &world.dir.join("kubectl"),
+            &format!("#!/bin/sh\necho '{output}'\n"),
+        );
+
+        let messages = alice.run(&mut setup).expect_ok().stderr;
+
+        assert_eq!(
+            messages.contains("needs kubectl 1.22"),
+            is_too_old,
+            "{messages}"
+        );
+    }
+}
+
+#[test]
+fn setup_removes_its_lock_after_a_signal() {
+    let (world, alice) = before_setup("signal");
+    let kubeconfig = alice.dir.join("piped");
+    let lock = alice.dir.join("piped.lock");
+    fs::write(&lock, "").expect("the test directory is writable");
+    let mut setup = alice.command("kubectl-gatepass");
+    setup
+        .args(setup_arguments(&world))
+        .env("KUBECONFIG", &kubeconfig);
+    let mut setup = setup.spawn().expect("the plugin starts");
+
+    // A pipe in place of the file stops `setup` at the comparison, where it holds the lock.
+    let pins = alice.dir.join("state/gatepass/accepted.json");
+    until("the issuer is trusted", || pins.exists().then_some(()));
+    alice
+        .run(alice.command("mkfifo").arg(&kubeconfig))
+        .expect_ok();
+    let pipe = fs::File::options()
+        .read(true)
+        .write(true)
+        .open(&kubeconfig)
+        .expect("the pipe opens");
+    fs::remove_file(&lock).expect("the lock is still there");
+    until("setup takes the lock", || lock.exists().then_some(()));
+
+    assert!(send_signal("TERM", &setup.id().to_string()));
+    fs::remove_file(&kubeconfig).expect("the pipe is still there");
+    drop(pipe);
+    setup.wait().expect("the plugin exits");
+
+    assert!(!lock.exists());
+}
+
+#[test]
+fn setup_recognizes_the_identity_providers_url() {
+    let (world, alice) = before_setup("provider-url");
+    let setup = || {
+        let mut command = alice.command("kubectl-gatepass");
+        command.args(["setup", &world.idp.issuer, "--yes"]);
+        command
+    };
+
+    for command in [
+        &mut setup(),
+        setup().arg(format!("--ca-hash=sha256:{}", "0".repeat(64))),
+        setup().env("SSL_CERT_FILE", &world.idp.ca_file),
+    ] {
+        alice
+            .run(command)
+            .expect_refused(&["it is an identity provider"]);
+    }
+}
+
+#[test]
+fn readme_kubeconfig_works_with_a_private_ca() {
+    let (world, alice) = before_setup("readme");
+    let printed = code_blocks("README.md", "yaml")
+        .into_iter()
+        .find(|block| block.contains("get-credential"))
+        .expect("the README has a kubeconfig")
+        .replace("https://gatepass.example.com", &world.issuer.url)
+        .replace(
+            "BASE64-CA",
+            &BASE64.encode(world.issuer.serving_ca.as_bytes()),
+        );
+
+    let mut without_ca: Value = serde_saphyr::from_str(&printed).expect("the block is YAML");
+    without_ca["clusters"][0]["cluster"]["extensions"].take();
+    alice.write_kubeconfig(&without_ca);
+    alice
+        .kubectl(&["auth", "whoami"])
+        .expect_refused(&["certificateAuthorityData"]);
+
+    fs::write(alice.dir.join("kubeconfig"), printed).expect("the test directory is writable");
+    let result = Terminal::start(alice.command("kubectl").args(["auth", "whoami"]))
+        .answer_prompts(&[("Trust this issuer?", Input::Line("yes"))]);
+    assert_contains(&result.expect_ok().output, "alice");
+}
+
+#[test]
+fn doctor_names_the_command_that_forgets_a_removed_issuer() {
+    let (mut world, alice) = before_setup("forget");
+    alice
+        .run(
+            alice
+                .command("kubectl-gatepass")
+                .args(setup_arguments(&world)),
+        )
+        .expect_ok();
+    assert_eq!(alice.whoami()["username"], "alice");
+    world.issuer.shut_down();
+    alice.write_kubeconfig(&json!({"apiVersion": "v1", "kind": "Config"}));
+    let url = &world.issuer.url;
+
+    assert_contains(&alice.gatepass(&["doctor"]).stdout, "--forget");
+    alice.gatepass(&["logout", url, "--forget"]).expect_ok();
+
+    for command in ["status", "doctor"] {
+        let output = alice.gatepass(&[command]).stdout;
+        assert!(!output.contains(url), "{output}");
+    }
 }
