@@ -289,6 +289,38 @@ fn only_its_credential_id_revokes_a_certificate() {
 }
 
 #[test]
+fn each_refused_request_has_one_record() {
+    let world = World::behind_gateway(&DIRS, "refusal-records");
+    let issuer = &world.issuer;
+    let client = Client::new(&trust_new_kit(issuer), issuer);
+    let watch = client.watch();
+    assert_eq!(watch.status(), 200);
+
+    let as_admin = [("impersonate-user", "system:admin")];
+    assert_eq!(client.get("/api", &as_admin).status, 403);
+
+    let revocation = json!({"target": {"credentialId": client.credential_id}});
+    world.cluster.revoke("break-glass-records", &revocation);
+    wait_until_closed(watch);
+    assert_eq!(client.get("/apis", &[]).status, 403);
+
+    let records_of = |path: &str| {
+        let mut records = issuer.audit();
+        records.retain(|record| record["path"] == path || record["refused"]["path"] == path);
+        records
+    };
+    let last = until("the last request is recorded", || records_of("/apis").pop());
+    assert_eq!(last["refused"]["reason"], "revoked");
+    assert_eq!(last["refused"]["credentialId"], client.credential_id);
+
+    for (path, event) in [("/api", "gateway.passed"), ("/apis", "gateway.refused")] {
+        let records = records_of(path);
+        assert_eq!(records.len(), 1, "{records:?}");
+        assert_eq!(records[0]["event"], event);
+    }
+}
+
+#[test]
 fn audit_sink_failure_does_not_block_requests() {
     let dir = DIRS.dir("full-disk");
     let idp = Idp::start(&dir.join("idp"));
