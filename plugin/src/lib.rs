@@ -217,7 +217,8 @@ fn run_setup(command: &SetupArgs, env: &Environment, out: &mut impl Write) -> Re
 
 fn run_login(args: &LoginArgs, env: &Environment) -> Result<(), Error> {
     let paths = paths(env)?;
-    let contexts = contexts(args.context.as_deref(), env, &paths)?;
+    start_logging(&paths)?;
+    let contexts = login::contexts(args, env, &paths)?;
     let settings = settings(&login::select(args, &contexts, env, &paths)?, env, &paths)?;
 
     let route = contexts.route_to(settings.issuer()?.as_str());
@@ -239,7 +240,8 @@ fn run_login(args: &LoginArgs, env: &Environment) -> Result<(), Error> {
 
 fn run_logout(args: &LogoutArgs, context: Option<&str>, env: &Environment) -> Result<(), Error> {
     let paths = paths(env)?;
-    let contexts = contexts(context, env, &paths)?;
+    start_logging(&paths)?;
+    let contexts = Contexts::read(context, env, &paths)?;
     let target = contexts
         .named_target()
         .map_or(args.target(), Target::options);
@@ -309,12 +311,12 @@ fn paths(env: &Environment) -> Result<Paths, Error> {
     Ok(paths)
 }
 
-/// Starts logging, and reads the contexts on which the other settings depend.
-fn contexts(named: Option<&str>, env: &Environment, paths: &Paths) -> Result<Contexts, Error> {
+/// For a command that must read the contexts before it can load its settings.
+fn start_logging(paths: &Paths) -> Result<(), Error> {
     if let Some(level) = ConfigFile::read(&paths.config_file())?.log {
         logging::start(level);
     }
-    Contexts::read(named, env, paths)
+    Ok(())
 }
 
 /// Loads the settings, and starts logging.

@@ -35,6 +35,16 @@ impl Contexts {
         }
     }
 
+    /// Only the context that kubectl uses, which a script named kubectl may choose itself.
+    pub fn load_current(env: &Environment, paths: &Paths) -> Result<Self, Error> {
+        let context = block_on(Context::load(None, Unconfirmed::UseFiles, env))?;
+        let config = context.map(|context| Config {
+            current_context: Some(context.name.clone()),
+            contexts: vec![context],
+        });
+        Self::from_config(config, None, env, paths)
+    }
+
     fn from_config(
         config: Result<Config, KubeconfigError>,
         named: Option<&str>,

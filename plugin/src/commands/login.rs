@@ -122,6 +122,22 @@ fn describe_session(session: &NewSession, settings: &Settings, clock: &dyn Clock
     )
 }
 
+/// Reads the contexts for [`select`]. Without `--context`, this waits for kubectl only if its
+/// current context decides between several issuers.
+pub fn contexts(args: &LoginArgs, env: &Environment, paths: &Paths) -> Result<Contexts, Error> {
+    let options = args.target();
+    if args.context.is_some() || options.issuer.is_some() {
+        return Contexts::read(args.context.as_deref(), env, paths);
+    }
+
+    let settings = Settings::for_user(&options, env, ConfigFile::read(&paths.config_file())?)?;
+    let trusted = TrustedIssuersFile::new(paths.state_dir());
+    if settings.issuer.is_none() && trusted.all()?.len() > 1 {
+        return Contexts::load_current(env, paths);
+    }
+    Contexts::read(None, env, paths)
+}
+
 /// Chooses the issuer and profile. Without a URL or `--profile`, a login at the current context's
 /// issuer has that context's profile.
 pub fn select(

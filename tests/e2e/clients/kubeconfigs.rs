@@ -73,6 +73,22 @@ fn lend_uses_the_context_of_a_kubectl_script() {
 }
 
 #[test]
+fn login_chooses_the_issuer_of_a_kubectl_script() {
+    let (world, alice) = start("login");
+    let other = world.another_issuer("other", &world.cluster);
+    alice.trust_issuer(&other);
+    alice.gatepass(&["login", &other.url]).expect_ok();
+    fs::rename(alice.dir.join("kubeconfig"), alice.dir.join("own")).expect("the file exists");
+    alice
+        .gatepass(&["login"])
+        .expect_refused(&["several issuers"]);
+
+    wrap_kubectl(&alice, r#"exec "$real" --kubeconfig=../own "$@""#);
+
+    alice.gatepass(&["login"]).expect_ok();
+}
+
+#[test]
 fn failing_kubectl_makes_commands_that_grant_access_require_a_context() {
     let (_world, alice) = start("failing");
     wrap_kubectl(&alice, "exit 1");
