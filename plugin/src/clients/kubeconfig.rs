@@ -4,7 +4,7 @@
 mod exec;
 mod view;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -232,22 +232,8 @@ impl File {
 
         // serde's own message would quote the value, which may be a secret.
         let file = serde_path_to_error::deserialize::<_, Option<Self>>(document)
-            .map_err(|error| format!("the value at `{}` has the wrong type", error.path()))?
-            .unwrap_or_default();
-
-        check_unique("contexts", file.contexts.iter().map(|entry| &entry.name))?;
-        check_unique("clusters", file.clusters.iter().map(|entry| &entry.name))?;
-        check_unique("users", file.users.iter().map(|entry| &entry.name))?;
-        Ok(file)
-    }
-}
-
-/// kubectl refuses a file that repeats a name, instead of choosing one of the entries.
-fn check_unique<'a>(list: &str, mut names: impl Iterator<Item = &'a String>) -> Result<(), String> {
-    let mut seen = BTreeSet::new();
-    match names.find(|name| !seen.insert(*name)) {
-        Some(name) => Err(format!("two of its {list} have the name `{name}`")),
-        None => Ok(()),
+            .map_err(|error| format!("the value at `{}` has the wrong type", error.path()))?;
+        Ok(file.unwrap_or_default())
     }
 }
 

@@ -159,16 +159,22 @@ users:
 }
 
 #[test]
-fn repeated_name_in_one_file_is_refused_as_by_kubectl() {
-    let (world, alice) = start("repeated");
+fn logout_works_with_a_repeated_name_that_kubectl_refuses() {
+    let (_world, alice) = start("repeated");
     let mut config = alice.read_kubeconfig();
     config["contexts"][1]["name"] = "prod".into();
     alice.write_kubeconfig(&config);
-    let reason = "two of its contexts have the name `prod`";
 
-    alice
-        .kubectl(&["config", "view"])
-        .expect_refused(&["duplicate name"]);
+    lend(&alice, &[]).expect_refused(&[NEEDS_CONTEXT]);
+    assert_logs_out(&alice, "--context=prod");
+}
+
+#[test]
+fn commands_report_a_broken_kubeconfig() {
+    let (world, alice) = start("broken");
+    write_atomically(&alice.dir.join("kubeconfig"), "contexts: 1");
+    let reason = "the value at `contexts` has the wrong type";
+
     lend(&alice, &["--context=prod"]).expect_refused(&[reason]);
     alice
         .gatepass(&["approve", "abcdefgh", "--issuer", &world.issuer.url])
@@ -211,6 +217,19 @@ fn login_and_logout_do_not_read_a_pipe() {
         let mut command = alice.command("timeout");
         alice
             .run(command.args(["120", "kubectl-gatepass"]).args(args))
+            .expect_ok();
+    }
+}
+
+#[test]
+fn kubeconfig_may_be_on_standard_input() {
+    let (_world, alice) = start("stdin");
+
+    for command in ["lend --read -- true", "logout --context=prod"] {
+        let line =
+            format!("/bin/cat ../kubeconfig | KUBECONFIG=/dev/stdin kubectl-gatepass {command}");
+        alice
+            .run(alice.command("sh").args(["-c", &line]))
             .expect_ok();
     }
 }

@@ -4,6 +4,7 @@
 //! The files are the fallback, because a wrapper such as kuberlr contacts the cluster first.
 
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use gatepass_client::config::settings::Environment;
@@ -33,6 +34,10 @@ impl Config {
         named: Option<&str>,
         env: &Environment,
     ) -> Result<Self, KubeconfigError> {
+        if named.is_some() && is_on_stdin(env) {
+            return Self::read(None, env);
+        }
+
         match view(None, ALL_CONTEXTS).await {
             Ok(config) => Ok(config.with_origins(env)),
             Err(_) if named.is_none() => Self::read_regular_files(env),
@@ -87,6 +92,10 @@ impl Context {
     ) -> Result<Self, KubeconfigError> {
         // To kubectl, an empty `--context` is the same as none.
         let name = name.filter(|name| !name.is_empty());
+        if is_on_stdin(env) {
+            return Config::read(None, env)?.context(name).cloned();
+        }
+
         let failure = match view(name, ONE_CONTEXT).await {
             Ok(config) => return config.context(name).cloned(),
             Err(failure) => failure,
@@ -127,6 +136,13 @@ async fn view(context: Option<&str>, scope: [&str; 2]) -> Result<Config, Kubectl
         .map_err(|_| KubectlError::Failed("its output is not JSON".into()))?;
     let file = File::from_document(document).map_err(KubectlError::Failed)?;
     Ok(Config::merge(vec![file]))
+}
+
+/// kubectl would find such a kubeconfig empty, because it does not get this process's input.
+fn is_on_stdin(env: &Environment) -> bool {
+    let names = ["/dev/stdin", "/dev/fd/0"].map(Path::new);
+    let paths = kubeconfig_files(None, env);
+    paths.iter().any(|path| names.contains(&path.as_path()))
 }
 
 fn is_missing(failure: &KubectlError) -> bool {
