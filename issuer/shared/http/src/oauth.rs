@@ -9,7 +9,7 @@ pub mod login_probe;
 use std::iter;
 use std::time::Duration;
 
-pub use client_auth::{rejects_client, send_with_secret};
+pub use client_auth::{error_code, rejects_client, send_with_secret};
 use gatepass_api::Token;
 use oauth2::basic::{
     BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse,

@@ -308,7 +308,10 @@ impl LoginProbe<'_> {
             // Google uses no such error code, but its error message mentions `client_secret`.
             let mentions_secret =
                 String::from_utf8_lossy(response.body()).contains("client_secret");
-            is_rejected.set(oauth::rejects_client(&response) || mentions_secret);
+            // If no secret was sent, a bare 401 may only refuse the made-up code.
+            let is_conclusive = self.secret.is_some() || oauth::error_code(&response).is_some();
+
+            is_rejected.set(mentions_secret || is_conclusive && oauth::rejects_client(&response));
             Ok::<_, reqwest::Error>(response)
         };
         if let Err(RequestTokenError::Request(error)) = request.request_async(&send).await {

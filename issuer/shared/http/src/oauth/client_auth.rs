@@ -43,7 +43,8 @@ pub fn rejects_client(response: &HttpResponse) -> bool {
     }
 }
 
-fn error_code(response: &HttpResponse) -> Option<String> {
+/// The member `error` of an OAuth error response.
+pub fn error_code(response: &HttpResponse) -> Option<String> {
     let body: Value = serde_json::from_slice(response.body()).ok()?;
     body["error"].as_str().map(str::to_owned)
 }

@@ -96,6 +96,12 @@ async fn predicts_login_outcome() {
             "FAILED   login with client ID gatepass: the provider rejected the login request \
              (invalid_scope",
         ),
+        (
+            (302, callback_with_error("login_required")),
+            (200, None),
+            (401, ""),
+            "ok       login with client ID gatepass: the provider accepts",
+        ),
         // The next two cases are the responses of Keycloak with *Client authentication* on, and of
         // Google.
         (
