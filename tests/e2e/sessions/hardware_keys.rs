@@ -8,6 +8,7 @@ use harness::client::machine::{CommandOutput, Machine};
 use harness::issuer::interceptor::Interceptor;
 use harness::signers::pkcs11::Pkcs11Token;
 use harness::system::process::until;
+use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
 use serde_json::json;
@@ -176,6 +177,25 @@ fn hanging_agent_times_out_after_a_minute() {
     card.agent().signal("CONT");
     renew(&alice).expect_ok();
     assert_eq!(alice.opened_urls().len(), 1);
+}
+
+#[test]
+#[ignore = "extended: needs a PKCS#11 token"]
+fn request_for_touch_is_visible_while_stderr_is_captured() {
+    let world = World::new(&DIRS, "captured");
+    let alice = world.machine("alice");
+    let card = Pkcs11Token::softhsm(&world.dir.join("card"));
+    card.use_as_session_key(&alice);
+    renew(&alice).expect_ok();
+    alice.forget_credential();
+
+    card.agent().signal("STOP");
+    let script = "kubectl get --raw=/api 2>/dev/null";
+    let mut terminal = Terminal::start(alice.command("sh").args(["-c", script]));
+    terminal.wait_for("touch your hardware token");
+
+    card.agent().signal("CONT");
+    terminal.finish().expect_ok();
 }
 
 #[test]

@@ -104,7 +104,7 @@ impl<'a> AuthContext<'a> {
     }
 
     /// Like [`Self::say`], for a [`Ui::prompt`].
-    pub(crate) fn prompt(&self, text: &str) {
+    pub fn prompt(&self, text: &str) {
         self.ui.prompt(&format!("kubectl-gatepass: {text}"));
     }
 

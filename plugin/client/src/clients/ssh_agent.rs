@@ -165,7 +165,7 @@ impl SshAgent<'_> {
         if let Ok(result) = timeout(NOTICE_DELAY, &mut work).await {
             return result;
         }
-        self.ui.say(
+        self.ui.prompt(
             "kubectl-gatepass: waiting for your SSH agent: you may need to enter a PIN or \
                   touch your hardware token",
         );

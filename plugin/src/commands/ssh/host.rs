@@ -226,7 +226,7 @@ async fn send_request(
             Reply::Wait(instruction) => {
                 let mut next_reply = pin!(timeout(wait_timeout, receive::<Reply>(&mut client)));
                 if let Some(instruction) = instruction {
-                    ctx.say(&instruction);
+                    ctx.prompt(&instruction);
                 } else if let Ok(quick_reply) = timeout(PROGRESS_DELAY, &mut next_reply).await {
                     reply = quick_reply??;
                     continue;

@@ -45,7 +45,11 @@ fn device_code_reaches_terminal() {
     let world = world_with_device_flow("captured-code");
     let alice = headless_machine(&world, "alice");
 
-    start_script(&alice, "kubectl auth whoami 2>errors").wait_for("and type");
+    let mut script = start_script(&alice, "kubectl auth whoami 2>errors");
+    let code = line_after(&mut script, "and type");
+
+    let mut waiting = start_script(&alice, "kubectl auth whoami 2>/dev/null");
+    waiting.wait_for(&code);
 }
 
 #[test]

@@ -47,6 +47,9 @@ pub(super) async fn get_tokens(input: &FlowInput<'_>) -> Result<Tokens, Error> {
         qr.unwrap_or_default(),
         limit.as_secs(),
     ));
+    if let Some(pending) = input.pending {
+        pending.publish_code(code.verification_uri().url(), code.user_code().secret());
+    }
 
     let polling = input
         .provider

@@ -18,17 +18,48 @@ use crate::error::Error;
 use crate::os::files::LockGuard;
 use crate::os::state_file::StateFile;
 use crate::store::lock::LockKind;
+use crate::text::escape::Escaped;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The URL of a login in progress, and the process that is waiting for the user to complete it.
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
 struct LoginPage {
     url: String,
     pid: u32,
     /// Whether a browser has opened the page.
     #[serde(default)]
     opened: bool,
+    /// The code to type on the page, in the device flow.
+    user_code: Option<String>,
+}
+
+impl LoginPage {
+    /// Prints the URL, and opens it if the user ran `login` explicitly.
+    fn show(&self, ctx: &TrustedContext<'_>, args: Option<&LoginOptions>) {
+        let Ok(url) = Url::parse(&self.url) else {
+            return;
+        };
+        let waiting = format!(
+            "process {} is waiting for you to log in; stop it to cancel the login",
+            self.pid
+        );
+
+        if let Some(code) = &self.user_code {
+            ctx.prompt(&format!(
+                "{waiting}, or type {} on this page:\n  {url}",
+                Escaped(code)
+            ));
+            return;
+        }
+
+        let message =
+            format!("{waiting}, or open this page in a browser on this machine:\n  {url}");
+        browser::show_url(ctx, &message, self.opened);
+        if let Some(args) = args {
+            browser::open(ctx, args, &url);
+        }
+    }
 }
 
 /// Reads and writes the record of one session's login in progress.
@@ -48,11 +79,25 @@ impl PendingLogin {
 
     /// Publishes the URL to waiting commands. The caller must hold the lock from [`lock_login`].
     pub(super) fn publish(&self, url: &Url, opened: bool) {
-        let page = LoginPage {
+        self.write(LoginPage {
             url: url.to_string(),
             pid: process::id(),
             opened,
-        };
+            user_code: None,
+        });
+    }
+
+    /// Like [`Self::publish`], for the device flow.
+    pub(super) fn publish_code(&self, url: &Url, user_code: &str) {
+        self.write(LoginPage {
+            url: url.to_string(),
+            pid: process::id(),
+            opened: false,
+            user_code: Some(user_code.into()),
+        });
+    }
+
+    fn write(&self, page: LoginPage) {
         // If this fails, other commands wait without the URL.
         let _ = self
             .file
@@ -69,26 +114,18 @@ impl PendingLogin {
         self.file.read().ok()?.remove(&self.key)
     }
 
-    /// Prints each published URL, and opens it if the user ran `login` explicitly.
+    /// Shows each published page once.
     async fn show_urls(&self, ctx: &TrustedContext<'_>, args: Option<&LoginOptions>) -> Infallible {
-        let mut printed_url = None;
+        let mut shown = None;
         loop {
             // Sleep first, so that a new lock holder can clear the URL that a killed process left
             // behind.
             sleep(POLL_INTERVAL).await;
-            if let Some(LoginPage { url, pid, opened }) = self.page()
-                && let Ok(url) = Url::parse(&url)
-                && printed_url.as_ref() != Some(&url)
+            if let Some(page) = self.page()
+                && shown.as_ref() != Some(&page)
             {
-                let message = format!(
-                    "process {pid} is waiting for you to log in; stop it to cancel the login, or \
-                     open this page in a browser on this machine:\n  {url}"
-                );
-                browser::show_url(ctx, &message, opened);
-                if let Some(args) = args {
-                    browser::open(ctx, args, &url);
-                }
-                printed_url = Some(url);
+                page.show(ctx, args);
+                shown = Some(page);
             }
         }
     }
