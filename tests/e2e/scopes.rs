@@ -1,5 +1,6 @@
 //! Scoped credentials from `lend` and `sudo`.
 
 mod lend;
+mod nested_lend;
 mod notifications;
 pub(crate) mod sudo;

@@ -2,7 +2,9 @@
 //! their permissions. The gateway decides which requests the delegation allows.
 
 pub mod ancestor;
+mod outer;
 
+use futures_util::future::OptionFuture;
 use gatepass_api::{CertificateResponse, Delegation};
 use gatepass_client::auth::exchange::Scope;
 use gatepass_client::auth::streams::needs_user;
@@ -13,7 +15,9 @@ use gatepass_client::keys::CredentialKey;
 use gatepass_client::os::clock::sleep;
 use gatepass_client::os::platform::Signals;
 use gatepass_client::text::escape::Escaped;
+use outer::{Limits, OuterLend, Record};
 use time::{Duration, OffsetDateTime};
+use tokio::sync::OnceCell;
 
 use crate::cli::{DelegationArgs, LendArgs};
 use crate::commands::scoped::credential_dir::{CredentialDir, KubeconfigSpec};
@@ -86,8 +90,10 @@ struct ActiveDelegation<'a> {
     request: Delegation,
     key: CredentialKey,
     credential_dir: CredentialDir,
-    /// When the delegation expires, by the local clock.
-    until: OffsetDateTime,
+    limits: Limits,
+    outer: Option<OuterLend>,
+    session_id: String,
+    revocation: OnceCell<()>,
 }
 
 /// Runs a program with a delegated credential. Without a program, keeps a credential directory up
@@ -109,13 +115,29 @@ pub async fn lend(
     let recipient = program.as_ref().map_or("a folder".into(), Program::name);
 
     let ctx = &gateway.context;
-    let until = ctx.clock.now().saturating_add(command.delegation.time);
-    let request = command.delegation.to_request(&recipient, until, &ctx.pins);
+    let outer = OuterLend::find(ctx.paths)?;
+    let mut limits = Limits {
+        context: gateway.source.name.clone(),
+        issuer: ctx.pins.url.clone(),
+        profile: ctx.settings.profile.clone(),
+        namespaces: command.delegation.namespace.clone(),
+        until: ctx.clock.now().saturating_add(command.delegation.time),
+    };
+    if let Some(outer) = &outer {
+        limits = outer.narrow(limits, ctx.clock.now())?;
+    }
+
+    let request = Delegation {
+        namespaces: limits.namespaces.clone(),
+        ..command
+            .delegation
+            .to_request(&recipient, limits.until, &ctx.pins)
+    };
     let key = CredentialKey::generate()?;
     let issued = gateway
         .issue_token(&key, Scope::Delegated(&request))
         .await?;
-    let until = until.min(gateway.local_time(&issued.session_end)?);
+    limits.until = limits.until.min(gateway.local_time(&issued.session_end)?);
 
     let mut signals = Signals::listen().map_err(ProgramError::from)?;
     let credential_dir = CredentialDir::new(env)?;
@@ -133,52 +155,83 @@ pub async fn lend(
         request,
         key,
         credential_dir,
-        until,
+        limits,
+        outer,
+        session_id: issued.session.clone(),
+        revocation: OnceCell::new(),
     };
     delegation.announce(program.is_some());
 
-    let session_id = issued.session.clone();
-    let renewal_loop = async {
-        tokio::select! {
-            result = delegation.renew_until_expiry(issued) => result,
-            // The token is renewed whether or not a request is open, so it only has to be
-            // presented.
-            never = gateway.lease.keep_open(ctx, async || Ok(())) => match never {},
-        }
-    };
-
     let outcome = match program {
-        Some(program) => {
-            let _lend_lock = ancestor::register(ctx.paths);
-            let renewal_loop = async {
-                if let Err(error) = renewal_loop.await {
-                    ctx.say(&format!(
-                        "the delegated credential can no longer be renewed: {error}"
-                    ));
-                }
-            };
-            program
-                .run(&delegation.credential_dir, &mut signals, renewal_loop)
-                .await
-        }
+        Some(program) => delegation.run(&program, issued, &mut signals).await,
         None => tokio::select! {
-            result = renewal_loop => result,
+            result = delegation.maintain(issued) => result,
             _ = signals.next() => Ok(()),
         },
     };
 
-    gateway.revoke(&session_id).await;
+    delegation.revoke().await;
     outcome
 }
 
 impl ActiveDelegation<'_> {
+    async fn run(
+        &self,
+        program: &Program<'_>,
+        issued: CertificateResponse,
+        signals: &mut Signals,
+    ) -> Result<(), Error> {
+        let ctx = &self.gateway.context;
+        let _lend_lock = ancestor::register(ctx.paths);
+        // Only an inner `lend` needs the record, and it refuses to run without one.
+        let record = Record::write(&self.limits, ctx.paths)
+            .inspect_err(|error| tracing::info!(%error, "cannot record the delegation's limits"));
+
+        let background = async {
+            if let Err(error) = self.maintain(issued).await {
+                ctx.say(&format!(
+                    "the delegated credential can no longer be renewed: {error}"
+                ));
+            }
+            // The program may outlive the delegation.
+            drop(record);
+        };
+        program
+            .run(self.gateway, &self.credential_dir, signals, background)
+            .await
+    }
+
+    /// Keeps the credential usable until the delegation ends.
+    async fn maintain(&self, issued: CertificateResponse) -> Result<(), Error> {
+        let ctx = &self.gateway.context;
+        let outer_ended = OptionFuture::from(self.outer.as_ref().map(OuterLend::ended));
+
+        tokio::select! {
+            result = self.renew_until_expiry(issued) => result,
+            // The token is renewed whether or not a request is open, so it only has to be
+            // presented.
+            never = self.gateway.lease.keep_open(ctx, async || Ok(())) => match never {},
+            Some(()) = outer_ended => {
+                self.revoke().await;
+                ctx.say("this access has ended with the outer `kubectl gatepass lend`");
+                Ok(())
+            }
+        }
+    }
+
+    /// Revokes the credential, unless an earlier call has completed.
+    async fn revoke(&self) {
+        let revoke = || self.gateway.revoke(&self.session_id);
+        self.revocation.get_or_init(revoke).await;
+    }
+
     fn announce(&self, has_program: bool) {
         let scope = match self.request.namespaces.as_slice() {
             [] => String::new(),
             [name] => format!(" in namespace {name}"),
             names => format!(" in namespaces {}", names.join(", ")),
         };
-        let (recipient, end_time) = (&self.request.by, time_of_day(self.until));
+        let (recipient, end_time) = (&self.request.by, time_of_day(self.limits.until));
         let cluster = Escaped(&self.gateway.context.pins.cluster_name);
         let credential_dir = self.credential_dir.path().display();
 
@@ -206,11 +259,11 @@ impl ActiveDelegation<'_> {
 
         let mut is_failing = false;
         while let Ok(expiry) = self.gateway.local_time(&current.not_after)
-            && expiry < self.until.truncate_to_second()
+            && expiry < self.limits.until.truncate_to_second()
         {
             // Renew early, because client-go keeps using a token for a minute after reading it.
             sleep(ctx.clock, RETRY_INTERVAL.max(time_until(expiry) / 2)).await;
-            if !time_until(self.until).is_positive() {
+            if !time_until(self.limits.until).is_positive() {
                 return Ok(());
             }
 
@@ -230,7 +283,7 @@ impl ActiveDelegation<'_> {
             }
         }
 
-        sleep(ctx.clock, time_until(self.until)).await;
+        sleep(ctx.clock, time_until(self.limits.until)).await;
         Ok(())
     }
 

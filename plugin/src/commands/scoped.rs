@@ -6,3 +6,4 @@
 pub mod credential_dir;
 pub mod gateway;
 pub mod program;
+mod terraform;

@@ -107,7 +107,7 @@ pub async fn sudo(
             ));
         };
         program
-            .run(&credential_dir, &mut signals, announce_expiry)
+            .run(gateway, &credential_dir, &mut signals, announce_expiry)
             .await
     };
     let outcome = run_elevated.await;

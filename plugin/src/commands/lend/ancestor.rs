@@ -76,7 +76,7 @@ fn lock_path(paths: &Paths) -> PathBuf {
 
 /// Recognizes `lend` by its arguments alone, because links and version managers change the
 /// executable's name.
-fn is_lend(command_line: &[OsString]) -> bool {
+pub(super) fn is_lend(command_line: &[OsString]) -> bool {
     let [_, command, options @ ..] = command_line else {
         return false;
     };

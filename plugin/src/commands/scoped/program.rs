@@ -16,11 +16,14 @@ use gatepass_client::text::escape::Escaped;
 use tokio::process::Command;
 
 use crate::commands::scoped::credential_dir::CredentialDir;
+use crate::commands::scoped::gateway::Gateway;
+use crate::commands::scoped::terraform;
 
 /// A program whose executable was found, and its arguments.
 pub struct Program<'a> {
     path: &'a Path,
     arguments: &'a [OsString],
+    env: &'a Environment,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +48,7 @@ impl<'a> Program<'a> {
     pub fn find(
         program: &'a OsStr,
         arguments: &'a [OsString],
-        env: &Environment,
+        env: &'a Environment,
     ) -> Result<Self, ProgramError> {
         let path = Path::new(program);
         let exists =
@@ -57,7 +60,11 @@ impl<'a> Program<'a> {
             _ => exists(path),
         };
 
-        let program = Self { path, arguments };
+        let program = Self {
+            path,
+            arguments,
+            env,
+        };
         if !is_found {
             return Err(ProgramError::Missing(program.name()));
         }
@@ -83,6 +90,7 @@ impl<'a> Program<'a> {
     /// its exit code.
     pub async fn run(
         &self,
+        gateway: &Gateway<'_>,
         credential_dir: &CredentialDir,
         signals: &mut Signals,
         background: impl Future<Output = ()>,
@@ -91,6 +99,10 @@ impl<'a> Program<'a> {
         command
             .args(self.arguments)
             .env("KUBECONFIG", credential_dir.kubeconfig());
+        let say = |message: &str| gateway.context.say(message);
+        for name in terraform::variables_to_redirect(gateway.source, self.env, say) {
+            command.env(name, credential_dir.kubeconfig());
+        }
         let mut child = command.spawn().map_err(ProgramError::from)?;
 
         let mut background = pin!(background.fuse());

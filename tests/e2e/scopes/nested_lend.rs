@@ -1,0 +1,73 @@
+//! A `lend` under another one, as when an agent starts an MCP server.
+
+use std::fs;
+
+use harness::client::machine::{CommandOutput, Machine};
+use harness::system::process::{until, write_atomically};
+use harness::system::test_dirs::TestDirs;
+use harness::world::World;
+
+static DIRS: TestDirs = TestDirs::new("nested-lend");
+
+fn logged_in(name: &'static str) -> (World, Machine) {
+    let world = World::behind_gateway(&DIRS, name);
+    world.cluster.allow_list_pods("dev");
+    let alice = world.machine_via_gateway("alice");
+    alice.whoami();
+    (world, alice)
+}
+
+/// Runs a script that has lost the kubeconfig from `lend`, which is limited to the namespace
+/// `default` and five minutes.
+fn under_lend(machine: &Machine, script: &str) -> CommandOutput {
+    let kubeconfig = format!("KUBECONFIG={}/kubeconfig", machine.dir.display());
+    let outer = ["lend", "--read", "--namespace=default", "--for=5m", "--"];
+    machine.gatepass(&[outer, ["env", &kubeconfig, "sh", "-c", script]].concat())
+}
+
+#[test]
+fn inner_lend_stays_within_the_outer_limits() {
+    let (_world, alice) = logged_in("limits");
+    let inner = |args| under_lend(&alice, &format!("kubectl gatepass lend --read {args}"));
+
+    let messages = inner("-- kubectl get pods -n default").expect_ok().stderr;
+    let limits: Vec<_> = messages
+        .lines()
+        .filter_map(|line| Some(line.split_once("has read-only access")?.1))
+        .collect();
+    assert_eq!(limits[0], limits[1]);
+
+    inner("-- kubectl get pods -n payroll").expect_refused(&["was lent to"]);
+    inner("-n payroll -- true").expect_refused(&["runs under another", "--namespace default"]);
+}
+
+#[test]
+fn inner_access_ends_when_the_outer_program_exits() {
+    let (_world, alice) = logged_in("exit");
+    let home = alice.dir.join("home");
+    let server = "while kubectl get pods; do touch started; sleep 0.2; done; touch refused";
+    let agent = format!(
+        "kubectl gatepass lend --read -- sh -c '{server}' >server.log 2>&1 &
+         until [ -e started ] || ! kill -0 $!; do sleep 0.05; done; [ -e started ]"
+    );
+
+    under_lend(&alice, &agent).expect_ok();
+
+    until("the server is refused", || {
+        home.join("refused").exists().then_some(())
+    });
+    let log = fs::read_to_string(home.join("server.log")).expect("the server has a log");
+    assert!(log.contains("Gatepass: "), "{log}");
+}
+
+/// The plugin recognizes `lend` by its arguments, so `sh lend --read` can stand in for it.
+#[test]
+fn ancestor_with_unknown_limits_is_accepted_only_as_a_shim() {
+    let (_world, alice) = logged_in("unknown");
+    let script = "kubectl-gatepass lend --read true || exit";
+    write_atomically(&alice.dir.join("home/lend"), script);
+    let run = |program| alice.run(alice.command("sh").args(["lend", "--read", program]));
+
+    run("true").expect_ok();
+    run("agent").expect_refused(&["limits cannot be read"]);
+}
