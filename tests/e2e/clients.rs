@@ -6,6 +6,7 @@ mod kubeconfigs;
 pub(crate) mod libraries;
 mod setup;
 mod ssh;
+mod terraform;
 mod tools;
 mod version_skew;
 mod windows;

@@ -7,7 +7,6 @@ use harness::net::addresses::PROXY_ONLY_HOST;
 use harness::net::load_balancer::LoadBalancer;
 use harness::net::proxy::Proxy;
 use harness::system::paths::node_program;
-use harness::system::process::write_atomically;
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -16,7 +15,7 @@ use serde_json::{Value, json};
 static DIRS: TestDirs = TestDirs::new("tools");
 
 /// Runs a program without a terminal and then with one, each time with a new certificate.
-fn assert_works(machine: &Machine, program: &mut Command, expected: &str) {
+pub(super) fn assert_works(machine: &Machine, program: &mut Command, expected: &str) {
     machine.forget_credential();
     let without_terminal = machine.run(program).expect_ok();
     assert!(
@@ -33,8 +32,8 @@ fn assert_works(machine: &Machine, program: &mut Command, expected: &str) {
 }
 
 #[test]
-#[ignore = "extended: needs Terraform and Helm"]
-fn non_kubectl_tools_authenticate() {
+#[ignore = "extended: needs Helm"]
+fn helm_authenticates() {
     let world = World::behind_gateway(&DIRS, "programs");
     world.idp.set_user("alice", &json!({"groups": ["clients"]}));
     let binding = "create clusterrolebinding clients --clusterrole=cluster-admin --group=clients";
@@ -49,27 +48,6 @@ fn non_kubectl_tools_authenticate() {
         alice.command("env").arg(node_program("helm")).arg("list"),
         "NAMESPACE",
     );
-    // Terraform does not tell the plugin whether it connects to the gateway or to the API server,
-    // so the credential must work for both.
-    let provider_file = alice.dir.join("provider.json");
-    for (host, ca) in [
-        (&world.issuer.url, &world.issuer.serving_ca),
-        (&world.cluster.url, &world.cluster.ca),
-    ] {
-        let provider = json!({"host": host, "cluster_ca_certificate": ca, "exec": {
-            "api_version": "client.authentication.k8s.io/v1", "command": "kubectl-gatepass", "args": ["get-credential"],
-            "env": {"GATEPASS_ISSUER": world.issuer.url},
-        }});
-        write_atomically(&provider_file, &provider.to_string());
-        assert_works(
-            &alice,
-            alice
-                .command("env")
-                .arg(node_program("terraform"))
-                .arg(&provider_file),
-            "alice",
-        );
-    }
 }
 
 /// Gets a new certificate with `changes` applied to the kubeconfig's cluster entry, and returns the

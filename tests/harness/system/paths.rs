@@ -74,6 +74,11 @@ pub fn kubeadm() -> PathBuf {
     extended_dependency("kubeadm/bin/kubeadm")
 }
 
+/// The directory that has OpenTofu in `bin`, and its Kubernetes provider in `plugins`.
+pub fn opentofu() -> PathBuf {
+    extended_dependency("opentofu")
+}
+
 /// One of age's programs.
 pub fn age(program: &str) -> PathBuf {
     extended_dependency("age").join(program)
