@@ -378,6 +378,18 @@ fn unrevoke_deletes_by_name_or_target() {
     assert_eq!(home.kubectl_calls().pop().unwrap()[0], "get");
 }
 
+#[test]
+fn unrevoke_works_with_a_kubectl_that_lacks_interactive_deletion() {
+    let home = OperatorHome::new();
+    home.write(
+        "prelude",
+        "case $* in *--interactive*) echo 'error: unknown flag: --interactive' >&2; exit 1; esac",
+    );
+
+    let run = home.run(&["unrevoke", "x"]);
+    assert_eq!(run.code, Some(0), "{}", run.stderr);
+}
+
 const SUBJECT_ID: &str = "wgpt3ylysjjcwdof44ls52t7nq";
 
 #[test]

@@ -184,7 +184,7 @@ async fn read_pipe(pipe: Option<impl AsyncRead + Unpin>, content: &mut Vec<u8>, 
 }
 
 /// An explicit flag overrides a kuberc, and a later flag overrides these. `KUBERC=off` would also
-/// disable the user's allowlist of credential plugins. Each flag must exist in kubectl 1.30.
+/// disable the user's allowlist of credential plugins. Each flag must exist in kubectl 1.22.
 fn built_in_defaults(command: &str) -> &'static [&'static str] {
     match command {
         "create" => &["--dry-run=none", "--edit=false", "--output=", "--selector="],
@@ -192,7 +192,6 @@ fn built_in_defaults(command: &str) -> &'static [&'static str] {
             "--cascade=background",
             "--dry-run=none",
             "--ignore-not-found=false",
-            "--interactive=false",
             "--selector=",
         ],
         "get" => &[

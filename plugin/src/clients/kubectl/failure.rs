@@ -6,6 +6,7 @@ use gatepass_api::gateway::MESSAGE_PREFIX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
     NotInstalled,
+    UnknownFlag,
     /// The kuberc's policy does not let kubectl run the credential plugin.
     PluginNotAllowed,
     /// The credential plugin is missing, or has printed its own error.
@@ -67,6 +68,7 @@ impl Failure {
                     "not allowed: policy set to",
                 ],
             ),
+            (Self::UnknownFlag, &["unknown flag: "]),
             (Self::PluginFailed, &["getting credentials: "]),
             (Self::UntrustedServer, &["x509: "]),
             (
@@ -106,6 +108,7 @@ impl Failure {
     pub(crate) fn hint(self) -> Option<&'static str> {
         Some(match self {
             Self::NotInstalled => "install kubectl in a directory of PATH",
+            Self::UnknownFlag => "upgrade kubectl",
             Self::PluginNotAllowed => {
                 "allow the credential plugin in your kuberc (~/.kube/kuberc); `kubectl gatepass \
                  setup` adds kubectl-gatepass to an allowlist"

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{RESOURCE, RevocationError, targets, typed};
 use crate::cli::{ConnectionArgs, UnrevokeArgs};
-use crate::clients::kubectl::{self, KubectlError, Show};
+use crate::clients::kubectl::{self, Failure, KubectlError, Show};
 
 /// How long a finalizer may keep a deleted revocation.
 const FINALIZER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -94,10 +94,24 @@ async fn delete(
     connection: &ConnectionArgs,
     show: Show,
 ) -> Result<Vec<u8>, KubectlError> {
-    // kubectl's own wait confirms nothing, because it treats Forbidden as a success.
-    let mut args = [&["delete", "--wait=false"], flags, &[RESOURCE, "--"]].concat();
-    args.extend(names.iter().map(String::as_str));
-    kubectl::run_with_retry(connection, &args, show).await
+    let run = async |defaults: &[&str]| {
+        // kubectl's own wait confirms nothing, because it treats Forbidden as a success.
+        let mut args = [
+            &["delete", "--wait=false"],
+            defaults,
+            flags,
+            &[RESOURCE, "--"],
+        ]
+        .concat();
+        args.extend(names.iter().map(String::as_str));
+        kubectl::run_with_retry(connection, &args, show).await
+    };
+
+    // This flag overrides a kuberc. An old kubectl has neither.
+    match run(&["--interactive=false"]).await {
+        Err(error) if error.failure() == Failure::UnknownFlag => run(&[]).await,
+        result => result,
+    }
 }
 
 fn find_revocation_names(
