@@ -1,7 +1,7 @@
 //! Tells why kubectl failed. Its exit code is always 1, so only its messages say that.
 
 use gatepass_api::Code;
-use gatepass_api::gateway::MESSAGE_PREFIX;
+use gatepass_api::gateway::{MESSAGE_PREFIX, SUDO_COMMAND};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
@@ -37,6 +37,11 @@ impl Failure {
     ///
     /// Only markers and kubectl's words are matched, so that our sentences can be reworded.
     pub(crate) fn classify(stderr: &str) -> Self {
+        // The gateway adds this warning to a 403 of RBAC, so its prefix does not mark a refusal.
+        let suggests_sudo = |line: &str| line.contains("Warning:") && line.contains(SUDO_COMMAND);
+        let lines = stderr.split_inclusive('\n');
+        let stderr: String = lines.filter(|line| !suggests_sudo(line)).collect();
+
         let is_from_gateway = stderr.contains(MESSAGE_PREFIX);
         let stale_revocations = Code::RevocationViewStale.to_string();
         let phrases: &[(Self, &[&str])] = &[
@@ -149,6 +154,11 @@ mod tests {
         for (stderr, expected) in [
             (
                 r#"Error from server (Forbidden): roles is forbidden: User "alice" cannot list"#,
+                Failure::Forbidden,
+            ),
+            (
+                "Warning: Gatepass: you can request more permissions: kubectl gatepass sudo \
+                 --reason WHY\nError from server (Forbidden): roles is forbidden",
                 Failure::Forbidden,
             ),
             (
