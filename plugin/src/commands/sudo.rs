@@ -183,7 +183,7 @@ fn announce_request(gateway: &Gateway<'_>, request: &SudoRequest) {
 
     // The flag has its own line, because scripts read the ID from the end of the command, and some
     // 0.1.0 plugins reject the flag.
-    gateway.context.say(&format!(
+    gateway.context.prompt(&format!(
         "waiting for {approval_count} from the group {} (up to an hour; Ctrl-C cancels). Send the \
          approvers this command:\
          \n  kubectl gatepass approve {id}\n\

@@ -242,6 +242,19 @@ fn role_is_limited_to_its_shell() {
 }
 
 #[test]
+fn approval_command_is_visible_while_stderr_is_captured() {
+    let world = World::with_setup(&DIRS, "captured", with_role(json!({})));
+    let (alice, bob) = alice_and_bob(&world);
+    let script = "kubectl gatepass sudo --reason first -- true 2>/dev/null";
+
+    let mut requester = Terminal::start(alice.command("sh").args(["-c", script]));
+    answer_prompt(start_approval(&bob, &mut requester), "no");
+
+    let screen = requester.finish().output;
+    assert!(!screen.contains("denied"), "{screen}");
+}
+
+#[test]
 fn request_stays_pending_until_denial_or_ctrl_c() {
     let mut world = World::with_setup(&DIRS, "cancel", with_role(json!({})));
     let (alice, bob) = alice_and_bob(&world);
