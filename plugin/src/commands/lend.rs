@@ -184,17 +184,24 @@ impl ActiveDelegation<'_> {
         let ctx = &self.gateway.context;
         let _lend_lock = ancestor::register(ctx.paths);
         // Only an inner `lend` needs the record, and it refuses to run without one.
-        let record = Record::write(&self.limits, ctx.paths)
-            .inspect_err(|error| tracing::info!(%error, "cannot record the delegation's limits"));
+        let mut record = Record::write(&self.limits, ctx.paths)
+            .inspect_err(|error| tracing::info!(%error, "cannot record the delegation's limits"))
+            .ok();
 
         let background = async {
-            if let Err(error) = self.maintain(issued).await {
+            let result = self.maintain(issued).await;
+            if let Err(error) = &result {
                 ctx.say(&format!(
                     "the delegated credential can no longer be renewed: {error}"
                 ));
             }
-            // The program may outlive the delegation.
-            drop(record);
+
+            // The program may outlive the delegation. An expired record stays, so that an inner
+            // `lend` does not take this process for a shim.
+            let has_ended_early = result.is_err() || self.revocation.initialized();
+            if has_ended_early {
+                drop(record.take());
+            }
         };
         program
             .run(self.gateway, &self.credential_dir, signals, background)

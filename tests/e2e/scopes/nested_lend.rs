@@ -3,6 +3,7 @@
 use std::fs;
 
 use harness::client::machine::{CommandOutput, Machine};
+use harness::system::clock::Clock;
 use harness::system::process::{until, write_atomically};
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
@@ -58,6 +59,27 @@ fn inner_access_ends_when_the_outer_program_exits() {
     });
     let log = fs::read_to_string(home.join("server.log")).expect("the server has a log");
     assert!(log.contains("Gatepass: "), "{log}");
+}
+
+#[test]
+fn repeating_the_outer_command_does_not_extend_expired_access() {
+    let (world, alice) = logged_in("expired");
+    let kubeconfig = format!("KUBECONFIG={}/kubeconfig", alice.dir.display());
+    // The refusal must last beyond the second in which the outer command notices its expiry.
+    let agent = format!(
+        r#"[ -z "$IS_INNER" ] || exit 0
+        echo +400 >later && mv later "$FAKETIME_TIMESTAMP_FILE" && sleep 2
+        env IS_INNER=1 '{kubeconfig}' kubectl-gatepass lend --read --for=5m sh agent"#
+    );
+    write_atomically(&alice.dir.join("home/agent"), &agent);
+
+    let mut outer = alice.command("kubectl-gatepass");
+    outer.args(["lend", "--read", "--for=5m", "sh", "agent"]);
+    Clock::new(&world.dir, 0).apply_to(&mut outer);
+
+    alice
+        .run(&mut outer)
+        .expect_refused(&["whose access has expired"]);
 }
 
 /// The plugin recognizes `lend` by its arguments, so `sh lend --read` can stand in for it.

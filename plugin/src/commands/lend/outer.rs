@@ -82,10 +82,12 @@ impl Record {
         let file = open_regular(&path, &mut options)?;
         let record = Self { path, file };
 
+        // Write first: on Windows, even the holder of a shared lock cannot write.
+        serde_json::to_writer(&record.file, limits)?;
+
         // The lock tells this record from one that a killed process has left. Without locks, every
         // record is valid until its delegation expires.
         let _ = record.file.lock_shared();
-        serde_json::to_writer(&record.file, limits)?;
         Ok(record)
     }
 }
@@ -248,6 +250,20 @@ mod tests {
             narrow(limits(&[], 0), limits(&[], 5)),
             Err(Conflict::Expired)
         );
+    }
+
+    #[test]
+    fn record_is_readable_until_it_is_dropped() {
+        let home = tempfile::tempdir().unwrap();
+        let paths = Paths::from_env(|_| Some(home.path().to_path_buf())).unwrap();
+        fs::create_dir_all(paths.state_dir()).unwrap();
+
+        let record = Record::write(&limits(&[], 5), &paths).unwrap();
+        let path = record.path.clone();
+        assert_eq!(read_active(&path), Some(limits(&[], 5)));
+
+        drop(record);
+        assert_eq!(read_active(&path), None);
     }
 
     #[test]
