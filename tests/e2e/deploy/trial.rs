@@ -163,12 +163,15 @@ fn trial_logs_in_and_removes_itself() {
     let _health_port = TcpListener::bind("127.0.0.1:8081");
     let start = start_command(&keycloak.issuer) + " --idp-ca idp-ca.crt";
 
+    let output = alice.is_refused(&start.replace("--groups-claim groups", ""));
+    assert!(output.contains("Usage:"), "{output}");
+
     let output = alice.is_refused(&start.replace("--client-id gatepass", "--client-id gatepas"));
     assert!(output.contains("FAILED   login with client ID"), "{output}");
     assert!(!output.contains("gatepass setup"), "{output}");
 
     let output = alice.run(&format!(
-        "{start} --client-setting 'scopes: [openid, profile]'"
+        "{start} --client-setting 'scopes: [openid, profile]' --client-setting 'flows: [browser]'"
     ));
     assert_eq!(alice.running_issuers(), 1);
     alice.run("grep '^      scopes:' gatepass-trial/issuer/issuer.yaml");
