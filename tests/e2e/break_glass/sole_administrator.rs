@@ -21,6 +21,7 @@ fn errors_for_a_quorum_of_one_point_to_the_example() {
     for quorum in [
         format!("--threshold=1 --holder=alice={key}"),
         format!("--threshold=2 --holder=alice={key} --holder=alice={spare_key}"),
+        format!("--threshold=2 --holder=alice={key} --holder=alice=passphrase"),
         format!("--threshold=2 --holder=alice={key} --holder=spare={key}"),
     ] {
         let mut args = vec!["init", "--fleet=home"];

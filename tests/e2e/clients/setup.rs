@@ -377,7 +377,11 @@ fn doctor_names_the_command_that_forgets_a_removed_issuer() {
     alice.write_kubeconfig(&json!({"apiVersion": "v1", "kind": "Config"}));
     let url = &world.issuer.url;
 
-    assert_contains(&alice.gatepass(&["doctor"]).stdout, "--forget");
+    let doctor = Terminal::start(alice.command("kubectl-gatepass").arg("doctor")).finish();
+    assert_contains(
+        &doctor.output,
+        &format!("  kubectl gatepass logout {url} --forget\n"),
+    );
     alice.gatepass(&["logout", url, "--forget"]).expect_ok();
 
     for command in ["status", "doctor"] {

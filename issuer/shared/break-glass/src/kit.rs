@@ -435,12 +435,12 @@ pub fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<(), KitEr
     }
 }
 
+pub(crate) const SOLE_ADMINISTRATOR: &str = "A sole administrator can be two holders, with two \
+    names and two keys: see docs/break-glass.md#if-you-are-the-only-administrator";
+
 /// Validates the threshold and the holders. No user may form a quorum alone, so duplicate names and
 /// shared keys are rejected.
 pub fn check_quorum(threshold: usize, holders: &[Holder]) -> Result<(), KitError> {
-    const SOLE_ADMINISTRATOR: &str = "A sole administrator can be two holders, with two names and \
-        two keys: see docs/break-glass.md#if-you-are-the-only-administrator";
-
     if threshold < 2 {
         return Err(KitError::Invalid(format!(
             "the threshold must be at least 2, so that no holder can gain access alone. \

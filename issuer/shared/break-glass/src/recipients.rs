@@ -25,7 +25,10 @@ pub enum RecipientError {
          the word `passphrase` (SSH agents and SSH security keys can only sign, not decrypt)"
     )]
     Unknown,
-    #[error("a share file can be encrypted to keys or with a passphrase, but not both")]
+    #[error(
+        "a share file can be encrypted to keys or with a passphrase, but not both. {}",
+        crate::kit::SOLE_ADMINISTRATOR
+    )]
     PassphraseWithKeys,
     #[error("several keys are on one line; put each key on a line of its own, or repeat --holder")]
     SeveralKeys,
