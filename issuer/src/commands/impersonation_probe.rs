@@ -1,7 +1,7 @@
 //! Tests whether the gateway may impersonate users. Their own requests cannot show that, because
 //! the API server also responds with 403 if a user lacks a permission.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +9,9 @@ use axum::http::Request;
 use gatepass_core::cluster::Cluster;
 use gatepass_core::policy::authorize::{EXTRA_CREDENTIAL_ID, EXTRA_SESSION};
 use gatepass_http::CONNECT_TIMEOUT;
-use k8s_openapi::api::authorization::v1::{SelfSubjectRulesReview, SubjectRulesReviewStatus};
+use k8s_openapi::api::authorization::v1::{
+    ResourceRule, SelfSubjectRulesReview, SubjectRulesReviewStatus,
+};
 use kube::Client;
 use kube::api::{Api, PostParams};
 use kube::config::AuthInfo;
@@ -80,18 +82,30 @@ fn denies_impersonated_user(status: &Status) -> bool {
 /// Whether the issuer's role lists the names that it may impersonate, and omits [`NAME`]. A denied
 /// probe then says nothing about real users.
 pub(super) async fn is_limited_to_other_names(api_server: &ApiServer) -> bool {
-    let Ok(rules) = rules(api_server.clone().into_client()).await else {
-        return false;
-    };
+    let review = rules(api_server.clone().into_client()).await;
+    review.is_ok_and(|review| lists_only_other_names(&review.resource_rules))
+}
 
+/// Users, groups and the other attributes each have their own list, which can span several rules.
+fn lists_only_other_names(rules: &[ResourceRule]) -> bool {
     let is_impersonation = |verb: &String| verb == "impersonate" || verb == "impersonate:user-info";
-    let names: BTreeSet<_> = rules
-        .resource_rules
-        .into_iter()
-        .filter(|rule| rule.verbs.iter().any(is_impersonation))
-        .flat_map(|rule| rule.resource_names.unwrap_or_default())
-        .collect();
-    !names.is_empty() && !names.contains(NAME)
+    let rules = rules
+        .iter()
+        .filter(|rule| rule.verbs.iter().any(is_impersonation));
+
+    let mut lists: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for rule in rules {
+        for resource in rule.resources.iter().flatten() {
+            let names = rule.resource_names.iter().flatten().map(String::as_str);
+            lists.entry(resource.as_str()).or_default().extend(names);
+        }
+    }
+
+    // The gateway never impersonates a service account.
+    lists.remove("serviceaccounts");
+    lists
+        .values()
+        .any(|names| !names.is_empty() && !names.contains(&NAME))
 }
 
 /// The permissions of the client's user.
@@ -136,4 +150,34 @@ pub(super) fn mapped_extra_keys(cluster: &Cluster) -> Vec<&str> {
     let extra = authenticators.flat_map(|authenticator| &authenticator.mapping.extra);
     let keys: BTreeSet<_> = extra.map(|(key, _)| key.as_str()).collect();
     keys.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rule(resource: &str, name: &str) -> ResourceRule {
+        ResourceRule {
+            verbs: vec!["impersonate".into()],
+            resources: Some(vec![resource.into()]),
+            resource_names: Some(vec![name.into()]),
+            ..ResourceRule::default()
+        }
+    }
+
+    #[test]
+    fn each_attribute_has_its_own_list_of_names() {
+        let separate_lists = [rule("users", NAME), rule("groups", "dev")];
+        let one_list = [rule("groups", NAME), rule("groups", "dev")];
+
+        assert!(lists_only_other_names(&separate_lists));
+        assert!(!lists_only_other_names(&one_list));
+    }
+
+    #[test]
+    fn rule_for_a_service_account_does_not_excuse_a_denial() {
+        let rules = [rule("serviceaccounts", "viewer")];
+
+        assert!(!lists_only_other_names(&rules));
+    }
 }
