@@ -59,7 +59,8 @@ pub(crate) trait Connections: Send + Sync {
     /// Makes the next requests of [`Self::client`] use new connections. Open requests continue.
     fn reconnect(&self);
 
-    /// A client that shares no connection with any other.
+    /// A client that shares no connection with any other. It has no read timeout, so the caller
+    /// needs a deadline.
     fn separate_client(&self) -> kube::Client;
 }
 
@@ -111,7 +112,10 @@ impl Connections for Endpoint {
     }
 
     fn separate_client(&self) -> kube::Client {
-        let transport = Transport::new(&self.config, &self.tls, &self.server_name);
+        let mut config = self.config.clone();
+        config.read_timeout = None;
+
+        let transport = Transport::new(&config, &self.tls, &self.server_name);
         self.api_server(Arc::new(transport)).into_client()
     }
 }

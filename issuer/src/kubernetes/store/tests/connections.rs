@@ -80,6 +80,18 @@ async fn silent_connection_fails_five_seconds_after_its_handshake() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn read_timeout_does_not_apply_to_the_webhook_probe() {
+    let (server, store) = SlowServer::with_store().await;
+    let client = store.connections.separate_client();
+    let request = tokio::spawn(async move { client.apiserver_version().await });
+
+    let _silent_stream = server.receive_request().await;
+    tokio::time::sleep(READ_TIMEOUT * 2).await;
+
+    assert!(!request.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
 async fn read_that_cannot_connect_discards_no_connection_and_confirms_nothing() {
     let (_, ca) = acceptor_and_ca();
     let closed_port = TcpSocket::new_v4().unwrap();
