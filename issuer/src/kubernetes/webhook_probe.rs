@@ -12,7 +12,7 @@ use k8s_openapi::api::authorization::v1::{
 };
 use kube::Client;
 use kube::api::{Api, PostParams};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 use tower::util::rng::{HasherRng, Rng as _};
 
 use super::api_server::{Connections, sample};
@@ -99,12 +99,23 @@ pub(crate) async fn probe(connections: &dyn Connections, count: usize) -> ProbeR
 }
 
 async fn probe_entry(connections: &dyn Connections, entry: Entry, count: usize) -> ProbeResult {
-    let deadline = Instant::now() + TIMEOUT;
-    let test = || probe_server(connections.separate_client(), entry, deadline);
-    match sample(count, TIMEOUT, test).await {
-        Ok(results) => worst(results),
-        Err(error) => no_review(&error),
+    let test = || async move {
+        let client = connections.separate_client();
+        // RBAC allows the request for authenticated users, which exposes a webhook that comes after
+        // RBAC.
+        let result = review(&client, entry.name, &[entry.group, AUTHENTICATED_GROUP]).await?;
+        Ok((client, result))
+    };
+    let samples = match sample(count, TIMEOUT, test).await {
+        Ok(samples) => samples,
+        Err(error) => return no_review(&error),
+    };
+
+    let not_called = ProbeResult::Failed(ProbeFailure::NotCalled(entry.name));
+    if let Some((client, _)) = samples.iter().find(|(_, result)| *result == not_called) {
+        return failed_call(client, entry).await.unwrap_or(not_called);
     }
+    worst(samples.into_iter().map(|(_, result)| result).collect())
 }
 
 /// One server's failure outweighs all other results. Among equals, the first is returned.
@@ -118,40 +129,26 @@ fn worst(results: Vec<ProbeResult>) -> ProbeResult {
     worst.expect("a sample is never empty")
 }
 
+/// The API server reports a webhook's error only if nothing allows the request, so this repeats the
+/// review for a user without permissions.
+async fn failed_call(client: &Client, entry: Entry) -> Option<ProbeResult> {
+    match timeout(TIMEOUT, review(client, entry.name, &[entry.group])).await {
+        Ok(Ok(result @ ProbeResult::Failed(ProbeFailure::CallFailed(_)))) => Some(result),
+        _ => None,
+    }
+}
+
 /// An error is temporary.
-async fn probe_server(
-    client: Client,
-    entry: Entry,
-    deadline: Instant,
+async fn review(
+    client: &Client,
+    entry: &'static str,
+    groups: &[&str],
 ) -> Result<ProbeResult, String> {
     // The API server can have no cached decision for a new name.
     let user = format!("{USER_PREFIX}{:016x}", HasherRng::new().next_u64());
 
-    // RBAC allows the request for authenticated users, which exposes a webhook that comes after
-    // RBAC.
-    let authenticated = [entry.group, AUTHENTICATED_GROUP];
-    let result = review(&client, entry.name, &user, &authenticated).await?;
-    if !matches!(result, ProbeResult::Failed(ProbeFailure::NotCalled(_))) {
-        return Ok(result);
-    }
-
-    // The API server reports a webhook's error only if nothing allows the request. The failure
-    // stands even if this review does not complete.
-    let unprivileged = [entry.group];
-    match timeout_at(deadline, review(&client, entry.name, &user, &unprivileged)).await {
-        Ok(Ok(cause @ ProbeResult::Failed(ProbeFailure::CallFailed(_)))) => Ok(cause),
-        _ => Ok(result),
-    }
-}
-
-async fn review(
-    client: &Client,
-    entry: &'static str,
-    user: &str,
-    groups: &[&str],
-) -> Result<ProbeResult, String> {
     let mut review = SubjectAccessReview::default();
-    review.spec.user = Some(user.into());
+    review.spec.user = Some(user);
     review.spec.groups = Some(groups.iter().map(|&group| group.into()).collect());
     review.spec.non_resource_attributes = Some(NonResourceAttributes {
         verb: Some("get".into()),
@@ -262,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn failure_stands_without_time_to_find_its_cause() {
+    async fn wrong_response_of_a_slow_server_fails_the_probe() {
         let servers = vec![server("denies"), with_slow_admission(server("allows"))];
 
         let result = probe(&RoundRobin(servers, AtomicUsize::new(0)), 2).await;
