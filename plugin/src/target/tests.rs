@@ -175,3 +175,17 @@ fn issuer_is_known_without_any_of_the_ca_files() {
 
     assert_eq!(target.unwrap().issuer(), Some(ISSUER));
 }
+
+#[test]
+fn only_a_script_may_have_flags_of_its_own() {
+    let profile = |command: &str, flag: &str| {
+        let exec = json!({"command": command, "args": ["get-credential", "--profile=ops", flag]});
+        let context = context(&json!({}), &exec);
+        let target = with_resolver(|resolver| resolver.resolve_context(&context));
+        target.ok().map(|target| target.settings.profile)
+    };
+
+    assert_eq!(profile("login.sh", "--vpn").as_deref(), Some("ops"));
+    assert_eq!(profile("login.sh", "--profile-name=work"), None);
+    assert_eq!(profile("kubectl-gatepass", "--vpn"), None);
+}

@@ -40,7 +40,10 @@ impl Exec {
     /// plugin's flags, and may have others of its own.
     pub fn plugin_command(&self) -> Option<GetCredentialArgs> {
         if let Some(args) = self.plugin_args() {
-            return parse_get_credential(&args.iter().map(OsString::from).collect::<Vec<_>>());
+            let parsed = parse_get_credential(&args.iter().map(OsString::from).collect::<Vec<_>>());
+            if parsed.is_some() || !self.may_be_script() || self.hides_profile() {
+                return parsed;
+            }
         }
 
         Some(GetCredentialArgs {
@@ -52,6 +55,13 @@ impl Exec {
             gateway: self.args.iter().any(|arg| arg == GATEWAY_FLAG),
             credential: None,
         })
+    }
+
+    /// Whether `get-credential` goes to a program that has another name than the plugin.
+    fn may_be_script(&self) -> bool {
+        let name = Path::new(&self.command).file_stem();
+        let is_plugin = name.is_none_or(|name| name.eq_ignore_ascii_case("kubectl-gatepass"));
+        !is_plugin && self.args.first().is_some_and(|arg| arg == GET_CREDENTIAL)
     }
 
     /// The plugin's variables, including a wrapper's assignments, as in `env NAME=VALUE`.
