@@ -1,6 +1,7 @@
 //! A `lend` under another one, as when an agent starts an MCP server.
 
 use std::fs;
+use std::os::unix::process::CommandExt as _;
 
 use harness::client::machine::{CommandOutput, Machine};
 use harness::system::clock::Clock;
@@ -84,12 +85,16 @@ fn repeating_the_outer_command_does_not_extend_expired_access() {
 
 /// The plugin recognizes `lend` by its arguments, so `sh lend --read` can stand in for it.
 #[test]
-fn ancestor_with_unknown_limits_is_accepted_only_as_a_shim() {
+fn ancestor_with_unknown_limits_is_accepted_only_as_a_wrapper() {
     let (_world, alice) = logged_in("unknown");
     let script = "kubectl-gatepass lend --read true || exit";
     write_atomically(&alice.dir.join("home/lend"), script);
-    let run = |program| alice.run(alice.command("sh").args(["lend", "--read", program]));
+    let run = |name: &str, program: &str| {
+        let mut ancestor = alice.command("sh");
+        alice.run(ancestor.arg0(name).args(["lend", "--read", program]))
+    };
 
-    run("true").expect_ok();
-    run("agent").expect_refused(&["limits cannot be read"]);
+    run("just", "agent").expect_ok();
+    run("kubectl-gatepass", "true").expect_ok();
+    run("kubectl-gatepass", "agent").expect_refused(&["limits cannot be read"]);
 }

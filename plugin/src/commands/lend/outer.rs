@@ -3,6 +3,7 @@
 //! The program between them may scrub the environment, so the outer one records its limits in a
 //! file that is named after its process. Like [`ancestor`], this only guards against mistakes.
 
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
@@ -118,7 +119,9 @@ impl OuterLend {
 
             // A package manager's shim, such as Scoop's, waits for the plugin that it has started.
             let is_shim = command.get(1..) == own_command.get(1..);
-            if !is_shim {
+            // So does a task runner, as in `just lend --read`, which may add arguments.
+            let is_other_program = program_name(&command) != program_name(&own_command);
+            if !is_shim && !is_other_program {
                 let conflict = Conflict::Unknown;
                 return Err(OuterLendError { pid, conflict });
             }
@@ -162,6 +165,10 @@ impl OuterLend {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+fn program_name(command: &[OsString]) -> Option<&OsStr> {
+    Path::new(command.first()?).file_stem()
 }
 
 /// Prefers the tmpfs, which depends on no variable and needs no writable home directory.
