@@ -62,6 +62,6 @@ impl Client {
 
 #[track_caller]
 fn assert_no_differences(differences: &[String], compared: usize) {
-    println!("{} differences in {compared} requests", differences.len());
+    eprintln!("{} differences in {compared} requests", differences.len());
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }

@@ -98,7 +98,8 @@ fn check(paths: &[PathBuf], selected: &Context, env: &Environment) -> Result<(),
     Ok(())
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use std::cell::RefCell;
 
