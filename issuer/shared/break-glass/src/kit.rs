@@ -16,7 +16,7 @@ use crate::armor::{self, ArmorError, Armored};
 use crate::certificate::{self, Ca, LeafError, VerifiedLeaf};
 use crate::issuers::{Issuers, MAX_URL_LENGTH};
 use crate::name::{Escaped, Name, is_one_line};
-use crate::recipients::Recipients;
+use crate::recipients::{Recipients, SOLE_ADMINISTRATOR};
 use crate::words::{Words, sha256};
 
 /// A kit whose signatures were verified.
@@ -434,9 +434,6 @@ pub fn check_cluster(cluster: &str, server: Option<&Server>) -> Result<(), KitEr
         )),
     }
 }
-
-pub(crate) const SOLE_ADMINISTRATOR: &str = "A sole administrator can be two holders, with two \
-    names and two keys: see docs/break-glass.md#if-you-are-the-only-administrator";
 
 /// Validates the threshold and the holders. No user may form a quorum alone, so duplicate names and
 /// shared keys are rejected.

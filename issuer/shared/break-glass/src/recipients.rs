@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::name::is_one_line;
 use crate::words::sha256;
 
+pub(crate) const SOLE_ADMINISTRATOR: &str = "A sole administrator can be two holders, with two \
+    names and two keys: see docs/break-glass.md#if-you-are-the-only-administrator";
+
 /// The recipients of a share file: either a passphrase, or a list of public keys. Any one of the
 /// matching private keys decrypts the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +30,7 @@ pub enum RecipientError {
     Unknown,
     #[error(
         "a share file can be encrypted to keys or with a passphrase, but not both. {}",
-        crate::kit::SOLE_ADMINISTRATOR
+        SOLE_ADMINISTRATOR
     )]
     PassphraseWithKeys,
     #[error("several keys are on one line; put each key on a line of its own, or repeat --holder")]
