@@ -267,7 +267,7 @@ fn does_not_wait_for_a_child_that_holds_the_pipes_of_kubectl() {
     // The child outlives the plugin. It leaves alone the output that `create` and `delete` inherit,
     // for whose end this test waits.
     let prelude = r#"linger() { while kill -0 $PPID 2>&-; do command -p sleep 1; done; }
-        if [ "$1" = get ]; then linger & else linger >&2 & fi"#;
+        if [ "$1" = get ]; then linger & else (exec >&2; linger) & fi"#;
     home.write("prelude", prelude);
 
     for args in [["revoke", "--user=alice"], ["unrevoke", "x"]] {
