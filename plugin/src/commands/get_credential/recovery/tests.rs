@@ -2,6 +2,7 @@ use data_encoding::BASE64;
 use gatepass_api::CertificateResponse;
 use gatepass_client::auth::certificate::credential_id;
 use gatepass_client::config::settings::Environment;
+use gatepass_client::http::Route;
 use gatepass_client::keys::CredentialKey;
 use gatepass_client::os::clock::{Clock as _, SystemClock};
 use gatepass_client::session::{Commitment, Session};
@@ -175,6 +176,23 @@ fn probe_uses_route_and_ca_of_kubeconfig() {
         assert_eq!(client.requests(), [0, 0], "{key}");
         assert_eq!(client.home.ui.output(), "");
     }
+}
+
+#[test]
+fn probe_does_not_bypass_a_closed_tunnel() {
+    let mut client = Client::with_issuer(&[401], |renewal, discovery| vec![discovery, renewal]);
+    client.entry = json!({});
+    let tunnel = Route {
+        server: UNREACHABLE_URL.parse().unwrap(),
+        proxy: None,
+    };
+    let mut ctx = client.home.context();
+    ctx.route = Some(&tunnel);
+
+    client.call(&ctx, "kubectl").unwrap();
+
+    assert_eq!(client.call(&ctx, "kubectl").unwrap(), "old");
+    assert_eq!(client.requests(), [0, 0]);
 }
 
 #[test]
