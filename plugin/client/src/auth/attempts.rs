@@ -87,7 +87,7 @@ struct Attempt {
     recovery: Option<OffsetDateTime>,
     /// When a process last asked the cluster whether it rejects the credential.
     probe: Option<OffsetDateTime>,
-    /// What has become of the session's groups, by issuer URL. The next login clears it.
+    /// What has become of the session's groups, by issuer URL. A login or logout clears it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     groups: BTreeMap<String, GroupState>,
 }
@@ -298,6 +298,7 @@ impl Attempts {
     pub fn record_session_ended(&self) {
         self.update(|attempt| {
             attempt.ended.get_or_insert(self.now);
+            attempt.groups.clear();
         });
     }
 
