@@ -50,9 +50,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use gatepass_client::auth::context::AuthContext;
-use gatepass_client::clients::issuer::Fallback;
 use gatepass_client::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
 use gatepass_client::error::{Error, with_hint};
+use gatepass_client::issuer::Fallback;
 use gatepass_client::os::clock::SystemClock;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::os::platform::{HOME, detach, reexec_as_home_owner};

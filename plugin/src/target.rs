@@ -6,13 +6,13 @@
 use std::iter::once;
 
 use gatepass_api::kubeconfig::GATEWAY_VARIABLE;
-use gatepass_client::clients::exec_credential::{ExecCluster, ExecInfo, ServerKind};
 use gatepass_client::config::ca_bundle::{same_cas, share_a_ca};
 use gatepass_client::config::settings::{
     ConfigFile, Environment, IssuerUrl, Settings, SettingsError, TargetOptions,
     certificates_without,
 };
 use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
+use gatepass_client::exec_credential::{ExecCluster, ExecInfo, ServerKind};
 use gatepass_client::http::Route;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::text::server::{same_url, server_url};

@@ -3,13 +3,13 @@
 use std::fmt::Display;
 use std::io;
 
-use crate::clients::exec_credential::ExecInfoError;
-use crate::clients::issuer::IssuerError;
-use crate::clients::issuer::proxy::Interception;
-use crate::clients::oidc::OidcError;
 use crate::config::settings::{IssuerUrl, SettingsError};
 use crate::config::trusted_issuers::TrustError;
+use crate::exec_credential::ExecInfoError;
+use crate::issuer::IssuerError;
+use crate::issuer::proxy::Interception;
 use crate::keys::KeyError;
+use crate::oidc::OidcError;
 use crate::os::paths::{self, PathsError};
 use crate::os::runtime::RuntimeError;
 use crate::store::StoreError;

@@ -14,7 +14,7 @@
 //! |---|---|
 //! | [`auth`] | Login, renewal and the resulting credential. |
 //! | [`error`] | The top-level error with its hint and exit code. |
-//! | [`clients`] | The issuer, the identity provider, the SSH agent and kubectl's protocol. |
+//! | [`issuer`], [`oidc`], [`ssh_agent`], [`exec_credential`] | Clients for the issuer, the identity provider and the SSH agent; kubectl's credential plugin protocol. |
 //! | [`config`] | Settings and trusted issuers. |
 //! | [`store`], [`session`], [`http`] | Secret storage, the login session and the HTTP client. |
 //! | [`os`], [`keys`] | Files, terminal, clock and platform differences; key pairs and digests. |
@@ -29,13 +29,16 @@
 )]
 
 pub mod auth;
-pub mod clients;
 pub mod config;
 pub mod error;
+pub mod exec_credential;
 pub mod http;
+pub mod issuer;
 pub mod keys;
+pub mod oidc;
 pub mod os;
 pub mod session;
+pub mod ssh_agent;
 pub mod store;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

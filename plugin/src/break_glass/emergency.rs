@@ -1,13 +1,11 @@
 //! Serves an open emergency session from `get-credential`.
 
 use gatepass_break_glass::kit::Kit;
-use gatepass_client::clients::exec_credential::{
-    ClientIdentity, ExecCluster, ExecCredential, ServerKind,
-};
-use gatepass_client::clients::issuer::IssuerError;
-use gatepass_client::clients::oidc::ErrorKind;
 use gatepass_client::config::settings::{IssuerUrl, Settings, SettingsError};
 use gatepass_client::error::{CommandError as _, Error, with_hint};
+use gatepass_client::exec_credential::{ClientIdentity, ExecCluster, ExecCredential, ServerKind};
+use gatepass_client::issuer::IssuerError;
+use gatepass_client::oidc::ErrorKind;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::os::runtime::block_on;

@@ -1,9 +1,9 @@
 //! Matches a kit for one cluster to a context, both for kubectl's requests and for a ceremony.
 
 use gatepass_break_glass::kit::Server;
-use gatepass_client::clients::exec_credential::ExecCluster;
 use gatepass_client::config::ca_bundle::share_a_ca;
 use gatepass_client::config::settings::Settings;
+use gatepass_client::exec_credential::ExecCluster;
 use gatepass_client::text::server::same_url;
 
 /// If the kit names no issuer, its server is compared, because a gateway has its issuer's URL.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use gatepass_api::path;
 use gatepass_break_glass::kit::pinned_ca;
-use gatepass_client::clients::exec_credential::ExecCluster;
 use gatepass_client::config::ca_bundle::same_cas;
+use gatepass_client::exec_credential::ExecCluster;
 use gatepass_client::http::{self, HttpError, Trust};
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::text::escape::Escaped;

@@ -4,13 +4,13 @@ use gatepass_client::auth::context::{AuthContext, stored_session};
 use gatepass_client::auth::credential::Credential;
 use gatepass_client::auth::login::{self, LoginOptions, lock_login, log_in, stored_fingerprint};
 use gatepass_client::auth::renewal::renew;
-use gatepass_client::clients::issuer::Fallback;
 use gatepass_client::config::settings::{
     ConfigFile, Environment, Settings, SettingsError, TargetOptions,
 };
 use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
 use gatepass_client::error::Error;
 use gatepass_client::http::Route;
+use gatepass_client::issuer::Fallback;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::os::runtime::block_on;

@@ -10,10 +10,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use gatepass_client::auth::attempts::Attempts;
-use gatepass_client::clients::oidc;
 use gatepass_client::config::settings::{IssuerUrl, Settings};
 use gatepass_client::config::trusted_issuers::{PinnedIdp, TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::{CommandError, Error};
+use gatepass_client::oidc;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::os::terminal::Ui;

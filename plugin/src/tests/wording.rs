@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use gatepass_api::{Code, Problem};
-use gatepass_client::clients::issuer::{IssuerError, IssuerRefusal};
 use gatepass_client::config::settings::{IssuerUrl, SettingsError};
 use gatepass_client::config::trusted_issuers::TrustError;
 use gatepass_client::error::{Error, with_hint};
+use gatepass_client::issuer::{IssuerError, IssuerRefusal};
 use gatepass_client::store::StoreError;
 use insta::assert_snapshot;
 

@@ -3,8 +3,8 @@
 
 use std::sync::LazyLock;
 
-use gatepass_client::clients::exec_credential::ExecInfo;
-use gatepass_client::clients::oidc::{Provider, Redirect};
+use gatepass_client::exec_credential::ExecInfo;
+use gatepass_client::oidc::{Provider, Redirect};
 use gatepass_client::text::document;
 use gatepass_core::token::id_token::KeySet;
 use kubectl_gatepass::Kubeconfig;

@@ -17,10 +17,10 @@ use crate::auth::credential::Credential;
 use crate::auth::exchange::{self, Scope};
 use crate::auth::login::check_settings;
 use crate::auth::renewal::with_session;
-use crate::clients::issuer::IssuerError;
 use crate::config::settings::IssuerUrl;
 use crate::config::trusted_issuers::{TrustError, TrustedIssuer, TrustedIssuersFile};
 use crate::error::{CommandError, Error};
+use crate::issuer::IssuerError;
 use crate::keys::CredentialKey;
 use crate::session::Session;
 

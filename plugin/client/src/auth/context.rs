@@ -9,17 +9,17 @@ use crate::auth::attempts::Attempts;
 use crate::auth::credential::Credential;
 #[cfg(unix)]
 use crate::auth::forwarded_sockets;
-use crate::clients::issuer::{Fallback, IssuerClient, IssuerError};
-use crate::clients::ssh_agent::{SshAgent, extra_timeout};
 use crate::config::settings::{IssuerUrl, Settings};
 use crate::config::trusted_issuers::{TrustError, TrustedIssuer, TrustedIssuersFile};
 use crate::error::{Error, with_hint};
 use crate::http::Route;
+use crate::issuer::{Fallback, IssuerClient, IssuerError};
 use crate::os::clock::{Clock, describe_offset};
 use crate::os::files::LockGuard;
 use crate::os::paths::Paths;
 use crate::os::terminal::Ui;
 use crate::session::Session;
+use crate::ssh_agent::{SshAgent, extra_timeout};
 use crate::store::lock::{LockError, LockKind, Locks};
 use crate::store::{Entry, Store, StoreError};
 

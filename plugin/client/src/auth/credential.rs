@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use time::{Duration, OffsetDateTime};
 use zeroize::Zeroizing;
 
-use crate::clients::exec_credential::{ClientIdentity, ExecCredential, ServerKind};
+use crate::exec_credential::{ClientIdentity, ExecCredential, ServerKind};
 use crate::http::Route;
 use crate::os::clock::{from_rfc3339, seconds};
 use crate::text::escape::Escaped;

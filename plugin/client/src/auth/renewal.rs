@@ -15,8 +15,8 @@ use crate::auth::context::{AuthContext, Purpose, TrustedContext};
 use crate::auth::credential::Credential;
 use crate::auth::store::{self, Stored};
 use crate::auth::{cache, exchange};
-use crate::clients::issuer::IssuerError;
 use crate::error::Error;
+use crate::issuer::IssuerError;
 use crate::os::files::LockGuard;
 use crate::session::Session;
 

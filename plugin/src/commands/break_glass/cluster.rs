@@ -3,8 +3,8 @@
 use std::fmt::Display;
 
 use gatepass_break_glass::kit::{SYSTEM_CAS, Server};
-use gatepass_client::clients::exec_credential::ServerKind;
 use gatepass_client::config::settings::certificates_without;
+use gatepass_client::exec_credential::ServerKind;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::text::server::same_url;
 

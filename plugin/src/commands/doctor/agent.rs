@@ -1,8 +1,8 @@
 //! Checks which keys in the SSH agent can serve as the session key.
 
 use gatepass_agent::Key;
-use gatepass_client::clients::ssh_agent::{AgentError, list_keys};
 use gatepass_client::config::settings::Settings;
+use gatepass_client::ssh_agent::{AgentError, list_keys};
 use gatepass_client::text::escape::Escaped;
 use tokio::time::timeout;
 

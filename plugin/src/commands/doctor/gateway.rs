@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use gatepass_api::gateway::Authentication;
 use gatepass_client::auth::credential::Credential;
-use gatepass_client::clients::issuer::proxy::{Diagnosis, Target};
 use gatepass_client::config::settings::Settings;
 use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::http::Route;
+use gatepass_client::issuer::proxy::{Diagnosis, Target};
 use gatepass_client::store::Store;
 use gatepass_http::probe::Problem;
 

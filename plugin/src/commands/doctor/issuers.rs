@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use gatepass_api::IdentityProvider;
 use gatepass_api::gateway::Authentication;
-use gatepass_client::clients::issuer::proxy::Interception;
-use gatepass_client::clients::issuer::{Fallback, IssuerClient};
-use gatepass_client::clients::oidc::{Provider, Registration};
 use gatepass_client::config::settings::{IssuerUrl, Settings};
 use gatepass_client::config::trusted_issuers::{self, PinnedIdp, TrustedIssuer};
 use gatepass_client::error::Error;
 use gatepass_client::http::Route;
+use gatepass_client::issuer::proxy::Interception;
+use gatepass_client::issuer::{Fallback, IssuerClient};
+use gatepass_client::oidc::{Provider, Registration};
 use gatepass_client::os::clock::{Clock, describe_offset};
 use gatepass_client::store::Store;
 use gatepass_client::text::hints::{INSPECTION_HINT, SETUP_HINT, login_command};

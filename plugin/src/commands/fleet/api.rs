@@ -2,9 +2,9 @@
 
 use gatepass_api::gateway::SUDO_COMMAND;
 use gatepass_api::revocation::{API_VERSION, PLURAL};
-use gatepass_client::clients::exec_credential::ExecCredential;
-use gatepass_client::clients::issuer::RETRY_DELAYS;
+use gatepass_client::exec_credential::ExecCredential;
 use gatepass_client::http::{self, Connector, HttpError, Request, Trust};
+use gatepass_client::issuer::RETRY_DELAYS;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, WARNING};
 use reqwest::{Method, StatusCode};
 use serde::de::DeserializeOwned;

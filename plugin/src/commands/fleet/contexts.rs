@@ -7,9 +7,9 @@
 use std::path::Path;
 
 use gatepass_client::auth::batch::Batch;
-use gatepass_client::clients::exec_credential::ExecCredential;
 use gatepass_client::config::settings::{IssuerUrl, SettingsError};
 use gatepass_client::error::{CommandError, Error};
+use gatepass_client::exec_credential::ExecCredential;
 use gatepass_client::os::terminal::{Terminal, Ui as _};
 use gatepass_client::text::escape::{Escaped, argument};
 use gatepass_client::text::server::same_url;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use clap::ValueEnum as _;
-use gatepass_client::clients::issuer::IssuerError;
 use gatepass_client::config::settings::IssuerUrl;
 use gatepass_client::error::{CommandError, Error};
+use gatepass_client::issuer::IssuerError;
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::Escaped;
 use reqwest::StatusCode;

@@ -8,8 +8,8 @@
 use gatepass_api::gateway::BearerTokens;
 use gatepass_client::auth::context::Purpose;
 use gatepass_client::auth::credential::Credential;
-use gatepass_client::clients::exec_credential::{ExecCredential, ServerKind};
 use gatepass_client::error::CommandError;
+use gatepass_client::exec_credential::{ExecCredential, ServerKind};
 
 use crate::cli::CredentialForm;
 

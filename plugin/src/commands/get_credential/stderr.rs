@@ -3,7 +3,7 @@
 
 use std::io::{self, IsTerminal as _};
 
-use gatepass_client::clients::exec_credential::ExecInfo;
+use gatepass_client::exec_credential::ExecInfo;
 
 use crate::cli::GetCredentialArgs;
 

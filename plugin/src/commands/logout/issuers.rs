@@ -5,14 +5,14 @@ use std::time::Duration;
 use gatepass_api::LogoutRequest;
 use gatepass_api::revocation::is_session_id;
 use gatepass_client::auth::credential::Credential;
-use gatepass_client::clients::issuer::{IssuerClient, IssuerError, IssuerRequest};
-use gatepass_client::clients::ssh_agent::{SshAgent, extra_timeout, with_signing_queue};
 use gatepass_client::config::settings::IssuerUrl;
 use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::error::{Error, with_hint};
 use gatepass_client::http::Route;
+use gatepass_client::issuer::{IssuerClient, IssuerError, IssuerRequest};
 use gatepass_client::os::clock::Clock;
 use gatepass_client::session::Session;
+use gatepass_client::ssh_agent::{SshAgent, extra_timeout, with_signing_queue};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 

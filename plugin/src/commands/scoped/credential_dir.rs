@@ -7,9 +7,9 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use gatepass_api::CertificateResponse;
-use gatepass_client::clients::exec_credential::ExecCluster;
 use gatepass_client::config::settings::Environment;
 use gatepass_client::error::CommandError;
+use gatepass_client::exec_credential::ExecCluster;
 use gatepass_client::keys::{CredentialKey, pkcs8_to_sec1};
 use gatepass_client::os::files::{open_regular, persist};
 use gatepass_client::os::memory_dir;

@@ -5,10 +5,10 @@ use std::iter::once;
 
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use gatepass_api::{ClusterInfo, path};
-use gatepass_client::clients::issuer::IssuerError;
 use gatepass_client::config::ca_bundle::same_cas;
 use gatepass_client::config::settings::{IssuerUrl, normalize_certificates};
 use gatepass_client::http;
+use gatepass_client::issuer::IssuerError;
 use pem::Pem;
 use serde_json::Value;
 use x509_parser::parse_x509_certificate;

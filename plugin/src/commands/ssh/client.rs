@@ -26,12 +26,12 @@ use gatepass_client::auth::forwarded_sockets::SOCKET_DIR;
 use gatepass_client::auth::login::{self, PinnedSession};
 use gatepass_client::auth::renewal::with_session;
 use gatepass_client::auth::streams::HeldLease;
-use gatepass_client::clients::issuer::Fallback;
 use gatepass_client::config::settings::{
     ConfigFile, Environment, IssuerUrl, Settings, TargetOptions,
 };
 use gatepass_client::config::trusted_issuers::{TrustError, TrustedIssuersFile};
 use gatepass_client::error::Error;
+use gatepass_client::issuer::Fallback;
 use gatepass_client::keys::random;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::os::files::open_regular;

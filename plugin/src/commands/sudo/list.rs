@@ -8,8 +8,8 @@ use gatepass_client::auth::context::AuthContext;
 use gatepass_client::auth::exchange::require_scope;
 use gatepass_client::auth::login::ensure_trusted;
 use gatepass_client::auth::renewal::with_session;
-use gatepass_client::clients::issuer::IssuerError;
 use gatepass_client::error::Error;
+use gatepass_client::issuer::IssuerError;
 use gatepass_client::session::Session;
 
 use super::call::{call, send, without_generic_hint};

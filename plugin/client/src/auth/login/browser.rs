@@ -17,9 +17,9 @@ use url::Url;
 use super::{FlowInput, LoginOptions, opens_browser};
 use crate::auth::attempts::Stage;
 use crate::auth::context::AuthContext;
-use crate::clients::oidc::ErrorKind;
 use crate::config::trusted_issuers::TrustedIssuer;
 use crate::error::Error;
+use crate::oidc::ErrorKind;
 use crate::session::Tokens;
 
 /// Opens the provider's login page and exchanges the authorization code for tokens. The browser

@@ -11,11 +11,11 @@ use time::Duration;
 
 use super::{LoginOptions, SupportedFlow, choose_flow};
 use crate::auth::context::{AuthContext, TrustedContext};
-use crate::clients::issuer::IssuerError;
 use crate::config::ca_bundle::same_cas;
 use crate::config::settings::{IssuerSettings, IssuerUrl, normalize_certificates, read_pem};
 use crate::config::trusted_issuers::{self, PinnedIdp, TrustError, TrustedIssuer};
 use crate::error::{CommandError, Error};
+use crate::issuer::IssuerError;
 use crate::text::escape::{Escaped, is_plain};
 
 /// The system's CAs do not verify a new issuer, and nothing names another CA.

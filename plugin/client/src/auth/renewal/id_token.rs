@@ -6,8 +6,8 @@ use time::OffsetDateTime;
 use super::{NO_SESSION, login_needed};
 use crate::auth::attempts::Attempts;
 use crate::auth::context::{Purpose, TrustedContext};
-use crate::clients::oidc::{self, CheckedTokens, ErrorKind};
 use crate::error::Error;
+use crate::oidc::{self, CheckedTokens, ErrorKind};
 use crate::session::{CannotRefresh, Session};
 
 /// Refreshes the session under its lock.

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use gatepass_client::auth::context::AuthContext;
-use gatepass_client::clients::exec_credential::{ExecCredential, ExecInfo};
-use gatepass_client::clients::issuer::Fallback;
+use gatepass_client::exec_credential::{ExecCredential, ExecInfo};
 use gatepass_client::http::{self, Request, Trust};
+use gatepass_client::issuer::Fallback;
 use reqwest::StatusCode;
 use reqwest::header::AUTHORIZATION;
 use tokio::time::timeout;

@@ -26,7 +26,7 @@ use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, JoinSet};
 use url::Url;
 
-use crate::clients::oidc::Redirect;
+use crate::oidc::Redirect;
 
 const PATH: &str = "/callback";
 /// Maximum concurrent connections. At the limit the oldest is closed, so that idle connections

@@ -3,7 +3,7 @@
 use percent_encoding::percent_decode_str;
 use url::Url;
 
-use crate::clients::oidc::Redirect;
+use crate::oidc::Redirect;
 
 /// Finds the redirect for the login with this `redirect_uri` and `state` in the pasted text. The
 /// error is a message for the user.

@@ -35,8 +35,8 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::clients::issuer::{IssuerClient, IssuerError};
     use crate::http::{Request, Trust};
+    use crate::issuer::{IssuerClient, IssuerError};
     use crate::os::clock::SystemClock;
     use crate::testing::fake_issuer::{FakeServer, NO_RESPONSE, fake_server, time_out_requests};
 

@@ -21,13 +21,13 @@ use serde::de::DeserializeOwned;
 use time::{Duration, OffsetDateTime};
 use tokio::time::Instant;
 
-use crate::clients::ssh_agent::{AgentError, SigningTurn, SshAgent};
 use crate::config::settings::IssuerUrl;
 use crate::config::trusted_issuers::TrustedIssuer;
 use crate::http::{self, Connector, HttpError, Request, RequestBuilder, Route, Trust};
 use crate::keys::{KeyError, PrivateKey, random, sha256_base64url};
 use crate::os::clock::{Clock, MAX_OFFSET, from_rfc3339};
 use crate::session::Session;
+use crate::ssh_agent::{AgentError, SigningTurn, SshAgent};
 use crate::text::escape::Escaped;
 use crate::text::hints;
 

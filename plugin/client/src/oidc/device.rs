@@ -233,10 +233,10 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::clients::oidc::tests::{idp, provider};
     use crate::config::trusted_issuers::PinnedIdp;
     use crate::http::Trust;
     use crate::keys::sha256_base64url;
+    use crate::oidc::tests::{idp, provider};
     use crate::testing::fake_issuer::{OWN_URL, fake_server};
     use crate::testing::fixtures::idp as requested_idp;
 
