@@ -42,7 +42,7 @@ use crate::config::kubeconfig::{ca_hash, render_kubeconfig, setup_line};
 use crate::config::{ConfigError, Configuration, InvalidSetting, RuntimeConfig};
 use crate::key_rotation::RotationError;
 use crate::kubernetes::store::ConnectError;
-use crate::oidc::jwks::{ClientError, JwksSources};
+use crate::oidc::jwks::{JwksSources, TlsSetupError};
 
 /// A command failure, which `main` prints.
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +61,7 @@ pub enum CommandError {
     Ca(tower::BoxError),
     /// The HTTPS client for an identity provider could not be built.
     #[error(transparent)]
-    Client(#[from] ClientError),
+    Client(#[from] TlsSetupError),
     /// A client for the API server could not be built from `revocation.kubeconfig` or the pod's
     /// service account.
     #[error("revocation: {0}")]

@@ -11,7 +11,7 @@ mod snapshot;
 use std::time::Duration;
 
 use aws_lc_rs::rand::SystemRandom;
-use gatepass_core::policy::key_rotation::{Action, KeySet, Keys, Step};
+use gatepass_core::policy::key_rotation::{Action, IssuerKeySet, Keys, Step};
 use gatepass_core::timestamp::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::Config;
@@ -20,7 +20,7 @@ use kube::config::InClusterError;
 use snapshot::Snapshot;
 use tokio::time::{Instant, sleep};
 
-use crate::ca::keys::secret::dropped::Record;
+use crate::ca::keys::secret::dropped::DroppedKeysRecord;
 use crate::ca::keys::secret::entries::Entries;
 use crate::ca::keys::secret::last_good::LastGood;
 use crate::ca::keys::secret::{self, SecretError};
@@ -118,7 +118,7 @@ pub enum RotationError {
 pub(crate) struct Installation {
     secrets: Api<Secret>,
     pods: Api<Pod>,
-    record: Record,
+    record: DroppedKeysRecord,
     secret_name: String,
     selector: String,
     own_pod: String,
@@ -140,7 +140,7 @@ impl Installation {
         Ok(Self {
             secrets: Api::default_namespaced(client.clone()),
             pods: Api::default_namespaced(client.clone()),
-            record: Record::new(client, &secret_name, secret::DIRECTORY.into()),
+            record: DroppedKeysRecord::new(client, &secret_name, secret::DIRECTORY.into()),
             secret_name,
             selector,
             own_pod,
@@ -152,7 +152,7 @@ impl Installation {
         &self,
         is_emergency: bool,
         now: Timestamp,
-    ) -> Result<KeySet, RotationError> {
+    ) -> Result<IssuerKeySet, RotationError> {
         for _ in 0..10 {
             let snapshot = self.read().await?;
             snapshot.check_manager()?;
@@ -198,7 +198,7 @@ impl Installation {
     /// Waits for the effect of [`Self::start`], and returns the step that follows.
     pub(crate) async fn finish(
         &self,
-        new: &KeySet,
+        new: &IssuerKeySet,
         is_emergency: bool,
         timeout: Duration,
     ) -> Result<Step, RotationError> {
@@ -219,7 +219,7 @@ impl Installation {
     }
 
     /// Waits until every replica has loaded `new` as its signing keys.
-    async fn wait_for(&self, new: &KeySet, timeout: Duration) -> Result<Step, RotationError> {
+    async fn wait_for(&self, new: &IssuerKeySet, timeout: Duration) -> Result<Step, RotationError> {
         let started_at = Instant::now();
         loop {
             let attempt = async {

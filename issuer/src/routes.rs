@@ -109,7 +109,7 @@ fn respond_on(
 
 /// Builds the router for API server webhooks, which have their own listener.
 pub fn webhooks_router(app: App) -> Router {
-    let slots = Extension(audit_webhook::BodySlots::default());
+    let slots = Extension(audit_webhook::BatchSlots::default());
     let routes = Router::new()
         .route(path::AUTHORIZE, post(authorize_webhook::authorize))
         .route(path::AUDIT, post(audit_webhook::receive).layer(slots));

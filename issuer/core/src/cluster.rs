@@ -9,7 +9,7 @@ use gatepass_api::gateway::BearerTokens;
 use gatepass_break_glass::kit::Kit;
 use serde_json::{Map, Value};
 
-use crate::policy::mapping::{self, Identity, Mapping, RuleResult, standard_scope};
+use crate::policy::mapping::{self, MappedIdentity, Mapping, RuleResult, standard_scope};
 use crate::policy::sudo::{Roles, SudoPolicy};
 use crate::timestamp::Timestamp;
 use crate::token::idp::{Client, IdentityProvider};
@@ -150,7 +150,7 @@ pub struct JwtAuthenticator {
 
 impl JwtAuthenticator {
     /// Maps claims to an identity, without verifying them.
-    pub fn identity(&self, claims: &Map<String, Value>) -> Result<Identity, mapping::Error> {
+    pub fn identity(&self, claims: &Map<String, Value>) -> Result<MappedIdentity, mapping::Error> {
         self.mapping.identity(claims, &self.subject_id(claims), &[])
     }
 

@@ -6,7 +6,7 @@ pub(crate) mod secret;
 use aws_lc_rs::rand::SecureRandom;
 use data_encoding::BASE64;
 use gatepass_api::path;
-use gatepass_core::policy::key_rotation::{KeySet, VerifyingKeys};
+use gatepass_core::policy::key_rotation::{IssuerKeySet, VerifyingKeys};
 use gatepass_core::timestamp::Timestamp;
 use gatepass_core::token::ids::base32;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
@@ -67,14 +67,14 @@ pub(crate) fn unique_name(name: &str, random: &dyn SecureRandom) -> Result<Strin
 pub(crate) fn generate_key_set(
     now: Timestamp,
     random: &dyn SecureRandom,
-) -> Result<KeySet, GenerateError> {
+) -> Result<IssuerKeySet, GenerateError> {
     let mut marker_key = Zeroizing::new([0; 32]);
     random
         .fill(&mut marker_key[..])
         .map_err(|_| GenerateError::Random)?;
     // The name must be unique: an API server advertises the client CAs that it trusts by name only.
     let user_ca = pki::generate_ca(&unique_name("gatepass", random)?, &[ClientAuth], now)?;
-    Ok(KeySet {
+    Ok(IssuerKeySet {
         ca_key: user_ca.key().serialize_pem(),
         verifying: VerifyingKeys {
             ca_certificate: user_ca.pem(),
@@ -90,7 +90,7 @@ pub(crate) fn generate(
     now: Timestamp,
     random: &dyn SecureRandom,
 ) -> Result<Vec<OutputFile>, GenerateError> {
-    let KeySet { ca_key, verifying } = generate_key_set(now, random)?;
+    let IssuerKeySet { ca_key, verifying } = generate_key_set(now, random)?;
     let serving_ca = pki::generate_ca("gatepass-issuer serving", &[ServerAuth], now)?;
 
     // This CA's private key is never stored, so the CA can sign only the two certificates below.

@@ -34,11 +34,11 @@ use crate::telemetry::audit::Audited;
 /// The CA that signs user certificates.
 pub struct Signer {
     ca: CaCertificate,
-    key: Key,
+    key: CaKey,
 }
 
 /// The location of the CA's P-256 key.
-enum Key {
+enum CaKey {
     File(EcdsaKeyPair),
     Service(Arc<dyn KeyService>),
 }
@@ -53,13 +53,13 @@ impl Signer {
             return Err(LoadError::KeyMismatch);
         }
 
-        let key = Key::File(key);
+        let key = CaKey::File(key);
         Ok(Self { ca, key })
     }
 
     /// Creates a signer whose key is in an SSH agent or a key service.
     pub(crate) fn remote(ca: CaCertificate, service: Arc<dyn KeyService>) -> Self {
-        let key = Key::Service(service);
+        let key = CaKey::Service(service);
         Self { ca, key }
     }
 
@@ -71,8 +71,8 @@ impl Signer {
     /// The display name of the key service, or `None` if the key is in a file.
     pub(crate) fn service_name(&self) -> Option<&'static str> {
         match &self.key {
-            Key::File(_) => None,
-            Key::Service(service) => Some(service.name()),
+            CaKey::File(_) => None,
+            CaKey::Service(service) => Some(service.name()),
         }
     }
 
@@ -85,14 +85,14 @@ impl Signer {
     /// Signs `message` with ECDSA and SHA-256, and returns the signature in DER.
     pub(crate) async fn sign_message(&self, message: &[u8]) -> Result<Vec<u8>, Refusal> {
         match &self.key {
-            Key::File(key) => match key.sign(&SystemRandom::new(), message) {
+            CaKey::File(key) => match key.sign(&SystemRandom::new(), message) {
                 Ok(signature) => Ok(signature.as_ref().to_vec()),
                 Err(_) => Err(SignError(
                     "the ECDSA signing operation with the CA key failed".into(),
                 )
                 .into()),
             },
-            Key::Service(service) => {
+            CaKey::Service(service) => {
                 verified_signature(&**service, self.ca.public_key(), message).await
             }
         }

@@ -1,5 +1,5 @@
 //! Records `exec` and `attach`. The gateway calls [`start`] before it forwards a request. If
-//! `start` returns a [`Session`], that session handles the response.
+//! `start` returns a [`RecordedSession`], that session handles the response.
 //!
 //! | module | contents |
 //! |---|---|
@@ -53,7 +53,7 @@ pub(super) struct Caller<'a> {
 }
 
 /// A shell whose recording has begun.
-pub(super) struct Session {
+pub(super) struct RecordedSession {
     recorder: Recorder,
     /// The message that notifies the user of the recording. `None` if there is no terminal to show
     /// it in.
@@ -70,7 +70,7 @@ pub(super) async fn start(
     caller: Caller<'_>,
     open_request: &mut OpenRequest,
     request: &mut Request,
-) -> Result<Option<Session>, Rejection> {
+) -> Result<Option<RecordedSession>, Rejection> {
     let shell = match open_request.target() {
         Some(Target::Shell(shell)) => Some(shell),
         Some(Target::IndirectShell) => None,
@@ -92,7 +92,7 @@ pub(super) async fn start(
 
     let registration = Arc::clone(open_request.registration());
     // Box this future, because it would otherwise increase the size of every request's future.
-    let session = Box::pin(Session::start(
+    let session = Box::pin(RecordedSession::start(
         gateway,
         settings,
         reporter,
@@ -109,7 +109,7 @@ pub(super) async fn start(
     Ok(session)
 }
 
-impl Session {
+impl RecordedSession {
     async fn start(
         gateway: &Gateway,
         settings: Arc<Recording>,

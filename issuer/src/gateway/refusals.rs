@@ -42,7 +42,7 @@ pub(super) struct Attempt<'a> {
 /// Each refusal either gets a record, or is counted in the `leftOut` of a later one.
 pub(super) struct RefusalLog {
     app: App,
-    limits: Mutex<Limits>,
+    limits: Mutex<RefusalLimits>,
     /// The latest refusal that has no record, with the number of earlier ones.
     unreported: Mutex<Option<Refusal>>,
 }
@@ -61,7 +61,7 @@ struct Refusal {
 }
 
 #[derive(Default)]
-struct Limits {
+struct RefusalLimits {
     start: Timestamp,
     total: u32,
     /// Has at most [`MAX_TOTAL`] entries.
@@ -158,7 +158,7 @@ impl Drop for RefusalLog {
     }
 }
 
-impl Limits {
+impl RefusalLimits {
     fn allow(&mut self, username: &str, now: Timestamp) -> bool {
         if now.abs_diff(self.start) >= LIMIT_INTERVAL {
             *self = Self {
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn limits_each_user_and_the_total_for_ten_seconds() {
-        let mut limits = Limits::default();
+        let mut limits = RefusalLimits::default();
         let mut flood = |user, now| (0..1000).filter(|_| limits.allow(user, now)).count();
 
         assert_eq!(

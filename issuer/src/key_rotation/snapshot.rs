@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use gatepass_core::policy::key_rotation::{KeySet, Keys, VerifyingKeys, fingerprint};
+use gatepass_core::policy::key_rotation::{IssuerKeySet, Keys, VerifyingKeys, fingerprint};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::ResourceExt as _;
 
@@ -52,7 +52,7 @@ impl Snapshot {
         Ok(Self {
             fingerprint,
             keys: Keys {
-                signing: KeySet { ca_key, verifying },
+                signing: IssuerKeySet { ca_key, verifying },
                 rotation: stored.rotation(),
             },
             secret,
@@ -63,7 +63,7 @@ impl Snapshot {
     pub(super) fn with_keys(&self, keys: &Keys) -> Secret {
         let mut secret = self.secret.clone();
         secret.annotations_mut().remove(REPORTS_ANNOTATION);
-        let KeySet { ca_key, verifying } = &keys.signing;
+        let IssuerKeySet { ca_key, verifying } = &keys.signing;
         let mut stored = Entries::of(&secret);
         stored.set(entries::CA_CERTIFICATE, &*verifying.ca_certificate);
         stored.set(entries::DIRECT_MODE_CA, &*verifying.ca_certificate);

@@ -58,7 +58,7 @@ impl Fixture {
         Installation {
             secrets: Api::default_namespaced(self.api_server.client()),
             pods: Api::default_namespaced(self.api_server.client()),
-            record: Record::new(
+            record: DroppedKeysRecord::new(
                 self.api_server.client(),
                 "keys",
                 self.directory.path().into(),
@@ -276,7 +276,7 @@ async fn emergency_keeps_no_key_and_waits_for_every_replica() {
 
     let new = fixture.pod("a").start(true, NOW).await.unwrap();
     let keys = fixture.keys();
-    for KeySet { verifying, .. } in [&old.signing, &second, &third] {
+    for IssuerKeySet { verifying, .. } in [&old.signing, &second, &third] {
         assert!(keys.signing.verifying.ca_certificate != verifying.ca_certificate);
         assert!(keys.signing.verifying.marker_key != verifying.marker_key);
         assert!(!keys.stored_rotation().contains(verifying.marker_key.trim()));

@@ -20,12 +20,12 @@ use crate::https::error_chain;
 
 const USER_PREFIX: &str = "gatepass:probe:";
 /// Neither group is a valid session marker, so every release of the webhook denies both.
-const ENTRIES: [Entry; 2] = [
-    Entry {
+const ENTRIES: [WebhookEntry; 2] = [
+    WebhookEntry {
         name: "gatepass",
         group: "gatepass:session:probe",
     },
-    Entry {
+    WebhookEntry {
         name: "gatepass-others",
         group: "gatepass:probe",
     },
@@ -40,7 +40,7 @@ pub(crate) const REMEDY: &str = "See docs/direct-mode.md#check-that-revocation-w
 
 /// A webhook entry of `authorization.yaml`, and a group that selects it.
 #[derive(Clone, Copy)]
-struct Entry {
+struct WebhookEntry {
     name: &'static str,
     group: &'static str,
 }
@@ -98,7 +98,11 @@ pub(crate) async fn probe(connections: &dyn Connections, count: usize) -> ProbeR
     worst(join_all(probes).await)
 }
 
-async fn probe_entry(connections: &dyn Connections, entry: Entry, count: usize) -> ProbeResult {
+async fn probe_entry(
+    connections: &dyn Connections,
+    entry: WebhookEntry,
+    count: usize,
+) -> ProbeResult {
     let test = || async move {
         let client = connections.separate_client();
         // RBAC allows the request for authenticated users, which exposes a webhook that comes after
@@ -131,7 +135,7 @@ fn worst(results: Vec<ProbeResult>) -> ProbeResult {
 
 /// The API server reports a webhook's error only if nothing allows the request, so this repeats the
 /// review for a user without permissions.
-async fn failed_call(client: &Client, entry: Entry) -> Option<ProbeResult> {
+async fn failed_call(client: &Client, entry: WebhookEntry) -> Option<ProbeResult> {
     match timeout(TIMEOUT, review(client, entry.name, &[entry.group])).await {
         Ok(Ok(result @ ProbeResult::Failed(ProbeFailure::CallFailed(_)))) => Some(result),
         _ => None,

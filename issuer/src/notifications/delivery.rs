@@ -13,8 +13,8 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::message::{Kind, Message};
-use super::webhook::{self, Failure};
+use super::message::{Message, MessageKind};
+use super::webhook::{self, SendFailure};
 use crate::clock::Clock;
 use crate::config::active::SharedConfig;
 use crate::kubernetes::store::{Claim, Store};
@@ -46,7 +46,7 @@ impl Outbox {
     pub async fn run(mut self, store: Arc<Store>, clock: Clock) {
         let mut schedule = Schedule::new();
         while let Some((queued_at, message)) = self.next().await {
-            if message.kind == Kind::BreakGlassUsed
+            if message.kind == MessageKind::BreakGlassUsed
                 && is_claimed_by_other_replica(&store, &message).await
             {
                 continue;
@@ -55,7 +55,7 @@ impl Outbox {
             let attempt = || async {
                 let webhook = self.config.load().notifications.clone();
                 let not_configured =
-                    || Failure::Misconfigured("`notifications` is no longer configured".into());
+                    || SendFailure::Misconfigured("`notifications` is no longer configured".into());
                 webhook::post(webhook.ok_or_else(not_configured)?, &message, clock()).await
             };
             let (notification, id) = (message.kind.name(), &message.id);
@@ -120,9 +120,9 @@ async fn is_claimed_by_other_replica(store: &Store, message: &Message) -> bool {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum DeliveryError {
     #[error("{0}; check the webhook's URL and `notifications.format`")]
-    Rejected(Failure),
+    Rejected(SendFailure),
     #[error("gave up after {MAX_ATTEMPTS} attempts: {0}")]
-    TooManyAttempts(Failure),
+    TooManyAttempts(SendFailure),
     #[error(
         "the notification expired in the queue, because the webhook was failing or limiting the \
          request rate"
@@ -143,7 +143,7 @@ impl Schedule {
         }
     }
 
-    async fn deliver<F: Future<Output = Result<(), Failure>>>(
+    async fn deliver<F: Future<Output = Result<(), SendFailure>>>(
         &mut self,
         queued_at: Instant,
         metrics: &Metrics,
@@ -154,7 +154,7 @@ impl Schedule {
             sleep_until(self.next_attempt).await;
             let result = attempt().await;
             attempts += 1;
-            let retry_after = result.as_ref().err().and_then(Failure::retry_after);
+            let retry_after = result.as_ref().err().and_then(SendFailure::retry_after);
             let pause = retry_after
                 .unwrap_or_default()
                 .clamp(SEND_INTERVAL, MAX_MESSAGE_AGE);

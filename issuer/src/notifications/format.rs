@@ -6,7 +6,7 @@ use gatepass_api::sudo::duration;
 use inert::Inert;
 use serde_json::{Value, json};
 
-use super::message::{Details, Kind, Message};
+use super::message::{Details, Message, MessageKind};
 use crate::config::NotificationFormat;
 
 pub(super) fn body(message: &Message, format: NotificationFormat) -> String {
@@ -30,10 +30,10 @@ struct ChatMessage<'a> {
 impl<'a> ChatMessage<'a> {
     fn new(message: &'a Message) -> Self {
         let title = match message.kind {
-            Kind::Requested => "Role requested",
-            Kind::Granted => "Role granted",
-            Kind::Denied => "Role denied",
-            Kind::BreakGlassUsed => "Break-glass access used",
+            MessageKind::Requested => "Role requested",
+            MessageKind::Granted => "Role granted",
+            MessageKind::Denied => "Role denied",
+            MessageKind::BreakGlassUsed => "Break-glass access used",
         };
 
         let data = &message.data;

@@ -13,14 +13,14 @@ use serde::Serialize;
 const MAX_EVENT_FIELD_LEN: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum MessageKind {
     Requested,
     Granted,
     Denied,
     BreakGlassUsed,
 }
 
-impl Kind {
+impl MessageKind {
     /// The value of `type` when `notifications.format` is `json`.
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -34,7 +34,7 @@ impl Kind {
 
 #[derive(Clone, Debug)]
 pub(super) struct Message {
-    pub(super) kind: Kind,
+    pub(super) kind: MessageKind,
     /// The message ID, which is the same on every replica. It is a MAC, so that an attacker cannot
     /// predict the ID and suppress the message by claiming it in advance.
     pub(super) id: String,
@@ -90,15 +90,15 @@ impl Message {
         now: Timestamp,
     ) -> Option<Self> {
         let kind = match request.state {
-            State::Waiting if request.approved_by.is_empty() => Kind::Requested,
-            State::Granted => Kind::Granted,
-            State::Denied => Kind::Denied,
+            State::Waiting if request.approved_by.is_empty() => MessageKind::Requested,
+            State::Granted => MessageKind::Granted,
+            State::Denied => MessageKind::Denied,
             State::Waiting | State::Withdrawn | State::Ended | State::Expired | State::Unknown => {
                 return None;
             }
         };
 
-        let (id, terms, is_pending) = (&request.id, &request.terms, kind == Kind::Requested);
+        let (id, terms, is_pending) = (&request.id, &request.terms, kind == MessageKind::Requested);
         let details = Details::Role {
             request: id.clone(),
             role: terms.role.clone(),
@@ -140,7 +140,7 @@ impl Message {
         };
         let user = sanitize_field(&event.user.username);
         Self::new(
-            Kind::BreakGlassUsed,
+            MessageKind::BreakGlassUsed,
             credential_id,
             user,
             details,
@@ -150,7 +150,7 @@ impl Message {
     }
 
     fn new(
-        kind: Kind,
+        kind: MessageKind,
         event_key: &str,
         user: String,
         details: Details,

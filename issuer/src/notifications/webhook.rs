@@ -1,7 +1,7 @@
 //! Makes one attempt to deliver a notification to the webhook.
 //!
-//! The URL is a secret. A [`Failure`] therefore holds neither the HTTP client's error, which quotes
-//! the URL, nor the response body, which may echo it.
+//! The URL is a secret. A [`SendFailure`] therefore holds neither the HTTP client's error, which
+//! quotes the URL, nor the response body, which may echo it.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::https::{self, root_cause};
 const TEAMS_ERROR: &str = "Microsoft Teams endpoint returned HTTP error ";
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Failure {
+pub(super) enum SendFailure {
     #[error("{0}")]
     Misconfigured(String),
     #[error("no response from the webhook: {0}")]
@@ -39,7 +39,7 @@ pub(super) enum Failure {
     },
 }
 
-impl Failure {
+impl SendFailure {
     /// Whether a later attempt may succeed. A configuration error is temporary, because the kubelet
     /// may not have mounted the Secret yet.
     pub(super) fn is_temporary(&self) -> bool {
@@ -64,7 +64,7 @@ pub(super) async fn post(
     webhook: Arc<Notifications>,
     message: &Message,
     now: Timestamp,
-) -> Result<(), Failure> {
+) -> Result<(), SendFailure> {
     let format = webhook.format;
     // Loading the secrets and building the client both read files, so they run on a blocking
     // thread.
@@ -76,7 +76,8 @@ pub(super) async fn post(
         ))
     });
     let prepared = prepared.await.unwrap_or_else(|error| Err(error.into()));
-    let (secrets, client) = prepared.map_err(|error| Failure::Misconfigured(error.to_string()))?;
+    let (secrets, client) =
+        prepared.map_err(|error| SendFailure::Misconfigured(error.to_string()))?;
 
     let (url, body) = (secrets.url.expose(), format::body(message, format));
     let mut request = client.post(url).header(CONTENT_TYPE, "application/json");
@@ -91,7 +92,7 @@ pub(super) async fn post(
     let retry_after = retry_after(response.headers(), now);
     match effective_status(response, format).await {
         status if status.is_success() => Ok(()),
-        status => Err(Failure::Status {
+        status => Err(SendFailure::Status {
             status,
             retry_after,
         }),
@@ -107,9 +108,9 @@ fn signature(key: &hmac::Key, id: &str, now: Timestamp, body: &str) -> String {
 
 /// Converts a connection error, and removes the webhook's hostname from it. TLS errors quote the
 /// hostname, and some services put the webhook's secret in the hostname.
-fn no_response(error: &(dyn Error + 'static), url: &str) -> Failure {
+fn no_response(error: &(dyn Error + 'static), url: &str) -> SendFailure {
     let cause = root_cause(error).to_string();
-    Failure::NoResponse(
+    SendFailure::NoResponse(
         match Url::parse(url).ok().as_ref().and_then(Url::host_str) {
             Some(host) => cause.replace(host, "HOST"),
             None => cause,
@@ -173,7 +174,7 @@ mod tests {
         let error = io::Error::other("not valid for s3cret.chat.test");
         assert_eq!(
             no_response(&error, "https://S3cret.chat.test/hook"),
-            Failure::NoResponse("not valid for HOST".into())
+            SendFailure::NoResponse("not valid for HOST".into())
         );
     }
 

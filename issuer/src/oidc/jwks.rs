@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 pub(crate) use fetch::supported_scopes;
-pub use fetch::{ClientError, FetchError, Fetcher};
+pub use fetch::{FetchError, Fetcher, TlsSetupError};
 use futures_util::future::join_all;
 use gatepass_core::token::id_token::{KeySet, KeySets};
 use gatepass_core::token::idp::IdentityProvider;
@@ -35,7 +35,7 @@ struct JwksCache {
     fetched_at: Instant,
 }
 
-struct Attempt {
+struct FetchAttempt {
     finished_at: Instant,
     succeeded: bool,
 }
@@ -47,7 +47,7 @@ struct Source {
     fetcher: Fetcher,
     cache: ArcSwapOption<JwksCache>,
     /// Locked during a fetch, so that there is only one at a time.
-    last_attempt: Mutex<Option<Attempt>>,
+    last_attempt: Mutex<Option<FetchAttempt>>,
     is_failing: AtomicBool,
 }
 
@@ -60,7 +60,7 @@ impl JwksSources {
     /// Creates one source per provider, without fetching anything.
     pub fn new<'a>(
         idps: impl IntoIterator<Item = &'a IdentityProvider>,
-    ) -> Result<Self, ClientError> {
+    ) -> Result<Self, TlsSetupError> {
         Self::reusing(
             idps,
             &Self {
@@ -77,7 +77,7 @@ impl JwksSources {
     pub fn reusing<'a>(
         idps: impl IntoIterator<Item = &'a IdentityProvider>,
         old: &Self,
-    ) -> Result<Self, ClientError> {
+    ) -> Result<Self, TlsSetupError> {
         let source_for = |idp: &IdentityProvider| {
             let is_same_provider = |source: &&Arc<Source>| {
                 source.issuer == idp.issuer
@@ -119,7 +119,7 @@ impl JwksSources {
             source.cache.store(cached.map(Arc::new));
             // Record a recent fetch, so that the cooldown prevents network requests.
             let lock_result = source.last_attempt.try_lock().map(|mut last_attempt| {
-                *last_attempt = Some(Attempt {
+                *last_attempt = Some(FetchAttempt {
                     finished_at: Instant::now(),
                     succeeded: true,
                 })
@@ -243,7 +243,7 @@ impl Source {
         self.is_failing.store(!has_keys, Ordering::Relaxed);
 
         let succeeded = fetched.is_ok();
-        *last_attempt = Some(Attempt {
+        *last_attempt = Some(FetchAttempt {
             finished_at: Instant::now(),
             succeeded,
         });

@@ -22,9 +22,9 @@ const SLOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Bounds how many bodies are read at once.
 #[derive(Clone)]
-pub(super) struct BodySlots(Arc<Semaphore>);
+pub(super) struct BatchSlots(Arc<Semaphore>);
 
-impl Default for BodySlots {
+impl Default for BatchSlots {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(MAX_CONCURRENT_BODIES)))
     }
@@ -34,7 +34,7 @@ impl Default for BodySlots {
 /// event as it arrives.
 pub(super) async fn receive(
     State(app): State<App>,
-    Extension(BodySlots(slots)): Extension<BodySlots>,
+    Extension(BatchSlots(slots)): Extension<BatchSlots>,
     request: Request,
 ) -> Result<StatusCode, Problem> {
     let Ok(Ok(_slot)) = timeout(SLOT_TIMEOUT, slots.acquire()).await else {

@@ -18,7 +18,7 @@ use super::request_context::RequestContext;
 use crate::app::App;
 use crate::ca::signer::SignedCertificate;
 use crate::kubernetes::store::Sighting;
-use crate::telemetry::audit::{Audited, Certificate, Event, Record, Unavailable};
+use crate::telemetry::audit::{Audited, CertificateDetails, Event, Record, Unavailable};
 
 /// `POST /v1/certificates`.
 pub(super) async fn issue(
@@ -122,7 +122,11 @@ pub(super) async fn record_issuance(
     audit_context: &AuditContext,
 ) -> Result<Audited, Refusal> {
     let record = Record {
-        certificate: Some(Certificate::new(approved, &leaf.serial, &leaf.ids.id)),
+        certificate: Some(CertificateDetails::new(
+            approved,
+            &leaf.serial,
+            &leaf.ids.id,
+        )),
         ..context.new_record(app, Event::CertificateIssued, audit_context)
     };
     let audited = app

@@ -199,7 +199,7 @@ impl TestIssuer {
             marker_key: read("marker.key"),
         };
         Keys {
-            signing: key_rotation::KeySet {
+            signing: key_rotation::IssuerKeySet {
                 ca_key: read("ca.key"),
                 verifying,
             },

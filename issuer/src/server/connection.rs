@@ -23,7 +23,7 @@ const MAX_WAITING_BODIES: usize = 4;
 /// to take it over.
 #[derive(Clone)]
 pub struct Connection {
-    state: Arc<State>,
+    state: Arc<ConnectionState>,
     cancel_handle: CancelHandle,
     /// The request's client and the listener's body limits, if the connection is
     /// [shared](Self::is_shared).
@@ -44,7 +44,7 @@ pub enum BodyPermit<'a> {
 /// certificate alone), and the verified credential.
 type CachedCredential = (Weak<Cluster>, Option<String>, Arc<GatewayCredential>);
 
-struct State {
+struct ConnectionState {
     certificate: Option<ClientCertificate>,
     /// See [`Connection::credential`].
     credential: Mutex<Option<CachedCredential>>,
@@ -126,7 +126,7 @@ impl Connection {
         slot: Option<OwnedSemaphorePermit>,
         cancel_handle: CancelHandle,
     ) -> Self {
-        let state = Arc::new(State {
+        let state = Arc::new(ConnectionState {
             certificate,
             credential: Mutex::default(),
             is_credential_changed: AtomicBool::new(false),

@@ -104,7 +104,7 @@ pub struct Record<'a> {
     pub context: &'a AuditContext,
     /// The certificate that was signed.
     #[serde(flatten)]
-    pub certificate: Option<Certificate<'a>>,
+    pub certificate: Option<CertificateDetails<'a>>,
     /// The details of a `gateway.*`, `recording.*` or `break-glass.*` event.
     #[serde(flatten)]
     pub gateway_request: Option<GatewayDetails<'a>>,
@@ -280,7 +280,7 @@ pub struct PodAccess {
 /// The certificate details in an issuance record.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Certificate<'a> {
+pub struct CertificateDetails<'a> {
     username: &'a str,
     groups: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -302,7 +302,7 @@ pub struct Certificate<'a> {
     not_after: String,
 }
 
-impl<'a> Certificate<'a> {
+impl<'a> CertificateDetails<'a> {
     /// Combines the approved identity and validity period with the identifiers of the signed
     /// certificate.
     pub fn new(approved: &'a ApprovedCertificate, serial: &'a str, credential_id: &'a str) -> Self {

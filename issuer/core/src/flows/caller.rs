@@ -7,7 +7,7 @@ use crate::audit_context::{AuditContext, SubjectKind};
 use crate::cluster::{Cluster, JwtAuthenticator};
 use crate::encoding::escape::sanitize;
 use crate::policy::authorize::MAX_REASON_BYTES;
-use crate::policy::mapping::{Identity, groups_size};
+use crate::policy::mapping::{MappedIdentity, groups_size};
 use crate::policy::revocation::RevocationCache;
 use crate::policy::user::UserSession;
 use crate::refusal::{Refusal, TokenOrigin};
@@ -117,7 +117,7 @@ impl Cluster {
         &self,
         caller: &Caller<'_>,
         advertised_scopes: Option<&[String]>,
-    ) -> Result<(Identity, UserSession), Refusal> {
+    ) -> Result<(MappedIdentity, UserSession), Refusal> {
         let Caller {
             authenticator,
             id_token,

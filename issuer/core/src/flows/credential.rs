@@ -112,7 +112,7 @@ pub struct Login {
 /// The JSON in a gateway token or bearer token. Replicas of other versions read and write it too.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Claims {
+struct GatewayClaims {
     provider: String,
     #[serde(flatten)]
     identity: Identity,
@@ -187,7 +187,7 @@ impl Cluster {
     /// Issues the gateway token for a certificate, as JSON with a MAC. Not for a certificate that
     /// is itself the gateway token.
     pub fn issue_token(&self, approved: &ApprovedCertificate, ids: &CredentialIds) -> String {
-        self.encode_with_mac(MacDomain::GatewayToken, &Claims::new(approved, ids))
+        self.encode_with_mac(MacDomain::GatewayToken, &GatewayClaims::new(approved, ids))
     }
 
     /// Authenticates a token or a cookie. This verifies a signature or a MAC, so cache the result
@@ -208,14 +208,14 @@ impl Cluster {
 
     fn verify_mac_token(&self, token: &str) -> Option<GatewayCredential> {
         let (claims, marker_key) =
-            self.decode_with_mac_key::<Claims>(MacDomain::GatewayToken, token)?;
+            self.decode_with_mac_key::<GatewayClaims>(MacDomain::GatewayToken, token)?;
 
         let signing_keys = SigningKeys::mac_only(self, marker_key);
         claims.into_credential(ProofKind::BoundToken, None, signing_keys)
     }
 }
 
-impl Claims {
+impl GatewayClaims {
     fn new(approved: &ApprovedCertificate, ids: &CredentialIds) -> Self {
         let identity = approved.identity();
         Self {

@@ -16,7 +16,7 @@ use crate::audit_context::AuditContext;
 use crate::cluster::{Cluster, TrustedKeys};
 use crate::encoding::request_body;
 use crate::flows::caller::{Caller, check_not_revoked};
-use crate::policy::mapping::Identity;
+use crate::policy::mapping::MappedIdentity;
 use crate::policy::revocation::RevocationCache;
 use crate::policy::scope::{Elevation, Scope, ScopeKind};
 use crate::policy::user::UserSession;
@@ -75,7 +75,7 @@ pub struct Validity {
 
 /// The contents of a certificate, except for its validity period.
 pub(crate) struct CertificateContents {
-    pub(crate) identity: Identity,
+    pub(crate) identity: MappedIdentity,
     pub(crate) session: String,
     pub(crate) scope: Option<Scope>,
     pub(crate) csr: VerifiedCsr,
@@ -88,7 +88,7 @@ pub(crate) struct CertificateContents {
 pub struct ApprovedCertificate {
     provider: String,
     is_workload: bool,
-    identity: Identity,
+    identity: MappedIdentity,
     is_bound: bool,
     session: String,
     login_time: Timestamp,
@@ -328,7 +328,7 @@ impl ApprovedCertificate {
         self.is_workload
     }
 
-    pub fn identity(&self) -> &Identity {
+    pub fn identity(&self) -> &MappedIdentity {
         &self.identity
     }
 

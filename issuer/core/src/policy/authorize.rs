@@ -42,7 +42,7 @@ pub struct UserInfo<'a> {
 
 /// Who issued a credential, according to its groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin<'a> {
+pub enum UserOrigin<'a> {
     /// Gatepass: the session marker is valid.
     Gatepass(Marker<'a>),
     /// The holders of the break-glass key.
@@ -114,20 +114,20 @@ impl fmt::Display for DenyReason {
 }
 
 impl<'a> UserInfo<'a> {
-    pub fn origin(&self, cluster_id: &str, keys: &MarkerKeys) -> Origin<'a> {
+    pub fn origin(&self, cluster_id: &str, keys: &MarkerKeys) -> UserOrigin<'a> {
         let mut gatepass_groups = self
             .groups
             .iter()
             .copied()
             .filter(|group| group.starts_with(GROUP_PREFIX));
         let marker = match (gatepass_groups.next(), gatepass_groups.next()) {
-            (None, _) => return Origin::Foreign,
-            (Some(BREAK_GLASS_GROUP), None) => return Origin::BreakGlass,
+            (None, _) => return UserOrigin::Foreign,
+            (Some(BREAK_GLASS_GROUP), None) => return UserOrigin::BreakGlass,
             (Some(group), None) => group,
-            (Some(_), Some(_)) => return Origin::Forged,
+            (Some(_), Some(_)) => return UserOrigin::Forged,
         };
         let Some(parsed_marker) = Marker::parse(marker) else {
-            return Origin::Forged;
+            return UserOrigin::Forged;
         };
 
         // The API server adds `system:authenticated` once. A second occurrence came from the
@@ -144,9 +144,9 @@ impl<'a> UserInfo<'a> {
             .map(|(_, group)| *group);
 
         if keys.verify(cluster_id, self.user, groups, &parsed_marker) {
-            Origin::Gatepass(parsed_marker)
+            UserOrigin::Gatepass(parsed_marker)
         } else {
-            Origin::Forged
+            UserOrigin::Forged
         }
     }
 }
@@ -162,8 +162,8 @@ pub fn decide<'a>(
 ) -> Decision {
     let origin = user_info.origin(cluster_id, keys);
     let login = match origin {
-        Origin::Forged => return Decision::Deny(DenyReason::Forged),
-        Origin::Gatepass(marker) => {
+        UserOrigin::Forged => return Decision::Deny(DenyReason::Forged),
+        UserOrigin::Gatepass(marker) => {
             let overdue = now.since(Timestamp::from_unix(marker.not_after));
             if overdue > LEEWAY {
                 return Decision::Deny(DenyReason::Expired(overdue));
@@ -175,7 +175,7 @@ pub fn decide<'a>(
                 time: Timestamp::from_unix(marker.login_time),
             })
         }
-        Origin::BreakGlass | Origin::Foreign => None,
+        UserOrigin::BreakGlass | UserOrigin::Foreign => None,
     };
     let principal = Principal {
         user: user_info.user,
@@ -191,7 +191,7 @@ pub fn decide<'a>(
     let denial = credential_denial.or_else(|| {
         // Break-glass is the access of last resort, so revoking a user or a group must not block
         // it.
-        if origin == Origin::BreakGlass {
+        if origin == UserOrigin::BreakGlass {
             return None;
         }
         let is_trusted = |provider: &str| providers.clone().any(|trusted| trusted == provider);

@@ -12,7 +12,9 @@ pub use event::{Event, EventListError, EventListParser};
 use gatepass_api::Marker;
 pub use rules::{AllowedUser, DetectionRules};
 
-use crate::policy::authorize::{AUTHENTICATED_GROUP, BREAK_GLASS_GROUP, LEEWAY, Origin, UserInfo};
+use crate::policy::authorize::{
+    AUTHENTICATED_GROUP, BREAK_GLASS_GROUP, LEEWAY, UserInfo, UserOrigin,
+};
 use crate::policy::mapping::reserved_prefix;
 use crate::policy::pattern::Patterns;
 use crate::policy::revocation::RevocationCache;
@@ -91,19 +93,19 @@ pub fn analyze<'a>(
 
     let (mut findings, mut session) = (Vec::new(), None);
     match origin {
-        Origin::BreakGlass => check_break_glass(&user.username, groups, &mut findings),
-        Origin::Foreign => match context.rules.allowed_groups(&user.username) {
+        UserOrigin::BreakGlass => check_break_glass(&user.username, groups, &mut findings),
+        UserOrigin::Foreign => match context.rules.allowed_groups(&user.username) {
             Some(allowed_groups) => check_allowed_user(&allowed_groups, groups, &mut findings),
             None => {
                 findings.push(Finding::ForeignCertificate);
                 check_mapped_user(context.rules, &user.username, groups, &mut findings);
             }
         },
-        Origin::Forged => {
+        UserOrigin::Forged => {
             findings.push(Finding::ForeignCertificate);
             check_mapped_user(context.rules, &user.username, groups, &mut findings);
         }
-        Origin::Gatepass(marker) => {
+        UserOrigin::Gatepass(marker) => {
             // The API server accepted this certificate at the event's timestamp, so it had not
             // expired. If the marker had already expired, it was created for another certificate,
             // and an attacker copied it into this one.

@@ -33,13 +33,13 @@ const CLOCK_MARGIN: Duration = Duration::from_mins(2);
 /// A client CA and a marker key, each as the content of its file.
 #[derive(Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct KeySet {
+pub struct IssuerKeySet {
     pub ca_key: String,
     #[serde(flatten)]
     pub verifying: VerifyingKeys,
 }
 
-/// The part of a [`KeySet`] that verifies credentials.
+/// The part of a [`IssuerKeySet`] that verifies credentials.
 #[derive(Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VerifyingKeys {
@@ -53,7 +53,7 @@ pub enum Step {
     #[default]
     Idle,
     Trust {
-        new: KeySet,
+        new: IssuerKeySet,
     },
     Sign {
         old: VerifyingKeys,
@@ -219,14 +219,14 @@ impl fmt::Debug for Rotation {
 /// All client CAs and marker keys of an installation.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Keys {
-    pub signing: KeySet,
+    pub signing: IssuerKeySet,
     pub rotation: Rotation,
 }
 
 impl Keys {
     /// Begins a rotation to `new`. Returns `None` if one is in progress, because replicas may rely
     /// on its other keys.
-    pub fn start(mut self, new: KeySet) -> Option<Self> {
+    pub fn start(mut self, new: IssuerKeySet) -> Option<Self> {
         if self.rotation.step != Step::Idle {
             return None;
         }
@@ -237,7 +237,7 @@ impl Keys {
 
     /// An emergency rotation. It keeps no earlier key, not even a retired one, because all were
     /// stored together.
-    pub fn replace_all(new: KeySet) -> Self {
+    pub fn replace_all(new: IssuerKeySet) -> Self {
         Self {
             signing: new,
             rotation: Rotation {
@@ -267,7 +267,7 @@ impl Keys {
     }
 
     /// The keys that sign now, or will after the `trust` step.
-    pub fn newest(&self) -> &KeySet {
+    pub fn newest(&self) -> &IssuerKeySet {
         match &self.rotation.step {
             Step::Trust { new } => new,
             _ => &self.signing,

@@ -104,7 +104,7 @@ pub fn standard_scope(claim: &str) -> Option<&'static str> {
 /// A mapped identity. Only [`Mapping::identity`] creates one, so all of its names have been
 /// validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct MappedIdentity {
     username: String,
     groups: Vec<String>,
     missing_groups_claim: Option<String>,
@@ -121,7 +121,7 @@ pub struct RuleResult<'a> {
     pub result: Result<(), Error>,
 }
 
-impl Identity {
+impl MappedIdentity {
     pub fn username(&self) -> &str {
         &self.username
     }
@@ -204,7 +204,7 @@ impl Mapping {
         claims: &Map<String, Value>,
         subject_id: &str,
         requested_scopes: &[String],
-    ) -> Result<Identity, Error> {
+    ) -> Result<MappedIdentity, Error> {
         let token = TokenClaims::new(claims, requested_scopes);
         self.check_claim_rules(&token)
             .try_for_each(|rule| rule.result)?;
@@ -254,7 +254,10 @@ impl Mapping {
         })
     }
 
-    fn check_user_rules<'a>(&'a self, identity: &Identity) -> impl Iterator<Item = RuleResult<'a>> {
+    fn check_user_rules<'a>(
+        &'a self,
+        identity: &MappedIdentity,
+    ) -> impl Iterator<Item = RuleResult<'a>> {
         let user = json!({
             "username": identity.username,
             "groups": identity.groups,
@@ -277,7 +280,11 @@ impl Mapping {
             })
     }
 
-    fn map_claims(&self, token: &TokenClaims<'_>, subject_id: &str) -> Result<Identity, Error> {
+    fn map_claims(
+        &self,
+        token: &TokenClaims<'_>,
+        subject_id: &str,
+    ) -> Result<MappedIdentity, Error> {
         self.check_email_verified(token)?;
 
         let (prefix, value) = token.string(NameKind::Username, &self.username)?;
@@ -313,7 +320,7 @@ impl Mapping {
             return Err(Error::ExtraTooLarge);
         }
 
-        Ok(Identity {
+        Ok(MappedIdentity {
             username,
             groups,
             missing_groups_claim,

@@ -16,15 +16,15 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dropped::{DroppedKeys, Record};
+use dropped::{DroppedKeys, DroppedKeysRecord};
 use entries::{CA_CERTIFICATE, DIRECT_MODE_CA, Entries, SIGNING};
 use gatepass_core::timestamp::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, PostParams, ResourceExt as _};
 use kube::config::InClusterError;
 use kube::{Client, Config};
-use last_good::{LastGood, SaveOutcome, SavedSet, Unavailable};
-use plan::{Action, Candidates, Plan, Problem};
+use last_good::{LastGood, LastGoodError, SaveOutcome, SavedSet};
+use plan::{Action, Candidates, Plan, SecretProblem};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
@@ -82,7 +82,7 @@ pub(crate) struct KeySecret {
     secrets: Api<Secret>,
     name: String,
     directory: PathBuf,
-    record: Record,
+    record: DroppedKeysRecord,
     last_good: LastGood,
     /// What `last_good` held after the previous poll. The local copy is the same, or newer.
     known_last_good: Mutex<Entries>,
@@ -140,7 +140,7 @@ impl KeySecret {
     ) -> Self {
         let secrets = Api::default_namespaced(client.clone());
         Self {
-            record: Record::new(client, &name, directory.clone()),
+            record: DroppedKeysRecord::new(client, &name, directory.clone()),
             last_good: LastGood::new(secrets.clone(), &name),
             known_last_good: Mutex::default(),
             secrets,
@@ -247,7 +247,7 @@ impl KeySecret {
 
         // Generated keys would later overwrite what may be the only copy of the real ones.
         let has_no_keys = local.is_empty() && Entries::of(&secret).is_empty();
-        if has_no_keys && matches!(saved, Err(Unavailable::RequestFailed)) {
+        if has_no_keys && matches!(saved, Err(LastGoodError::RequestFailed)) {
             return Err(SecretError::LastGoodUnknown);
         }
 
@@ -316,8 +316,8 @@ impl KeySecret {
     /// Tells the operator why this version of the Secret is replaced.
     fn report(&self, plan: &Plan, secret: &Secret) -> Result<(), SecretError> {
         match (&plan.problem, plan.action) {
-            (None, _) | (Some(Problem::Empty), Action::Generate) => {}
-            (Some(problem @ Problem::DroppedKey), _) => {
+            (None, _) | (Some(SecretProblem::Empty), Action::Generate) => {}
+            (Some(problem @ SecretProblem::DroppedKey), _) => {
                 let writer = key_managers(secret).find(|name| *name != FIELD_MANAGER);
                 let writer = writer.unwrap_or("unknown");
                 tracing::error!(
@@ -333,7 +333,7 @@ impl KeySecret {
             ),
         }
 
-        if let Some(Problem::Unusable(reason)) = &plan.problem {
+        if let Some(SecretProblem::Unusable(reason)) = &plan.problem {
             self.record.add_refusal(reason, (self.clock)())?;
         }
         Ok(())

@@ -53,7 +53,7 @@ struct TbsCertificate {
 }
 
 #[derive(Sequence)]
-struct Certificate {
+struct Asn1Certificate {
     tbs: TbsCertificate,
     algorithm: AlgorithmIdentifierOwned,
     signature: BitString,
@@ -151,7 +151,7 @@ impl Draft<'_> {
     /// Attaches the signature, an ECDSA-Sig-Value in DER.
     pub(super) fn finish(self, signature: &[u8]) -> Result<SignedCertificate, SignError> {
         let serial = HEXLOWER.encode(self.tbs.serial_number.as_bytes());
-        let certificate = Certificate {
+        let certificate = Asn1Certificate {
             tbs: self.tbs,
             algorithm: ecdsa_with_sha256(),
             signature: BitString::from_bytes(signature)?,

@@ -26,7 +26,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::budget::Reservation;
-use super::report::{Failure, Outcome, Reporter};
+use super::report::{Failure, Reporter, ShellOutcome};
 use super::transcript::Transcript;
 use crate::config::sections::recording::{Recording, RecordingMode};
 use crate::gateway::registry::Registration;
@@ -70,12 +70,12 @@ pub(super) struct Recorder {
     /// The status message of `attach` has no exit code.
     is_exec: bool,
     registration: Arc<Registration>,
-    phase: Phase,
+    phase: ShellPhase,
 }
 
 /// How far the shell has got. A cancelled request just drops the recorder, so the phase at that
 /// moment shows how the shell ended.
-enum Phase {
+enum ShellPhase {
     Opening,
     Refused(String),
     Open,
@@ -89,11 +89,11 @@ struct Shared {
     settings: Arc<Recording>,
     mode: RecordingMode,
     reporter: Reporter,
-    state: watch::Sender<State>,
+    state: watch::Sender<RecorderState>,
 }
 
 #[derive(Default)]
-struct State {
+struct RecorderState {
     transcript: Transcript,
     status: ExitStatus,
     /// The number of recorded bytes, as counted toward `maxSize`.
@@ -110,7 +110,7 @@ struct State {
     reservation: Option<Reservation>,
 }
 
-impl State {
+impl RecorderState {
     fn is_full(&self) -> bool {
         self.transcript.lines.len() >= SEGMENT_LEN
     }
@@ -142,9 +142,9 @@ impl Recorder {
             settings,
             mode,
             reporter,
-            state: watch::Sender::new(State {
+            state: watch::Sender::new(RecorderState {
                 reservation,
-                ..State::default()
+                ..RecorderState::default()
             }),
         });
 
@@ -167,7 +167,7 @@ impl Recorder {
             records_input: header.metadata.input_recorded,
             is_exec: header.metadata.command.is_some(),
             registration,
-            phase: Phase::Opening,
+            phase: ShellPhase::Opening,
         })
     }
 
@@ -184,7 +184,7 @@ impl Recorder {
         let shared = &self.shared;
         match shared.mode {
             RecordingMode::Required => {
-                let is_slow = |state: &State| {
+                let is_slow = |state: &RecorderState| {
                     state
                         .writing_since
                         .is_some_and(|since| since.elapsed() >= SLOW_WRITE_THRESHOLD)
@@ -285,25 +285,25 @@ impl Recorder {
     }
 
     pub(super) fn mark_open(&mut self) {
-        self.phase = Phase::Open;
+        self.phase = ShellPhase::Open;
     }
 
     pub(super) fn finish(mut self) {
-        self.phase = Phase::Finished;
+        self.phase = ShellPhase::Finished;
     }
 
     /// Ends the recording when the API server or the kubelet has refused to open the shell.
     pub(super) fn abandon(mut self, status: StatusCode) {
-        self.phase = Phase::Refused(format!("the shell was not opened: {status}"));
+        self.phase = ShellPhase::Refused(format!("the shell was not opened: {status}"));
     }
 
     pub(super) fn refuse(mut self, failure: Failure) -> Rejection {
-        self.phase = Phase::Refused(failure.to_string());
+        self.phase = ShellPhase::Refused(failure.to_string());
         self.shared.reporter.refuse(failure)
     }
 
     /// Why the shell ended, unless its command exited or one side hung up.
-    fn error(&self, state: &State) -> Option<String> {
+    fn error(&self, state: &RecorderState) -> Option<String> {
         if let Some(failure) = state.stop_reason {
             return Some(failure.to_string());
         }
@@ -319,11 +319,13 @@ impl Recorder {
         }
 
         match &self.phase {
-            Phase::Opening => Some("the request ended before the shell was opened".to_owned()),
-            Phase::Refused(reason) => Some(reason.clone()),
+            ShellPhase::Opening => Some("the request ended before the shell was opened".to_owned()),
+            ShellPhase::Refused(reason) => Some(reason.clone()),
             // Only a shutdown cancels an open shell without giving a reason.
-            Phase::Open => Some("the gateway closed the shell: the replica shut down".to_owned()),
-            Phase::Finished => None,
+            ShellPhase::Open => {
+                Some("the gateway closed the shell: the replica shut down".to_owned())
+            }
+            ShellPhase::Finished => None,
         }
     }
 }
@@ -351,7 +353,7 @@ impl Drop for Recorder {
 }
 
 impl Shared {
-    async fn wait_until(&self, condition: impl FnMut(&State) -> bool) {
+    async fn wait_until(&self, condition: impl FnMut(&RecorderState) -> bool) {
         // The wait cannot fail, because `self` owns the sender.
         let _is_ok = self.state.subscribe().wait_for(condition).await.is_ok();
     }
@@ -359,7 +361,7 @@ impl Shared {
     /// Reports a failure once, and closes the shell in `required` mode. A stream that cannot be
     /// decoded is closed in both modes, because a client could otherwise send invalid frames to
     /// avoid being recorded.
-    fn fail(&self, state: &mut State, failure: Failure) {
+    fn fail(&self, state: &mut RecorderState, failure: Failure) {
         let closes_shell =
             self.mode == RecordingMode::Required || matches!(failure, Failure::Frame(_));
         if closes_shell {
@@ -368,9 +370,9 @@ impl Shared {
         if !state.reported_failures.contains(&failure) {
             state.reported_failures.push(failure);
             let outcome = if closes_shell {
-                Outcome::Closed
+                ShellOutcome::Closed
             } else {
-                Outcome::Continued
+                ShellOutcome::Continued
             };
             self.reporter.report_failure(failure, outcome);
         }

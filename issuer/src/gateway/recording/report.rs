@@ -56,7 +56,7 @@ impl Failure {
 
 /// The effect of a failure on the shell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum ShellOutcome {
     Refused,
     Closed,
     Continued,
@@ -106,11 +106,11 @@ impl Reporter {
         self.audit(Event::RecordingSegment, GatewayDetails::Segment { segment });
     }
 
-    pub(super) fn report_failure(&self, failure: Failure, outcome: Outcome) {
+    pub(super) fn report_failure(&self, failure: Failure, outcome: ShellOutcome) {
         let outcome = match outcome {
-            Outcome::Refused => "refused",
-            Outcome::Closed => "closed",
-            Outcome::Continued => "continued",
+            ShellOutcome::Refused => "refused",
+            ShellOutcome::Closed => "closed",
+            ShellOutcome::Continued => "continued",
         };
 
         // The metric omits unsupported requests, invalid frames and the per-user limit, because
@@ -136,7 +136,7 @@ impl Reporter {
     }
 
     pub(super) fn refuse(&self, failure: Failure) -> Rejection {
-        self.report_failure(failure, Outcome::Refused);
+        self.report_failure(failure, ShellOutcome::Refused);
         let message = format!("this shell must be recorded, but {failure}");
         match failure {
             Failure::Storage | Failure::Limit(Limit::Replica) => Rejection::unavailable(&message),

@@ -64,12 +64,12 @@ pub(super) struct Http2Pool {
     supports_http2: AtomicBool,
     /// Locked while a connection is being opened, so that a burst of requests opens no more
     /// connections than it needs.
-    connections: PerWorker<Mutex<Vec<Expiring<Connection>>>>,
+    connections: PerWorker<Mutex<Vec<Expiring<SharedConnection>>>>,
 }
 
 /// A shared HTTP/2 connection. Each request holds a clone until its response ends.
 #[derive(Clone)]
-struct Connection {
+struct SharedConnection {
     sender: SendRequest<Bytes>,
     ref_count: Arc<()>,
 }
@@ -127,7 +127,7 @@ impl Http2Pool {
         response.await.inspect_err(log_failure).ok()
     }
 
-    async fn connection_with_room(&self) -> Result<Connection, BoxError> {
+    async fn connection_with_room(&self) -> Result<SharedConnection, BoxError> {
         let mut connections = self.connections.get().lock().await;
         connections.retain(|entry| entry.get().is_some_and(|connection| connection.is_usable()));
         if let Some(connection) = connections
@@ -135,7 +135,7 @@ impl Http2Pool {
             .filter_map(Expiring::get)
             .find(|connection| connection.has_room())
         {
-            return Ok(Connection::clone(&connection));
+            return Ok(SharedConnection::clone(&connection));
         }
 
         let connection = self.connect().await?;
@@ -143,7 +143,7 @@ impl Http2Pool {
         Ok(connection)
     }
 
-    async fn connect(&self) -> Result<Connection, BoxError> {
+    async fn connect(&self) -> Result<SharedConnection, BoxError> {
         const NO_HTTP2: &str = "the API server does not support HTTP/2";
         const TIMED_OUT: &str = "a connection to the API server timed out: closing its watches; \
             new watches will use another connection";
@@ -184,7 +184,7 @@ impl Http2Pool {
             }
         });
 
-        Ok(Connection {
+        Ok(SharedConnection {
             sender,
             ref_count: Arc::default(),
         })
@@ -204,7 +204,7 @@ fn client_builder() -> Builder {
     builder
 }
 
-impl Connection {
+impl SharedConnection {
     fn is_usable(&self) -> bool {
         !matches!(self.sender.clone().ready().now_or_never(), Some(Err(_)))
     }
@@ -286,7 +286,7 @@ mod tests {
         let (mut pings, connection) = (connection.ping_pong().unwrap(), tokio::spawn(connection));
         pings.ping(Ping::opaque()).await.unwrap();
         let ref_count = Arc::default();
-        let pooled = Connection { sender, ref_count };
+        let pooled = SharedConnection { sender, ref_count };
 
         let first = pooled.clone();
         assert!(pooled.has_room() && pooled.is_usable());
@@ -323,7 +323,7 @@ mod tests {
         let (sender, connection) = client_builder().handshake(client_io).await.unwrap();
         tokio::spawn(connection);
         let (ref_count, request) = (Arc::default(), Request::get("https://api.test/").body(()));
-        let response = Connection { sender, ref_count }
+        let response = SharedConnection { sender, ref_count }
             .send(request.unwrap())
             .await;
         let (mut chunks, mut received_len) = (response.unwrap().into_body().into_data_stream(), 0);

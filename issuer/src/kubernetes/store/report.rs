@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::revocation_object::RevocationObject;
 use super::seen::{Seen, Sighting};
-use super::status::{Replica, StatusUpdate};
+use super::status::{ReplicaView, StatusUpdate};
 use super::{Store, error_message};
 use crate::sync::lock;
 
@@ -253,7 +253,7 @@ impl Store {
     }
 
     fn status_update(&self, object: &RevocationObject) -> Option<StatusUpdate> {
-        let replica = Replica {
+        let replica = ReplicaView {
             seen: &self.observations.seen(),
             is_enforcing: self.observations.is_enforcing.load(Ordering::Relaxed),
             is_direct: self.observations.is_direct.load(Ordering::Relaxed),

@@ -31,7 +31,7 @@ const MAX_SPELLINGS: usize = 10;
 /// A failed probe is added only to revocations up to this age, so that it does not rewrite them all.
 const MAX_WARNING_AGE: Duration = Duration::from_mins(5);
 
-pub(super) struct Replica<'a> {
+pub(super) struct ReplicaView<'a> {
     pub(super) seen: &'a Seen,
     /// Whether this replica is a gateway, or an API server has called its authorization webhook.
     pub(super) is_enforcing: bool,
@@ -51,17 +51,17 @@ pub(super) struct StatusUpdate {
 }
 
 /// A status that is being updated.
-struct Draft<'a> {
+struct StatusDraft<'a> {
     object: &'a RevocationObject,
     status: Status,
     is_changed: bool,
     now: Timestamp,
 }
 
-impl Replica<'_> {
+impl ReplicaView<'_> {
     /// Returns the update for a revocation's status, or `None` if this replica has nothing to add.
     pub(super) fn status_update(&self, object: &RevocationObject) -> Option<StatusUpdate> {
-        let mut draft = Draft {
+        let mut draft = StatusDraft {
             object,
             status: object.status.clone(),
             is_changed: false,
@@ -116,7 +116,7 @@ impl Replica<'_> {
     }
 
     /// Sets the `Accepted` condition, and returns how long to let other replicas write first.
-    fn accept(&self, draft: &mut Draft<'_>, target: &Target) -> Duration {
+    fn accept(&self, draft: &mut StatusDraft<'_>, target: &Target) -> Duration {
         let old = &draft.object.status;
         let mut delay = Duration::ZERO;
         let (reason, message) = if !old.is_enforced()
@@ -168,7 +168,7 @@ impl Replica<'_> {
 
     /// Records a failure that a confirmation would hide. A probe that passes does not disprove it,
     /// because that probe may have reached other API servers.
-    fn add_probe_failure(&self, draft: &mut Draft<'_>) {
+    fn add_probe_failure(&self, draft: &mut StatusDraft<'_>) {
         let Some(failure) = self.probe.as_ref().and_then(ProbeResult::proven_failure) else {
             return;
         };
@@ -183,7 +183,7 @@ impl Replica<'_> {
         draft.set(PROBE_FAILED, true, NOT_ASKED, message);
     }
 
-    fn add_spellings(&self, draft: &mut Draft<'_>, revocation: &ValidRevocation<'_>) {
+    fn add_spellings(&self, draft: &mut StatusDraft<'_>, revocation: &ValidRevocation<'_>) {
         let mut spellings = draft.status.other_spellings();
         let mut added = self.seen.other_spellings(&revocation.spec().target);
 
@@ -220,7 +220,7 @@ impl Replica<'_> {
         );
     }
 
-    fn add_accounts(&self, draft: &mut Draft<'_>, revocation: &ValidRevocation<'_>) {
+    fn add_accounts(&self, draft: &mut StatusDraft<'_>, revocation: &ValidRevocation<'_>) {
         let old = &draft.object.status;
         let condition = old.condition(ACCOUNTS_REVOKED);
         let is_full = condition.is_some_and(|condition| condition.status != "True");
@@ -354,7 +354,7 @@ fn latest<'a>(accounts: impl Iterator<Item = &'a Account>) -> Vec<Account> {
     accounts
 }
 
-impl Draft<'_> {
+impl StatusDraft<'_> {
     /// Sets a condition, unless only its message would change. Replicas word a message differently,
     /// and would overwrite each other forever.
     fn set(&mut self, kind: &str, is_true: bool, reason: &str, message: String) {

@@ -6,8 +6,8 @@ use super::*;
 use crate::notifications::QUEUE_SIZE;
 use crate::routes::tests::{NOW, TestIssuer};
 
-fn status_failure(code: u16, retry_after: Option<u64>) -> Failure {
-    Failure::Status {
+fn status_failure(code: u16, retry_after: Option<u64>) -> SendFailure {
+    SendFailure::Status {
         status: code.try_into().unwrap(),
         retry_after: retry_after.map(Duration::from_secs),
     }
@@ -17,7 +17,7 @@ fn status_failure(code: u16, retry_after: Option<u64>) -> Failure {
 /// the time of each attempt in seconds, and the result.
 async fn deliver(
     schedule: &mut Schedule,
-    failures: &[Failure],
+    failures: &[SendFailure],
 ) -> (Vec<u64>, Result<(), DeliveryError>) {
     let (start, mut attempt_times, mut failures) =
         (Instant::now(), Vec::new(), failures.iter().cloned());
@@ -38,7 +38,7 @@ async fn sends_one_message_a_second() {
 
 #[tokio::test(start_paused = true)]
 async fn backs_off_and_gives_up() {
-    let failure = Failure::NoResponse("connection refused".into());
+    let failure = SendFailure::NoResponse("connection refused".into());
     let (attempt_times, result) = deliver(&mut Schedule::new(), &vec![failure.clone(); 99]).await;
     assert_eq!(
         attempt_times,
@@ -103,7 +103,7 @@ fn break_glass_message(issuer: &TestIssuer, credential_id: &str) -> Message {
 async fn role_requests_cannot_displace_break_glass() {
     let mut issuer = issuer();
     let (app, mut role_message) = (&issuer.app, break_glass_message(&issuer, "a"));
-    role_message.kind = Kind::Requested;
+    role_message.kind = MessageKind::Requested;
     for _ in 0..=QUEUE_SIZE {
         app.notifier
             .enqueue(&app.notifier.sudo_queue, |_| Some(role_message.clone()));

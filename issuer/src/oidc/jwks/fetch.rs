@@ -16,7 +16,7 @@ pub struct Fetcher {
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot set up TLS for the identity provider {issuer}: {source}")]
-pub struct ClientError {
+pub struct TlsSetupError {
     issuer: String,
     source: https::ClientError,
 }
@@ -57,8 +57,8 @@ pub(crate) fn supported_scopes(metadata: &Map<String, Value>) -> Option<Vec<Stri
 
 impl Fetcher {
     /// Trusts only the CAs in `ca_pem` (PEM), or the system's CAs if it is `None`.
-    pub fn new(issuer: &str, ca_pem: Option<&str>) -> Result<Self, ClientError> {
-        let client = https::client(ca_pem).map_err(|source| ClientError {
+    pub fn new(issuer: &str, ca_pem: Option<&str>) -> Result<Self, TlsSetupError> {
+        let client = https::client(ca_pem).map_err(|source| TlsSetupError {
             issuer: issuer.to_owned(),
             source,
         })?;

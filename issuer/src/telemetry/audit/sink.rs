@@ -45,7 +45,7 @@ impl Sink for io::Stdout {
     }
 }
 
-struct Entry {
+struct QueueEntry {
     line: Vec<u8>,
     /// Reports whether the write succeeded. `None` for a best-effort record.
     result_sender: Option<oneshot::Sender<bool>>,
@@ -56,7 +56,7 @@ struct Entry {
 /// A handle to the audit log's writer thread.
 #[derive(Clone, Debug)]
 pub struct AuditLog {
-    queue: Arc<SyncSender<Entry>>,
+    queue: Arc<SyncSender<QueueEntry>>,
     best_effort_slots: Arc<Semaphore>,
     gateway_refusal_slots: Arc<Semaphore>,
     /// Limits how many lines requests can add to the audit log and to the issuer's own log.
@@ -90,7 +90,7 @@ impl AuditLog {
     /// Writes a record and waits until it is stored.
     pub async fn record(&self, record: &Record<'_>) -> Result<Audited, Unavailable> {
         let (result_sender, confirmation) = oneshot::channel();
-        let entry = Entry {
+        let entry = QueueEntry {
             line: record.to_json_line()?,
             result_sender: Some(result_sender),
             _permit: None,
@@ -124,7 +124,7 @@ impl AuditLog {
         let permit = Arc::clone(slots)
             .try_acquire_owned()
             .map_err(|_| Unavailable)?;
-        let entry = Entry {
+        let entry = QueueEntry {
             line: record.to_json_line()?,
             result_sender: None,
             _permit: Some(permit),
@@ -133,7 +133,7 @@ impl AuditLog {
     }
 }
 
-fn run_writer(mut sink: impl Sink, entries: &Receiver<Entry>, lost: &Counter) {
+fn run_writer(mut sink: impl Sink, entries: &Receiver<QueueEntry>, lost: &Counter) {
     // A failed write can leave half a line. A newline then separates it from the next record.
     let mut write_failed = false;
     while let Ok(first) = entries.recv() {

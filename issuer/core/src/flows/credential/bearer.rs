@@ -11,7 +11,7 @@ use gatepass_api::Token;
 use gatepass_api::gateway::BEARER_TOKEN_PREFIX;
 use serde::{Deserialize, Serialize};
 
-use super::{Claims, CredentialIds, GatewayCredential, ProofKind, SigningKeys};
+use super::{CredentialIds, GatewayClaims, GatewayCredential, ProofKind, SigningKeys};
 use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::Scope;
@@ -20,7 +20,7 @@ use crate::token::marker::MacDomain;
 #[derive(Deserialize, Serialize)]
 struct BearerClaims {
     #[serde(flatten)]
-    claims: Claims,
+    claims: GatewayClaims,
     scope: Option<Scope>,
 }
 
@@ -53,7 +53,7 @@ impl Cluster {
         }
 
         let claims = BearerClaims {
-            claims: Claims::new(approved, ids),
+            claims: GatewayClaims::new(approved, ids),
             scope: approved.scope.clone(),
         };
         let encoded = self.encode_with_mac(MacDomain::BearerToken, &claims);

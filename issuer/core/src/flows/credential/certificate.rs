@@ -18,7 +18,7 @@ use x509_parser::oid_registry::{OID_X509_COMMON_NAME, OID_X509_ORGANIZATION_NAME
 use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
-use super::{Claims, CredentialError, GatewayCredential, Identity, ProofKind, SigningKeys};
+use super::{CredentialError, GatewayClaims, GatewayCredential, Identity, ProofKind, SigningKeys};
 use crate::cluster::Cluster;
 use crate::flows::exchange::ApprovedCertificate;
 use crate::policy::scope::Scope;
@@ -140,7 +140,7 @@ impl Cluster {
         })?;
 
         let ids = CredentialIds::new(der);
-        let claims = Claims {
+        let claims = GatewayClaims {
             provider: context.provider,
             identity: Identity {
                 username: subject.username.to_owned(),

@@ -6,8 +6,8 @@ const UNSCHEDULED: Timing = Timing {
     due_at: None,
 };
 
-fn key_set(name: &str) -> KeySet {
-    KeySet {
+fn key_set(name: &str) -> IssuerKeySet {
+    IssuerKeySet {
         ca_key: format!("{name} CA key"),
         verifying: VerifyingKeys {
             ca_certificate: format!("{name} CA"),
@@ -29,7 +29,7 @@ fn steps() -> [Keys; 6] {
     })
 }
 
-fn trusts(keys: &Keys, signer: &KeySet) -> bool {
+fn trusts(keys: &Keys, signer: &IssuerKeySet) -> bool {
     keys.signing == *signer || keys.rotation.step.other_keys() == Some(&signer.verifying)
 }
 

@@ -41,7 +41,7 @@ fn omits_empty_extra_values() {
     );
 }
 
-fn identity_with_extra(office: Value, groups: &[String]) -> Result<Identity, Error> {
+fn identity_with_extra(office: Value, groups: &[String]) -> Result<MappedIdentity, Error> {
     let mapping = Mapping {
         groups: Some(NameSource::Expression(expression("claims.groups"))),
         extra: vec![("example.com/office".into(), expression("claims.office"))],

@@ -19,7 +19,7 @@ const MIN_EXPIRY_TOLERANCE: Duration = Duration::from_mins(10);
 pub struct RevocationView {
     /// Indexed by the target's kind, then by its value. Several revocations may have the same
     /// target.
-    rules: BTreeMap<Kind, BTreeMap<Box<str>, Vec<Rule>>>,
+    rules: BTreeMap<Kind, BTreeMap<Box<str>, Vec<DenyRule>>>,
     /// By a revocation's name, its `loggedInBefore` and the accounts that it extends to. Each has
     /// rules of the kinds [`Kind::Subject`] and [`Kind::Uid`].
     accounts: HashMap<Box<str>, (Timestamp, Vec<Account>)>,
@@ -52,7 +52,7 @@ impl Kind {
 }
 
 #[derive(Debug)]
-struct Rule {
+struct DenyRule {
     name: Box<str>,
     denied_logins: Logins,
     expires_at: Timestamp,
@@ -70,7 +70,7 @@ enum Logins {
     All,
 }
 
-impl Rule {
+impl DenyRule {
     fn new(name: &str, revocation: &ValidRevocation<'_>) -> Self {
         let spec = revocation.spec;
         Self {
@@ -180,7 +180,7 @@ impl RevocationView {
         self.remove(name, target);
 
         let (kind, key) = index_key(target);
-        self.add_rule(kind, key, Rule::new(name, revocation));
+        self.add_rule(kind, key, DenyRule::new(name, revocation));
         self.count += 1;
 
         for account in revocation.accounts {
@@ -189,14 +189,14 @@ impl RevocationView {
             self.add_rule(
                 Kind::Subject,
                 account.subject_id.as_str().into(),
-                Rule::new(name, revocation),
+                DenyRule::new(name, revocation),
             );
 
             // An empty UID would match every user who has none.
             for id in ids_of(account).filter(|id| Target::Uid((*id).into()).check().is_ok()) {
-                let rule = Rule {
+                let rule = DenyRule {
                     provider: Some(account.provider.as_str().into()),
-                    ..Rule::new(name, revocation)
+                    ..DenyRule::new(name, revocation)
                 };
                 self.add_rule(Kind::Uid, id.into(), rule);
             }
@@ -223,7 +223,7 @@ impl RevocationView {
         }
     }
 
-    fn add_rule(&mut self, kind: Kind, key: Box<str>, rule: Rule) {
+    fn add_rule(&mut self, kind: Kind, key: Box<str>, rule: DenyRule) {
         let rules = self.rules.entry(kind).or_default().entry(key).or_default();
         // Saves memory: nearly every target has one revocation.
         rules.reserve_exact(1);
@@ -365,7 +365,7 @@ impl RevocationView {
         &'a self,
         principal: &Principal<'a>,
         now: Timestamp,
-    ) -> impl Iterator<Item = (Kind, &'a Rule)> {
+    ) -> impl Iterator<Item = (Kind, &'a DenyRule)> {
         let principal = *principal;
         let provider = principal.login.and_then(|login| login.provider);
 
@@ -383,7 +383,7 @@ impl RevocationView {
         kind: Kind,
         key: &str,
         now: Timestamp,
-    ) -> impl Iterator<Item = &Rule> {
+    ) -> impl Iterator<Item = &DenyRule> {
         let rules = self.rules.get(&kind).and_then(|rules| rules.get(key));
         rules
             .into_iter()
@@ -396,7 +396,7 @@ fn ids_of(account: &Account) -> impl Iterator<Item = &str> {
     [account.subject_id.as_str(), account.uid.as_str()].into_iter()
 }
 
-fn denial(kind: Kind, rule: &Rule) -> Denial {
+fn denial(kind: Kind, rule: &DenyRule) -> Denial {
     Denial {
         kind: kind.name(),
         reason: rule.reason.as_deref().map(str::to_owned),

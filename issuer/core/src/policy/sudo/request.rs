@@ -31,14 +31,14 @@ const ID_LEN: usize = 8;
 
 /// A role request that is known to have been created by an issuer of this cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RoleRequest(Spec);
+pub struct RoleRequest(RequestSpec);
 
 /// The stored form of a request. The MAC covers the JSON of these fields in this order, and a
 /// replica ignores a request with a field that it does not know, so a new field would break
 /// upgrades.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Spec {
+struct RequestSpec {
     cluster: String,
     terms: Terms,
     /// The requester. The field name is part of the stored format.
@@ -71,7 +71,7 @@ impl RoleRequest {
     ) -> Result<Self, Error> {
         role.check_terms(&terms)?;
 
-        Ok(Self(Spec {
+        Ok(Self(RequestSpec {
             cluster: cluster_id.to_owned(),
             asker: with_authn(
                 requester.with_groups_limited_to(&role.eligible_groups),
@@ -101,7 +101,7 @@ impl RoleRequest {
         cluster_id: &str,
         keys: &MarkerKeys,
     ) -> Option<Self> {
-        let mut request = Self(Spec::deserialize(&object["spec"]).ok()?);
+        let mut request = Self(RequestSpec::deserialize(&object["spec"]).ok()?);
         for user in request.0.approvals.iter_mut().chain([&mut request.0.asker]) {
             user.provider = AuthnContext::stored_in(user).map(|authn| authn.provider);
         }
@@ -385,7 +385,7 @@ mod tests {
     #[test]
     fn unrecorded_login_meets_max_age_but_not_acr() {
         let object: Value = serde_json::from_str(include_str!("first.json")).unwrap();
-        let requester = Spec::deserialize(&object["spec"]).unwrap().asker;
+        let requester = RequestSpec::deserialize(&object["spec"]).unwrap().asker;
         for (acr, expected) in [(vec![], true), (vec!["phr".into()], false)] {
             let max_age = Some(300);
             assert_eq!(StepUpRule { acr, max_age }.was_met_by(&requester), expected);

@@ -59,14 +59,14 @@ impl DroppedKeys {
     }
 }
 
-pub(crate) struct Record {
+pub(crate) struct DroppedKeysRecord {
     config_maps: Api<ConfigMap>,
     name: String,
     directory: PathBuf,
     permission_warning: Once,
 }
 
-impl Record {
+impl DroppedKeysRecord {
     pub(crate) fn new(client: Client, secret_name: &str, directory: PathBuf) -> Self {
         Self {
             config_maps: Api::default_namespaced(client),

@@ -42,7 +42,7 @@ impl SavedSet {
     }
 }
 
-pub(crate) enum Unavailable {
+pub(crate) enum LastGoodError {
     /// The Secret is missing or forbidden, as with an earlier chart.
     NotInstalled,
     /// The Secret may hold keys.
@@ -66,7 +66,7 @@ impl LastGood {
         }
     }
 
-    pub(crate) async fn read(&self) -> Result<SavedSet, Unavailable> {
+    pub(crate) async fn read(&self) -> Result<SavedSet, LastGoodError> {
         self.attempt(self.secrets.get(&self.name))
             .await
             .map(SavedSet)
@@ -98,15 +98,15 @@ impl LastGood {
     async fn attempt<T>(
         &self,
         request: impl Future<Output = kube::Result<T>>,
-    ) -> Result<T, Unavailable> {
+    ) -> Result<T, LastGoodError> {
         let (cause, error) = match timeout(REQUEST_TIMEOUT, request).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(kube::Error::Api(status))) if matches!(status.code, 403 | 404) => {
-                (Unavailable::NotInstalled, status.message)
+                (LastGoodError::NotInstalled, status.message)
             }
-            Ok(Err(error)) => (Unavailable::RequestFailed, error_message(&error)),
+            Ok(Err(error)) => (LastGoodError::RequestFailed, error_message(&error)),
             Err(_) => (
-                Unavailable::RequestFailed,
+                LastGoodError::RequestFailed,
                 "the request timed out".to_owned(),
             ),
         };

@@ -26,7 +26,7 @@ pub(super) struct Plan {
     /// How long other replicas, or the client that is editing the Secret, get to act first.
     pub(super) delay: Duration,
     /// What is wrong with the Secret.
-    pub(super) problem: Option<Problem>,
+    pub(super) problem: Option<SecretProblem>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -39,7 +39,7 @@ pub(super) enum Action {
 }
 
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub(super) enum Problem {
+pub(super) enum SecretProblem {
     #[error("the Secret is empty")]
     Empty,
     #[error("the Secret holds keys that `rotate --emergency` dropped")]
@@ -65,8 +65,8 @@ impl Candidates<'_> {
         let problem = self.check(self.stored).err();
         let (action, chosen, delay) = match &problem {
             None => (Action::Take, self.stored.clone(), Duration::ZERO),
-            Some(Problem::Empty | Problem::DroppedKey) => self.replace_lost_keys()?,
-            Some(Problem::Unusable(reason)) => self.undo_edit(reason)?,
+            Some(SecretProblem::Empty | SecretProblem::DroppedKey) => self.replace_lost_keys()?,
+            Some(SecretProblem::Unusable(reason)) => self.undo_edit(reason)?,
         };
 
         let mut entries = self
@@ -156,13 +156,15 @@ impl Candidates<'_> {
         sets.min_by_key(|set| self.check(set).is_err())
     }
 
-    fn check(&self, set: &Entries) -> Result<(), Problem> {
+    fn check(&self, set: &Entries) -> Result<(), SecretProblem> {
         if set.is_empty() {
-            return Err(Problem::Empty);
+            return Err(SecretProblem::Empty);
         }
         if self.dropped.is_in(set) {
-            return Err(Problem::DroppedKey);
+            return Err(SecretProblem::DroppedKey);
         }
-        self.loader.load(set, self.now).map_err(Problem::Unusable)
+        self.loader
+            .load(set, self.now)
+            .map_err(SecretProblem::Unusable)
     }
 }

@@ -7,7 +7,7 @@ mod loading;
 use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE64;
 use futures_util::FutureExt as _;
-use gatepass_core::policy::key_rotation::{KeySet, Keys, Rotation, VerifyingKeys};
+use gatepass_core::policy::key_rotation::{IssuerKeySet, Keys, Rotation, VerifyingKeys};
 use gatepass_core::timestamp::Timestamp;
 use rcgen::KeyPair;
 use serde_json::json;
@@ -202,7 +202,7 @@ impl Entries {
         entries
     }
 
-    fn with_ca(&self, keys: &KeySet) -> Self {
+    fn with_ca(&self, keys: &IssuerKeySet) -> Self {
         self.with(CA_CERTIFICATE, &keys.verifying.ca_certificate)
             .with(CA_KEY, &keys.ca_key)
     }
@@ -214,8 +214,8 @@ impl Entries {
             .with(ROTATION, &keys.stored_rotation())
     }
 
-    fn signing_keys(&self) -> KeySet {
-        KeySet {
+    fn signing_keys(&self) -> IssuerKeySet {
+        IssuerKeySet {
             ca_key: self.text(CA_KEY),
             verifying: VerifyingKeys {
                 ca_certificate: self.text(CA_CERTIFICATE),
@@ -225,7 +225,7 @@ impl Entries {
     }
 
     /// These entries at the first step of a rotation to `next`.
-    fn rotating_to(&self, next: KeySet) -> Self {
+    fn rotating_to(&self, next: IssuerKeySet) -> Self {
         let keys = Keys {
             signing: self.signing_keys(),
             rotation: Rotation::default(),
@@ -234,7 +234,7 @@ impl Entries {
     }
 }
 
-fn new_keys() -> KeySet {
+fn new_keys() -> IssuerKeySet {
     generate_key_set(NOW, &SystemRandom::new()).unwrap()
 }
 

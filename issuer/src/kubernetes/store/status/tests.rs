@@ -85,7 +85,7 @@ impl Fixture {
     }
 
     fn update(&self, replica: usize) -> Option<StatusUpdate> {
-        let replica = Replica {
+        let replica = ReplicaView {
             seen: &self.replicas[replica],
             is_enforcing: self.is_enforcing[replica],
             is_direct: self.is_direct,
