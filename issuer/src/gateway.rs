@@ -311,7 +311,8 @@ impl Gateway {
 
     /// Returns the active sessions and recent refusals on this replica.
     pub(crate) fn activity(&self) -> Activity {
-        let (config, now) = (self.app.config.load(), (self.app.clock)());
+        let config = self.app.config.load();
+        let now = (self.app.clock)();
         let open_paths = self.registry.open_paths();
         self.app.activity.forget_idle(&open_paths, now);
 

@@ -40,12 +40,10 @@ impl<'a> Marker<'a> {
     /// Parses a group; `None` if it is not exactly a marker.
     pub fn parse(group: &'a str) -> Option<Self> {
         let mut fields = group.strip_prefix(MARKER_PREFIX)?.split(':');
-        let (session, login_time, not_after, tag) = (
-            fields.next()?,
-            fields.next()?,
-            fields.next()?,
-            fields.next()?,
-        );
+        let session = fields.next()?;
+        let login_time = fields.next()?;
+        let not_after = fields.next()?;
+        let tag = fields.next()?;
 
         let marker = Self {
             session,

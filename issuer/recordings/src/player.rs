@@ -225,7 +225,8 @@ async fn play(
     let details = summary::details(&playback.header);
     writeln!(console.err, "{details}")?;
 
-    let (mut sanitizer, mut last_pause_at) = (Sanitizer::for_terminal(), 0.0);
+    let mut sanitizer = Sanitizer::for_terminal();
+    let mut last_pause_at = 0.0;
     let mut notes = TextLines::new();
     while let Some(Entry(time, content)) = playback.next().await {
         if console.is_terminal {

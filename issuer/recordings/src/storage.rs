@@ -275,7 +275,8 @@ impl Storage {
                 return self.create_object(key, data).await;
             };
             let permit = Arc::clone(write_permits).acquire_owned().await;
-            let (store, key) = (Arc::clone(&self.store), key.clone());
+            let store = Arc::clone(&self.store);
+            let key = key.clone();
             // The task outlives a timeout, and so holds the permit for as long as the thread is
             // occupied. The write is unconditional, because `PutMode::Create` needs hard links,
             // which many shared volumes lack.
@@ -351,10 +352,8 @@ impl Storage {
         &self,
         prefix: &Key,
     ) -> Result<BTreeMap<RecordingId, Segments>, StorageError> {
-        let (mut objects, mut recordings) = (
-            self.store.list(Some(prefix)),
-            BTreeMap::<_, Segments>::new(),
-        );
+        let mut objects = self.store.list(Some(prefix));
+        let mut recordings = BTreeMap::<_, Segments>::new();
         while let Some(object) = objects.try_next().await? {
             if let Some((id, number)) = parse_key(&object.location) {
                 let segments = recordings.entry(id).or_default();

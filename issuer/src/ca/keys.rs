@@ -36,20 +36,18 @@ pub(crate) struct OutputFile {
 
 impl OutputFile {
     pub(crate) fn public(name: &'static str, content: impl Into<Zeroizing<String>>) -> Self {
-        let (mode, content) = (0o644, content.into());
         Self {
             name,
-            mode,
-            content,
+            mode: 0o644,
+            content: content.into(),
         }
     }
 
     pub(crate) fn secret(name: &'static str, content: impl Into<Zeroizing<String>>) -> Self {
-        let (mode, content) = (0o600, content.into());
         Self {
             name,
-            mode,
-            content,
+            mode: 0o600,
+            content: content.into(),
         }
     }
 }

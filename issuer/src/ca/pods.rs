@@ -71,7 +71,8 @@ impl PodSigner {
             client: self.client.clone(),
         };
 
-        let (selector, mut pending) = (format!("spec.signerName={SIGNER_NAME}"), Vec::new());
+        let selector = format!("spec.signerName={SIGNER_NAME}");
+        let mut pending = Vec::new();
         let version = requests
             .list(ListParams::default().fields(&selector), |request| {
                 pending.extend(Some(request).filter(is_pending))
@@ -143,11 +144,9 @@ impl PodSigner {
     }
 
     async fn issue(&self, request: &DynamicObject, resource: &ApiResource) -> Result<(), BoxError> {
-        let (spec, name, namespace) = (
-            &request.data["spec"],
-            request.name_any(),
-            request.namespace().unwrap_or_default(),
-        );
+        let spec = &request.data["spec"];
+        let name = request.name_any();
+        let namespace = request.namespace().unwrap_or_default();
         let [service_account, pod, node] = ["serviceAccountName", "podName", "nodeName"]
             .map(|key| spec[key].as_str().unwrap_or_default());
 

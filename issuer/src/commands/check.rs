@@ -71,10 +71,8 @@ pub async fn online(
     config: &RuntimeConfig,
     clock: Clock,
 ) -> Vec<CheckResult> {
-    let (cluster, client_secret) = (
-        &config.cluster,
-        config.web.client_secret.as_ref().map(Token::expose),
-    );
+    let cluster = &config.cluster;
+    let client_secret = config.web.client_secret.as_ref().map(Token::expose);
     let web_login = cluster.browser_auth.iter().map(|browser_auth| {
         provider::check_web_login(
             browser_auth,

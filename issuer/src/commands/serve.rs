@@ -421,7 +421,8 @@ impl Listeners {
         let (clients, address) = bind("listen.address", listen.address).await?;
         let (health, health_address) = bind("listen.healthAddress", listen.health_address).await?;
 
-        let (mut webhooks, mut webhooks_address) = (None, None);
+        let mut webhooks = None;
+        let mut webhooks_address = None;
         if let Some(section) = &configuration.webhooks {
             let (listener, address) = bind("webhooks.address", section.address).await?;
             (webhooks, webhooks_address) = (Some(listener), Some(tracing::field::display(address)));

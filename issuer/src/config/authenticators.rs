@@ -182,7 +182,8 @@ fn build_authenticator(
     }
 
     for (position, client) in clients.iter().enumerate() {
-        let (key, id) = (format!("{key}.clients[{position}]"), &client.client_id);
+        let key = format!("{key}.clients[{position}]");
+        let id = &client.client_id;
         if !audiences.contains(id) {
             return Err(InvalidSetting::new(
                 format!("{key}.clientId"),

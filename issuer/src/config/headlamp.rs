@@ -73,10 +73,8 @@ impl Headlamp {
     fn index_files(&mut self, directory: &Path, url_prefix: &str) -> io::Result<()> {
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
-            let (kind, url_path) = (
-                entry.file_type()?,
-                format!("{url_prefix}/{}", entry.file_name().display()),
-            );
+            let kind = entry.file_type()?;
+            let url_path = format!("{url_prefix}/{}", entry.file_name().display());
             if kind.is_dir() {
                 self.index_files(&entry.path(), &url_path)?;
             } else if kind.is_file() {

@@ -303,7 +303,8 @@ pub(super) fn is_websocket(headers: &HeaderMap) -> bool {
 
 /// Escapes a command's arguments, and truncates the command after about [`MAX_COMMAND_LEN`] bytes.
 fn sanitize_command(command: &[String]) -> Vec<String> {
-    let (mut arguments, mut remaining_len) = (Vec::new(), MAX_COMMAND_LEN);
+    let mut arguments = Vec::new();
+    let mut remaining_len = MAX_COMMAND_LEN;
     for argument in command {
         if remaining_len == 0 {
             arguments.push("…".to_owned());

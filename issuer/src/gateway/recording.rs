@@ -119,7 +119,8 @@ impl RecordedSession {
         registration: Arc<Registration>,
         request: &mut Request,
     ) -> Result<Option<Self>, Rejection> {
-        let (api_server, app) = (&gateway.api_server, &gateway.app);
+        let api_server = &gateway.api_server;
+        let app = &gateway.app;
         let uri = request.uri().clone();
         let preflight = |method| {
             with_review_timeout(handshake::preflight(
@@ -152,7 +153,8 @@ impl RecordedSession {
             .transpose()
             .map_err(|limit| reporter.refuse(Failure::Limit(limit)))?;
 
-        let (mode, now) = (settings.mode(credential), (app.clock)());
+        let mode = settings.mode(credential);
+        let now = (app.clock)();
         if !handshake::restrict(request) {
             // This may be kubectl's SPDY retry after a refused WebSocket request, and kubectl shows
             // only the retry's error. Look for the cause of that refusal, a missing permission or a

@@ -77,7 +77,8 @@ pub(crate) struct Endpoint {
 
 impl Endpoint {
     pub(crate) fn new(config: &Config) -> Result<Self, kube::Error> {
-        let (tls, server_name) = (tls_config(config)?, server_name(config)?);
+        let tls = tls_config(config)?;
+        let server_name = server_name(config)?;
         Ok(Self {
             config: config.clone(),
             auth: config.auth_layer()?,

@@ -287,7 +287,8 @@ impl Store {
         let started_at = (self.clock)();
         *lock(&self.pending_writes) = Some(Vec::new());
 
-        let (mut view, mut invalid_names) = (RevocationView::default(), HashSet::new());
+        let mut view = RevocationView::default();
+        let mut invalid_names = HashSet::new();
         let mut outdated = Vec::new();
         let listing = self.resource.list(ListParams::default(), |object| {
             let revocation = RevocationObject::new(object);
@@ -427,7 +428,8 @@ impl RetryState {
     /// Logs an error, unless its remedy was the last one logged. An API server error must first
     /// persist for [`LOG_DELAY`].
     fn log_once(&mut self, error: &kube::Error) {
-        let (next, is_api_error) = (remedy(error), matches!(error, kube::Error::Api(_)));
+        let next = remedy(error);
+        let is_api_error = matches!(error, kube::Error::Api(_));
         let now = Instant::now();
         let ongoing = self
             .error

@@ -58,7 +58,8 @@ impl Outbox {
                     || SendFailure::Misconfigured("`notifications` is no longer configured".into());
                 webhook::post(webhook.ok_or_else(not_configured)?, &message, clock()).await
             };
-            let (notification, id) = (message.kind.name(), &message.id);
+            let notification = message.kind.name();
+            let id = &message.id;
             match schedule.deliver(queued_at, &self.metrics, attempt).await {
                 Ok(()) => {
                     self.metrics.notification(NotificationOutcome::Delivered);
@@ -149,7 +150,8 @@ impl Schedule {
         metrics: &Metrics,
         mut attempt: impl FnMut() -> F,
     ) -> Result<(), DeliveryError> {
-        let (mut attempts, mut backoff) = (0, SEND_INTERVAL);
+        let mut attempts = 0;
+        let mut backoff = SEND_INTERVAL;
         while self.next_attempt.max(Instant::now()) < queued_at + MAX_MESSAGE_AGE {
             sleep_until(self.next_attempt).await;
             let result = attempt().await;

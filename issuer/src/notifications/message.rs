@@ -98,7 +98,9 @@ impl Message {
             }
         };
 
-        let (id, terms, is_pending) = (&request.id, &request.terms, kind == MessageKind::Requested);
+        let id = &request.id;
+        let terms = &request.terms;
+        let is_pending = kind == MessageKind::Requested;
         let details = Details::Role {
             request: id.clone(),
             role: terms.role.clone(),

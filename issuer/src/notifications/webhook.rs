@@ -79,7 +79,8 @@ pub(super) async fn post(
     let (secrets, client) =
         prepared.map_err(|error| SendFailure::Misconfigured(error.to_string()))?;
 
-    let (url, body) = (secrets.url.expose(), format::body(message, format));
+    let url = secrets.url.expose();
+    let body = format::body(message, format);
     let mut request = client.post(url).header(CONTENT_TYPE, "application/json");
     if let Some(key) = &secrets.signing_key {
         request = request

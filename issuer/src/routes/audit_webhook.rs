@@ -52,7 +52,9 @@ pub(super) async fn receive(
         timeout: BODY_TIMEOUT,
     };
 
-    let (mut event_list, mut count, mut unreadable) = (EventListParser::default(), 0, 0);
+    let mut event_list = EventListParser::default();
+    let mut count = 0;
+    let mut unreadable = 0;
     let mut on_event = |event: Option<Event<'_>>| {
         count += 1;
         match event {

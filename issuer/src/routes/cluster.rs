@@ -16,7 +16,8 @@ pub(super) async fn discovery(State(app): State<App>) -> Json<Discovery> {
         .iter()
         .enumerate()
         .flat_map(|(index, authenticator)| {
-            let (idp, supported_scopes) = (&authenticator.idp, active.jwks.supported_scopes(index));
+            let idp = &authenticator.idp;
+            let supported_scopes = active.jwks.supported_scopes(index);
             idp.clients.iter().map(move |client| IdentityProvider {
                 issuer: idp.issuer.clone(),
                 certificate_authority: idp.certificate_authority.clone(),

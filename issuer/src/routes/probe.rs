@@ -15,7 +15,8 @@ use crate::server::{ClientName, Connection};
 /// Accepts an upgrade request, or else describes what arrived. The request is not authenticated, so
 /// the response must not echo any request header values.
 pub(super) async fn probe(request: Request) -> Response {
-    let (headers, extensions) = (request.headers(), request.extensions());
+    let headers = request.headers();
+    let extensions = request.extensions();
     if extensions.get::<OnUpgrade>().is_some() {
         return switch_protocols(headers);
     }

@@ -104,7 +104,8 @@ pub(super) async fn finish_response(
     };
     request.extensions_mut().insert(RequestId(id.clone()));
 
-    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let method = request.method().clone();
+    let path = request.uri().path().to_owned();
     let mut response = next.run(request).await;
     tracing::debug!(
         request_id = id, %method, path = %sanitize(&path, 128), status = response.status().as_u16(), "request completed"
@@ -115,7 +116,8 @@ pub(super) async fn finish_response(
         // The page shows the request ID, so log it for the operator to find. The log line is
         // rate-limited, because unauthenticated clients can trigger it.
         if is_refusal && app.may_log("refusal page") {
-            let (path, detail) = (sanitize(&path, 128), sanitize(&notice.message, 500));
+            let path = sanitize(&path, 128);
+            let detail = sanitize(&notice.message, 500);
             tracing::info!(request_id = id, %path, %detail, "served an error page");
         }
         let (page, body) = notice.page(is_refusal.then_some(&id)).into_parts();

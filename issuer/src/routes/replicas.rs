@@ -84,7 +84,8 @@ pub(super) async fn call_all<T: DeserializeOwned>(
     cluster: &Cluster,
     request: impl Fn() -> axum::http::Result<Request<Vec<u8>>>,
 ) -> (BTreeMap<u64, T>, Vec<String>) {
-    let (mut addresses, mut missing) = (Vec::new(), Vec::new());
+    let mut addresses = Vec::new();
+    let mut missing = Vec::new();
     for name in &cluster.replicas.addresses {
         match lookup_host(name).await {
             Ok(resolved) => addresses.extend(resolved),
@@ -127,7 +128,8 @@ async fn call<T: DeserializeOwned>(
 
 /// Merges the replicas' activity into one entry per session, sorted by user.
 fn merge(replicas: impl Iterator<Item = Activity>) -> Activity {
-    let (mut sessions, mut refused) = (BTreeMap::<_, ActiveSession>::new(), Vec::new());
+    let mut sessions = BTreeMap::<_, ActiveSession>::new();
+    let mut refused = Vec::new();
     for activity in replicas {
         refused.extend(activity.refused);
         for mut entry in activity.sessions {

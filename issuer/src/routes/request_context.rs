@@ -187,7 +187,8 @@ impl RequestContext {
         }
 
         let problem = Problem::from(refusal);
-        let (code, detail) = (&problem.code, &problem.detail);
+        let code = &problem.code;
+        let detail = &problem.detail;
 
         // Show only notable refusals on the active-users page. Omit routine ones, such as a stale
         // token that the plugin replaces automatically.

@@ -56,7 +56,8 @@ pub(super) async fn wait(
     request: extract::Request,
 ) -> Result<Json<SudoRequest>, Problem> {
     let context = RequestContext::read(&app, request, "application/json").await?;
-    let (requests, cluster) = (&app.store.sudo_requests, &context.config.cluster);
+    let requests = &app.store.sudo_requests;
+    let cluster = &context.config.cluster;
 
     let wait_and_reread = async {
         let body = strict_json::parse_object(&context.body).unwrap_or_default();
@@ -126,7 +127,8 @@ impl<'a> SudoHandler<'a> {
         parameters: &Wish,
         audit_context: &mut AuditContext,
     ) -> Result<SudoRequest, Refusal> {
-        let (requests, cluster) = (&self.app.store.sudo_requests, &self.context.config.cluster);
+        let requests = &self.app.store.sudo_requests;
+        let cluster = &self.context.config.cluster;
         let now = (self.app.clock)();
         let step = self.participant.request_role(parameters, now)?;
         let (NextStep::Store(request) | NextStep::Confirm(request, _)) = &step;
@@ -192,7 +194,8 @@ impl<'a> SudoHandler<'a> {
         event: Event,
         audit_context: &mut AuditContext,
     ) -> Result<SudoRequest, Refusal> {
-        let (requests, cluster) = (&self.app.store.sudo_requests, &self.context.config.cluster);
+        let requests = &self.app.store.sudo_requests;
+        let cluster = &self.context.config.cluster;
         for attempt in 0..MAX_WRITE_ATTEMPTS {
             let stored = requests.get(id, cluster).await?;
             audit_context.add_sudo_request(id, stored.request.terms());
@@ -227,11 +230,9 @@ impl<'a> SudoHandler<'a> {
         new: RoleRequest,
         api_request: &SudoRequest,
     ) -> Result<WriteOutcome, Refusal> {
-        let (app, cluster, api_request) = (
-            self.app.clone(),
-            Arc::clone(&self.context.config.cluster),
-            api_request.clone(),
-        );
+        let app = self.app.clone();
+        let cluster = Arc::clone(&self.context.config.cluster);
+        let api_request = api_request.clone();
         let task = tokio::spawn(async move {
             let requests = &app.store.sudo_requests;
             let outcome = match old {

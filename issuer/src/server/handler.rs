@@ -200,7 +200,8 @@ impl ActiveConnection {
         self: Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     ) {
-        let (cancel_handle, remote) = (self.connection.cancel_handle(), self.peer.address);
+        let cancel_handle = self.connection.cancel_handle();
+        let remote = self.peer.address;
         let this = Arc::clone(&self);
         let service = service_fn(move |request| Arc::clone(&this).respond(request));
         let http = self.http_settings();
@@ -321,10 +322,8 @@ impl ActiveConnection {
     /// because a proxy's connection can stay open across configuration reloads. If the peer has
     /// joined or left that list, this also starts draining the connection.
     fn client_address(&self, request: &Request<Incoming>) -> SocketAddr {
-        let (config, peer) = (
-            self.handler.tls.as_ref().map(|tls| tls.load()),
-            self.peer.address,
-        );
+        let config = self.handler.tls.as_ref().map(|tls| tls.load());
+        let peer = self.peer.address;
         let proxy = config
             .as_ref()
             .and_then(|config| config.terminating_proxy(peer));
@@ -338,7 +337,8 @@ impl ActiveConnection {
 
     /// Waits until the connection should stop accepting requests.
     async fn until_drain_starts(&self) {
-        let (cancel_handle, limits) = (self.connection.cancel_handle(), self.handler.limits);
+        let cancel_handle = self.connection.cancel_handle();
+        let limits = self.handler.limits;
         let is_shared = self.peer.is_terminating_proxy;
 
         let max_age = async {

@@ -27,7 +27,8 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for StreamExecutor {
             return;
         }
         // Box the stream, which would otherwise take up space in the task twice.
-        let (stream, (reset_sender, reset_receiver)) = (Box::pin(stream), watch::channel(false));
+        let stream = Box::pin(stream);
+        let (reset_sender, reset_receiver) = watch::channel(false);
         tokio::spawn(RESET.scope(reset_sender, async {
             tokio::select! {
                 biased;

@@ -77,7 +77,8 @@ impl ActivityTracker {
         let reason = sanitize(reason.trim_start_matches(MESSAGE_PREFIX), 300).into_owned();
         // Drop this user's earlier entry with the same reason, and their oldest entries above the
         // limit. The count includes the new entry.
-        let (mut refusals, mut user_entry_count) = (lock(&self.refusals), 1);
+        let mut refusals = lock(&self.refusals);
+        let mut user_entry_count = 1;
         refusals.retain(|entry| {
             user_entry_count += usize::from(entry.user == user && entry.why != reason);
             entry.user != user || entry.why != reason && user_entry_count <= MAX_REFUSALS_PER_USER

@@ -306,7 +306,8 @@ impl<'a> CertificateDetails<'a> {
     /// Combines the approved identity and validity period with the identifiers of the signed
     /// certificate.
     pub fn new(approved: &'a ApprovedCertificate, serial: &'a str, credential_id: &'a str) -> Self {
-        let (identity, validity) = (approved.identity(), approved.validity());
+        let identity = approved.identity();
+        let validity = approved.validity();
         Self {
             username: identity.username(),
             groups: identity.groups(),

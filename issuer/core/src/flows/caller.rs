@@ -74,7 +74,8 @@ impl Cluster {
         let id_token = UnverifiedToken::parse(id_token.expose())?;
         let provider = self.find_provider(&id_token, keys, audit)?;
         let authenticator = provider.authenticator;
-        let (idp, keys) = (&authenticator.idp, provider.keys);
+        let idp = &authenticator.idp;
+        let keys = provider.keys;
 
         let id_token = id_token::verify(id_token, idp, keys, TokenUse::Fresh, now)?;
         let subject_kind = if is_workload(authenticator, &id_token) {

@@ -91,7 +91,8 @@ pub fn analyze<'a>(
     let groups = &user_info.groups;
     let origin = user_info.origin(context.cluster_id, context.hmac_keys);
 
-    let (mut findings, mut session) = (Vec::new(), None);
+    let mut findings = Vec::new();
+    let mut session = None;
     match origin {
         UserOrigin::BreakGlass => check_break_glass(&user.username, groups, &mut findings),
         UserOrigin::Foreign => match context.rules.allowed_groups(&user.username) {

@@ -26,7 +26,8 @@ impl<'a> Exporter<'a> {
             ExportFormat::Text => writeln!(out, "{}", details(header))?,
             ExportFormat::Asciicast => writeln!(out, "{}", json(header))?,
             ExportFormat::Json => {
-                let (session, started) = (json(&header.metadata), header.timestamp.to_rfc3339());
+                let session = json(&header.metadata);
+                let started = header.timestamp.to_rfc3339();
                 write!(
                     out,
                     r#"{{"session":{session},"started":"{started}","events":["#

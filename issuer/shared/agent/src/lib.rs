@@ -117,7 +117,8 @@ async fn call(
     if !(1..=MAX_RESPONSE_BYTES).contains(&length) {
         return Err(Error::Malformed);
     }
-    let (response_type, mut response) = (agent.read_u8().await?, vec![0; length - 1]);
+    let response_type = agent.read_u8().await?;
+    let mut response = vec![0; length - 1];
     agent.read_exact(&mut response).await?;
     (response_type == expected_type)
         .then_some(response)
@@ -125,10 +126,13 @@ async fn call(
 }
 
 fn read_keys(response: &[u8]) -> Option<Vec<Key>> {
-    let (mut rest, mut keys) = (response.get(4..)?, Vec::new());
+    let mut rest = response.get(4..)?;
+    let mut keys = Vec::new();
     while !rest.is_empty() {
-        let (mut key, comment) = (read_string(&mut rest)?, read_string(&mut rest)?);
-        let (fingerprint, kind) = (fingerprint_of(key), read_string(&mut key)?);
+        let mut key = read_string(&mut rest)?;
+        let comment = read_string(&mut rest)?;
+        let fingerprint = fingerprint_of(key);
+        let kind = read_string(&mut key)?;
         let point = (kind == P256)
             .then(|| read_string(&mut key).and(read_string(&mut key)))
             .flatten();
@@ -147,7 +151,8 @@ fn read_keys(response: &[u8]) -> Option<Vec<Key>> {
 fn read_signature(mut response: &[u8]) -> Option<[u8; 64]> {
     let mut signature = read_string(&mut response)?;
     read_string(&mut signature).filter(|kind| *kind == P256)?;
-    let (mut mpints, mut scalars) = (read_string(&mut signature)?, [0; 64]);
+    let mut mpints = read_string(&mut signature)?;
+    let mut scalars = [0; 64];
     for half in scalars.chunks_mut(32) {
         // An mpint has minimal length, with a leading zero byte if its high bit is set.
         let mpint = read_string(&mut mpints)?;

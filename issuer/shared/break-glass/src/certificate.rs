@@ -235,10 +235,8 @@ impl Ca<'_> {
     /// Returns the signed part of a certificate and its signature, if this CA made the signature.
     fn verify_signature(&self, der: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
         let certificate = SignedCertificate::from_der(der).ok()?;
-        let (tbs, signature) = (
-            certificate.tbs.to_der().ok()?,
-            certificate.signature.raw_bytes(),
-        );
+        let tbs = certificate.tbs.to_der().ok()?;
+        let signature = certificate.signature.raw_bytes();
         let key = UnparsedPublicKey::new(&ED25519, self.key);
         key.verify(&tbs, signature).ok()?;
         Some((tbs, signature.to_vec()))

@@ -128,7 +128,8 @@ const MAX_MARKS: usize = 4;
 /// that a word's spelling needs. A combining mark must also follow a non-space character, with at
 /// most four marks on one letter.
 pub fn classify_chars(text: &str) -> impl Iterator<Item = (char, bool)> {
-    let (mut previous, mut mark_count) = (None, 0);
+    let mut previous = None;
+    let mut mark_count = 0;
     text.char_indices().map(move |(offset, c)| {
         let plain = match general_category(c) {
             GeneralCategory::NonspacingMark | GeneralCategory::EnclosingMark => {

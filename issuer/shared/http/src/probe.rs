@@ -214,7 +214,8 @@ fn with_token(bytes: usize) -> (RequestBuilder, usize) {
 /// A response from an overloaded proxy or from an issuer without the probe endpoint is an error,
 /// because it does not show whether the request would be forwarded.
 fn parse_report(response: &Response<Vec<u8>>) -> Result<Option<Received>, Error> {
-    let (status, body) = (response.status(), response.body());
+    let status = response.status();
+    let body = response.body();
     match status.as_u16() {
         429 | 503 | 504 => Err(Error::Status(status)),
         404 if serde_json::from_slice::<gatepass_api::Problem>(body).is_ok() => {

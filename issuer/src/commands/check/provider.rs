@@ -149,7 +149,8 @@ pub(super) async fn check_web_login(
     secret: Option<&str>,
     redirect_uri: String,
 ) -> CheckResult {
-    let (idp, client) = (&browser_auth.authenticator.idp, browser_auth.client());
+    let idp = &browser_auth.authenticator.idp;
+    let client = browser_auth.client();
     let outcome = async {
         let fetcher = Fetcher::new(&idp.issuer, idp.certificate_authority.as_deref())?;
         let metadata = &fetcher.metadata().await?;

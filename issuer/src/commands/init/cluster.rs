@@ -256,7 +256,8 @@ fn account_manifests() -> [Value; 2] {
 fn manifests(gateway_rule_set: Option<&str>) -> Vec<Value> {
     let parse_yaml =
         |text| serde_saphyr::from_str::<Value>(text).expect("the chart's files are YAML");
-    let (rules, rbac) = (parse_yaml(RULES), "rbac.authorization.k8s.io");
+    let rules = parse_yaml(RULES);
+    let rbac = "rbac.authorization.k8s.io";
     let rules_of = |name: &str| rules[name].as_array().cloned().unwrap_or_default();
 
     let rule_sets = ["issuer", "notifications"]

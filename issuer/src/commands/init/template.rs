@@ -161,7 +161,8 @@ fn jwt_section(options: &InitArgs, discovered: &Discovered) -> Option<String> {
         .groups_claim
         .as_ref()
         .map_or(String::new(), |claim| {
-            let (claim, prefix) = (quoted(claim), quoted(&options.groups_prefix));
+            let claim = quoted(claim);
+            let prefix = quoted(&options.groups_prefix);
             format!("\n      groups: {{claim: {claim}, prefix: {prefix}}}")
         });
 
@@ -238,7 +239,8 @@ const NO_PROVIDER: &str = "  # Users cannot log in until you add an identity pro
 ";
 
 pub(super) fn next_steps(options: &InitArgs, admin_groups: &[&str], setup_line: &str) -> String {
-    let (dir, apiserver_dir) = (options.dir.display(), options.apiserver_dir.display());
+    let dir = options.dir.display();
+    let apiserver_dir = options.apiserver_dir.display();
     let config_arg = argument(&options.dir.join("issuer.yaml").to_string_lossy(), "FILE");
     let apiserver_dir_arg = argument(&options.apiserver_dir.to_string_lossy(), "DIRECTORY");
 

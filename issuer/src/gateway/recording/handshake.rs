@@ -164,10 +164,8 @@ pub(super) async fn error_message(response: Response) -> String {
     let body = to_bytes(response.into_body(), MAX_ERROR_LEN)
         .await
         .unwrap_or_default();
-    let (object, text) = (
-        serde_json::from_slice::<Value>(&body).unwrap_or_default(),
-        String::from_utf8_lossy(&body),
-    );
+    let object = serde_json::from_slice::<Value>(&body).unwrap_or_default();
+    let text = String::from_utf8_lossy(&body);
     format!(
         "{status}: {}",
         object["message"].as_str().unwrap_or(text.trim())

@@ -215,7 +215,8 @@ impl Recorder {
         decoder: &mut Decoder,
         bytes: &[u8],
     ) -> Result<(), Failure> {
-        let (shared, mut result) = (&self.shared, Ok(()));
+        let shared = &self.shared;
+        let mut result = Ok(());
         let max_size = shared.settings.max_size;
 
         shared.state.send_if_modified(|state| {

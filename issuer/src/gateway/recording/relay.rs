@@ -31,7 +31,8 @@ pub(super) async fn run(
     recorder: &Recorder,
     notice: Option<String>,
 ) {
-    let ((mut from_client, to_client), (from_server, to_server)) = (split(client), split(server));
+    let (mut from_client, to_client) = split(client);
+    let (from_server, to_server) = split(server);
     let client_has_sent = Notify::new();
 
     let input = async {
@@ -86,7 +87,8 @@ async fn copy_input(
     recorder: &Recorder,
     client_has_sent: &Notify,
 ) -> io::Result<()> {
-    let (mut decoder, mut buffer) = (Decoder::default(), vec![0; BUFFER_LEN]);
+    let mut decoder = Decoder::default();
+    let mut buffer = vec![0; BUFFER_LEN];
     while let Ok(len @ 1..) = from_client.read(&mut buffer).await {
         client_has_sent.notify_one();
         recorder.ready().await;

@@ -44,7 +44,8 @@ impl ResourceClient {
         parameters: ListParams,
         mut on_object: impl FnMut(DynamicObject),
     ) -> Result<String, kube::Error> {
-        let (mut page_params, mut buffer) = (parameters.limit(SMALL_PAGE), Vec::new());
+        let mut page_params = parameters.limit(SMALL_PAGE);
+        let mut buffer = Vec::new();
         loop {
             let request = Request::new(self.api.resource_url()).list(&page_params);
             let request = request.map_err(kube::Error::BuildRequest)?;

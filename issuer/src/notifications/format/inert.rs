@@ -18,7 +18,8 @@ impl Inert {
     /// Defangs free text, such as the reason for a role request.
     pub(super) fn text(text: &str) -> Self {
         let text = sanitize(text, MAX_LEN);
-        let (mut inert, mut previous) = (String::new(), ' ');
+        let mut inert = String::new();
+        let mut previous = ' ';
         let next_chars = text.chars().skip(1).chain([' ']);
 
         for (c, next) in text.chars().zip(next_chars) {

@@ -38,7 +38,8 @@ pub(super) async fn show(
     browser: BrowserRequest,
     Path(id): Path<String>,
 ) -> Result<Response, EarlyResponse> {
-    let (credential, mut audit_context) = (browser.require_login()?, AuditContext::default());
+    let credential = browser.require_login()?;
+    let mut audit_context = AuditContext::default();
     let page = render_page(&browser, &credential, id, &mut audit_context).await;
     page.map_err(|refusal| refuse(&browser, &audit_context, refusal))
 }
@@ -49,10 +50,8 @@ async fn render_page(
     id: String,
     audit_context: &mut AuditContext,
 ) -> Result<Response, Refusal> {
-    let (sudo, cluster) = (
-        sudo_handler(browser, credential, None, audit_context)?,
-        browser.cluster(),
-    );
+    let sudo = sudo_handler(browser, credential, None, audit_context)?;
+    let cluster = browser.cluster();
     let stored_request = browser
         .app
         .store
@@ -131,7 +130,8 @@ pub(super) async fn submit(
     body: Body,
 ) -> Result<Response, EarlyResponse> {
     browser.read_form(body).await?;
-    let (credential, mut audit_context) = (browser.require_login()?, AuditContext::default());
+    let credential = browser.require_login()?;
+    let mut audit_context = AuditContext::default();
     let form = browser
         .cluster()
         .decode_with_mac::<ApprovalForm>(MacDomain::ApprovalForm, &browser.field("shown"));

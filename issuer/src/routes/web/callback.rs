@@ -24,7 +24,8 @@ use crate::telemetry::audit::Event;
 
 /// `GET /v1/callback`.
 pub(super) async fn complete_login(browser: BrowserRequest) -> Result<Response, EarlyResponse> {
-    let (auth, state) = (browser.browser_auth()?, browser.field("state"));
+    let auth = browser.browser_auth()?;
+    let state = browser.field("state");
     let pending = cookie::get(&browser.context.head.headers, &state);
     let pending = pending.and_then(|encoded| {
         browser
@@ -60,7 +61,8 @@ async fn redeem_code(
         LoginGoal::Approval(id) => format!("{}{id}", path::APPROVE),
     };
 
-    let (code, nonce) = (browser.field("code"), flow_state.nonce.clone());
+    let code = browser.field("code");
+    let nonce = flow_state.nonce.clone();
     if code.is_empty() {
         let detail = format!(
             "{} {}",
@@ -132,10 +134,8 @@ async fn issue_gateway_token(
         &[],
     )?;
 
-    let (previous_credential, ca_validity) = (
-        browser.last_credential(),
-        context.config.signer.ca().validity(),
-    );
+    let previous_credential = browser.last_credential();
+    let ca_validity = context.config.signer.ca().validity();
     let login = BrowserLogin {
         token,
         nonce,

@@ -54,7 +54,8 @@ fn headlamp(browser: &BrowserRequest) -> Result<&Headlamp, EarlyResponse> {
 
 /// Serves a static file without authentication, or a Headlamp page after login.
 pub(super) async fn file_or_page(browser: BrowserRequest) -> Result<Response, EarlyResponse> {
-    let (headlamp, path) = (headlamp(&browser)?, browser.context.head.uri.path());
+    let headlamp = headlamp(&browser)?;
+    let path = browser.context.head.uri.path();
     let policy = [
         (CONTENT_SECURITY_POLICY, &*headlamp.policy),
         (REFERRER_POLICY, "same-origin"),

@@ -90,7 +90,8 @@ impl BrowserRequest {
         extra_parameters: BTreeMap<String, String>,
         nonce: Option<String>,
     ) -> Result<Response, EarlyResponse> {
-        let (auth, flow) = (self.browser_auth()?, self.code_flow()?);
+        let auth = self.browser_auth()?;
+        let flow = self.code_flow()?;
         let mut parameters = auth.client().parameters.clone();
         parameters.extend(extra_parameters);
         let scopes = auth.scopes(supported_scopes(&flow.metadata).as_deref());
@@ -99,10 +100,8 @@ impl BrowserRequest {
             .begin(scopes, &parameters, nonce)
             .map_err(|error| login_failed(error, "/"))?;
 
-        let (cookie_name, mut response) = (
-            flow_state.state.clone(),
-            Redirect::to(authorization_url.as_str()).into_response(),
-        );
+        let cookie_name = flow_state.state.clone();
+        let mut response = Redirect::to(authorization_url.as_str()).into_response();
         let pending = self.cluster().encode_with_mac(
             MacDomain::BrowserLogin,
             &PendingLogin {
@@ -120,7 +119,8 @@ impl BrowserRequest {
     }
 
     pub(super) fn code_flow(&self) -> Result<CodeFlow<'_>, EarlyResponse> {
-        let (auth, config) = (self.browser_auth()?, &self.context.config);
+        let auth = self.browser_auth()?;
+        let config = &self.context.config;
         let provider = config.jwks.client_and_metadata(auth.provider);
         let (http, metadata) = provider.ok_or_else(|| {
             login_failed(

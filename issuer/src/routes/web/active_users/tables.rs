@@ -78,7 +78,8 @@ fn table(label: &str, columns: &[&str], rows: &str, filter: &str) -> String {
 /// Renders one row for each of a user's sessions. The cells with the username and the buttons span
 /// all of these rows.
 fn user_rows(sessions: &[ActiveSession], viewer: &str) -> String {
-    let (first, count) = (&sessions[0], sessions.len());
+    let first = &sessions[0];
+    let count = sessions.len();
     let other_rows = sessions[1..]
         .iter()
         .map(|session| format!("<tr>{}</tr>", session_cells(session)));

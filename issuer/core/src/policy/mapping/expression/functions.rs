@@ -263,11 +263,9 @@ pub(super) fn string_arg<'a>(arg: &'a CowVal<'_, '_>) -> &'a str {
 /// `x.replace(from, to)`, with an optional count, which is unlimited if it is negative. The cost is
 /// charged first, because the result could be gigabytes long.
 fn replace<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
-    let (input, from, to) = (
-        string_arg(&args[0]),
-        string_arg(&args[1]),
-        string_arg(&args[2]),
-    );
+    let input = string_arg(&args[0]);
+    let from = string_arg(&args[1]);
+    let to = string_arg(&args[2]);
     charge(input.len().saturating_mul(to.len()))?;
 
     let count = args.get(3).and_then(|count| count.downcast_ref::<CelInt>());

@@ -58,7 +58,8 @@ fn strings<'a>(list: &'a CowVal<'_, '_>) -> Result<Vec<&'a str>> {
 
 /// The number of `candidates` that are in `list`.
 fn count_members<'v>(list: &CowVal<'_, 'v>, candidates: &CowVal<'_, 'v>) -> Result<usize> {
-    let (members, candidates) = (elements(list)?, elements(candidates)?);
+    let members = elements(list)?;
+    let candidates = elements(candidates)?;
     charge_comparisons(list.as_ref(), candidates.len())?;
 
     let found = candidates.iter().filter(|candidate| {
@@ -92,7 +93,8 @@ fn intersects<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
 
 /// `list.join(separator)`. The cost is charged first, because the result could be gigabytes long.
 fn join<'b, 'v>(args: Vec<CowVal<'b, 'v>>) -> Result<CowVal<'b, 'v>> {
-    let (parts, separator) = (strings(&args[0])?, string_arg(&args[1]));
+    let parts = strings(&args[0])?;
+    let separator = string_arg(&args[1]);
     charge(parts.len().saturating_mul(separator.len()))?;
     Ok(CowVal::owned(CelString::from(parts.join(separator))))
 }
