@@ -1,4 +1,4 @@
-//! The subcommands of `gatepass-issuer`. [`run`] dispatches them and implements the short ones.
+//! The subcommands of `gatepass-issuer`. [`run`] dispatches them. The short ones are in this file.
 //!
 //! - `serve` starts the listeners and background tasks. Before that, `missing_cas` creates the CA
 //!   certificates that do not exist yet.
@@ -20,13 +20,14 @@ mod serve;
 pub(crate) mod whois;
 
 use std::io::{self, BufWriter, IsTerminal as _, Write};
+use std::path::Path;
 use std::sync::Arc;
 
 use aws_lc_rs::rand::SystemRandom;
 use check::CheckResult;
 use fleet_entry::FleetEntryError;
 use gatepass_core::timestamp::Timestamp;
-use gatepass_recordings::{Console, RecordingsError};
+use gatepass_recordings::{Console, RecordingsCommand, RecordingsError};
 use init::InitError;
 use tokio::runtime::Runtime;
 use tracing_subscriber::Layer as _;
@@ -38,6 +39,7 @@ use whois::WhoisError;
 use crate::ca::keys::secret::SecretError;
 use crate::ca::publish::PublishError;
 use crate::cli::{Cli, Command};
+use crate::clock::Clock;
 use crate::config::kubeconfig::{ca_hash, render_kubeconfig, setup_line};
 use crate::config::{ConfigError, Configuration, InvalidSetting, RuntimeConfig};
 use crate::key_rotation::RotationError;
@@ -104,99 +106,19 @@ pub fn run(
             let next_steps = init::init(&options, clock(), &SystemRandom::new())?;
             write_stdout(next_steps.as_bytes())
         }
-        Command::Check { from, online } => {
-            let configuration = Configuration::read(&from.config)?;
-            let config = RuntimeConfig::new(&configuration, clock())?;
-            JwksSources::new(config.cluster.idps())?;
-            let webhook = config.notifications.as_ref();
-            let mut results: Vec<_> = configuration
-                .group_prefix_conflict()
-                .into_iter()
-                .chain(webhook.and_then(|webhook| webhook.read_secrets().err()))
-                .map(|problem| CheckResult::Failed(problem.to_string()))
-                .chain(rotate::check_schedule(&config.keys))
-                .chain(check::keys::check_undone_changes(
-                    &config.keys.dropped,
-                    clock(),
-                ))
-                .chain(check::keys::check_expiries(&config.expiries, clock()))
-                .collect();
-            let summary = format!(
-                "{} {}: cluster {}, {} identity provider(s)\n{}\nEach user runs this once:\n  {}\n",
-                from.config.display(),
-                if results.is_empty() {
-                    "is valid"
-                } else {
-                    "loads, but has problems"
-                },
-                config.cluster.id,
-                config.cluster.authenticators.len(),
-                rotate::describe(&config.keys, clock()),
-                setup_line(&config.cluster.url, config.cluster.issuer_ca.as_deref())
-            );
-            write_stdout(summary.as_bytes())?;
-            if online {
-                let checks = check::online(&configuration, &config, Arc::new(clock.clone()));
-                let runtime = new_runtime()?;
-                results.extend(runtime.block_on(checks));
-                results.extend(runtime.block_on(rotate::check_online(&config.keys)));
-            }
-            let lines: String = results.iter().map(|result| format!("{result}\n")).collect();
-            write_stdout(lines.as_bytes())?;
-            match results
-                .iter()
-                .filter(|result| matches!(result, CheckResult::Failed(_)))
-                .count()
-            {
-                0 => Ok(()),
-                failed => Err(CommandError::ChecksFailed(failed)),
-            }
-        }
+        Command::Check { from, online } => run_check(&from.config, online, Arc::new(clock.clone())),
         Command::Rotate(args) => new_runtime()?.block_on(rotate::rotate(&args, clock())),
         Command::Whois { from, file, idp } => {
-            let authenticators = Configuration::read_authenticators(&from.config)?;
-            let claims = match file {
-                Some(file) => whois::read_claims(&file)?,
-                None => new_runtime()?.block_on(whois::log_in(&authenticators, idp.as_deref()))?,
-            };
-            let (report, outcome) = whois::whois(&authenticators, &claims)?;
-            write_stdout(report.as_bytes())?;
-            Ok(outcome.map_err(WhoisError::from)?)
+            run_whois(&from.config, file.as_deref(), idp.as_deref())
         }
-        Command::Ca(from) => {
-            new_runtime()?
-                .block_on(missing_cas::create(&from.config, None, clock()))
-                .map_err(CommandError::Ca)?;
-            let configuration = Configuration::read(&from.config)?;
-            let (_, pems, signing_index) = configuration.signer.certificates();
-            write_stdout(pems[signing_index].as_bytes())
-        }
-        Command::Kubeconfig(from) => {
-            let cluster = RuntimeConfig::load(&from.config, clock())?.cluster;
-            let reason = "cluster.apiServer is missing: to generate a kubeconfig, set it to the \
-                API server's URL and CA, or enable `gateway`";
-            let text = render_kubeconfig(&cluster).ok_or_else(|| {
-                ConfigError::new(&from.config, InvalidSetting::without_key(reason))
-            })?;
-            write_stdout(text.as_bytes())
-        }
+        Command::Ca(from) => print_ca(&from.config, clock()),
+        Command::Kubeconfig(from) => print_kubeconfig(&from.config, clock()),
         Command::FleetEntry(args) => {
             let cluster = RuntimeConfig::load(&args.from.config, clock())?.cluster;
             let hash = cluster.issuer_ca.as_deref().and_then(ca_hash);
             write_stdout(fleet_entry::render(&args, &cluster.name, &cluster.url, hash)?.as_bytes())
         }
-        Command::Recordings(command) => {
-            let mut console = Console {
-                out: &mut BufWriter::new(io::stdout()),
-                err: &mut io::stderr(),
-                is_terminal: io::stdout().is_terminal(),
-            };
-            Ok(new_runtime()?.block_on(gatepass_recordings::run(
-                *command,
-                &mut console,
-                clock(),
-            ))?)
-        }
+        Command::Recordings(command) => run_recordings(*command, clock()),
         Command::Serve {
             from,
             keys,
@@ -217,6 +139,113 @@ pub fn run(
             result
         }
     }
+}
+
+fn run_check(config_file: &Path, online: bool, clock: Clock) -> Result<(), CommandError> {
+    let configuration = Configuration::read(config_file)?;
+    let config = RuntimeConfig::new(&configuration, clock())?;
+    JwksSources::new(config.cluster.idps())?;
+
+    let mut results = offline_problems(&configuration, &config, &clock);
+    let summary = format!(
+        "{} {}: cluster {}, {} identity provider(s)\n{}\nEach user runs this once:\n  {}\n",
+        config_file.display(),
+        if results.is_empty() {
+            "is valid"
+        } else {
+            "loads, but has problems"
+        },
+        config.cluster.id,
+        config.cluster.authenticators.len(),
+        rotate::describe(&config.keys, clock()),
+        setup_line(&config.cluster.url, config.cluster.issuer_ca.as_deref())
+    );
+    write_stdout(summary.as_bytes())?;
+
+    if online {
+        let checks = check::online(&configuration, &config, clock);
+        let runtime = new_runtime()?;
+        results.extend(runtime.block_on(checks));
+        results.extend(runtime.block_on(rotate::check_online(&config.keys)));
+    }
+    report_results(&results)
+}
+
+/// Finds the problems that do not keep a configuration from loading.
+fn offline_problems(
+    configuration: &Configuration,
+    config: &RuntimeConfig,
+    clock: &Clock,
+) -> Vec<CheckResult> {
+    let webhook = config.notifications.as_ref();
+    configuration
+        .group_prefix_conflict()
+        .into_iter()
+        .chain(webhook.and_then(|webhook| webhook.read_secrets().err()))
+        .map(|problem| CheckResult::Failed(problem.to_string()))
+        .chain(rotate::check_schedule(&config.keys))
+        .chain(check::keys::check_undone_changes(
+            &config.keys.dropped,
+            clock(),
+        ))
+        .chain(check::keys::check_expiries(&config.expiries, clock()))
+        .collect()
+}
+
+/// Prints the results, and fails if any check has failed.
+fn report_results(results: &[CheckResult]) -> Result<(), CommandError> {
+    let lines: String = results.iter().map(|result| format!("{result}\n")).collect();
+    write_stdout(lines.as_bytes())?;
+    match results
+        .iter()
+        .filter(|result| matches!(result, CheckResult::Failed(_)))
+        .count()
+    {
+        0 => Ok(()),
+        failed => Err(CommandError::ChecksFailed(failed)),
+    }
+}
+
+fn run_whois(
+    config_file: &Path,
+    claims_file: Option<&Path>,
+    idp: Option<&str>,
+) -> Result<(), CommandError> {
+    let authenticators = Configuration::read_authenticators(config_file)?;
+    let claims = match claims_file {
+        Some(file) => whois::read_claims(file)?,
+        None => new_runtime()?.block_on(whois::log_in(&authenticators, idp))?,
+    };
+    let (report, outcome) = whois::whois(&authenticators, &claims)?;
+    write_stdout(report.as_bytes())?;
+    Ok(outcome.map_err(WhoisError::from)?)
+}
+
+fn print_ca(config_file: &Path, now: Timestamp) -> Result<(), CommandError> {
+    new_runtime()?
+        .block_on(missing_cas::create(config_file, None, now))
+        .map_err(CommandError::Ca)?;
+    let configuration = Configuration::read(config_file)?;
+    let (_, pems, signing_index) = configuration.signer.certificates();
+    write_stdout(pems[signing_index].as_bytes())
+}
+
+fn print_kubeconfig(config_file: &Path, now: Timestamp) -> Result<(), CommandError> {
+    let cluster = RuntimeConfig::load(config_file, now)?.cluster;
+    let reason = "cluster.apiServer is missing: to generate a kubeconfig, set it to the \
+        API server's URL and CA, or enable `gateway`";
+    let text = render_kubeconfig(&cluster)
+        .ok_or_else(|| ConfigError::new(config_file, InvalidSetting::without_key(reason)))?;
+    write_stdout(text.as_bytes())
+}
+
+fn run_recordings(command: RecordingsCommand, now: Timestamp) -> Result<(), CommandError> {
+    let mut console = Console {
+        out: &mut BufWriter::new(io::stdout()),
+        err: &mut io::stderr(),
+        is_terminal: io::stdout().is_terminal(),
+    };
+    Ok(new_runtime()?.block_on(gatepass_recordings::run(command, &mut console, now))?)
 }
 
 fn new_runtime() -> Result<Runtime, CommandError> {
