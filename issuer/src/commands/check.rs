@@ -163,14 +163,7 @@ async fn check_signer(signer: &Signer) -> Option<CheckResult> {
 
 async fn check_issuer(cluster: &Cluster) -> CheckResult {
     let name = format!("issuer {}", cluster.url);
-    let probe = async {
-        let http = https::client(cluster.issuer_ca.as_deref())?;
-        let url = format!("{}{}", cluster.url, path::CLUSTER);
-        let body = http.get(url).send().await?.bytes().await?;
-        Ok::<_, Box<dyn Error>>(serde_json::from_slice(&body).ok())
-    };
-
-    let error = match probe.await {
+    let error = match fetch_cluster_info(cluster).await {
         Ok(Some(ClusterInfo { cluster_id, .. })) if cluster_id == cluster.id => {
             return Passed(format!("{name}: reachable"));
         }
@@ -197,6 +190,14 @@ async fn check_issuer(cluster: &Cluster) -> CheckResult {
         "{name}: unreachable ({cause}). The issuer is not running yet, or this URL does not route \
          to it"
     ))
+}
+
+/// Returns `None` if the response is not that of an issuer.
+async fn fetch_cluster_info(cluster: &Cluster) -> Result<Option<ClusterInfo>, Box<dyn Error>> {
+    let http = https::client(cluster.issuer_ca.as_deref())?;
+    let url = format!("{}{}", cluster.url, path::CLUSTER);
+    let body = http.get(url).send().await?.bytes().await?;
+    Ok(serde_json::from_slice(&body).ok())
 }
 
 /// Sends an impersonated request, and checks that the issuer's permissions suit the API server:

@@ -44,20 +44,10 @@ impl Configuration {
     /// 0.1.0 issuers accepted such a configuration and refusing to start would block all logins.
     pub fn group_prefix_conflict(&self) -> Option<InvalidSetting> {
         let providers = &self.authentication.jwt;
-        let group_prefix = |provider: &file::IdentityProvider| {
-            Some(
-                provider
-                    .claim_mappings
-                    .groups
-                    .as_ref()?
-                    .prefix()?
-                    .to_owned(),
-            )
-        };
         providers.iter().enumerate().find_map(|(position, provider)| {
             let prefix = group_prefix(provider)?;
             let conflicts = |other: &file::IdentityProvider| {
-                group_prefix(other).as_ref() == Some(&prefix) && !(provider.shared_groups && other.shared_groups)
+                group_prefix(other) == Some(prefix) && !(provider.shared_groups && other.shared_groups)
             };
             let earlier = providers[..position].iter().position(conflicts)?;
             Some(InvalidSetting::new(format!("authentication.jwt[{position}].claimMappings.groups.prefix"), format!("{prefix:?} is already \
@@ -65,6 +55,10 @@ impl Configuration {
              own prefix (in an expression: `'okta:' + …`), or set `sharedGroups: true` on both if this is intended")))
         })
     }
+}
+
+fn group_prefix(provider: &file::IdentityProvider) -> Option<&str> {
+    provider.claim_mappings.groups.as_ref()?.prefix()
 }
 
 /// Builds the authenticators and ensures that usernames from different providers cannot collide.
@@ -98,9 +92,7 @@ pub(super) fn build_authenticators(
     let username_prefixes = providers
         .iter()
         .filter_map(|provider| provider.claim_mappings.username.prefix());
-    let group_prefixes = providers
-        .iter()
-        .filter_map(|provider| provider.claim_mappings.groups.as_ref()?.prefix());
+    let group_prefixes = providers.iter().filter_map(group_prefix);
 
     let build = |(position, provider): (usize, &file::IdentityProvider)| {
         let key = format!("authentication.jwt[{position}]");
@@ -372,7 +364,8 @@ fn name_source(
 }
 
 fn build_rules(rules: &[file::ClaimRule], key: &str) -> Result<Vec<Rule>, InvalidSetting> {
-    let build_rule = |(position, rule): (usize, &file::ClaimRule)| {
+    let mut built = Vec::new();
+    for (position, rule) in rules.iter().enumerate() {
         let key = format!("{key}.claimValidationRules[{position}]");
         if rules[..position]
             .iter()
@@ -387,21 +380,25 @@ fn build_rules(rules: &[file::ClaimRule], key: &str) -> Result<Vec<Rule>, Invali
                 ),
             ));
         }
-        match (&rule.claim, &rule.expression) {
-            (Some(claim), None) if rule.message.is_empty() => Ok(Rule::Claim(RequiredClaim {
-                claim: claim.clone(),
-                value: rule.required_value.clone(),
-            })),
-            (None, Some(CelExpression(expression))) if rule.required_value.is_empty() => {
-                Ok(Rule::Expression(condition(expression, &rule.message)))
-            }
-            _ => Err(InvalidSetting::new(
-                key,
-                "set either `claim` and `requiredValue`, or `expression` and `message`",
-            )),
+        built.push(build_rule(rule, key)?);
+    }
+    Ok(built)
+}
+
+fn build_rule(rule: &file::ClaimRule, key: String) -> Result<Rule, InvalidSetting> {
+    match (&rule.claim, &rule.expression) {
+        (Some(claim), None) if rule.message.is_empty() => Ok(Rule::Claim(RequiredClaim {
+            claim: claim.clone(),
+            value: rule.required_value.clone(),
+        })),
+        (None, Some(CelExpression(expression))) if rule.required_value.is_empty() => {
+            Ok(Rule::Expression(condition(expression, &rule.message)))
         }
-    };
-    rules.iter().enumerate().map(build_rule).collect()
+        _ => Err(InvalidSetting::new(
+            key,
+            "set either `claim` and `requiredValue`, or `expression` and `message`",
+        )),
+    }
 }
 
 fn condition(expression: &Expression, message: &str) -> Condition {

@@ -6,7 +6,7 @@ use std::error::Error;
 use gatepass_api::Flow;
 use gatepass_core::cluster::{BrowserAuth, JwtAuthenticator};
 use gatepass_core::token::id_token::{Algorithm, KeySetError};
-use gatepass_core::token::idp::Client;
+use gatepass_core::token::idp::{Client, IdentityProvider};
 use gatepass_http::oauth;
 use gatepass_http::oauth::login_probe::{
     LoginRequest, PLACEHOLDER, Verdict, loopback_redirect_uri,
@@ -32,12 +32,7 @@ const WEB_KEY: &str = "web";
 pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<CheckResult> {
     let idp = &authenticator.idp;
     let name = format!("identity provider {}", idp.issuer);
-    let fetched = async {
-        let fetcher = Fetcher::new(&idp.issuer, idp.certificate_authority.as_deref())?;
-        let metadata = fetcher.metadata().await?;
-        Ok::<_, Box<dyn Error>>((metadata, fetcher))
-    };
-    let (metadata, fetcher) = match fetched.await {
+    let (metadata, fetcher) = match fetch_metadata(idp).await {
         Ok(fetched) => fetched,
         Err(error) => {
             return vec![Failed(format!(
@@ -90,6 +85,14 @@ pub(super) async fn check(key: String, authenticator: &JwtAuthenticator) -> Vec<
             .filter_map(|claim| check_claim(claim, supported_claims))
     }));
     results
+}
+
+async fn fetch_metadata(
+    idp: &IdentityProvider,
+) -> Result<(Map<String, Value>, Fetcher), Box<dyn Error>> {
+    let fetcher = Fetcher::new(&idp.issuer, idp.certificate_authority.as_deref())?;
+    let metadata = fetcher.metadata().await?;
+    Ok((metadata, fetcher))
 }
 
 /// Checks that the issuer could verify the provider's ID tokens.
@@ -152,10 +155,9 @@ pub(super) async fn check_web_login(
     let idp = &browser_auth.authenticator.idp;
     let client = browser_auth.client();
     let outcome = async {
-        let fetcher = Fetcher::new(&idp.issuer, idp.certificate_authority.as_deref())?;
-        let metadata = &fetcher.metadata().await?;
+        let (metadata, fetcher) = fetch_metadata(idp).await?;
         let scopes = browser_auth
-            .scopes(supported_scopes(metadata).as_deref())
+            .scopes(supported_scopes(&metadata).as_deref())
             .join(" ");
         let login = LoginProbe {
             key: WEB_KEY,
@@ -163,7 +165,7 @@ pub(super) async fn check_web_login(
             secret,
             scopes,
             redirect_uri,
-            metadata,
+            metadata: &metadata,
             http: &fetcher.client,
         };
         login.check().await

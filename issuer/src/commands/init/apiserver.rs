@@ -19,39 +19,38 @@ const DEFAULT_DIRECTORY: &str = "/etc/kubernetes/gatepass";
 /// plane nodes. If it were built here, anyone with write access to the ConfigMap in which
 /// Kubernetes publishes client CAs could add a CA to it.
 pub(super) fn files(options: &InitArgs, cluster: Option<&Cluster>) -> Vec<OutputFile> {
-    let authorization = |is_before_1_34: bool| {
-        let lines = AUTHORIZATION.split_inclusive('\n');
-        // The substring matches both `cacheAuthorizedRequests` and `cacheUnauthorizedRequests`.
-        let supported_lines =
-            lines.filter(|line| !is_before_1_34 || !line.contains("orizedRequests:"));
-        let text = supported_lines.collect::<String>();
-        let text = text.replace(
-            DEFAULT_DIRECTORY,
-            &options.apiserver_dir.display().to_string(),
-        );
-        if options.strict {
-            // Only the first authorizer, which handles users with Gatepass certificates, fails
-            // closed. The authorizer for all other users always fails open.
-            text.replacen("failurePolicy: NoOpinion", "failurePolicy: Deny", 1)
-        } else {
-            text
-        }
-    };
-
     let is_before_1_34 = cluster.is_some_and(|cluster| cluster.minor_version < 34);
     let mut files = vec![
         OutputFile::public(
             "apiserver/authorization.yaml",
-            authorization(is_before_1_34),
+            authorization_config(options, is_before_1_34),
         ),
         OutputFile::public("apiserver/audit-policy.yaml", AUDIT_POLICY.to_owned()),
     ];
     if cluster.is_none() {
-        let legacy_config = authorization(true);
+        let legacy_config = authorization_config(options, true);
         files.push(OutputFile::public(
             "apiserver/authorization-1.32.yaml",
             legacy_config,
         ));
     }
     files
+}
+
+fn authorization_config(options: &InitArgs, is_before_1_34: bool) -> String {
+    let lines = AUTHORIZATION.split_inclusive('\n');
+    // The substring matches both `cacheAuthorizedRequests` and `cacheUnauthorizedRequests`.
+    let supported_lines = lines.filter(|line| !is_before_1_34 || !line.contains("orizedRequests:"));
+    let text = supported_lines.collect::<String>();
+    let text = text.replace(
+        DEFAULT_DIRECTORY,
+        &options.apiserver_dir.display().to_string(),
+    );
+    if options.strict {
+        // Only the first authorizer, which handles users with Gatepass certificates, fails
+        // closed. The authorizer for all other users always fails open.
+        text.replacen("failurePolicy: NoOpinion", "failurePolicy: Deny", 1)
+    } else {
+        text
+    }
 }
