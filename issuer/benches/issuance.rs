@@ -66,7 +66,7 @@ fn issuer_config(has_expressions: bool) -> RuntimeConfig {
     let Command::Init(options) = <Cli as clap::Parser>::parse_from(arguments).command else {
         unreachable!()
     };
-    gatepass_issuer::commands::init::init(&options, NOW, &SystemRandom::new()).expect("init");
+    gatepass_issuer::commands::init::init(&options, NOW).expect("init");
     let config_path = dir.path().join("issuer.yaml");
     if has_expressions {
         let text = std::fs::read_to_string(&config_path).expect("`init` writes the configuration");

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use aws_lc_rs::rand::SystemRandom;
 use axum::Router;
 use axum::routing::post;
 use data_encoding::{BASE64, HEXLOWER};
@@ -159,7 +158,7 @@ async fn build_issuer(dir: &std::path::Path) -> (App, Webhooks, Arc<Client>) {
     let Command::Init(options) = <Cli as clap::Parser>::parse_from(arguments).command else {
         unreachable!()
     };
-    gatepass_issuer::commands::init::init(&options, NOW, &SystemRandom::new()).expect("init");
+    gatepass_issuer::commands::init::init(&options, NOW).expect("init");
     tokio_rustls::rustls::crypto::aws_lc_rs::default_provider()
         .install_default()
         .expect("no other provider is installed");

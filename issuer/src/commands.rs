@@ -23,7 +23,6 @@ use std::io::{self, BufWriter, IsTerminal as _, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use aws_lc_rs::rand::SystemRandom;
 use check::CheckResult;
 use fleet_entry::FleetEntryError;
 use gatepass_core::timestamp::Timestamp;
@@ -103,7 +102,7 @@ pub fn run(
     install_crypto()?;
     match cli.command {
         Command::Init(options) => {
-            let next_steps = init::init(&options, clock(), &SystemRandom::new())?;
+            let next_steps = init::init(&options, clock())?;
             write_stdout(next_steps.as_bytes())
         }
         Command::Check { from, online } => run_check(&from.config, online, Arc::new(clock.clone())),

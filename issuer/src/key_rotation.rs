@@ -10,7 +10,6 @@ mod snapshot;
 
 use std::time::Duration;
 
-use aws_lc_rs::rand::SystemRandom;
 use gatepass_core::policy::key_rotation::{Action, IssuerKeySet, Keys, Step};
 use gatepass_core::timestamp::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Secret};
@@ -156,7 +155,7 @@ impl Installation {
         for _ in 0..10 {
             let snapshot = self.read().await?;
             snapshot.check_manager()?;
-            let new = generate_key_set(now, &SystemRandom::new())?;
+            let new = generate_key_set(now)?;
             let step = &snapshot.keys.rotation.step;
             let keys = match step {
                 _ if is_emergency => {
@@ -290,7 +289,7 @@ impl Installation {
         let keys = match action {
             Action::Start => {
                 snapshot.check_manager()?;
-                let new = generate_key_set(now, &SystemRandom::new())?;
+                let new = generate_key_set(now)?;
                 let started = snapshot.keys.clone().start(new);
                 started.ok_or(RotationError::Superseded)?
             }

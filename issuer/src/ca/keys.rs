@@ -3,7 +3,7 @@
 
 pub(crate) mod secret;
 
-use aws_lc_rs::rand::SecureRandom;
+use aws_lc_rs::rand;
 use data_encoding::BASE64;
 use gatepass_api::path;
 use gatepass_core::policy::key_rotation::{IssuerKeySet, VerifyingKeys};
@@ -53,25 +53,18 @@ impl OutputFile {
 }
 
 /// Appends a random suffix to `name`.
-pub(crate) fn unique_name(name: &str, random: &dyn SecureRandom) -> Result<String, GenerateError> {
+pub(crate) fn unique_name(name: &str) -> Result<String, GenerateError> {
     let mut suffix = [0; 10];
-    random
-        .fill(&mut suffix)
-        .map_err(|_| GenerateError::Random)?;
+    rand::fill(&mut suffix).map_err(|_| GenerateError::Random)?;
     Ok(format!("{name}-{}", base32(&suffix)))
 }
 
 /// Generates a client CA and a marker key.
-pub(crate) fn generate_key_set(
-    now: Timestamp,
-    random: &dyn SecureRandom,
-) -> Result<IssuerKeySet, GenerateError> {
+pub(crate) fn generate_key_set(now: Timestamp) -> Result<IssuerKeySet, GenerateError> {
     let mut marker_key = Zeroizing::new([0; 32]);
-    random
-        .fill(&mut marker_key[..])
-        .map_err(|_| GenerateError::Random)?;
+    rand::fill(&mut marker_key[..]).map_err(|_| GenerateError::Random)?;
     // The name must be unique: an API server advertises the client CAs that it trusts by name only.
-    let user_ca = pki::generate_ca(&unique_name("gatepass", random)?, &[ClientAuth], now)?;
+    let user_ca = pki::generate_ca(&unique_name("gatepass")?, &[ClientAuth], now)?;
     Ok(IssuerKeySet {
         ca_key: user_ca.key().serialize_pem(),
         verifying: VerifyingKeys {
@@ -83,12 +76,8 @@ pub(crate) fn generate_key_set(
 
 /// Generates all keys. The files under `apiserver/` are for API servers that call the issuer's
 /// webhooks at `address`, a host with an optional port.
-pub(crate) fn generate(
-    address: &str,
-    now: Timestamp,
-    random: &dyn SecureRandom,
-) -> Result<Vec<OutputFile>, GenerateError> {
-    let IssuerKeySet { ca_key, verifying } = generate_key_set(now, random)?;
+pub(crate) fn generate(address: &str, now: Timestamp) -> Result<Vec<OutputFile>, GenerateError> {
+    let IssuerKeySet { ca_key, verifying } = generate_key_set(now)?;
     let serving_ca = pki::generate_ca("gatepass-issuer serving", &[ServerAuth], now)?;
 
     // This CA's private key is never stored, so the CA can sign only the two certificates below.

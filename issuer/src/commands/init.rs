@@ -10,7 +10,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use addresses::Addresses;
-use aws_lc_rs::rand::SecureRandom;
 use cluster::Cluster;
 pub use cluster::ClusterError;
 use directory::{OutputDirectory, UNFINISHED_CONFIG};
@@ -75,14 +74,10 @@ struct Discovered {
 /// Writes all files, prepares the cluster, and returns the next steps for the operator.
 ///
 /// Runtimes cannot be nested, so async code can call this only without `--kubeconfig`.
-pub fn init(
-    options: &InitArgs,
-    now: Timestamp,
-    random: &dyn SecureRandom,
-) -> Result<String, InitError> {
+pub fn init(options: &InitArgs, now: Timestamp) -> Result<String, InitError> {
     let mut directory = OutputDirectory::new(&options.dir)?;
     let Some(admin_kubeconfig) = &options.kubeconfig else {
-        let setup_line = write_configuration(&mut directory, options, None, now, random)?;
+        let setup_line = write_configuration(&mut directory, options, None, now)?;
         directory.finish()?;
         return Ok(template::next_steps(options, &[], &setup_line));
     };
@@ -92,7 +87,7 @@ pub fn init(
         .build()
         .map_err(InitError::Runtime)?;
     let mut cluster = runtime.block_on(Cluster::connect(admin_kubeconfig))?;
-    let setup_line = write_configuration(&mut directory, options, Some(&cluster), now, random)?;
+    let setup_line = write_configuration(&mut directory, options, Some(&cluster), now)?;
 
     // The options and the directory have proved usable, so the cluster may now change.
     let result = runtime.block_on(async {
@@ -119,10 +114,9 @@ fn write_configuration(
     options: &InitArgs,
     cluster: Option<&Cluster>,
     now: Timestamp,
-    random: &dyn SecureRandom,
 ) -> Result<String, InitError> {
     let discovered = Discovered {
-        cluster_id: keys::unique_name(&options.cluster, random)?,
+        cluster_id: keys::unique_name(&options.cluster)?,
         addresses: Addresses::new(options),
         api_server: api_server_for_users(options, cluster),
         idp_ca: options.idp_ca.as_deref().map(read_ca_bundle).transpose()?,
@@ -130,7 +124,7 @@ fn write_configuration(
     let config = template::render(options, &discovered);
     directory.write(&OutputFile::public(UNFINISHED_CONFIG, config))?;
 
-    let mut outputs = keys::generate(&discovered.addresses.webhook_host_port(), now, random)?;
+    let mut outputs = keys::generate(&discovered.addresses.webhook_host_port(), now)?;
     let api_server_ca = (discovered.api_server).and_then(|server| server.certificate_authority);
     outputs.extend(api_server_ca.map(|ca| OutputFile::public(API_SERVER_CA, ca)));
     outputs.extend(apiserver::files(options, cluster));

@@ -7,7 +7,6 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use aws_lc_rs::rand::SystemRandom;
 use gatepass_core::timestamp::Timestamp;
 use gatepass_text::Reader;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
@@ -105,7 +104,7 @@ async fn new_signer_ca(
     // that their own CA signed.
     let mut pem = certificates(&text);
     if compare_key(&*service, &pem, now).await != KeyMatch::Same {
-        pem = create_ca(service, unique_name("gatepass", &SystemRandom::new())?, now).await?;
+        pem = create_ca(service, unique_name("gatepass")?, now).await?;
     }
 
     Ok(Some((path, format!("\n{header}\n{pem}"))))
@@ -128,7 +127,7 @@ fn new_pod_ca(
     }
 
     let ca = pki::generate_ca(
-        &unique_name("gatepass-services", &SystemRandom::new())?,
+        &unique_name("gatepass-services")?,
         &[ServerAuth, ClientAuth],
         now,
     )?;

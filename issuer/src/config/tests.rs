@@ -46,7 +46,7 @@ impl Fixture {
         else {
             panic!()
         };
-        init::init(&options, now, &aws_lc_rs::rand::SystemRandom::new()).unwrap();
+        init::init(&options, now).unwrap();
         let yaml = std::fs::read_to_string(dir.path().join("issuer.yaml")).unwrap();
         Self { dir, yaml }
     }

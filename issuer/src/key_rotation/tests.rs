@@ -269,7 +269,7 @@ async fn second_command_joins_until_the_keys_have_switched() {
 async fn emergency_keeps_no_key_and_waits_for_every_replica() {
     let fixture = Fixture::new("");
     let old = fixture.keys();
-    let second = generate_key_set(NOW, &SystemRandom::new()).unwrap();
+    let second = generate_key_set(NOW).unwrap();
     let started = old.clone().start(second.clone()).unwrap();
     fixture.store(&(0..4).fold(started, |keys, _| keys.advance(NOW)));
     let third = fixture.pod("a").start(false, NOW).await.unwrap();
@@ -303,14 +303,11 @@ async fn emergency_keeps_no_key_and_waits_for_every_replica() {
 async fn emergency_records_every_key_before_replacing_it() {
     let fixture = Fixture::new("");
     let first = fixture.keys();
-    let second = generate_key_set(NOW, &SystemRandom::new()).unwrap();
+    let second = generate_key_set(NOW).unwrap();
     let started = first.clone().start(second.clone()).unwrap();
     fixture.store(&(0..4).fold(started, |keys, _| keys.advance(NOW)));
     let third = fixture.pod("a").start(false, NOW).await.unwrap();
-    let only_in_pod = generate_key_set(NOW, &SystemRandom::new())
-        .unwrap()
-        .verifying
-        .marker_key;
+    let only_in_pod = generate_key_set(NOW).unwrap().verifying.marker_key;
     std::fs::write(fixture.directory.path().join("marker.key"), &only_in_pod).unwrap();
     let only_saved = data_encoding::BASE64.encode(&[7; 32]);
     let mut saved = Entries::default();
@@ -454,7 +451,7 @@ async fn refuses_keys_that_another_tool_writes() {
 #[tokio::test]
 async fn unsupported_configuration_is_refused_and_trusts_no_other_key() {
     let fixture = Fixture::new("");
-    let new = generate_key_set(NOW, &SystemRandom::new()).unwrap();
+    let new = generate_key_set(NOW).unwrap();
     let keys = fixture.keys().start(new).unwrap();
     let outcome = |keys: &Keys, change: &dyn Fn(&mut Configuration)| {
         let loaded = fixture.issuer.load_keys(keys, change);

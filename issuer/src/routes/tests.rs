@@ -20,7 +20,6 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use aws_lc_rs::rand::SystemRandom;
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use axum::response::Response;
@@ -129,7 +128,7 @@ impl TestIssuer {
         let Command::Init(options) = <Cli as clap::Parser>::parse_from(arguments).command else {
             panic!()
         };
-        crate::commands::init::init(&options, NOW, &SystemRandom::new()).unwrap();
+        crate::commands::init::init(&options, NOW).unwrap();
         let config_path = dir.path().join("issuer.yaml");
         std::fs::write(
             &config_path,
@@ -209,7 +208,7 @@ impl TestIssuer {
 
     /// The keys at each step of a rotation, from `idle` to `remove`.
     pub(super) fn rotation_steps(&self) -> [Keys; 5] {
-        let new = crate::ca::keys::generate_key_set(NOW, &SystemRandom::new()).unwrap();
+        let new = crate::ca::keys::generate_key_set(NOW).unwrap();
         let trust = self.keys().start(new).unwrap();
         let sign = trust.clone().advance(NOW);
         let overlap = sign.clone().advance(NOW);

@@ -1,7 +1,6 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use aws_lc_rs::rand::SystemRandom;
 use gatepass_core::cluster::JwtAuthenticator;
 use serde_json::{Value, json};
 
@@ -23,7 +22,7 @@ fn parse_args(dir: &Path, flags: &[&str]) -> InitArgs {
 }
 
 fn run_init(dir: &Path, flags: &[&str]) -> Result<String, InitError> {
-    init(&parse_args(dir, flags), NOW, &SystemRandom::new())
+    init(&parse_args(dir, flags), NOW)
 }
 
 fn read_yaml(dir: &Path, name: &str) -> Value {

@@ -27,7 +27,7 @@ fn run_init(dir: &Path) {
     let Command::Init(options) = Cli::parse_from(command_line).command else {
         panic!()
     };
-    init::init(&options, NOW, &aws_lc_rs::rand::SystemRandom::new()).unwrap();
+    init::init(&options, NOW).unwrap();
 }
 
 impl Fixture {

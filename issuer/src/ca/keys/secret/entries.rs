@@ -7,7 +7,6 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE64;
 use gatepass_core::policy::key_rotation::Rotation;
 use gatepass_core::timestamp::Timestamp;
@@ -68,7 +67,7 @@ impl Entries {
     /// The keys of a new installation.
     pub(super) fn generate(now: Timestamp) -> Result<Self, GenerateError> {
         let mut entries = Self::default();
-        for file in generate(ADDRESS_PLACEHOLDER, now, &SystemRandom::new())? {
+        for file in generate(ADDRESS_PLACEHOLDER, now)? {
             entries.set(
                 file.name.trim_start_matches("apiserver/"),
                 file.content.as_bytes(),

@@ -4,7 +4,6 @@
 mod agreement;
 mod loading;
 
-use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE64;
 use futures_util::FutureExt as _;
 use gatepass_core::policy::key_rotation::{IssuerKeySet, Keys, Rotation, VerifyingKeys};
@@ -235,7 +234,7 @@ impl Entries {
 }
 
 fn new_keys() -> IssuerKeySet {
-    generate_key_set(NOW, &SystemRandom::new()).unwrap()
+    generate_key_set(NOW).unwrap()
 }
 
 #[track_caller]
