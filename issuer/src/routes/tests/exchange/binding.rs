@@ -41,47 +41,31 @@ async fn rejects_salt_with_altered_login_time() {
     let request = ExchangeRequest::new();
     let mut salt = request.login.salt;
     salt[7] = salt[7].wrapping_add(1);
-    assert_refusal(
-        ExchangeRequest {
-            proof_claims: json!({"salt": b64(salt)}),
-            ..request
-        },
-        401,
-        "binding_mismatch",
-    )
-    .await;
+    let request = ExchangeRequest {
+        proof_claims: json!({"salt": b64(salt)}),
+        ..request
+    };
+    assert_refusal(request, 401, "binding_mismatch").await;
 }
 
 #[tokio::test]
 async fn treats_malformed_nonce_as_mismatch() {
     for nonce in ["", "x", "gatepass"] {
-        assert_refusal(
-            ExchangeRequest::with_claims(json!({"nonce": nonce})),
-            401,
-            "binding_mismatch",
-        )
-        .await;
+        let request = ExchangeRequest::with_claims(json!({"nonce": nonce}));
+        assert_refusal(request, 401, "binding_mismatch").await;
     }
 }
 
 #[tokio::test]
 async fn requires_nonce_or_login_token() {
-    assert_refusal(
-        ExchangeRequest::with_claims(json!({"nonce": null})),
-        401,
-        "binding_missing",
-    )
-    .await;
+    let request = ExchangeRequest::with_claims(json!({"nonce": null}));
+    assert_refusal(request, 401, "binding_missing").await;
 }
 
 #[tokio::test]
 async fn rejects_login_token_without_nonce() {
-    assert_refusal(
-        ExchangeRequest::with_login_token(json!({"nonce": null})),
-        401,
-        "binding_missing",
-    )
-    .await;
+    let request = ExchangeRequest::with_login_token(json!({"nonce": null}));
+    assert_refusal(request, 401, "binding_missing").await;
 }
 
 #[tokio::test]
@@ -89,30 +73,22 @@ async fn rejects_unbound_login_token_with_bound_id_token() {
     let request = ExchangeRequest::new();
     let mut login_claims = claims(&request.login);
     merge(&mut login_claims, &json!({"nonce": null}));
-    assert_refusal(
-        ExchangeRequest {
-            login_claims: Some(login_claims),
-            ..request
-        },
-        401,
-        "binding_missing",
-    )
-    .await;
+    let request = ExchangeRequest {
+        login_claims: Some(login_claims),
+        ..request
+    };
+    assert_refusal(request, 401, "binding_missing").await;
 }
 
 #[tokio::test]
 async fn rejects_wrong_nonce_in_login_token() {
     let request = ExchangeRequest::new();
     let login_claims = claims(&ClientSession::new(NOW.to_unix().unsigned_abs()));
-    assert_refusal(
-        ExchangeRequest {
-            login_claims: Some(login_claims),
-            ..request
-        },
-        401,
-        "binding_mismatch",
-    )
-    .await;
+    let request = ExchangeRequest {
+        login_claims: Some(login_claims),
+        ..request
+    };
+    assert_refusal(request, 401, "binding_mismatch").await;
 }
 
 #[tokio::test]
@@ -133,12 +109,8 @@ fn request_with_login_time(login_time: Timestamp) -> ExchangeRequest {
 
 #[tokio::test]
 async fn rejects_login_time_after_iat() {
-    assert_refusal(
-        request_with_login_time(NOW.add_seconds(31)),
-        401,
-        "login_time_invalid",
-    )
-    .await;
+    let request = request_with_login_time(NOW.add_seconds(31));
+    assert_refusal(request, 401, "login_time_invalid").await;
     TestIssuer::new()
         .exchange(&request_with_login_time(NOW.add_seconds(30)))
         .await
@@ -198,19 +170,11 @@ async fn checks_login_time_against_login_token() {
 #[tokio::test]
 async fn session_expires_after_12_hours_without_leeway() {
     let max_age = 12 * 3600;
-    assert_refusal(
-        request_with_login_time(NOW.add_seconds(-max_age)),
-        401,
-        "session_ended",
-    )
-    .await;
+    let request = request_with_login_time(NOW.add_seconds(-max_age));
+    assert_refusal(request, 401, "session_ended").await;
     // A session with less than a minute left is treated as expired.
-    assert_refusal(
-        request_with_login_time(NOW.add_seconds(-max_age + 59)),
-        401,
-        "session_ended",
-    )
-    .await;
+    let request = request_with_login_time(NOW.add_seconds(-max_age + 59));
+    assert_refusal(request, 401, "session_ended").await;
     let issuer = TestIssuer::new();
     let response = issuer
         .exchange(&request_with_login_time(NOW.add_seconds(-max_age + 60)))

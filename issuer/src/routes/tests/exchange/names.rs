@@ -288,12 +288,8 @@ async fn explains_distributed_or_nested_group_claims() {
 #[tokio::test]
 async fn rejects_non_string_username() {
     for name in [json!(1), json!(["alice"]), json!({})] {
-        assert_refusal(
-            ExchangeRequest::with_claims(json!({"preferred_username": name})),
-            403,
-            "claim_rule_failed",
-        )
-        .await;
+        let request = ExchangeRequest::with_claims(json!({"preferred_username": name}));
+        assert_refusal(request, 403, "claim_rule_failed").await;
     }
 }
 
@@ -306,12 +302,8 @@ async fn rejects_non_string_groups() {
         json!([["sre"]]),
         json!(["sre", null]),
     ] {
-        assert_refusal(
-            ExchangeRequest::with_claims(json!({"groups": groups})),
-            403,
-            "claim_rule_failed",
-        )
-        .await;
+        let request = ExchangeRequest::with_claims(json!({"groups": groups}));
+        assert_refusal(request, 403, "claim_rule_failed").await;
     }
 }
 

@@ -41,12 +41,8 @@ async fn rejects_two_proofs() {
 
 #[tokio::test]
 async fn rejects_proof_above_8_kib() {
-    assert_refusal(
-        ExchangeRequest::with_proof_claims(json!({"padding": "a".repeat(6000)})),
-        413,
-        "too_large",
-    )
-    .await;
+    let request = ExchangeRequest::with_proof_claims(json!({"padding": "a".repeat(6000)}));
+    assert_refusal(request, 413, "too_large").await;
     TestIssuer::new()
         .exchange(&ExchangeRequest::with_proof_claims(
             json!({"padding": "a".repeat(5000)}),
@@ -94,12 +90,8 @@ async fn rejects_wrong_typ() {
         json!("DPOP+JWT"),
         json!(1),
     ] {
-        assert_refusal(
-            with_proof_header(json!({"typ": typ})),
-            400,
-            "malformed_proof",
-        )
-        .await;
+        let request = with_proof_header(json!({"typ": typ}));
+        assert_refusal(request, 400, "malformed_proof").await;
     }
 }
 
@@ -113,23 +105,15 @@ async fn rejects_wrong_algorithm() {
         json!("EdDSA"),
         json!("RS256"),
     ] {
-        assert_refusal(
-            with_proof_header(json!({"alg": alg})),
-            400,
-            "malformed_proof",
-        )
-        .await;
+        let request = with_proof_header(json!({"alg": alg}));
+        assert_refusal(request, 400, "malformed_proof").await;
     }
 }
 
 #[tokio::test]
 async fn rejects_crit_header() {
-    assert_refusal(
-        with_proof_header(json!({"crit": ["htm"]})),
-        400,
-        "malformed_proof",
-    )
-    .await;
+    let request = with_proof_header(json!({"crit": ["htm"]}));
+    assert_refusal(request, 400, "malformed_proof").await;
 }
 
 #[tokio::test]
@@ -147,12 +131,8 @@ async fn requires_p256_jwk() {
         json!({"kty": "EC", "crv": "P-256", "x": format!("{x}="), "y": x}),
         json!({"kty": "oct", "k": x}),
     ] {
-        assert_refusal(
-            with_proof_header(json!({"jwk": jwk})),
-            400,
-            "malformed_proof",
-        )
-        .await;
+        let request = with_proof_header(json!({"jwk": jwk}));
+        assert_refusal(request, 400, "malformed_proof").await;
     }
 }
 
@@ -161,26 +141,18 @@ async fn rejects_private_key_in_header() {
     let request = ExchangeRequest::new();
     let mut jwk = request.login.key.jwk();
     jwk["d"] = json!(b64([1; 32]));
-    assert_refusal(
-        ExchangeRequest {
-            proof_header: json!({"jwk": jwk}),
-            ..request
-        },
-        400,
-        "malformed_proof",
-    )
-    .await;
+    let request = ExchangeRequest {
+        proof_header: json!({"jwk": jwk}),
+        ..request
+    };
+    assert_refusal(request, 400, "malformed_proof").await;
 }
 
 #[tokio::test]
 async fn rejects_point_not_on_curve() {
     let jwk = json!({"kty": "EC", "crv": "P-256", "x": b64([1; 32]), "y": b64([1; 32])});
-    assert_refusal(
-        with_proof_header(json!({"jwk": jwk})),
-        401,
-        "bad_proof_signature",
-    )
-    .await;
+    let request = with_proof_header(json!({"jwk": jwk}));
+    assert_refusal(request, 401, "bad_proof_signature").await;
 }
 
 #[tokio::test]
@@ -199,12 +171,8 @@ async fn ignores_unknown_members() {
 #[tokio::test]
 async fn rejects_missing_claim() {
     for claim in ["htm", "htu", "iat", "jti", "cluster", "salt", "body"] {
-        assert_refusal(
-            ExchangeRequest::with_proof_claims(json!({claim: null})),
-            400,
-            "malformed_proof",
-        )
-        .await;
+        let request = ExchangeRequest::with_proof_claims(json!({claim: null}));
+        assert_refusal(request, 400, "malformed_proof").await;
     }
 }
 
@@ -223,12 +191,8 @@ async fn rejects_malformed_claim() {
         json!({"body": b64([0; 31])}),
         json!({"body": "not base64!"}),
     ] {
-        assert_refusal(
-            ExchangeRequest::with_proof_claims(claims),
-            400,
-            "malformed_proof",
-        )
-        .await;
+        let request = ExchangeRequest::with_proof_claims(claims);
+        assert_refusal(request, 400, "malformed_proof").await;
     }
 }
 
@@ -238,25 +202,17 @@ async fn rejects_non_canonical_salt() {
     let mut salt = b64(request.login.salt);
     let last_char = u8::try_from(salt.pop().unwrap()).unwrap();
     salt.push(char::from(last_char + 1));
-    assert_refusal(
-        ExchangeRequest {
-            proof_claims: json!({"salt": salt}),
-            ..request
-        },
-        400,
-        "malformed_proof",
-    )
-    .await;
+    let request = ExchangeRequest {
+        proof_claims: json!({"salt": salt}),
+        ..request
+    };
+    assert_refusal(request, 400, "malformed_proof").await;
 }
 
 #[tokio::test]
 async fn rejects_jti_above_256_bytes() {
-    assert_refusal(
-        ExchangeRequest::with_proof_claims(json!({"jti": "j".repeat(257)})),
-        413,
-        "too_large",
-    )
-    .await;
+    let request = ExchangeRequest::with_proof_claims(json!({"jti": "j".repeat(257)}));
+    assert_refusal(request, 413, "too_large").await;
     TestIssuer::new()
         .exchange(&ExchangeRequest::with_proof_claims(
             json!({"jti": "j".repeat(256)}),
@@ -268,12 +224,8 @@ async fn rejects_jti_above_256_bytes() {
 #[tokio::test]
 async fn rejects_signature_by_other_key() {
     let attacker_key = SessionKey::generate();
-    assert_refusal(
-        with_proof_header(json!({"jwk": attacker_key.jwk()})),
-        401,
-        "bad_proof_signature",
-    )
-    .await;
+    let request = with_proof_header(json!({"jwk": attacker_key.jwk()}));
+    assert_refusal(request, 401, "bad_proof_signature").await;
 }
 
 #[tokio::test]
@@ -290,12 +242,8 @@ async fn rejects_tampered_claims() {
 #[tokio::test]
 async fn rejects_wrong_method() {
     for method in ["GET", "post", ""] {
-        assert_refusal(
-            ExchangeRequest::with_proof_claims(json!({"htm": method})),
-            401,
-            "proof_wrong_url",
-        )
-        .await;
+        let request = ExchangeRequest::with_proof_claims(json!({"htm": method}));
+        assert_refusal(request, 401, "proof_wrong_url").await;
     }
 }
 
@@ -312,23 +260,15 @@ async fn rejects_wrong_url() {
         "https://gatepass.test:8443",
         "/v1/certificates",
     ] {
-        assert_refusal(
-            ExchangeRequest::with_proof_claims(json!({"htu": url})),
-            401,
-            "proof_wrong_url",
-        )
-        .await;
+        let request = ExchangeRequest::with_proof_claims(json!({"htu": url}));
+        assert_refusal(request, 401, "proof_wrong_url").await;
     }
 }
 
 #[tokio::test]
 async fn rejects_wrong_cluster() {
-    assert_refusal(
-        ExchangeRequest::with_proof_claims(json!({"cluster": "another"})),
-        401,
-        "proof_wrong_cluster",
-    )
-    .await;
+    let request = ExchangeRequest::with_proof_claims(json!({"cluster": "another"}));
+    assert_refusal(request, 401, "proof_wrong_cluster").await;
 }
 
 #[tokio::test]
@@ -357,12 +297,8 @@ async fn rejects_wrong_body() {
 
 #[tokio::test]
 async fn rejects_proof_older_than_60_seconds() {
-    assert_refusal(
-        ExchangeRequest::with_proof_claims(json!({"iat": NOW.add_seconds(-61)})),
-        401,
-        "proof_not_fresh",
-    )
-    .await;
+    let request = ExchangeRequest::with_proof_claims(json!({"iat": NOW.add_seconds(-61)}));
+    assert_refusal(request, 401, "proof_not_fresh").await;
     TestIssuer::new()
         .exchange(&ExchangeRequest::with_proof_claims(
             json!({"iat": NOW.add_seconds(-60)}),
@@ -374,12 +310,8 @@ async fn rejects_proof_older_than_60_seconds() {
 #[tokio::test]
 async fn rejects_proof_over_60_seconds_in_the_future() {
     for iat in [NOW.add_seconds(61), Timestamp::MAX, Timestamp::MIN] {
-        assert_refusal(
-            ExchangeRequest::with_proof_claims(json!({"iat": iat})),
-            401,
-            "proof_not_fresh",
-        )
-        .await;
+        let request = ExchangeRequest::with_proof_claims(json!({"iat": iat}));
+        assert_refusal(request, 401, "proof_not_fresh").await;
     }
     TestIssuer::new()
         .exchange(&ExchangeRequest::with_proof_claims(

@@ -58,32 +58,20 @@ async fn rejects_too_many_groups_and_reports_count() {
 
 #[tokio::test]
 async fn rejects_token_with_two_parts() {
-    assert_refusal(
-        ExchangeRequest::with_token("e30.e30".into()),
-        400,
-        "malformed_token",
-    )
-    .await;
+    let request = ExchangeRequest::with_token("e30.e30".into());
+    assert_refusal(request, 400, "malformed_token").await;
 }
 
 #[tokio::test]
 async fn rejects_token_with_four_parts() {
-    assert_refusal(
-        with_raw_token(|claims| format!("{}.e30", IDP.sign("ES256", claims))),
-        400,
-        "malformed_token",
-    )
-    .await;
+    let request = with_raw_token(|claims| format!("{}.e30", IDP.sign("ES256", claims)));
+    assert_refusal(request, 400, "malformed_token").await;
 }
 
 #[tokio::test]
 async fn rejects_base64_padding() {
-    assert_refusal(
-        with_raw_token(|claims| format!("{}==", IDP.sign("ES256", claims))),
-        400,
-        "malformed_token",
-    )
-    .await;
+    let request = with_raw_token(|claims| format!("{}==", IDP.sign("ES256", claims)));
+    assert_refusal(request, 400, "malformed_token").await;
 }
 
 #[tokio::test]
@@ -123,12 +111,8 @@ async fn rejects_duplicate_header_member() {
 #[tokio::test]
 async fn rejects_nesting_deeper_than_32() {
     let nested_array = |levels| (0..levels).fold(json!(1), |value, _| json!([value]));
-    assert_refusal(
-        ExchangeRequest::with_claims(json!({"deep": nested_array(32)})),
-        400,
-        "malformed_token",
-    )
-    .await;
+    let request = ExchangeRequest::with_claims(json!({"deep": nested_array(32)}));
+    assert_refusal(request, 400, "malformed_token").await;
     TestIssuer::new()
         .exchange(&ExchangeRequest::with_claims(
             json!({"deep": nested_array(31)}),
@@ -140,12 +124,8 @@ async fn rejects_nesting_deeper_than_32() {
 #[tokio::test]
 async fn rejects_array_longer_than_10000() {
     let claims_with_array = |count| json!({"list": vec![0; count]});
-    assert_refusal(
-        ExchangeRequest::with_claims(claims_with_array(10_001)),
-        400,
-        "malformed_token",
-    )
-    .await;
+    let request = ExchangeRequest::with_claims(claims_with_array(10_001));
+    assert_refusal(request, 400, "malformed_token").await;
     TestIssuer::new()
         .exchange(&ExchangeRequest::with_claims(claims_with_array(10_000)))
         .await
@@ -157,12 +137,8 @@ async fn rejects_crit_header() {
     let mut header = header("ES256");
     header["crit"] = json!(["exp"]);
     header["exp"] = json!(NOW.add_seconds(60));
-    assert_refusal(
-        with_raw_token(|claims| IDP.sign_with_header(&header, claims)),
-        400,
-        "malformed_token",
-    )
-    .await;
+    let request = with_raw_token(|claims| IDP.sign_with_header(&header, claims));
+    assert_refusal(request, 400, "malformed_token").await;
 }
 
 #[tokio::test]
@@ -174,12 +150,8 @@ async fn rejects_private_key_in_header() {
     ] {
         let mut header = header("ES256");
         merge(&mut header, &private_key);
-        assert_refusal(
-            with_raw_token(|claims| IDP.sign_with_header(&header, claims)),
-            400,
-            "malformed_token",
-        )
-        .await;
+        let request = with_raw_token(|claims| IDP.sign_with_header(&header, claims));
+        assert_refusal(request, 400, "malformed_token").await;
     }
 }
 
@@ -206,12 +178,8 @@ async fn does_not_trust_embedded_jwk() {
 #[tokio::test]
 async fn rejects_missing_required_claim() {
     for claim in ["iss", "sub", "aud", "exp", "iat"] {
-        assert_refusal(
-            ExchangeRequest::with_claims(json!({claim: null})),
-            400,
-            "malformed_token",
-        )
-        .await;
+        let request = ExchangeRequest::with_claims(json!({claim: null}));
+        assert_refusal(request, 400, "malformed_token").await;
     }
 }
 
@@ -250,24 +218,16 @@ async fn rejects_unknown_provider() {
         "https://IDP.test",
         "",
     ] {
-        assert_refusal(
-            ExchangeRequest::with_claims(json!({"iss": issuer})),
-            401,
-            "unknown_idp",
-        )
-        .await;
+        let request = ExchangeRequest::with_claims(json!({"iss": issuer}));
+        assert_refusal(request, 401, "unknown_idp").await;
     }
 }
 
 #[tokio::test]
 async fn rejects_alg_none() {
     for alg in ["none", "None", "NONE", ""] {
-        assert_refusal(
-            with_raw_token(|claims| unsigned(&header(alg), claims)),
-            401,
-            "unsupported_algorithm",
-        )
-        .await;
+        let request = with_raw_token(|claims| unsigned(&header(alg), claims));
+        assert_refusal(request, 401, "unsupported_algorithm").await;
     }
 }
 
@@ -294,12 +254,8 @@ async fn rejects_unsupported_algorithms() {
     for alg in [
         "HS384", "ES521", "ES256K", "RS1", "rs256", "Ed25519", "RSA-OAEP",
     ] {
-        assert_refusal(
-            with_raw_token(|claims| unsigned(&header(alg), claims)),
-            401,
-            "unsupported_algorithm",
-        )
-        .await;
+        let request = with_raw_token(|claims| unsigned(&header(alg), claims));
+        assert_refusal(request, 401, "unsupported_algorithm").await;
     }
 }
 
@@ -353,24 +309,16 @@ async fn rejects_tampered_claims() {
 
 #[tokio::test]
 async fn rejects_empty_signature() {
-    assert_refusal(
-        with_raw_token(|claims| unsigned(&header("ES256"), claims)),
-        401,
-        "bad_signature",
-    )
-    .await;
+    let request = with_raw_token(|claims| unsigned(&header("ES256"), claims));
+    assert_refusal(request, 401, "bad_signature").await;
 }
 
 #[tokio::test]
 async fn rejects_other_typ_in_header() {
     for typ in ["at+jwt", "application/at+jwt", "logout+jwt", "dpop+jwt", ""] {
         let header = json!({"alg": "ES256", "kid": "p256", "typ": typ});
-        assert_refusal(
-            with_raw_token(|claims| IDP.sign_with_header(&header, claims)),
-            401,
-            "not_an_id_token",
-        )
-        .await;
+        let request = with_raw_token(|claims| IDP.sign_with_header(&header, claims));
+        assert_refusal(request, 401, "not_an_id_token").await;
     }
 }
 
@@ -383,12 +331,8 @@ async fn rejects_logout_token() {
 #[tokio::test]
 async fn rejects_other_typ_in_payload() {
     for typ in [json!("Bearer"), json!("Refresh"), json!("id"), json!(1)] {
-        assert_refusal(
-            ExchangeRequest::with_claims(json!({"typ": typ})),
-            401,
-            "not_an_id_token",
-        )
-        .await;
+        let request = ExchangeRequest::with_claims(json!({"typ": typ}));
+        assert_refusal(request, 401, "not_an_id_token").await;
     }
     TestIssuer::new()
         .exchange(&ExchangeRequest::with_claims(json!({"typ": "ID"})))
@@ -405,51 +349,31 @@ async fn rejects_wrong_audience() {
         json!("Gatepass"),
         json!(""),
     ] {
-        assert_refusal(
-            ExchangeRequest::with_claims(json!({"aud": audience})),
-            401,
-            "wrong_audience",
-        )
-        .await;
+        let request = ExchangeRequest::with_claims(json!({"aud": audience}));
+        assert_refusal(request, 401, "wrong_audience").await;
     }
 }
 
 #[tokio::test]
 async fn rejects_wrong_audience_despite_matching_azp() {
-    assert_refusal(
-        ExchangeRequest::with_claims(json!({"aud": "kubernetes", "azp": CLIENT})),
-        401,
-        "wrong_audience",
-    )
-    .await;
+    let request = ExchangeRequest::with_claims(json!({"aud": "kubernetes", "azp": CLIENT}));
+    assert_refusal(request, 401, "wrong_audience").await;
 }
 
 #[tokio::test]
 async fn rejects_wrong_azp() {
     for azp in ["other", "", "Gatepass"] {
-        assert_refusal(
-            ExchangeRequest::with_claims(json!({"azp": azp})),
-            401,
-            "wrong_party",
-        )
-        .await;
-        assert_refusal(
-            ExchangeRequest::with_claims(json!({"azp": azp, "aud": [CLIENT, azp]})),
-            401,
-            "wrong_party",
-        )
-        .await;
+        let request = ExchangeRequest::with_claims(json!({"azp": azp}));
+        assert_refusal(request, 401, "wrong_party").await;
+        let request = ExchangeRequest::with_claims(json!({"azp": azp, "aud": [CLIENT, azp]}));
+        assert_refusal(request, 401, "wrong_party").await;
     }
 }
 
 #[tokio::test]
 async fn requires_azp_with_multiple_audiences() {
-    assert_refusal(
-        ExchangeRequest::with_claims(json!({"aud": [CLIENT, "other"]})),
-        401,
-        "wrong_party",
-    )
-    .await;
+    let request = ExchangeRequest::with_claims(json!({"aud": [CLIENT, "other"]}));
+    assert_refusal(request, 401, "wrong_party").await;
     let request = ExchangeRequest::with_claims(json!({"aud": [CLIENT, "other"], "azp": CLIENT}));
     TestIssuer::new().exchange(&request).await.assert_issued();
 }
@@ -479,12 +403,8 @@ async fn rejects_azp_outside_audience() {
 
 #[tokio::test]
 async fn rejects_expired_token_after_leeway() {
-    assert_refusal(
-        ExchangeRequest::with_claims(json!({"exp": NOW.add_seconds(-30)})),
-        401,
-        "token_expired",
-    )
-    .await;
+    let request = ExchangeRequest::with_claims(json!({"exp": NOW.add_seconds(-30)}));
+    assert_refusal(request, 401, "token_expired").await;
 }
 
 #[tokio::test]
@@ -504,12 +424,8 @@ async fn nearly_expired_token_gets_one_minute_certificate() {
 
 #[tokio::test]
 async fn rejects_future_nbf() {
-    assert_refusal(
-        ExchangeRequest::with_claims(json!({"nbf": NOW.add_seconds(31)})),
-        401,
-        "token_not_yet_valid",
-    )
-    .await;
+    let request = ExchangeRequest::with_claims(json!({"nbf": NOW.add_seconds(31)}));
+    assert_refusal(request, 401, "token_not_yet_valid").await;
     TestIssuer::new()
         .exchange(&ExchangeRequest::with_claims(
             json!({"nbf": NOW.add_seconds(30)}),
@@ -520,19 +436,11 @@ async fn rejects_future_nbf() {
 
 #[tokio::test]
 async fn rejects_future_iat() {
-    assert_refusal(
-        ExchangeRequest::with_claims(json!({"iat": NOW.add_seconds(31)})),
-        401,
-        "token_not_yet_valid",
-    )
-    .await;
+    let request = ExchangeRequest::with_claims(json!({"iat": NOW.add_seconds(31)}));
+    assert_refusal(request, 401, "token_not_yet_valid").await;
     // An `nbf` that has already passed does not override `iat`.
-    assert_refusal(
-        ExchangeRequest::with_claims(json!({"iat": NOW.add_seconds(31), "nbf": NOW})),
-        401,
-        "token_not_yet_valid",
-    )
-    .await;
+    let request = ExchangeRequest::with_claims(json!({"iat": NOW.add_seconds(31), "nbf": NOW}));
+    assert_refusal(request, 401, "token_not_yet_valid").await;
     TestIssuer::new()
         .exchange(&ExchangeRequest::with_claims(
             json!({"iat": NOW.add_seconds(30)}),
@@ -552,12 +460,8 @@ fn with_token_issued_at(iat: i64) -> ExchangeRequest {
 
 #[tokio::test]
 async fn rejects_token_older_than_ten_minutes() {
-    assert_refusal(
-        with_token_issued_at(NOW.add_seconds(-601).to_unix()),
-        401,
-        "token_not_fresh",
-    )
-    .await;
+    let request = with_token_issued_at(NOW.add_seconds(-601).to_unix());
+    assert_refusal(request, 401, "token_not_fresh").await;
     TestIssuer::new()
         .exchange(&with_token_issued_at(NOW.add_seconds(-600).to_unix()))
         .await
