@@ -2,24 +2,17 @@
 //!
 //! kubectl runs [`get_credential`] and [`completion`]; users and operators run the others.
 //! [`revocation`] implements `revoke`, `unrevoke` and `revocations`, and [`sudo`] also implements
-//! `approve` and `requests`. [`scoped`] is shared by [`lend`] and [`sudo`]. [`fleet`] runs the
-//! operator commands in many contexts at once, and [`command_line`] builds the commands that they
-//! suggest.
+//! `approve` and `requests`.
 
 pub mod break_glass;
-pub mod command_line;
 pub mod completion;
-pub mod context;
 pub mod doctor;
-pub mod error;
-pub mod fleet;
 pub mod get_credential;
 pub mod lend;
 pub mod login;
 pub mod logout;
 pub mod renew_streams;
 pub mod revocation;
-pub mod scoped;
 pub mod setup;
 #[cfg(unix)]
 pub mod ssh;

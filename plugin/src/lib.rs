@@ -13,10 +13,14 @@
 //!
 //! | Layer | Contents |
 //! |---|---|
-//! | [`commands`] | One module per subcommand. |
+//! | [`commands`] | One module per subcommand. No command imports from another. |
+//! | [`readiness`] | Whether emergency access would work in the kubeconfig's contexts. |
+//! | [`fleet`](mod@fleet) | Running a command in many contexts. |
+//! | [`credential`] | A context's credential: its renewal, its recovery and its form. |
+//! | [`scoped`] | Running a program with a scoped credential. |
 //! | [`break_glass`] | Emergency access: the break-glass CAs and sessions stored on this machine. |
-//! | [`target`] | What a context means: its issuer, profile, mode and route. |
-//! | [`output`], [`clients`] | Output formats; kubectl and the kubeconfig. |
+//! | [`kubernetes`] | kubectl, the kubeconfig, what a context means, and the Kubernetes API. |
+//! | [`output`], [`command_line`], [`error`] | Output formats, suggested commands and usage errors. |
 //! | [`cli`] | Command-line arguments. |
 //! | [`logging`], [`parallel`], [`selector`] | The debug log, tasks for many clusters, and label selectors. |
 
@@ -35,13 +39,18 @@
 
 mod break_glass;
 pub mod cli;
-mod clients;
+mod command_line;
 mod commands;
+mod credential;
+mod error;
+mod fleet;
+mod kubernetes;
 mod logging;
 mod output;
 mod parallel;
+mod readiness;
+mod scoped;
 mod selector;
-mod target;
 #[cfg(test)]
 mod tests;
 
@@ -60,19 +69,19 @@ use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::{self, Terminal};
 
 use crate::cli::{Command, ContextArgs, LoginArgs, LogoutArgs, SetupArgs, StatusArgs};
-use crate::clients::kubeconfig::Unconfirmed;
-use crate::commands::context::{self, Contexts};
-use crate::target::Target;
+use crate::kubernetes::context::{self, Contexts};
+use crate::kubernetes::kubeconfig::Unconfirmed;
+use crate::kubernetes::target::Target;
 // A parser of untrusted input, exported for `tests/fuzz`.
-pub use crate::clients::kubeconfig::Config as Kubeconfig;
-use crate::commands::error::UsageError;
-use crate::commands::fleet::{self, Fleet};
-use crate::commands::scoped::gateway::Gateway;
 use crate::commands::setup::fleet::FleetSetup;
 use crate::commands::{
     completion, doctor, get_credential, lend, login, logout, renew_streams, revocation, setup,
     status, sudo, who,
 };
+use crate::error::UsageError;
+use crate::fleet::Fleet;
+pub use crate::kubernetes::kubeconfig::Config as Kubeconfig;
+use crate::scoped::gateway::Gateway;
 
 /// Parses the command line, runs the command and returns the exit code.
 pub fn main() -> ExitCode {
@@ -131,7 +140,7 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         #[cfg(unix)]
         Command::Ssh { args, context } => run_ssh(args, context.as_deref(), env),
         #[cfg(not(unix))]
-        Command::Ssh { .. } => Err(commands::error::NeedsUnix.into()),
+        Command::Ssh { .. } => Err(error::NeedsUnix.into()),
         Command::Lend(args) => at_gateway(&args.cluster, env, async |at| {
             lend::lend(&args, at, env).await
         }),
@@ -150,7 +159,7 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
             )
         }
         Command::Requests(args) if args.selection.is_set() => {
-            fleet::requests(&args, &fleet(env)?, out)
+            sudo::fleet::requests(&args, &fleet(env)?, out)
         }
         Command::Requests(args) => {
             let paths = paths(env)?;
@@ -159,13 +168,15 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
             Gateway::run_command(&source, env, &paths, clock, list)
         }
 
-        Command::Revoke(args) if args.selection.is_set() => fleet::revoke(&args, &fleet(env)?, out),
-        Command::Who(args) if args.selection.is_set() => fleet::who(&args, &fleet(env)?, out),
+        Command::Revoke(args) if args.selection.is_set() => {
+            revocation::fleet::revoke(&args, &fleet(env)?, out)
+        }
+        Command::Who(args) if args.selection.is_set() => who::fleet::who(&args, &fleet(env)?, out),
         Command::Unrevoke(args) if args.selection.is_set() => {
-            fleet::unrevoke(&args, &fleet(env)?, out)
+            revocation::fleet::unrevoke(&args, &fleet(env)?, out)
         }
         Command::Revocations(args) if args.selection.is_set() => {
-            fleet::revocations(&args, &fleet(env)?, out)
+            revocation::fleet::revocations(&args, &fleet(env)?, out)
         }
 
         // With a single context, these commands read neither the settings nor the keyring, so that

@@ -4,7 +4,7 @@
 //! The [`cache`] holds a [`credential`] that is usually still fresh. [`login`] starts a session at
 //! the identity provider, and [`renewal`] continues one. Both [`exchange`] the session's ID token
 //! for a [`certificate`], and [`store`] the result. They take their dependencies from a
-//! [`context`].
+//! [`context`]. A [`logout`] ends the session at an issuer.
 //!
 //! [`attempts`] and the locks in [`crate::store::lock`] let concurrent processes share one login,
 //! one renewal and one error message. A [`batch`] renews the credentials of many clusters at once.
@@ -25,6 +25,7 @@ pub mod exchange;
 pub mod forwarded_sockets;
 pub mod groups;
 pub mod login;
+pub mod logout;
 pub mod renewal;
 pub mod store;
 pub mod streams;

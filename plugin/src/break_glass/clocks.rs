@@ -90,8 +90,8 @@ fn verdict_at(
 #[cfg(test)]
 mod tests {
     use super::super::health::tests::{NOW, kit};
-    use super::super::probe::Endpoint;
     use super::*;
+    use crate::kubernetes::endpoint::Endpoint;
 
     const DAY: i64 = 24 * 60;
 

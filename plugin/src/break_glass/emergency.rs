@@ -16,9 +16,10 @@ use gatepass_client::text::escape::Escaped;
 use super::error::{BreakGlassError, OPEN_COMMAND};
 use super::hints::OPT_IN;
 use super::kits::KitStore;
-use super::probe::{self, Endpoint, PROBE_TIMEOUT};
+use super::probe::{self, PROBE_TIMEOUT};
 use super::session::{EmergencySession, EmergencySessionStore, EmergencySessions};
 use super::{kubeconfig_entry, matching, route};
+use crate::kubernetes::endpoint::Endpoint;
 
 /// The parts of kubectl's credential request that emergency sessions need.
 pub struct CredentialRequest<'a> {

@@ -6,12 +6,9 @@ use std::time::Duration;
 
 use gatepass_api::path;
 use gatepass_break_glass::kit::pinned_ca;
-use gatepass_client::config::ca_bundle::same_cas;
-use gatepass_client::exec_credential::ExecCluster;
 use gatepass_client::http::{self, HttpError, Trust};
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::text::escape::Escaped;
-use gatepass_client::text::server::{same_url, server_url};
 use reqwest::header;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
@@ -21,55 +18,10 @@ use time::OffsetDateTime;
 use url::Url;
 
 use super::session::EmergencySession;
+use crate::kubernetes::endpoint::Endpoint;
 
 /// The timeout of a request, including the DNS lookup.
 pub const PROBE_TIMEOUT: Duration = gatepass_http::CONNECT_TIMEOUT;
-
-/// How to reach an API server or a gateway.
-#[derive(Clone, Debug)]
-pub struct Endpoint {
-    pub url: String,
-    /// The only trusted CA (PEM); `None` for the system's CAs.
-    pub ca: Option<String>,
-    /// The proxy or tunnel that a kubeconfig specifies.
-    pub route: Option<http::Route>,
-}
-
-impl Endpoint {
-    pub fn new(url: &str, ca: Option<&str>) -> Self {
-        Self {
-            url: url.into(),
-            ca: ca.map(Into::into),
-            route: None,
-        }
-    }
-
-    /// Whether the server has this URL, as its address or as the name that TLS verifies.
-    pub fn is_for(&self, url: &str) -> bool {
-        let has_address = |route: &http::Route| same_url(route.server.as_str(), url);
-        same_url(&self.url, url) || self.route.as_ref().is_some_and(has_address)
-    }
-
-    pub fn is_same_route(&self, other: &Self) -> bool {
-        same_url(&self.url, &other.url)
-            && same_cas(self.ca.as_deref(), other.ca.as_deref())
-            && self.route == other.route
-    }
-
-    /// How kubectl reaches a cluster. `insecure-skip-tls-verify` is ignored.
-    pub fn for_cluster(cluster: &ExecCluster) -> Option<Self> {
-        let server = server_url(cluster.server.as_ref()?)?;
-        let proxy = cluster.proxy_url.clone();
-        let url = cluster.verified_url()?;
-
-        let route = (proxy.is_some() || url != server).then_some(http::Route { server, proxy });
-        Some(Self {
-            url: url.as_str().trim_end_matches('/').into(),
-            ca: cluster.ca(),
-            route,
-        })
-    }
-}
 
 #[derive(Debug, thiserror::Error)]
 pub enum ProbeError {

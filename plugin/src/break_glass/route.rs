@@ -22,7 +22,8 @@ use gatepass_client::text::server::same_url;
 use time::OffsetDateTime;
 
 use super::hints::{ADD_KIT, CHECK_NETWORK, OPT_IN, REPLACE_KIT, trust_kit_ca};
-use super::probe::{self, CaTrust, Endpoint, PROBE_TIMEOUT, ProbeError, ProbeResponse};
+use super::probe::{self, CaTrust, PROBE_TIMEOUT, ProbeError, ProbeResponse};
+use crate::kubernetes::endpoint::Endpoint;
 
 /// One server that was probed.
 #[derive(Clone, Debug)]

@@ -5,8 +5,8 @@
 //! [`close`] ends emergency sessions early. [`status`], [`report`] and [`verify`] inspect kits and
 //! logs.
 //!
-//! [`selection`] finds a kit's contexts, [`targets`] probes their routes, and [`rbac`] checks their
-//! bindings. [`outcomes`] reports the results for a ceremony, and [`readiness`] for `status`.
+//! [`selection`] finds a kit's contexts, [`crate::readiness`] probes their routes, and [`rbac`]
+//! checks their bindings. [`outcomes`] reports the results for a ceremony.
 
 mod approve;
 mod close;
@@ -16,12 +16,10 @@ mod init;
 mod open;
 mod outcomes;
 mod rbac;
-pub mod readiness;
 mod report;
 mod runbook;
 mod selection;
 mod status;
-mod targets;
 mod verify;
 
 use std::io::Write;
@@ -41,7 +39,7 @@ use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::log_file;
 use crate::break_glass::terminal::CeremonyTerminal;
 use crate::cli::break_glass::BreakGlassCommand;
-use crate::target::Resolver;
+use crate::kubernetes::target::Resolver;
 
 /// Dependencies shared by the `break-glass` subcommands.
 pub struct BreakGlassContext<'a> {

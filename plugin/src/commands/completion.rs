@@ -14,7 +14,7 @@ use gatepass_client::config::settings::Environment;
 use gatepass_client::os::runtime::block_on;
 
 use crate::cli::Cli;
-use crate::clients::kubeconfig::Config;
+use crate::kubernetes::kubeconfig::Config;
 
 /// Whether the program was started under the name that kubectl uses for completion.
 pub fn is_completer(program: &OsStr) -> bool {

@@ -33,13 +33,13 @@ use unused::UnusedIssuers;
 
 use crate::break_glass::session::EmergencySessionStore;
 use crate::cli::{DoctorArgs, OutputFormat};
-use crate::clients::kubeconfig::Config;
-use crate::commands::break_glass::readiness::check_online;
-use crate::commands::context::Contexts;
-use crate::commands::error::ChecksFailed;
+use crate::error::ChecksFailed;
+use crate::kubernetes::context::Contexts;
+use crate::kubernetes::kubeconfig::Config;
+use crate::kubernetes::target::Resolver;
 use crate::output;
 use crate::parallel::for_each_cluster_up_to;
-use crate::target::Resolver;
+use crate::readiness::check_online;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]

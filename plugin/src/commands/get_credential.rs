@@ -1,17 +1,12 @@
 //! `get-credential`: the command that kubectl runs.
 //!
-//! [`run_steps`] is the main path of the plugin. The [`invocation`] holds its inputs, and
-//! [`recipient`] chooses which parts of the credential to print.
+//! [`run_steps`] is the main path of the plugin. Its steps are in [`crate::credential`].
 //!
 //! Shell completion and kuberlr's version probes use an existing session, but never start a login.
 //! kuberlr marks its probes with `KUBERLR_RESOLVING_VERSION`. With the gateway, a library's
 //! credential has at least half of its lifetime left, unless a renewal fails. In direct mode, it
 //! may have less.
 
-pub mod invocation;
-mod recipient;
-pub mod recovery;
-mod refresh;
 mod stderr;
 
 use std::io::Write;
@@ -29,15 +24,16 @@ use gatepass_client::os::platform::parent_pid;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::{DeferredUi, Terminal, Ui, dialog};
 use gatepass_client::store::Entry;
-use invocation::{Invocation, Services};
-use recovery::replace_if_rejected;
 
 use crate::break_glass::emergency::{self, Emergency};
 use crate::cli::GetCredentialArgs;
-use crate::commands::error::UsageError;
-use crate::commands::lend::ancestor;
+use crate::credential::invocation::{Invocation, Services};
+use crate::credential::recovery::replace_if_rejected;
+use crate::credential::refresh;
+use crate::error::UsageError;
+use crate::kubernetes::target::Resolver;
 use crate::logging;
-use crate::target::Resolver;
+use crate::scoped::ancestor;
 
 /// Writes a credential to `out`.
 ///

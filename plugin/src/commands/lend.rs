@@ -1,7 +1,6 @@
 //! `lend`: delegates time-limited read access to a program, under the user's identity and within
 //! their permissions. The gateway decides which requests the delegation allows.
 
-pub mod ancestor;
 mod outer;
 
 use futures_util::future::OptionFuture;
@@ -9,7 +8,6 @@ use gatepass_api::{CertificateResponse, Delegation};
 use gatepass_client::auth::exchange::Scope;
 use gatepass_client::auth::streams::needs_user;
 use gatepass_client::config::settings::Environment;
-use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::error::{CommandError, Error};
 use gatepass_client::keys::CredentialKey;
 use gatepass_client::os::clock::sleep;
@@ -19,11 +17,12 @@ use outer::{Limits, OuterLend, Record};
 use time::{Duration, OffsetDateTime};
 use tokio::sync::OnceCell;
 
-use crate::cli::{DelegationArgs, LendArgs};
-use crate::commands::scoped::credential_dir::{CredentialDir, KubeconfigSpec};
-use crate::commands::scoped::gateway::Gateway;
-use crate::commands::scoped::program::{Program, ProgramError};
+use crate::cli::LendArgs;
 use crate::output::time_of_day;
+use crate::scoped::ancestor;
+use crate::scoped::credential_dir::{CredentialDir, KubeconfigSpec};
+use crate::scoped::gateway::Gateway;
+use crate::scoped::program::{Program, ProgramError};
 
 /// Minimum interval between attempts to renew the token.
 const RETRY_INTERVAL: Duration = Duration::seconds(10);
@@ -39,48 +38,6 @@ impl CommandError for MissingScope {
 
     fn is_usage_error(&self) -> bool {
         true
-    }
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "--namespace can name at most {} namespaces",
-    Delegation::MAX_NAMESPACES
-)]
-struct TooManyNamespaces;
-
-impl CommandError for TooManyNamespaces {
-    fn hint(&self) -> Option<String> {
-        Some("name fewer, or omit --namespace to allow all of them".into())
-    }
-}
-
-impl DelegationArgs {
-    pub(crate) fn check(&self) -> Result<(), Error> {
-        if self.namespace.len() > Delegation::MAX_NAMESPACES {
-            return Err(TooManyNamespaces.into());
-        }
-        Ok(())
-    }
-
-    /// Builds the delegation request for the issuer. `recipient` is a display name, and `until` is
-    /// the expiry time by the local clock.
-    pub(crate) fn to_request(
-        &self,
-        recipient: &str,
-        until: OffsetDateTime,
-        trusted: &TrustedIssuer,
-    ) -> Delegation {
-        /// The issuer rejects longer names.
-        const MAX_NAME_BYTES: usize = 64;
-
-        Delegation {
-            by: recipient[..recipient.floor_char_boundary(MAX_NAME_BYTES)].to_owned(),
-            until: until
-                .saturating_add(trusted.clock_offset())
-                .unix_timestamp(),
-            namespaces: self.namespace.clone(),
-        }
     }
 }
 

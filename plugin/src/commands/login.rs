@@ -19,10 +19,10 @@ use gatepass_client::session::{CannotRefresh, Session};
 use gatepass_client::store;
 
 use crate::cli::LoginArgs;
-use crate::commands::context::Contexts;
-use crate::commands::error::UsageError;
+use crate::error::UsageError;
+use crate::kubernetes::context::Contexts;
+use crate::kubernetes::target::Target;
 use crate::output::in_words;
-use crate::target::Target;
 
 /// Trusts the issuer if it is new, and starts a new session even if one exists.
 pub fn login(

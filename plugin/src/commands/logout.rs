@@ -2,7 +2,7 @@
 //! identity provider, and then deletes the session and its credentials from this machine.
 
 mod forget;
-pub(crate) mod issuers;
+mod issuers;
 mod remaining;
 mod selection;
 
@@ -24,7 +24,7 @@ use gatepass_client::text::escape::Escaped;
 pub use selection::Scope;
 use selection::{choose_sessions, fallback_session, recorded_sessions, sessions_used_at};
 
-use crate::commands::context::Contexts;
+use crate::kubernetes::context::Contexts;
 
 /// How long to wait for a login or renewal in progress.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(20);

@@ -3,13 +3,14 @@
 //!
 //! A revocation is a custom resource in the cluster. These commands run kubectl to create, list and
 //! delete revocations, so they use the operator's own kubeconfig and permissions, and show
-//! kubectl's output.
+//! kubectl's output. [`fleet`] runs them in many contexts, without kubectl.
 
 mod certificate;
-pub mod deletion;
-pub mod own_session;
-pub mod report;
-pub mod typed;
+mod deletion;
+pub mod fleet;
+mod own_session;
+mod report;
+mod typed;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -36,8 +37,8 @@ use time::format_description::well_known::Rfc3339;
 use time::{Duration, OffsetDateTime};
 
 use crate::cli::{ConnectionArgs, RevocationTargetArgs, RevocationsArgs, RevokeArgs};
-use crate::clients::kubectl::{self, Failure, KubectlError, Show};
-use crate::commands::command_line::connection_flags;
+use crate::command_line::connection_flags;
+use crate::kubernetes::kubectl::{self, Failure, KubectlError, Show};
 
 const RESOURCE: &str = "revocations.gatepass.dev";
 /// Default duration of a user or group revocation.

@@ -23,7 +23,7 @@ use time::{Duration, OffsetDateTime};
 
 use crate::break_glass::session::EmergencySessionStore;
 use crate::cli::OutputFormat;
-use crate::commands::context::Contexts;
+use crate::kubernetes::context::Contexts;
 use crate::output::print;
 
 /// One cluster under one profile. Fields that are skipped in JSON are only for the [`text`].

@@ -7,7 +7,8 @@
 mod approve;
 mod call;
 mod context;
-pub mod list;
+pub mod fleet;
+mod list;
 
 use std::time::Duration;
 
@@ -27,11 +28,11 @@ pub use list::list;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::cli::SudoArgs;
-use crate::commands::lend::ancestor;
-use crate::commands::scoped::credential_dir::{CredentialDir, KubeconfigSpec};
-use crate::commands::scoped::gateway::Gateway;
-use crate::commands::scoped::program::{Program, ProgramError, unless_interrupted};
 use crate::output::time_of_day;
+use crate::scoped::ancestor;
+use crate::scoped::credential_dir::{CredentialDir, KubeconfigSpec};
+use crate::scoped::gateway::Gateway;
+use crate::scoped::program::{Program, ProgramError, unless_interrupted};
 
 /// Minimum interval between polls. The issuer usually holds each request open for longer.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,5 +1,7 @@
 //! `who`: lists the gateway's active users, and the users that it rejected.
 
+pub mod fleet;
+
 use std::io::Write;
 
 use gatepass_api::path;
@@ -9,7 +11,7 @@ use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::Escaped;
 
 use crate::cli::WhoArgs;
-use crate::clients::kubectl::{self, Failure, KubectlError, Show};
+use crate::kubernetes::kubectl::{self, Failure, KubectlError, Show};
 use crate::output::{print, table};
 
 #[derive(Debug, thiserror::Error)]

@@ -15,10 +15,10 @@ use gatepass_client::store::StoreError;
 use insta::assert_snapshot;
 
 use crate::break_glass::error::BreakGlassError;
-use crate::clients::kubectl::Failure;
-use crate::commands::error::UsageError;
 use crate::commands::revocation::RevocationError;
 use crate::commands::setup::SetupError;
+use crate::error::UsageError;
+use crate::kubernetes::kubectl::Failure;
 
 /// Renders each error as the plugin prints it, prefixed with its exit code.
 fn render(errors: impl IntoIterator<Item = impl Into<Error>>) -> String {

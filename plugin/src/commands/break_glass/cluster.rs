@@ -10,8 +10,8 @@ use gatepass_client::text::server::same_url;
 
 use super::BreakGlassContext;
 use crate::break_glass::error::BreakGlassError;
-use crate::clients::kubeconfig::{Context, Unconfirmed};
-use crate::target::Resolver;
+use crate::kubernetes::kubeconfig::{Context, Unconfirmed};
+use crate::kubernetes::target::Resolver;
 
 pub struct ClusterEntry {
     pub name: String,
@@ -90,8 +90,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::clients::kubeconfig::tests::context;
-    use crate::target::tests::with_resolver;
+    use crate::kubernetes::kubeconfig::tests::context;
+    use crate::kubernetes::target::tests::with_resolver;
 
     fn read(mut cluster: Value, proxy_ca: Option<&str>) -> Result<Server, BreakGlassError> {
         cluster["extensions"] = json!([{"name": EXTENSION, "extension": {"issuer": "https://i"}}]);

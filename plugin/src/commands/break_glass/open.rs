@@ -24,8 +24,7 @@ use gatepass_client::text::escape::{self, Escaped};
 use rand_core::OsRng;
 use time::Duration;
 
-use super::selection::{self, Selection};
-use super::targets::Targets;
+use super::selection;
 use super::{BreakGlassContext, outcomes};
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::evidence::Evidence;
@@ -36,6 +35,8 @@ use crate::break_glass::route::Route;
 use crate::break_glass::session::{EmergencySession, EmergencySessionError, EmergencySessionStore};
 use crate::break_glass::shares;
 use crate::cli::break_glass::{CeremonyArgs, DrillArgs, OpenArgs};
+use crate::readiness::selection::Selection;
+use crate::readiness::targets::Targets;
 
 /// How long `open` waits for the gateways of a fleet before the ceremony. The certificate also
 /// lists those that do not respond.

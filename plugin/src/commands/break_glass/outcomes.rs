@@ -8,13 +8,13 @@ use gatepass_client::text::escape::{Escaped, argument};
 
 use super::BreakGlassContext;
 use super::rbac::BindingCheck;
-use super::targets::{Target, Targets};
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::evidence::{Evidence, RequestError};
 use crate::break_glass::kubeconfig_entry;
 use crate::break_glass::route::{Problem, Verdict};
-use crate::commands::get_credential::invocation::Services;
+use crate::credential::invocation::Services;
 use crate::parallel::{for_each_cluster, for_each_cluster_up_to};
+use crate::readiness::targets::{Target, Targets};
 
 const MAX_KUBECTL_PROCESSES: usize = 8;
 

@@ -17,14 +17,14 @@ use serde_json::Value;
 use url::Url;
 
 use super::BreakGlassContext;
-use super::targets::{Target, Targets};
 use crate::break_glass::hints::BIND_GROUP;
 use crate::break_glass::route::Problem;
-use crate::clients::kubeconfig::Config;
-use crate::clients::kubectl::{self, Failure, KubectlError};
-use crate::commands::fleet::contexts::Context;
-use crate::commands::get_credential::invocation::Services;
-use crate::commands::lend::ancestor;
+use crate::credential::invocation::Services;
+use crate::fleet::contexts::Context;
+use crate::kubernetes::kubeconfig::Config;
+use crate::kubernetes::kubectl::{self, Failure, KubectlError};
+use crate::readiness::targets::{Target, Targets};
+use crate::scoped::ancestor;
 
 /// Long enough for the ten retries after which kubectl reports that a gateway is unavailable.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -12,12 +12,12 @@ use serde_json::json;
 use time::OffsetDateTime;
 
 use super::BreakGlassContext;
-use super::readiness::check_online;
 use crate::break_glass::health::{KitHealth, Severity};
 use crate::break_glass::session::{EmergencySessionStore, EmergencySessions};
 use crate::cli::break_glass::StatusArgs;
-use crate::commands::error::ChecksFailed;
+use crate::error::ChecksFailed;
 use crate::output;
+use crate::readiness::check_online;
 
 /// Prints the kits, the emergency sessions, and the holders who are due for a drill.
 pub(super) fn status(

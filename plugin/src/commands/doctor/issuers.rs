@@ -19,7 +19,7 @@ use time::Duration;
 
 use super::unused::UnusedIssuers;
 use super::{CHECK_TIMEOUT, CheckResult, CheckStatus, NETWORK_HINT, sessions_by_profile};
-use crate::commands::context::Contexts;
+use crate::kubernetes::context::Contexts;
 use crate::parallel::for_each_cluster;
 
 /// Clock skew up to this limit is harmless, because time checks allow at least 30 s of leeway and

@@ -11,11 +11,11 @@ use gatepass_client::text::hints::SETUP_HINT;
 use serde_json::Value;
 
 use super::{CHECK_TIMEOUT, CheckResult, CheckStatus, MAX_HEAVY_CHECKS};
-use crate::clients::kubeconfig::{Context, User};
-use crate::clients::kubectl::{self, Failure, KubectlError};
-use crate::commands::context::Contexts;
+use crate::kubernetes::context::Contexts;
+use crate::kubernetes::kubeconfig::{Context, User};
+use crate::kubernetes::kubectl::{self, Failure, KubectlError};
+use crate::kubernetes::target::Target;
 use crate::parallel::for_each_cluster_up_to;
-use crate::target::Target;
 
 const CHECK: &str = "kubeconfig";
 const REFUSAL_HINT: &str = "fix any failed check above, or log in again: kubectl gatepass login; \
@@ -394,8 +394,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::clients::kubeconfig::Config;
-    use crate::target::tests::with_resolver;
+    use crate::kubernetes::kubeconfig::Config;
+    use crate::kubernetes::target::tests::with_resolver;
 
     const ISSUER: &str = "https://i.example.com";
 

@@ -7,7 +7,7 @@ use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::text::escape;
 
 use super::{CheckResult, CheckStatus};
-use crate::commands::context::Contexts;
+use crate::kubernetes::context::Contexts;
 
 pub(super) struct UnusedIssuers {
     urls: BTreeSet<String>,

@@ -18,7 +18,7 @@ use gatepass_client::text::escape::{Escaped, argument};
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
-use super::ancestor;
+use crate::scoped::ancestor;
 
 /// How often to check whether the outer delegation has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

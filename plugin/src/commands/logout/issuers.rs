@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use gatepass_api::LogoutRequest;
 use gatepass_api::revocation::is_session_id;
 use gatepass_client::auth::credential::Credential;
-use gatepass_client::config::settings::IssuerUrl;
+use gatepass_client::auth::logout::revoke_at;
 use gatepass_client::config::trusted_issuers::TrustedIssuer;
 use gatepass_client::error::{Error, with_hint};
 use gatepass_client::http::Route;
-use gatepass_client::issuer::{IssuerClient, IssuerError, IssuerRequest};
+use gatepass_client::issuer::IssuerError;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::session::Session;
 use gatepass_client::ssh_agent::{SshAgent, extra_timeout, with_signing_queue};
@@ -17,7 +16,7 @@ use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use super::LogoutContext;
-use crate::commands::context::Contexts;
+use crate::kubernetes::context::Contexts;
 use crate::parallel::for_each_cluster;
 
 /// Timeout for each issuer request. Issuers are called in parallel.
@@ -238,35 +237,4 @@ fn session_uses<'s>(
         });
     }
     uses
-}
-
-/// Revokes the session at one issuer. If `scoped_session_id` is set, revokes only the scoped
-/// credential with that session ID.
-pub(crate) async fn revoke_at(
-    session: &Session,
-    trusted: &TrustedIssuer,
-    route: Option<&Route>,
-    clock: &dyn Clock,
-    agent: &SshAgent<'_>,
-    scoped_session_id: Option<String>,
-) -> Result<(), Error> {
-    let url = IssuerUrl::parse(&trusted.url)?;
-    let trust = agent
-        .settings
-        .trust(trusted.certificate_authority.as_deref());
-    let client = IssuerClient::new(&url, trust, route, clock)?;
-
-    // Send the session's first ID token, because refreshed ID tokens may lack the nonce that binds
-    // them to the session key.
-    let request = LogoutRequest {
-        token: session.login_token.clone(),
-        lent: scoped_session_id,
-    };
-    let issuer_request = IssuerRequest {
-        issuer: trusted,
-        session,
-        agent,
-        request: &request,
-    };
-    Ok(client.logout(&issuer_request).await?)
 }

@@ -10,8 +10,8 @@ use gatepass_client::store::{SessionName, Store};
 use time::OffsetDateTime;
 
 use crate::cli::LogoutArgs;
-use crate::commands::context::Contexts;
-use crate::commands::error::UsageError;
+use crate::error::UsageError;
+use crate::kubernetes::context::Contexts;
 
 /// Which sessions the user asked to end.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 use super::*;
 use crate::break_glass::session::EmergencySessionStore;
 use crate::break_glass::session::tests::{certificate_and_key, open_session, session_at};
-use crate::commands::error::UsageError;
+use crate::error::UsageError;
 
 const IDP: &str = "https://127.0.0.1:1";
 

@@ -13,7 +13,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
 
 use super::RevocationError;
-use crate::commands::scoped::credential_dir::TOKEN_FILE;
+use crate::scoped::credential_dir::TOKEN_FILE;
 
 /// The common name of `lend` and `sudo` certificates. These certificates only prove possession of a
 /// key; the user's identity is in the accompanying token.

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{RESOURCE, RevocationError, targets, typed};
 use crate::cli::{ConnectionArgs, UnrevokeArgs};
-use crate::clients::kubectl::{self, Failure, KubectlError, Show};
+use crate::kubernetes::kubectl::{self, Failure, KubectlError, Show};
 
 /// How long a finalizer may keep a deleted revocation.
 const FINALIZER_TIMEOUT: Duration = Duration::from_secs(30);

@@ -13,7 +13,7 @@ use time::OffsetDateTime;
 use super::RevocationError;
 use crate::break_glass::session::EmergencySessionStore;
 use crate::cli::ConnectionArgs;
-use crate::clients::kubectl::{self, KubectlError, Show};
+use crate::kubernetes::kubectl::{self, KubectlError, Show};
 
 pub const ALREADY_REFUSED: &str = "the cluster already refuses this context's credential as \
     revoked; to add a revocation, use another credential";

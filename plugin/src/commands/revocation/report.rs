@@ -5,7 +5,7 @@ use gatepass_api::revocation::Target;
 use gatepass_api::revocation::spread::ReportedAccount;
 
 use crate::cli::{RevocationTargetArgs, RevokeArgs};
-use crate::commands::command_line::CommandLine;
+use crate::command_line::CommandLine;
 
 /// The warning or, with `--require-known`, the error if no selected cluster has seen the target.
 pub const NOT_SEEN: &str = "no issuer has seen the target, so check its spelling";

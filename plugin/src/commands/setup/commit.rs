@@ -11,7 +11,7 @@ use gatepass_client::os::terminal::Ui;
 use super::SetupError;
 use super::lock::Locker;
 use super::yaml_file::{Prepared, YamlFile, prepare_all};
-use crate::commands::scoped::program::unless_interrupted;
+use crate::scoped::program::unless_interrupted;
 
 /// Each failed attempt means that another writer has succeeded.
 const MAX_ATTEMPTS: usize = 100;

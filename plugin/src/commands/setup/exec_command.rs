@@ -11,7 +11,7 @@ use gatepass_client::config::settings::Environment;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::clients::kubeconfig::is_this_program;
+use crate::kubernetes::kubeconfig::is_this_program;
 
 const PROGRAM_NAME: &str = "kubectl-gatepass";
 

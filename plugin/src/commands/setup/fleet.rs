@@ -8,7 +8,7 @@
 mod error;
 mod file;
 mod history;
-pub mod ownership;
+mod ownership;
 mod pins;
 mod plan;
 mod report;

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use super::SetupError;
 use super::entries::{Names, PROFILE_FLAG};
 use super::yaml_file::YamlFile;
-use crate::clients::locations::kubeconfig_files;
+use crate::kubernetes::locations::kubeconfig_files;
 
 /// The lists of named entries in a kubeconfig.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::SetupError;
 use super::yaml_file::YamlFile;
-use crate::clients::locations::kube_dir_file;
+use crate::kubernetes::locations::kube_dir_file;
 
 /// If an allowlist lacks `program`, shows the new entry and returns the file to write.
 /// `KUBERC=off` needs no special case: it is read as a missing file, which has no allowlist.

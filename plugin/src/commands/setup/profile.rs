@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::entries::{PROFILE_FLAG, profile_argument};
 use super::kubeconfig::{Kubeconfig, List, is_user_entry_for_issuer};
-use crate::clients::kubeconfig::extension;
+use crate::kubernetes::kubeconfig::extension;
 
 /// Updates the contexts of these issuers. A context gets its own user entry if it shares one with a
 /// context that has another profile. Customized user entries are left for `doctor` to report.

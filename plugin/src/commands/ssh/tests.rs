@@ -8,14 +8,14 @@ use gatepass_client::config::trusted_issuers::{TrustError, TrustedIssuer};
 use gatepass_client::error::Error;
 use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL, fresh_credential};
 use gatepass_client::testing::fixtures::pinned;
-use tokio::io::BufReader;
+use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 
-use super::client::{allowed_issuers, confirm_with_askpass};
-use super::error::SshError;
-use super::host::request_credential_in;
 use super::*;
+use super::{allowed_issuers, confirm_with_askpass};
 use crate::cli::{DelegationArgs, SshArgs};
+use crate::credential::forwarding::error::SshError;
+use crate::credential::forwarding::host::request_credential_in;
 
 fn ssh_args(ask: bool) -> SshArgs {
     SshArgs {

@@ -16,7 +16,7 @@ use crate::break_glass::session::tests::{
     NOW, certificate_and_key, open_session, paths_and_stores, session_at, session_for,
 };
 use crate::break_glass::{health, shares};
-use crate::commands::error::ChecksFailed;
+use crate::error::ChecksFailed;
 use crate::output::in_words;
 
 fn used_issuer(home: &FakeHome) -> TrustedContext<'_> {

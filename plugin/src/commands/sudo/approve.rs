@@ -8,8 +8,8 @@ use gatepass_client::os::terminal::dialog;
 use gatepass_client::text::escape::Escaped;
 
 use super::call::{SudoError, call, call_with_confirmation};
-use crate::commands::lend::ancestor;
-use crate::commands::scoped::gateway::Gateway;
+use crate::scoped::ancestor;
+use crate::scoped::gateway::Gateway;
 
 /// Shows the request, prompts the approver, and sends the decision to the issuer.
 pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {

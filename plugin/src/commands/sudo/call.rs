@@ -12,7 +12,7 @@ use gatepass_client::session::Session;
 use gatepass_client::text::escape::Escaped;
 use serde::de::DeserializeOwned;
 
-use crate::commands::scoped::gateway::Gateway;
+use crate::scoped::gateway::Gateway;
 
 /// Why a role was not granted.
 #[derive(Debug, thiserror::Error)]

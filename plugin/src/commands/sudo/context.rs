@@ -8,10 +8,10 @@ use gatepass_client::os::paths::Paths;
 use gatepass_client::os::runtime::block_on;
 
 use crate::cli::ApproveArgs;
-use crate::clients::kubeconfig::{Config, Context, Unconfirmed};
-use crate::commands::context::{self, Contexts};
-use crate::commands::scoped::gateway::ContextError;
-use crate::target::Resolver;
+use crate::kubernetes::context::{self, Contexts};
+use crate::kubernetes::kubeconfig::{Config, Context, Unconfirmed};
+use crate::kubernetes::target::Resolver;
+use crate::scoped::gateway::ContextError;
 
 pub fn approval_context(
     command: &ApproveArgs,
@@ -74,7 +74,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::target::tests::with_resolver;
+    use crate::kubernetes::target::tests::with_resolver;
 
     #[test]
     fn selects_gateway_context_of_issuer() {

@@ -14,8 +14,8 @@ use gatepass_client::session::Session;
 
 use super::call::{call, send, without_generic_hint};
 use crate::cli::OutputFormat;
-use crate::commands::scoped::gateway::Gateway;
 use crate::output::{print, table};
+use crate::scoped::gateway::Gateway;
 
 pub const HEADER: [&str; 8] = [
     "ID",

@@ -11,27 +11,15 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use gatepass_api::kubeconfig::{self, user_name};
-use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::file::{Entry, Source};
-use crate::clients::kubeconfig::extension;
 use crate::commands::setup::entries::Names;
 use crate::commands::setup::kubeconfig::{
     Kubeconfig, List, is_legacy_user, is_user_entry_for_issuer,
 };
-use crate::selector::Labels;
-
-const EXTENSION: &str = "gatepass.dev/fleet";
-
-/// The fleet labels of a context. Contexts that `setup --fleet` did not create have no labels.
-pub fn labels(context: &Value) -> Labels {
-    Labels::deserialize(&extension(context, EXTENSION)["labels"]).unwrap_or_default()
-}
-
-pub fn is_from_fleet(entry: &Value) -> bool {
-    !extension(entry, EXTENSION).is_null()
-}
+use crate::fleet::membership::{EXTENSION, is_from_fleet, labels};
+use crate::kubernetes::kubeconfig::extension;
 
 /// An index of the kubeconfig's entries, which records the entries that one fleet owns.
 pub(super) struct Ownership<'a> {

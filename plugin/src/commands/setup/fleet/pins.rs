@@ -14,8 +14,8 @@ use pem::Pem;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::clients::kubeconfig::extension;
 use crate::commands::setup::ca;
+use crate::kubernetes::kubeconfig::extension;
 
 /// A field is `None` if it is unknown: the trusted issuers file and the kubeconfig each hold only
 /// some pins. CAs are stored as fingerprints.

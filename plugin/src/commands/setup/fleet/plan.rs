@@ -10,13 +10,14 @@ use serde_json::{Value, json};
 use super::error::ClusterError;
 use super::file::Entry;
 use super::history::History;
-use super::ownership::{Ownership, labels};
+use super::ownership::Ownership;
 use super::pins::Pins;
 use super::report::{Action, Row};
 use crate::cli::FleetArgs;
 use crate::commands::setup::entries::{Names, entries};
 use crate::commands::setup::kubeconfig::{Kubeconfig, List, is_user_entry_for_issuer, merge};
 use crate::commands::setup::profile;
+use crate::fleet::membership::labels;
 
 /// An issuer's discovery response, and the settings derived from it.
 pub(super) struct ContactedIssuer {

@@ -13,6 +13,7 @@ use time::format_description::well_known::Rfc3339;
 use super::*;
 use crate::cli::{Cli, Command};
 use crate::commands::setup::tests::beside_writer;
+use crate::fleet::membership;
 
 /// How many `setup` runs a fake issuer serves after the first. No test needs more.
 const LATER_RUNS: usize = 12;
@@ -487,7 +488,7 @@ async fn adopts_context_of_single_setup() {
         assert_eq!(machine.entry_names("contexts"), ["prod"]);
         let context = &machine.kubeconfig()["contexts"][0]["context"];
         assert_eq!(context["user"], "gatepass-prod");
-        assert_eq!(ownership::labels(context)["env"], name);
+        assert_eq!(membership::labels(context)["env"], name);
         assert_eq!(machine.setup(&fleet, &["--yes"]).await.actions(), ["keep"]);
     }
 }
@@ -691,7 +692,7 @@ async fn reads_stored_fleet_state() {
     )
     .unwrap();
 
-    let labels = super::ownership::labels(&machine.kubeconfig()["contexts"][0]["context"]);
+    let labels = membership::labels(&machine.kubeconfig()["contexts"][0]["context"]);
     assert_eq!(json!(labels), json!({"env": "prod"}));
     let run = machine.setup(&[], &["--yes", "--prune"]).await;
     assert_eq!(run.actions(), ["remove"]);

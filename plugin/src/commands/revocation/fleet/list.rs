@@ -1,0 +1,104 @@
+//! `revocations` in many contexts.
+
+use std::io::{self, Write};
+
+use gatepass_api::revocation::status::Status;
+use gatepass_client::error::Error;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::cli::RevocationsArgs;
+use crate::command_line::CommandLine;
+use crate::fleet::Fleet;
+use crate::fleet::receipt::{
+    Outcome, Receipt, Reply, Row, items_by_cluster, output_format, print_failures,
+};
+use crate::kubernetes::api::{Api, ApiError, revocations_path};
+use crate::output::table;
+
+/// A Kubernetes list. Its items stay untyped, so that they are printed with every field.
+#[derive(Deserialize)]
+pub(super) struct List {
+    pub(super) items: Vec<Value>,
+}
+
+#[derive(Serialize)]
+struct Revocations {
+    revocations: Vec<Value>,
+}
+
+pub fn revocations(
+    command: &RevocationsArgs,
+    fleet: &Fleet<'_>,
+    out: &mut impl Write,
+) -> Result<(), Error> {
+    let output = output_format(Some(&command.output))?;
+    let results = fleet.run(&command.selection, &command.connection, list_revocations)?;
+
+    let receipt = Receipt::new(
+        CommandLine::new("revocations"),
+        &command.connection,
+        output,
+        results,
+    );
+    receipt.print(fleet.ui, out, print_revocation_table)
+}
+
+async fn list_revocations(api: &Api) -> Result<Reply<Revocations>, ApiError> {
+    let List { mut items } = api.get(&revocations_path("")).await?;
+
+    // Omit `managedFields`, as kubectl does.
+    for item in &mut items {
+        if let Some(Value::Object(metadata)) = item.get_mut("metadata") {
+            metadata.remove("managedFields");
+        }
+    }
+
+    Ok(Reply::new(
+        Outcome::Listed,
+        Revocations { revocations: items },
+    ))
+}
+
+fn print_revocation_table(rows: &[Row<Revocations>], out: &mut impl Write) -> io::Result<()> {
+    let lines = items_by_cluster(rows, |listed| &listed.revocations).map(|(cluster, item)| {
+        let text = |pointer| match item.pointer(pointer) {
+            Some(Value::String(text)) => text.clone(),
+            other => other.map(Value::to_string).unwrap_or_default(),
+        };
+
+        let status = Status::deserialize(&item["status"]).unwrap_or_default();
+        let mut uids: Vec<_> = status
+            .accounts
+            .iter()
+            .map(|account| account.uid.as_str())
+            .collect();
+        uids.dedup();
+
+        [
+            cluster,
+            text("/metadata/name"),
+            text("/spec/target"),
+            text("/spec/blockIssuance"),
+            text("/metadata/creationTimestamp"),
+            text("/spec/expiresAt"),
+            status.reason().to_owned(),
+            text("/spec/reason"),
+            uids.join(","),
+        ]
+    });
+
+    let head = [
+        "CLUSTER",
+        "NAME",
+        "TARGET",
+        "BLOCKS LOGIN",
+        "CREATED",
+        "EXPIRES",
+        "STATUS",
+        "REASON",
+        "ACCOUNTS",
+    ];
+    table(head, lines, out)?;
+    print_failures(rows, out)
+}

@@ -1,9 +1,0 @@
-//! Runs a program with a scoped credential, for `lend` and `sudo`.
-//!
-//! [`gateway`] obtains the credential, [`credential_dir`] writes it to a temporary directory with a
-//! kubeconfig, and [`program`] runs the child process with that kubeconfig.
-
-pub mod credential_dir;
-pub mod gateway;
-pub mod program;
-mod terraform;

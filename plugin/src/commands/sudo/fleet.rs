@@ -1,0 +1,75 @@
+//! `requests` in many contexts.
+
+use std::io::Write;
+use std::{array, iter};
+
+use gatepass_api::sudo::SudoRequest;
+use gatepass_client::auth::batch::Batch;
+use gatepass_client::error::Error;
+use serde::Serialize;
+
+use crate::cli::{ConnectionArgs, RequestsArgs};
+use crate::command_line::CommandLine;
+use crate::commands::sudo::list;
+use crate::credential::invocation::Services;
+use crate::fleet::Fleet;
+use crate::fleet::contexts::Context;
+use crate::fleet::receipt::{Outcome, Receipt, Reply, items_by_cluster, print_failures};
+use crate::output::table;
+
+/// The number of columns in the table for a single context.
+const COLUMNS: usize = list::HEADER.len();
+
+#[derive(Serialize)]
+struct Requests {
+    requests: Vec<SudoRequest>,
+}
+
+pub fn requests(
+    command: &RequestsArgs,
+    fleet: &Fleet<'_>,
+    out: &mut impl Write,
+) -> Result<(), Error> {
+    let connection = ConnectionArgs::default();
+    let results = fleet.run_task(&command.selection, &connection, list_in_context)?;
+
+    let receipt = Receipt::new(
+        CommandLine::new("requests"),
+        &connection,
+        command.output,
+        results,
+    );
+    receipt.print(fleet.ui, out, |rows, out| {
+        let mut requests: Vec<_> = items_by_cluster(rows, |listed| &listed.requests).collect();
+        // Print the newest request last, next to the prompt.
+        requests.sort_by_key(|(_, request)| &request.asked);
+
+        let lines = requests
+            .into_iter()
+            .map(|(cluster, request)| prepend(cluster, list::cells(request)));
+        table(prepend("CLUSTER", list::HEADER), lines, out)?;
+        print_failures(rows, out)
+    })
+}
+
+async fn list_in_context(
+    context: &Context,
+    services: Services<'_>,
+    batch: &Batch,
+) -> Reply<Requests> {
+    let invocation = match context.try_invocation() {
+        Ok(invocation) => invocation,
+        Err(error) => return Reply::from(error),
+    };
+
+    let fetch = async { list::fetch(&invocation.auth_context(services)?, batch).await };
+    match fetch.await {
+        Ok(requests) => Reply::new(Outcome::Listed, Requests { requests }),
+        Err(error) => Reply::from(&error),
+    }
+}
+
+fn prepend<T>(cluster: T, cells: [T; COLUMNS]) -> [T; COLUMNS + 1] {
+    let mut row = iter::once(cluster).chain(cells);
+    array::from_fn(|_| row.next().expect("the row has a cell for each column"))
+}

@@ -1,0 +1,12 @@
+//! Runs a program with a scoped credential, for `lend` and `sudo`.
+//!
+//! [`gateway`] obtains the credential, [`credential_dir`] writes it to a temporary directory with a
+//! kubeconfig, and [`program`] runs the child process with that kubeconfig. [`ancestor`] keeps that
+//! process from using the user's own credential by mistake.
+
+pub mod ancestor;
+pub mod credential_dir;
+mod delegation;
+pub mod gateway;
+pub mod program;
+mod terraform;

@@ -1,0 +1,103 @@
+//! Prevents child processes of `lend` from accidentally using the user's full permissions.
+//!
+//! AI agents start their MCP servers with a scrubbed environment. Without `KUBECONFIG`, such a
+//! server reads `~/.kube/config` and runs this plugin. This check guards against mistakes and is
+//! not a sandbox: any process of the same user can read the session from the keyring.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::path::PathBuf;
+
+use gatepass_client::error::CommandError;
+use gatepass_client::os::files::{LockGuard, open_regular};
+use gatepass_client::os::memory_dir::is_read_only;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::platform::process_ancestry;
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this program runs under `kubectl gatepass lend` (process {0}) but is not using the kubeconfig \
+     that lend gave it, so it would get your full permissions"
+)]
+pub struct InsideLendError(u32);
+
+impl CommandError for InsideLendError {
+    fn hint(&self) -> Option<String> {
+        let hint = "pass KUBECONFIG on to the program. For an MCP server, configure its command \
+                    as: kubectl gatepass lend --read -- SERVER";
+        Some(hint.into())
+    }
+}
+
+/// Holds a shared lock until the guard is dropped. [`refuse_descendant_fast`] tests this lock to
+/// detect that `lend` is running a program.
+pub fn register(paths: &Paths) -> LockGuard {
+    // NFS grants a shared lock only on a file that is open for reading.
+    let file = open_regular(
+        &lock_path(paths),
+        File::options().read(true).append(true).create(true),
+    );
+    let locked = file.and_then(|file| file.lock_shared().map(|()| file));
+    if let Err(error) = &locked {
+        tracing::info!(%error, "cannot lock lend.lock in the state directory");
+    }
+
+    LockGuard(locked.ok())
+}
+
+/// Fails if an ancestor of this process is `lend`.
+pub fn refuse_descendant() -> Result<(), InsideLendError> {
+    let mut ancestors = process_ancestry().into_iter().skip(1);
+    match ancestors.find(|(_, command_line)| is_lend(command_line)) {
+        Some((pid, _)) => Err(InsideLendError(pid)),
+        None => Ok(()),
+    }
+}
+
+/// A faster [`refuse_descendant`] for `get-credential`. It inspects the ancestor processes only if
+/// a `lend` process with the same state directory may be running.
+pub fn refuse_descendant_fast(paths: &Paths) -> Result<(), InsideLendError> {
+    let may_be_running = match open_regular(&lock_path(paths), File::options().write(true)) {
+        Ok(file) => file.try_lock().is_err(),
+        // `lend` cannot create the lock file in a read-only directory, so a missing file proves
+        // nothing there.
+        Err(_) => is_read_only(paths.state_dir()),
+    };
+
+    if !may_be_running {
+        return Ok(());
+    }
+    refuse_descendant()
+}
+
+fn lock_path(paths: &Paths) -> PathBuf {
+    paths.state_dir().join("lend.lock")
+}
+
+/// Recognizes `lend` by its arguments alone, because links and version managers change the
+/// executable's name.
+pub fn is_lend(command_line: &[OsString]) -> bool {
+    let [_, command, options @ ..] = command_line else {
+        return false;
+    };
+    command == "lend" && options.contains(&"--read".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recognizes_lend_by_its_arguments() {
+        for (command_line, expected) in [
+            ("/usr/bin/kubectl-gatepass lend --read -- codex", true),
+            ("gp lend -n shop --read codex", true),
+            ("kubectl-gatepass sudo --reason lend -- cat --read", false),
+            ("make lend", false),
+            ("init", false),
+        ] {
+            let args: Vec<_> = command_line.split(' ').map(OsString::from).collect();
+            assert_eq!(is_lend(&args), expected, "{command_line}");
+        }
+    }
+}

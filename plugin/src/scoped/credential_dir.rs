@@ -1,0 +1,168 @@
+//! The directory that `lend` and `sudo` give to a program. It contains an ordinary kubeconfig that
+//! needs no plugin.
+
+use std::env::temp_dir;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use gatepass_api::CertificateResponse;
+use gatepass_client::config::settings::Environment;
+use gatepass_client::error::CommandError;
+use gatepass_client::exec_credential::ExecCluster;
+use gatepass_client::keys::{CredentialKey, pkcs8_to_sec1};
+use gatepass_client::os::files::{open_regular, persist};
+use gatepass_client::os::memory_dir;
+use serde_json::{Value, json};
+use tempfile::{NamedTempFile, TempDir};
+
+use crate::kubernetes::kubeconfig::Context;
+
+/// The name of the file with the gateway token, next to `tls.crt`.
+pub const TOKEN_FILE: &str = "token";
+
+/// A directory that only this user can read. It is deleted on drop.
+pub struct CredentialDir(TempDir);
+
+/// The contents of the generated kubeconfig.
+pub struct KubeconfigSpec<'a> {
+    /// The user's own context.
+    pub source: &'a Context,
+    pub cluster: &'a ExecCluster,
+    /// The name of the current context, which shell prompts show. The kubeconfig also has an
+    /// identical context under the original name.
+    pub name: &'a str,
+    /// Defaults to the namespace of the user's own context.
+    pub namespace: Option<&'a str>,
+    /// Whether to write relative paths, which a container needs because it mounts the directory at
+    /// a different path. Other programs get absolute paths, because they may resolve relative paths
+    /// against their working directory.
+    pub is_for_container: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("failed to write the credential directory: {0}")]
+pub struct CredentialDirError(#[from] io::Error);
+
+impl CommandError for CredentialDirError {
+    fn hint(&self) -> Option<String> {
+        Some("make sure that the disk has free space".into())
+    }
+}
+
+impl CredentialDir {
+    /// Creates an empty directory, on an in-memory file system if one is available.
+    pub fn new(env: &Environment) -> Result<Self, CredentialDirError> {
+        let mut builder = tempfile::Builder::new();
+        builder.prefix("gatepass-");
+        #[cfg(unix)]
+        builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+
+        // Fall back to another location on failure: after `su`, `XDG_RUNTIME_DIR` points to another
+        // user's directory.
+        if let Some(parent) = env.var("XDG_RUNTIME_DIR")
+            && let Ok(dir) = builder.tempdir_in(parent)
+        {
+            return Ok(Self(dir));
+        }
+
+        let parent = memory_dir::dir(true).unwrap_or_else(temp_dir);
+        Ok(Self(builder.tempdir_in(parent)?))
+    }
+
+    pub fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    pub fn kubeconfig(&self) -> PathBuf {
+        self.path().join("config")
+    }
+
+    /// Writes the certificate, key, token and kubeconfig.
+    pub fn write_all(
+        &self,
+        spec: &KubeconfigSpec<'_>,
+        key: &CredentialKey,
+        response: &CertificateResponse,
+    ) -> Result<(), CredentialDirError> {
+        let config = self.build_kubeconfig(spec, token(response));
+
+        self.write("tls.crt", &response.certificate)?;
+        self.write(
+            "tls.key",
+            &pkcs8_to_sec1(&key.pem()).unwrap_or_else(|| key.pem()),
+        )?;
+        self.write(TOKEN_FILE, token(response))?;
+        self.write("config", &config.to_string())
+    }
+
+    fn build_kubeconfig(&self, spec: &KubeconfigSpec<'_>, token: &str) -> Value {
+        let base_dir = if spec.is_for_container {
+            Path::new("")
+        } else {
+            self.path()
+        };
+        let path = |name: &str| base_dir.join(name).to_string_lossy().into_owned();
+
+        let name = spec.name;
+        let original_name = Some(spec.source.name.as_str()).filter(|original| *original != name);
+        let namespace = spec.namespace.or(spec.source.namespace.as_deref());
+        let context = json!({"cluster": name, "user": name, "namespace": namespace});
+        let contexts = [name]
+            .into_iter()
+            .chain(original_name)
+            .map(|name| json!({"name": name, "context": context}));
+
+        json!({
+            "apiVersion": "v1",
+            "kind": "Config",
+            "current-context": name,
+            "clusters": [{"name": name, "cluster": spec.cluster}],
+            "users": [{"name": name, "user": {
+                "client-certificate": path("tls.crt"),
+                "client-key": path("tls.key"),
+                // Set both fields: client-go rereads `tokenFile`, but the Node.js client and kr8s
+                // read only the inline token.
+                "tokenFile": path(TOKEN_FILE),
+                "token": token,
+            }}],
+            "contexts": contexts.collect::<Value>(),
+        })
+    }
+
+    /// Replaces the token, in its file and in the kubeconfig. client-go rereads the file every
+    /// minute.
+    pub fn renew(
+        &self,
+        old: &CertificateResponse,
+        new: &CertificateResponse,
+    ) -> Result<(), CredentialDirError> {
+        // Update the existing kubeconfig, to preserve the program's own edits, such as
+        // `kubectl config set-context`. Rewrite it only if it contains the old token: a sandboxed
+        // program could replace it with a link to one of the user's private files, and rewriting
+        // would copy that file into the directory.
+        let config = open_regular(&self.kubeconfig(), File::options().read(true))
+            .and_then(io::read_to_string);
+        if let Ok(config) = config
+            && !token(old).is_empty()
+            && config.contains(token(old))
+        {
+            self.write("config", &config.replace(token(old), token(new)))?;
+        }
+
+        self.write(TOKEN_FILE, token(new))
+    }
+
+    fn write(&self, name: &str, text: &str) -> Result<(), CredentialDirError> {
+        let mut file = NamedTempFile::new_in(self.path())?;
+        file.write_all(text.as_bytes())?;
+        Ok(persist(file, &self.path().join(name))?)
+    }
+}
+
+fn token(response: &CertificateResponse) -> &str {
+    response.pass.as_deref().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests;

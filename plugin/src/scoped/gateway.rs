@@ -1,0 +1,185 @@
+//! Finds the gateway of a kubeconfig context, and obtains and revokes scoped credentials there.
+
+use std::io::{self, IsTerminal as _};
+use std::time::Duration;
+
+use gatepass_api::CertificateResponse;
+use gatepass_client::auth::context::{AuthContext, TrustedContext};
+use gatepass_client::auth::exchange::{self, Scope};
+use gatepass_client::auth::login::{self, PinnedSession};
+use gatepass_client::auth::logout::revoke_at;
+use gatepass_client::auth::streams::HeldLease;
+use gatepass_client::config::settings::{ConfigFile, Environment, Settings};
+use gatepass_client::error::{CommandError, Error};
+use gatepass_client::exec_credential::ExecCluster;
+use gatepass_client::issuer::{Fallback, IssuerError};
+use gatepass_client::keys::CredentialKey;
+use gatepass_client::os::clock::Clock;
+use gatepass_client::os::paths::Paths;
+use gatepass_client::os::runtime::block_on;
+use gatepass_client::os::terminal::Terminal;
+use gatepass_client::session::Session;
+use gatepass_client::ssh_agent;
+use gatepass_client::text::escape::Escaped;
+use gatepass_client::text::hints::SETUP_HINT;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use tokio::time::timeout;
+
+use crate::kubernetes::context::resolve;
+use crate::kubernetes::kubeconfig::Context;
+use crate::kubernetes::target::Resolver;
+
+/// A trusted issuer that is also its cluster's gateway.
+pub struct Gateway<'a> {
+    pub context: TrustedContext<'a>,
+    /// The selected kubeconfig context.
+    pub source: &'a Context,
+    pub cluster: &'a ExecCluster,
+    session: PinnedSession,
+    /// The newest token from [`Gateway::issue_token`].
+    pub lease: HeldLease,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ContextError {
+    #[error(
+        "this command requires the Gatepass gateway, but this context connects directly to the API \
+         server"
+    )]
+    Direct,
+    #[error("none of your contexts uses the gateway {}", Escaped(.0))]
+    NoContext(String),
+    #[error("the context {} does not use the gateway {}", Escaped(.0), Escaped(.1))]
+    OtherIssuer(String, String),
+    #[error("these contexts use the gateway with different profiles: {}", Escaped(.0.join(", ")))]
+    Ambiguous(Vec<String>),
+}
+
+impl CommandError for ContextError {
+    fn hint(&self) -> Option<String> {
+        let hint = match self {
+            Self::Direct => "select another context with --context",
+            // Do not suggest a setup command with this URL, because the requester chose it.
+            Self::NoContext(_) => SETUP_HINT,
+            Self::OtherIssuer(..) => "omit --context",
+            Self::Ambiguous(_) => "select one with --context",
+        };
+        Some(hint.into())
+    }
+
+    fn is_usage_error(&self) -> bool {
+        true
+    }
+}
+
+impl Gateway<'_> {
+    /// Runs `command` with the gateway of the selected kubeconfig context.
+    pub fn run_command(
+        source: &Context,
+        env: &Environment,
+        paths: &Paths,
+        clock: &dyn Clock,
+        command: impl AsyncFnOnce(&Gateway<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let file = &ConfigFile::read(&paths.config_file())?;
+        let target = resolve(source, Resolver { env, file, paths })?;
+        if !target.uses_gateway() {
+            return Err(ContextError::Direct.into());
+        }
+
+        block_on(async {
+            let settings = Settings::for_user(&target.options(), env, file.clone())?;
+            let store = settings.store(paths)?;
+
+            // Do not prompt on Windows, where a login that waits for a pasted URL would consume the
+            // next input line meant for the program.
+            let ui = Terminal {
+                interactive: cfg!(unix) && io::stdin().is_terminal(),
+                ..Terminal::INTERACTIVE
+            };
+            let ctx = AuthContext {
+                route: target.route.as_ref(),
+                // The program sends its token by this route, which kubectl may not verify.
+                fallback: Fallback::Never,
+                ..AuthContext::new(settings.issuer()?, &settings, paths, &store, clock, &ui)
+            };
+
+            command(&Gateway {
+                context: login::ensure_trusted(&ctx).await?,
+                source,
+                cluster: &target.info.cluster,
+                session: PinnedSession::default(),
+                lease: HeldLease::default(),
+            })
+            .await
+        })?
+    }
+
+    /// Calls `request` with the user's session. Only the command's first call may start a login;
+    /// later calls must use the same session.
+    pub async fn with_session<T>(
+        &self,
+        request: impl AsyncFn(&Session) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let attempt = async || self.session.with_session(&self.context, &request).await;
+        login::retry_after_login(&self.context, attempt, async || Ok(())).await
+    }
+
+    /// Requests a gateway token for this key. If the issuer also returns a bearer token, it
+    /// replaces the gateway token in `pass`.
+    pub async fn issue_token(
+        &self,
+        key: &CredentialKey,
+        scope: Scope<'_>,
+    ) -> Result<CertificateResponse, Error> {
+        let request = async |session: &Session| {
+            exchange::certificate(&self.context, session, key.csr()?, scope).await
+        };
+        let mut issued = self.with_session(request).await?;
+        self.lease.set(&self.context, &issued);
+
+        if let Some(bearer) = issued.bearer_token {
+            issued.response.pass = Some(bearer.expose().to_owned());
+        }
+        Ok(issued.response)
+    }
+
+    /// Parses a timestamp from the issuer and converts it to the local clock.
+    pub fn local_time(&self, text: &str) -> Result<OffsetDateTime, Error> {
+        let time = OffsetDateTime::parse(text, &Rfc3339).map_err(|error| {
+            IssuerError::InvalidResponse(self.context.issuer.clone(), error.to_string())
+        })?;
+        Ok(time.saturating_sub(self.context.pins.clock_offset()))
+    }
+
+    /// Timeout for the cleanup request that a command sends to the issuer before it exits.
+    pub fn cleanup_timeout(&self) -> Duration {
+        Duration::from_secs(10) + ssh_agent::extra_timeout(self.context.settings)
+    }
+
+    /// Revokes a scoped credential, so that copies of it stop working. `session_id` is the
+    /// credential's own, not that of the user's login.
+    pub async fn revoke(&self, session_id: &str) {
+        let ctx = &self.context;
+        // Use the session that obtained the credential, because the stored session may have been
+        // deleted, or replaced by a login to another account.
+        let Some(session) = self.session.get() else {
+            return;
+        };
+
+        let agent = ctx.agent();
+        let session_id = Some(session_id.to_owned());
+        let revocation = revoke_at(session, &ctx.pins, ctx.route, ctx.clock, &agent, session_id);
+        let reason = match timeout(self.cleanup_timeout(), revocation).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "the issuer did not respond".into(),
+        };
+
+        ctx.say(&format!(
+            "failed to revoke the program's token, so a copy of its credential directory would \
+             work until the token expires: {reason}"
+        ));
+    }
+}

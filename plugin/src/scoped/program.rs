@@ -1,0 +1,142 @@
+//! The program that `lend` or `sudo` runs.
+
+use std::env::consts::EXE_EXTENSION;
+use std::env::split_paths;
+use std::ffi::{OsStr, OsString};
+use std::io;
+use std::path::Path;
+use std::pin::pin;
+use std::process::ExitStatus;
+
+use futures_util::FutureExt as _;
+use gatepass_client::config::settings::Environment;
+use gatepass_client::error::{CommandError, Error};
+use gatepass_client::os::platform::Signals;
+use gatepass_client::text::escape::Escaped;
+use tokio::process::Command;
+
+use super::credential_dir::CredentialDir;
+use super::gateway::Gateway;
+use super::terraform;
+
+/// A program whose executable was found, and its arguments.
+pub struct Program<'a> {
+    path: &'a Path,
+    arguments: &'a [OsString],
+    env: &'a Environment,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ProgramError {
+    #[error("program not found: {0}")]
+    Missing(String),
+    #[error("cannot run the program: {0}")]
+    Failed(#[from] io::Error),
+}
+
+impl CommandError for ProgramError {
+    fn hint(&self) -> Option<String> {
+        let hint = "put the complete command after --, for example: -- kubectl get pods. Shell \
+                    aliases are not supported";
+        matches!(self, Self::Missing(_)).then(|| hint.into())
+    }
+}
+
+impl<'a> Program<'a> {
+    /// Locates the program up front, so that a typo is caught before anyone logs in or approves a
+    /// request.
+    pub fn find(
+        program: &'a OsStr,
+        arguments: &'a [OsString],
+        env: &'a Environment,
+    ) -> Result<Self, ProgramError> {
+        let path = Path::new(program);
+        let exists =
+            |path: &Path| path.is_file() || path.with_added_extension(EXE_EXTENSION).is_file();
+        let is_found = match path.components().count() {
+            1 => {
+                split_paths(env.var("PATH").unwrap_or_default()).any(|dir| exists(&dir.join(path)))
+            }
+            _ => exists(path),
+        };
+
+        let program = Self {
+            path,
+            arguments,
+            env,
+        };
+        if !is_found {
+            return Err(ProgramError::Missing(program.name()));
+        }
+        Ok(program)
+    }
+
+    pub fn shell(env: &'a Environment) -> Result<Self, ProgramError> {
+        let shell = if cfg!(windows) {
+            "powershell"
+        } else {
+            env.var("SHELL").unwrap_or("/bin/sh")
+        };
+        Self::find(shell.as_ref(), &[], env)
+    }
+
+    /// The program's file name, escaped for display.
+    pub fn name(&self) -> String {
+        let name = self.path.file_name().unwrap_or(self.path.as_os_str());
+        Escaped(&name.to_string_lossy()).to_string()
+    }
+
+    /// Runs the program with the directory's kubeconfig while polling `background`, and propagates
+    /// its exit code.
+    pub async fn run(
+        &self,
+        gateway: &Gateway<'_>,
+        credential_dir: &CredentialDir,
+        signals: &mut Signals,
+        background: impl Future<Output = ()>,
+    ) -> Result<(), Error> {
+        let mut command = Command::new(self.path);
+        command
+            .args(self.arguments)
+            .env("KUBECONFIG", credential_dir.kubeconfig());
+        let say = |message: &str| gateway.context.say(message);
+        for name in terraform::variables_to_redirect(gateway.source, self.env, say) {
+            command.env(name, credential_dir.kubeconfig());
+        }
+        let mut child = command.spawn().map_err(ProgramError::from)?;
+
+        let mut background = pin!(background.fuse());
+        let status = loop {
+            tokio::select! {
+                status = child.wait() => break status.map_err(ProgramError::from)?,
+                () = &mut background => {}
+                signal = signals.next() => signal.forward(&mut child),
+            }
+        };
+
+        propagate_exit(status)
+    }
+}
+
+/// Propagates a child's exit code. If the child was killed, uses 255, as ssh does for its own
+/// errors.
+pub fn propagate_exit(status: ExitStatus) -> Result<(), Error> {
+    match status.code().and_then(|code| code.try_into().ok()) {
+        Some(0) => Ok(()),
+        code => Err(Error::ChildExited(code.unwrap_or(255))),
+    }
+}
+
+/// Runs `work` unless a signal arrives first.
+pub async fn unless_interrupted<T>(
+    signals: &mut Signals,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    /// The exit code that a shell reports after Ctrl-C.
+    const SIGINT_EXIT_CODE: u8 = 130;
+
+    tokio::select! {
+        result = work => result,
+        _ = signals.next() => Err(Error::ChildExited(SIGINT_EXIT_CODE)),
+    }
+}
