@@ -1,16 +1,12 @@
 //! Checks that Markdown links, and references to documentation pages in any other file, point to
 //! existing files and headings.
 
-#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use regex_lite::Regex;
 
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
-}
+use crate::page::repo_path;
 
 /// Returns the path and contents of each text file under `dir`, except for build output.
 fn text_files(dir: &Path) -> Vec<(PathBuf, String)> {
@@ -82,7 +78,7 @@ fn resolves(source: &Path, link: &str) -> bool {
 #[test]
 fn markdown_links_resolve() {
     let mut broken = Vec::new();
-    for (path, text) in text_files(root()) {
+    for (path, text) in text_files(&repo_path("")) {
         if path.extension() == Some("md".as_ref()) {
             let broken_links = links(&text)
                 .into_iter()
@@ -102,11 +98,11 @@ fn cited_pages_exist() {
     )
     .unwrap();
     let (mut citation_count, mut broken) = (0, Vec::new());
-    for (path, text) in text_files(root()) {
+    for (path, text) in text_files(&repo_path("")) {
         for line in text.lines().filter(|line| line.contains(".md")) {
             for captures in citation.captures_iter(line) {
                 citation_count += 1;
-                if !resolves(&root().join("README.md"), &captures[1]) {
+                if !resolves(&repo_path("README.md"), &captures[1]) {
                     broken.push(format!("{}: {}", path.display(), &captures[1]));
                 }
             }
@@ -131,7 +127,7 @@ fn derives_anchors_as_github_does() {
 
 #[test]
 fn rejects_missing_file_or_heading() {
-    let readme = root().join("README.md");
+    let readme = repo_path("README.md");
     assert!(resolves(&readme, "#gatepass") && resolves(&readme, "LICENSE"));
     assert!(!resolves(&readme, "#missing") && !resolves(&readme, "missing.md"));
 }

@@ -4,6 +4,8 @@
 use std::fs;
 use std::path::Path;
 
+use crate::page::repo_path;
+
 /// The directories that paths in the document can be relative to.
 const BASE_DIRS: [&str; 5] = ["", "issuer", "tests/e2e", "issuer/src", "plugin"];
 
@@ -31,7 +33,7 @@ fn read_reference(root: &Path, name: &str) -> Option<String> {
 
 #[test]
 fn attack_table_references_exist() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = repo_path("");
     let document =
         fs::read_to_string(root.join("tests/attacks.md")).expect("tests/attacks.md is readable");
     let mut all_sources = String::new();

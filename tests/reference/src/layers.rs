@@ -1,11 +1,13 @@
 //! Checks that modules have no import cycles, at every directory level. A module is a file together
 //! with the directory of the same name. Cargo already rules out cycles between crates.
-
-#![expect(clippy::unwrap_used, reason = "test helpers may panic")]
+//!
+//! The plugin's commands must not import from each other at all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
+
+use crate::page::repo_path;
 
 /// A module path from the crate root, such as `["gateway", "streams"]`.
 type ModulePath = Vec<String>;
@@ -83,7 +85,7 @@ fn referenced_paths(module: &ModulePath, code: &str) -> BTreeSet<ModulePath> {
 
 #[test]
 fn modules_have_no_import_cycles() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = repo_path("");
     let workspace = fs::read_to_string(root.join("Cargo.toml")).unwrap();
     let (_, members) = workspace.split_once("\ndefault-members = [").unwrap();
     let members = members
@@ -142,5 +144,30 @@ fn modules_have_no_import_cycles() {
         cycles.is_empty(),
         "these modules import each other in a cycle. Move the shared code into a lower-level \
          module, or pass it as an argument: {cycles:#?}"
+    );
+}
+
+#[test]
+fn no_command_of_the_plugin_imports_from_another() {
+    let mut modules = BTreeMap::new();
+    let commands = vec!["commands".to_owned()];
+    read_modules(&repo_path("plugin/src/commands"), &commands, &mut modules);
+
+    let mut imports = Vec::new();
+    for (importer, code) in &modules {
+        let own_command = &importer[..2];
+        for imported in referenced_paths(importer, code) {
+            if imported.starts_with(&commands) && !imported.starts_with(own_command) {
+                imports.push(format!(
+                    "{} uses {}",
+                    importer.join("::"),
+                    imported.join("::")
+                ));
+            }
+        }
+    }
+    assert!(
+        imports.is_empty(),
+        "move what these commands share out of plugin/src/commands: {imports:#?}"
     );
 }
