@@ -11,7 +11,7 @@ pub mod receipt;
 
 use std::io::{self, IsTerminal as _};
 
-use contexts::Context;
+use contexts::FleetContext;
 use futures_util::{StreamExt as _, stream};
 use gatepass_client::auth::batch::Batch;
 use gatepass_client::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
@@ -46,9 +46,9 @@ pub trait Task<T>: AsyncFn(&Api) -> Result<Reply<T>, ApiError> {}
 
 impl<T, F: AsyncFn(&Api) -> Result<Reply<T>, ApiError>> Task<T> for F {}
 
-pub trait ContextTask<T>: AsyncFn(&Context, Services<'_>, &Batch) -> Reply<T> {}
+pub trait ContextTask<T>: AsyncFn(&FleetContext, Services<'_>, &Batch) -> Reply<T> {}
 
-impl<T, F: AsyncFn(&Context, Services<'_>, &Batch) -> Reply<T>> ContextTask<T> for F {}
+impl<T, F: AsyncFn(&FleetContext, Services<'_>, &Batch) -> Reply<T>> ContextTask<T> for F {}
 
 impl Fleet<'_> {
     /// Runs `task` with the Kubernetes API of each selected context.
@@ -58,12 +58,13 @@ impl Fleet<'_> {
         connection: &ConnectionArgs,
         task: impl Task<T>,
     ) -> Result<Results<T>, Error> {
-        let connect_and_run = async |context: &Context, services: Services<'_>, batch: &Batch| {
-            context
-                .run(services, batch, &task)
-                .await
-                .unwrap_or_else(|failure| failure)
-        };
+        let connect_and_run =
+            async |context: &FleetContext, services: Services<'_>, batch: &Batch| {
+                context
+                    .run(services, batch, &task)
+                    .await
+                    .unwrap_or_else(|failure| failure)
+            };
         self.run_task(selection, connection, connect_and_run)
     }
 
@@ -118,7 +119,7 @@ impl Fleet<'_> {
     /// `task` runs again in those contexts.
     async fn run_with_login<T>(
         &self,
-        contexts: &[Context],
+        contexts: &[FleetContext],
         services: Services<'_>,
         terminal: &Terminal,
         task: &impl ContextTask<T>,
@@ -161,7 +162,7 @@ impl Fleet<'_> {
 
     async fn run_in_contexts<T>(
         &self,
-        contexts: &[&Context],
+        contexts: &[&FleetContext],
         services: Services<'_>,
         task: &impl ContextTask<T>,
     ) -> Result<Vec<Row<T>>, Error> {
@@ -184,7 +185,7 @@ impl Fleet<'_> {
 
 /// Logs in through the first of these contexts whose issuer responds, because a login needs the
 /// issuer's current settings.
-async fn log_in(contexts: &[&Context], services: Services<'_>) -> Result<(), Error> {
+async fn log_in(contexts: &[&FleetContext], services: Services<'_>) -> Result<(), Error> {
     let trusted = TrustedIssuersFile::new(services.paths.state_dir()).all()?;
     let probe = async |invocation: &Invocation| {
         let ctx = invocation.auth_context(services)?;

@@ -14,10 +14,10 @@ use gatepass_client::text::hints::SETUP_HINT;
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::health::{KitHealth, Readiness, Severity, check_offline};
 use crate::break_glass::probe::PROBE_TIMEOUT;
-use crate::break_glass::route::Problem;
+use crate::break_glass::route::Obstacle;
 use crate::kubernetes::target::Resolver;
 use selection::Selection;
-use targets::{Target, Targets};
+use targets::{KitTarget, KitTargets};
 
 /// Checks the stored kits and probes whether their API servers and gateways accept them.
 pub async fn check_online(
@@ -35,12 +35,12 @@ pub async fn check_online(
     for health in &mut reports {
         let Ok(kit) = &health.kit else { continue };
         let kit_arg = argument(&health.path.to_string_lossy(), "KIT");
-        let targets = Targets::probe(kit, &kit_arg, &selection, PROBE_TIMEOUT).await;
+        let targets = KitTargets::probe(kit, &kit_arg, &selection, PROBE_TIMEOUT).await;
 
         let accepting = targets.all.iter().filter(|target| target.accepts());
         health.readiness = Readiness {
             issuers: accepting
-                .filter_map(Target::issuer)
+                .filter_map(KitTarget::issuer)
                 .map(Into::into)
                 .collect(),
             problem: if targets.is_fleet() {
@@ -54,7 +54,7 @@ pub async fn check_online(
     Ok(reports)
 }
 
-fn cluster_problem(targets: &Targets<'_>) -> Option<(Severity, Problem)> {
+fn cluster_problem(targets: &KitTargets<'_>) -> Option<(Severity, Obstacle)> {
     let target = targets.all.iter().find(|target| target.is_required)?;
     let mut problem = target.problem()?.clone();
     problem.remedy += &format!(
@@ -72,12 +72,12 @@ fn cluster_problem(targets: &Targets<'_>) -> Option<(Severity, Problem)> {
 }
 
 /// A fleet kit does not list its clusters, so one gateway that accepts it is enough.
-fn fleet_problem(targets: &Targets<'_>, paths: &Paths) -> Option<(Severity, Problem)> {
+fn fleet_problem(targets: &KitTargets<'_>, paths: &Paths) -> Option<(Severity, Obstacle)> {
     if targets.all.is_empty() {
         let reason = "no cluster is set up on this machine, so no gateway was checked";
-        return Some((Severity::Unknown, Problem::new(reason, SETUP_HINT)));
+        return Some((Severity::Unknown, Obstacle::new(reason, SETUP_HINT)));
     }
-    if targets.all.iter().any(Target::accepts) {
+    if targets.all.iter().any(KitTarget::accepts) {
         return None;
     }
 
@@ -96,7 +96,7 @@ fn fleet_problem(targets: &Targets<'_>, paths: &Paths) -> Option<(Severity, Prob
         let reason = "no gateway in this kubeconfig accepts the kit's certificates, and the other \
                       clusters that this machine knows were not checked";
         let remedy = "repeat the command with a kubeconfig for the fleet's clusters";
-        return Some((Severity::Unknown, Problem::new(reason, remedy)));
+        return Some((Severity::Unknown, Obstacle::new(reason, remedy)));
     }
 
     let reason = "no gateway that this machine knows and can reach accepts the kit's certificates";
@@ -105,5 +105,5 @@ fn fleet_problem(targets: &Targets<'_>, paths: &Paths) -> Option<(Severity, Prob
          --all-contexts",
         targets.kit_arg
     );
-    Some((Severity::Failed, Problem::new(reason, remedy)))
+    Some((Severity::Failed, Obstacle::new(reason, remedy)))
 }

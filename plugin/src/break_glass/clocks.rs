@@ -9,7 +9,7 @@ use gatepass_break_glass::request::format_time;
 use time::{Duration, OffsetDateTime};
 
 use super::hints::REPLACE_KIT;
-use super::route::{Problem, Route, Verdict};
+use super::route::{Acceptance, Obstacle, ProbedRoute};
 
 /// The shortest certificate is valid from five minutes before its request until five minutes after
 /// it. This leaves a minute to spare.
@@ -17,7 +17,11 @@ const MAX_SKEW: Duration = Duration::minutes(4);
 
 /// Returns the route by whose clock the certificate must be dated, and withdraws the acceptance of
 /// each route at which that certificate may not be valid. `routes` must not be empty.
-pub fn reconcile(mut routes: Vec<&mut Route>, kit: &Kit, local_time: OffsetDateTime) -> Route {
+pub fn reconcile(
+    mut routes: Vec<&mut ProbedRoute>,
+    kit: &Kit,
+    local_time: OffsetDateTime,
+) -> ProbedRoute {
     // A server has one vote, however many contexts use it.
     let clocks: HashMap<_, _> = routes
         .iter()
@@ -26,7 +30,7 @@ pub fn reconcile(mut routes: Vec<&mut Route>, kit: &Kit, local_time: OffsetDateT
 
     // The majority decides, and this machine has a vote, because two servers cannot tell which of
     // them is wrong.
-    let rank = |route: &Route| {
+    let rank = |route: &ProbedRoute| {
         let time = route.time?;
         let votes = clocks
             .values()
@@ -34,16 +38,16 @@ pub fn reconcile(mut routes: Vec<&mut Route>, kit: &Kit, local_time: OffsetDateT
             .filter(|other| agree(time, **other))
             .count();
         Some((
-            route.verdict == Verdict::Accepts,
+            route.verdict == Acceptance::Accepts,
             votes,
             Reverse((time - local_time).abs()),
         ))
     };
 
     let reference = routes.iter().min_by_key(|route| Reverse(rank(route)));
-    let reference = Route::clone(reference.expect("there is a route"));
+    let reference = ProbedRoute::clone(reference.expect("there is a route"));
     for route in &mut routes {
-        if let (Verdict::Accepts, Some(time), Some(reference_time)) =
+        if let (Acceptance::Accepts, Some(time), Some(reference_time)) =
             (&route.verdict, route.time, reference.time)
         {
             route.verdict = verdict_at(time, reference_time, route, kit);
@@ -59,9 +63,9 @@ fn agree(time: OffsetDateTime, other: OffsetDateTime) -> bool {
 fn verdict_at(
     time: OffsetDateTime,
     reference_time: OffsetDateTime,
-    route: &Route,
+    route: &ProbedRoute,
     kit: &Kit,
-) -> Verdict {
+) -> Acceptance {
     let clock = format!(
         "the {}'s clock shows {} UTC",
         route.noun(),
@@ -70,14 +74,14 @@ fn verdict_at(
     // Only an API server checks the start of the CA's validity.
     let validity = kit.validity();
     if time >= validity.end || !route.is_gateway && time < validity.start {
-        Verdict::Refuses(Problem::new(
+        Acceptance::Refuses(Obstacle::new(
             format!("{clock}, when the kit's CA is not valid"),
             format!("correct that clock if it is wrong, or {REPLACE_KIT}"),
         ))
     } else if agree(time, reference_time) {
-        Verdict::Accepts
+        Acceptance::Accepts
     } else {
-        Verdict::Unknown(Problem::new(
+        Acceptance::Unknown(Obstacle::new(
             format!(
                 "{clock} instead of {} UTC, so it may reject the certificate",
                 format_time(reference_time)
@@ -95,21 +99,23 @@ mod tests {
 
     const DAY: i64 = 24 * 60;
 
-    fn api_server(minutes_ahead: i64) -> Route {
-        Route {
+    fn api_server(minutes_ahead: i64) -> ProbedRoute {
+        ProbedRoute {
             endpoint: Endpoint::new(&format!("https://server{minutes_ahead}"), None),
             is_gateway: false,
             time: Some(NOW + Duration::minutes(minutes_ahead)),
-            verdict: Verdict::Accepts,
+            verdict: Acceptance::Accepts,
         }
     }
 
     /// Returns by how many minutes the chosen clock is ahead, and which servers still accept the
     /// certificate.
-    fn reconciled(local_minutes_ahead: i64, mut routes: Vec<Route>) -> (i64, Vec<bool>) {
+    fn reconciled(local_minutes_ahead: i64, mut routes: Vec<ProbedRoute>) -> (i64, Vec<bool>) {
         let local_time = NOW + Duration::minutes(local_minutes_ahead);
         let reference = reconcile(routes.iter_mut().collect(), &kit(), local_time);
-        let accepts = routes.iter().map(|route| route.verdict == Verdict::Accepts);
+        let accepts = routes
+            .iter()
+            .map(|route| route.verdict == Acceptance::Accepts);
         (
             (reference.time.unwrap() - NOW).whole_minutes(),
             accepts.collect(),
@@ -149,9 +155,9 @@ mod tests {
 
     #[test]
     fn prefers_a_server_that_accepts_the_kit() {
-        let refusing = |time| Route {
+        let refusing = |time| ProbedRoute {
             time,
-            verdict: Verdict::Refuses(Problem::no_gateway()),
+            verdict: Acceptance::Refuses(Obstacle::no_gateway()),
             ..api_server(0)
         };
         assert_eq!(

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::hints::BIND_GROUP;
 use super::permissions;
-use super::route::{self, Route};
+use super::route::{Obstacle, ProbedRoute};
 
 const RULES_REVIEW_PATH: &str = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews";
 const ACCESS_REVIEW_PATH: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
@@ -53,7 +53,7 @@ pub enum RequestError {
     NoPermissions,
 }
 
-impl From<RequestError> for route::Problem {
+impl From<RequestError> for Obstacle {
     fn from(error: RequestError) -> Self {
         let remedy = match error {
             RequestError::NoPermissions => BIND_GROUP,
@@ -68,7 +68,7 @@ impl From<RequestError> for route::Problem {
 
 impl Evidence<'_> {
     /// Succeeds only if the gateway has written the record.
-    pub async fn send(&self, gateway: &Route) -> Result<(), RequestError> {
+    pub async fn send(&self, gateway: &ProbedRoute) -> Result<(), RequestError> {
         let connection = self.connect(gateway)?;
         connection
             .post(path::BREAK_GLASS_EVIDENCE, &self.event)
@@ -80,7 +80,7 @@ impl Evidence<'_> {
     /// more permissions than every user has.
     pub async fn check_access(
         &self,
-        route: &Route,
+        route: &ProbedRoute,
         namespace: Option<&str>,
     ) -> Result<(), RequestError> {
         let connection = self.connect(route)?;
@@ -95,7 +95,7 @@ impl Evidence<'_> {
         Err(RequestError::NoPermissions)
     }
 
-    fn connect(&self, route: &Route) -> Result<Connection, RequestError> {
+    fn connect(&self, route: &ProbedRoute) -> Result<Connection, RequestError> {
         let endpoint = &route.endpoint;
         let trust = Trust::only(endpoint.ca.as_deref());
         let identity = Some((self.certificate, self.key));

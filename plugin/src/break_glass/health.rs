@@ -15,7 +15,7 @@ use super::error::BreakGlassError;
 use super::hints::REPLACE_KIT;
 use super::kits::KitStore;
 use super::log_file;
-use super::route::Problem;
+use super::route::Obstacle;
 
 pub struct KitHealth {
     pub path: PathBuf,
@@ -32,8 +32,8 @@ pub struct KitHealth {
 pub struct Readiness {
     /// The issuer URLs of the contexts whose server accepts the kit.
     pub issuers: BTreeSet<String>,
-    pub problem: Option<(Severity, Problem)>,
-    pub missing_context: Option<Problem>,
+    pub problem: Option<(Severity, Obstacle)>,
+    pub missing_context: Option<Obstacle>,
 }
 
 /// A problem with a kit. It is unrelated to the findings that the issuer reports about
@@ -186,7 +186,7 @@ impl KitHealth {
             findings.push(Finding::about(kit, severity, &message, REPLACE_KIT));
         }
 
-        if let Some((severity, Problem { reason, remedy })) = &self.readiness.problem {
+        if let Some((severity, Obstacle { reason, remedy })) = &self.readiness.problem {
             findings.push(Finding::about(kit, *severity, reason, remedy));
         }
         findings
@@ -265,9 +265,9 @@ pub(crate) mod tests {
         assert_finding(&health, 0, Severity::Warning, "for 180 days: bob");
         health.drills.remove(&name("bob"));
         assert_finding(&health, 0, Severity::Warning, "in a drill yet: bob");
-        health.readiness.problem = Some((Severity::Failed, Problem::new("refused", "")));
+        health.readiness.problem = Some((Severity::Failed, Obstacle::new("refused", "")));
         assert_finding(&health, 0, Severity::Failed, "refused");
-        health.readiness.problem = Some((Severity::Unknown, Problem::new("gone", "")));
+        health.readiness.problem = Some((Severity::Unknown, Obstacle::new("gone", "")));
         assert_finding(&health, 0, Severity::Unknown, "gone");
         health.kit = Err("changed".into());
         assert_eq!(

@@ -27,34 +27,34 @@ use crate::kubernetes::endpoint::Endpoint;
 
 /// One server that was probed.
 #[derive(Clone, Debug)]
-pub struct Route {
+pub struct ProbedRoute {
     pub endpoint: Endpoint,
     /// Whether it is known to be a gateway.
     pub is_gateway: bool,
     /// The `Date` header, which is authenticated only by TLS.
     pub time: Option<OffsetDateTime>,
-    pub verdict: Verdict,
+    pub verdict: Acceptance,
 }
 
 /// Whether a server would accept a kit's certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
-pub enum Verdict {
+pub enum Acceptance {
     Accepts,
     /// The certificates would not work at this server. This includes a gateway that cannot be
     /// reached.
-    Refuses(Problem),
+    Refuses(Obstacle),
     /// The probe of an API server was inconclusive, or the server's clock is wrong.
-    Unknown(Problem),
+    Unknown(Obstacle),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
+pub struct Obstacle {
     pub reason: String,
     pub remedy: String,
 }
 
-impl Route {
+impl ProbedRoute {
     /// Checks whether a server would accept the kit's certificates. `issuer` is the issuer URL of
     /// the context that has this route, and `kit_arg` is the kit's path, quoted for remedies.
     pub async fn probe(
@@ -114,7 +114,7 @@ fn failure_verdict(
     endpoint: &Endpoint,
     is_gateway: bool,
     kit: &Kit,
-) -> Verdict {
+) -> Acceptance {
     if error.is_unexpected_ca() {
         let is_kit_ca = kit
             .server()
@@ -124,7 +124,7 @@ fn failure_verdict(
         } else {
             ("context", SETUP_HINT)
         };
-        return Verdict::refuses(
+        return Acceptance::refuses(
             format!(
                 "the certificate of {} was not issued by the CA that the {source} pins",
                 Escaped(&endpoint.url)
@@ -141,49 +141,49 @@ fn failure_verdict(
         remedy += " through the context's proxy-url or tunnel";
     }
     if is_gateway {
-        return Verdict::refuses(format!("the gateway {error}"), remedy);
+        return Acceptance::refuses(format!("the gateway {error}"), remedy);
     }
 
     if kit.server().is_some_and(|server| server.issuer.is_some()) {
         remedy += &format!(". {GATEWAY_KIT_HINT}");
     }
-    Verdict::unknown(&error.to_string(), remedy)
+    Acceptance::unknown(&error.to_string(), remedy)
 }
 
 /// `issuer` is the URL that the certificate would list.
-fn fleet_verdict(response: &ProbeResponse, trust: CaTrust, issuer: &str) -> Verdict {
+fn fleet_verdict(response: &ProbeResponse, trust: CaTrust, issuer: &str) -> Acceptance {
     if response.issuer.as_deref() != Some(issuer) {
         let reason = format!(
             "the certificate would list {}, but the server reports this issuer URL: {}",
             Escaped(issuer),
             Escaped(response.issuer.as_deref().unwrap_or("none"))
         );
-        return Verdict::refuses(reason, SETUP_HINT);
+        return Acceptance::refuses(reason, SETUP_HINT);
     }
 
     if !response.is_gateway {
-        return Verdict::Refuses(Problem::no_gateway());
+        return Acceptance::Refuses(Obstacle::no_gateway());
     }
     if trust == CaTrust::No {
         let reason = format!(
             "the gateway {} has not opted in to the kit",
             Escaped(issuer)
         );
-        return Verdict::refuses(reason, OPT_IN);
+        return Acceptance::refuses(reason, OPT_IN);
     }
 
     gateway_verdict(trust, issuer)
 }
 
-fn gateway_verdict(trust: CaTrust, url: &str) -> Verdict {
+fn gateway_verdict(trust: CaTrust, url: &str) -> Acceptance {
     let url = Escaped(url);
     match trust {
-        CaTrust::Yes => Verdict::Accepts,
-        CaTrust::No => Verdict::refuses(
+        CaTrust::Yes => Acceptance::Accepts,
+        CaTrust::No => Acceptance::refuses(
             format!("the gateway {url} does not accept the kit's certificates"),
             ADD_KIT,
         ),
-        CaTrust::Unknown(_) => Verdict::refuses(
+        CaTrust::Unknown(_) => Acceptance::refuses(
             format!(
                 "a proxy terminates TLS in front of the gateway {url}, and break-glass needs TLS \
                  passthrough: the client certificate would never reach the gateway"
@@ -194,21 +194,21 @@ fn gateway_verdict(trust: CaTrust, url: &str) -> Verdict {
     }
 }
 
-fn api_server_verdict(trust: CaTrust, kit_arg: &str) -> Verdict {
+fn api_server_verdict(trust: CaTrust, kit_arg: &str) -> Acceptance {
     let remedy = format!("{}. {GATEWAY_KIT_HINT}", trust_kit_ca(kit_arg));
     match trust {
-        CaTrust::Yes => Verdict::Accepts,
-        CaTrust::No => Verdict::refuses(
+        CaTrust::Yes => Acceptance::Accepts,
+        CaTrust::No => Acceptance::refuses(
             "the API server does not accept the kit's certificates",
             remedy,
         ),
-        CaTrust::Unknown(cause) => Verdict::unknown(cause, remedy),
+        CaTrust::Unknown(cause) => Acceptance::unknown(cause, remedy),
     }
 }
 
-impl Verdict {
+impl Acceptance {
     /// `None` if the server accepts the certificates.
-    pub fn problem(&self) -> Option<&Problem> {
+    pub fn problem(&self) -> Option<&Obstacle> {
         match self {
             Self::Accepts => None,
             Self::Refuses(problem) | Self::Unknown(problem) => Some(problem),
@@ -218,15 +218,15 @@ impl Verdict {
     fn unknown(cause: &str, remedy: String) -> Self {
         let reason =
             format!("cannot determine whether the server accepts the kit's certificates: {cause}");
-        Self::Unknown(Problem::new(reason, remedy))
+        Self::Unknown(Obstacle::new(reason, remedy))
     }
 
     fn refuses(reason: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self::Refuses(Problem::new(reason, remedy))
+        Self::Refuses(Obstacle::new(reason, remedy))
     }
 }
 
-impl Problem {
+impl Obstacle {
     pub fn no_gateway() -> Self {
         Self::new(
             "this context does not connect through a gateway, and only gateways accept a fleet kit",

@@ -32,7 +32,7 @@ pub enum BreakGlassCommand {
     ///
     /// Shows the requester, the requested access and the reason before it decrypts your share. The
     /// locations of your share file and its key are remembered after the first use.
-    Approve(ApproveArgs),
+    Approve(HolderArgs),
     /// Close all emergency sessions before they expire
     Close,
     /// Rehearse `open` without granting access
@@ -42,7 +42,7 @@ pub enum BreakGlassCommand {
     /// and reports each selected cluster.
     Drill(DrillArgs),
     /// Show kits, emergency sessions, and the holders who are due for a drill
-    Status(StatusArgs),
+    Status(KitStatusArgs),
     /// Print the break-glass log and verify who signed each request
     Report(ReportArgs),
     /// Verify and describe a kit or share file, or export its runbook, CA certificate or kubeconfig
@@ -154,7 +154,7 @@ impl ClusterArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct ApproveArgs {
+pub struct HolderArgs {
     /// Your share file [default: the one that you last used]
     #[arg(long, value_name = "FILE")]
     pub share: Option<PathBuf>,
@@ -208,7 +208,7 @@ pub struct InitArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct StatusArgs {
+pub struct KitStatusArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value_t = OutputFormat::Text)]
     pub output: OutputFormat,

@@ -13,7 +13,7 @@ use gatepass_client::keys::CredentialKey;
 use gatepass_client::os::clock::sleep;
 use gatepass_client::os::platform::Signals;
 use gatepass_client::text::escape::Escaped;
-use outer::{Limits, OuterLend, Record};
+use outer::{Limits, LimitsFile, OuterLend};
 use time::{Duration, OffsetDateTime};
 use tokio::sync::OnceCell;
 
@@ -141,7 +141,7 @@ impl ActiveDelegation<'_> {
         let ctx = &self.gateway.context;
         let _lend_lock = ancestor::register(ctx.paths);
         // Only an inner `lend` needs the record, and it refuses to run without one.
-        let mut record = Record::write(&self.limits, ctx.paths)
+        let mut record = LimitsFile::write(&self.limits, ctx.paths)
             .inspect_err(|error| tracing::info!(%error, "cannot record the delegation's limits"))
             .ok();
 

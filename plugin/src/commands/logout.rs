@@ -174,7 +174,7 @@ struct LogoutContext<'a> {
 }
 
 #[derive(PartialEq, Eq)]
-enum Outcome {
+enum LogoutOutcome {
     LoggedOut,
     NoSession,
     Failed,
@@ -192,9 +192,9 @@ impl LogoutContext<'_> {
                 );
                 self.failures.add(message, hint);
                 self.needs_retry = true;
-                Outcome::Failed
+                LogoutOutcome::Failed
             });
-            found_none &= outcome == Outcome::NoSession;
+            found_none &= outcome == LogoutOutcome::NoSession;
         }
 
         if found_none {
@@ -206,7 +206,7 @@ impl LogoutContext<'_> {
         }
     }
 
-    async fn end_session(&mut self, name: &SessionName) -> Result<Outcome, Error> {
+    async fn end_session(&mut self, name: &SessionName) -> Result<LogoutOutcome, Error> {
         let entry = name.entry();
 
         // Without these locks, a concurrent login or renewal could write the session back after it
@@ -269,20 +269,20 @@ impl LogoutContext<'_> {
             }
             Err(error) => {
                 self.record_failed_deletion(name, &error);
-                return Ok(Outcome::Failed);
+                return Ok(LogoutOutcome::Failed);
             }
         };
 
         self.forget_logins(name, &matching_issuers, &sessions);
         if !deleted {
-            return Ok(Outcome::NoSession);
+            return Ok(LogoutOutcome::NoSession);
         }
 
         self.ui.say(&format!(
             "kubectl-gatepass: logged out of the Gatepass session from {}{message_suffix}",
             describe_session(name)
         ));
-        Ok(Outcome::LoggedOut)
+        Ok(LogoutOutcome::LoggedOut)
     }
 
     /// Revokes each stored copy of a session. Returns the rest of the "logged out …" message.

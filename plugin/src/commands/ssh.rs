@@ -54,7 +54,7 @@ use tokio::time::timeout;
 
 use crate::cli::{DelegationArgs, SshArgs};
 use crate::credential::forwarding::error::SshError;
-use crate::credential::forwarding::{Reply, Request, VERSION, receive, send};
+use crate::credential::forwarding::{ClientReply, HostRequest, VERSION, receive, send};
 use crate::kubernetes::context::Contexts;
 use crate::scoped::ancestor;
 use crate::scoped::program::propagate_exit;
@@ -385,10 +385,11 @@ impl Forwarder<'_> {
     /// nothing.
     async fn handle_connection(&self, stream: UnixStream) {
         let mut stream = BufReader::new(stream);
-        let Ok(request) = timeout(REQUEST_TIMEOUT, receive::<Request>(&mut stream)).await else {
+        let Ok(request) = timeout(REQUEST_TIMEOUT, receive::<HostRequest>(&mut stream)).await
+        else {
             return;
         };
-        let _ = send(&mut stream, &Reply::Wait(None)).await;
+        let _ = send(&mut stream, &ClientReply::Wait(None)).await;
 
         let issued = match request {
             Ok(request) if request.version == VERSION => self.issue(request, &mut stream).await,
@@ -396,12 +397,12 @@ impl Forwarder<'_> {
         };
 
         let reply = match issued {
-            Ok(issued) => Reply::Issued(issued),
+            Ok(issued) => ClientReply::Issued(issued),
             Err(error) => {
                 let hint_line = error
                     .hint()
                     .map(|hint| format!("\n  next, on your local machine: {hint}"));
-                Reply::Refused(format!("{error}{}", hint_line.unwrap_or_default()))
+                ClientReply::Refused(format!("{error}{}", hint_line.unwrap_or_default()))
             }
         };
 
@@ -412,7 +413,7 @@ impl Forwarder<'_> {
 
     async fn issue(
         &self,
-        request: Request,
+        request: HostRequest,
         stream: &mut BufReader<UnixStream>,
     ) -> Result<Box<Issued>, Error> {
         let matches_request = |AllowedIssuer { settings, .. }: &&AllowedIssuer| {
@@ -426,8 +427,9 @@ impl Forwarder<'_> {
         let ctx = &login::ensure_trusted(&self.auth_context(allowed)?).await?;
         let cluster = Escaped(&ctx.pins.cluster_name).to_string();
 
-        let mut send_wait =
-            async |instruction: &str| send(stream, &Reply::Wait(Some(instruction.into()))).await;
+        let mut send_wait = async |instruction: &str| {
+            send(stream, &ClientReply::Wait(Some(instruction.into()))).await
+        };
         if let Some(askpass) = &self.askpass {
             send_wait("confirm the prompt on your local machine")
                 .await

@@ -29,7 +29,7 @@ use crate::output::print;
 /// One cluster under one profile. Fields that are skipped in JSON are only for the [`text`].
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Row {
+struct StatusRow {
     issuer: String,
     cluster: String,
     cluster_id: String,
@@ -161,7 +161,7 @@ fn build_row(
     contexts: Option<Vec<String>>,
     store: &Store,
     now: OffsetDateTime,
-) -> Row {
+) -> StatusRow {
     let idp = &trusted.identity_provider;
     let entry = trusted.credential_entry(profile);
     let attempts = Attempts::new(&store.metadata_dir(), &entry, now);
@@ -194,7 +194,7 @@ fn build_row(
         record.pid.is_some() || has_failed
     });
 
-    Row {
+    StatusRow {
         issuer: trusted.url.clone(),
         cluster: Escaped(&trusted.cluster_name).to_string(),
         cluster_id: Escaped(&trusted.cluster_id).to_string(),

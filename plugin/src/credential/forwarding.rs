@@ -23,7 +23,7 @@ const MAX_MESSAGE_BYTES: u64 = 1024 * 1024;
 
 /// A request from the host. Each connection carries one request.
 #[derive(Serialize, Deserialize)]
-pub struct Request {
+pub struct HostRequest {
     pub version: u8,
     /// URL of the cluster's issuer.
     pub issuer: String,
@@ -39,7 +39,7 @@ pub struct Request {
 /// The client's reply. The first reply is always `Wait` and is sent immediately.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Reply {
+pub enum ClientReply {
     /// Another reply follows. The optional string is an instruction for the user, such as to
     /// confirm a prompt on the local machine.
     Wait(Option<String>),

@@ -22,12 +22,12 @@ use super::receipt::{Outcome, Reply};
 use crate::cli::{ConnectionArgs, SelectionArgs};
 use crate::credential::invocation::{Invocation, Services};
 use crate::credential::recovery;
-use crate::kubernetes::api::{Api, Server};
+use crate::kubernetes::api::{Api, ApiSettings};
 use crate::kubernetes::endpoint::Endpoint;
 use crate::kubernetes::kubeconfig::{self, Config, User};
 use crate::kubernetes::target::Resolver;
 
-pub struct Context {
+pub struct FleetContext {
     pub name: String,
     /// An error here is reported for this context only, and does not stop the command in other
     /// contexts.
@@ -37,7 +37,7 @@ pub struct Context {
 /// What a command needs to call a context's server.
 struct Access {
     invocation: Invocation,
-    server: Server,
+    server: ApiSettings,
     provides_cluster_info: bool,
     namespace: Option<String>,
     emergency_credential: Option<ExecCredential>,
@@ -99,7 +99,7 @@ pub fn select(
     resolver: Resolver<'_>,
     issuers: &[String],
     emergency_credential: impl Fn(&Invocation) -> Option<ExecCredential>,
-) -> Result<(Vec<Context>, Vec<String>), Error> {
+) -> Result<(Vec<FleetContext>, Vec<String>), Error> {
     let path = connection.kubeconfig.as_ref().map(Path::new);
     let mut contexts = Config::read(path, resolver.env)?.contexts;
     contexts.retain(|context| is_gatepass(context, issuers));
@@ -146,7 +146,7 @@ pub fn select(
                 emergency_credential: None,
                 ..
             }) if invocation.settings.issuer.is_none() && requested_names.is_empty() => {}
-            access => selected.push(Context {
+            access => selected.push(FleetContext {
                 name: name.into(),
                 access,
             }),
@@ -212,7 +212,7 @@ fn requested_names<'a>(
 
 /// Adds a context that fails with [`OpaqueUser`], unless a selected context covers the same server,
 /// as when an administrator's context shares its cluster entry.
-fn add_opaque_context(selected: &mut Vec<Context>, name: &str, server: &str) {
+fn add_opaque_context(selected: &mut Vec<FleetContext>, name: &str, server: &str) {
     let is_covered = selected
         .iter()
         .filter_map(|context| context.access.as_ref().ok())
@@ -225,20 +225,20 @@ fn add_opaque_context(selected: &mut Vec<Context>, name: &str, server: &str) {
     let error = OpaqueUser {
         context: name.into(),
     };
-    selected.push(Context {
+    selected.push(FleetContext {
         name: name.into(),
         access: Err(error.into()),
     });
 }
 
 /// Returns every context that runs this plugin, including those that are only for break-glass.
-pub fn all(config: &Config, resolver: Resolver<'_>) -> Vec<Context> {
+pub fn all(config: &Config, resolver: Resolver<'_>) -> Vec<FleetContext> {
     config
         .contexts
         .iter()
         .filter(|context| context.user.exec.mentions_plugin())
         .filter(|context| context.user.exec.plugin_args().is_some())
-        .map(|context| Context {
+        .map(|context| FleetContext {
             name: context.name.clone(),
             access: Access::read(context, &ConnectionArgs::default(), resolver),
         })
@@ -257,7 +257,7 @@ impl Access {
         };
 
         let target = resolver.resolve_context(context)?;
-        let server = Server {
+        let server = ApiSettings {
             endpoint: Endpoint::for_cluster(&target.info.cluster)
                 .ok_or_else(|| invalid("server"))?,
             headers: impersonation_headers(&context.user, connection)
@@ -304,7 +304,7 @@ fn impersonation_headers(user: &User, connection: &ConnectionArgs) -> Option<Hea
     Some(headers)
 }
 
-impl Context {
+impl FleetContext {
     /// Whether kubectl tells the plugin this context's server and CA.
     pub fn provides_cluster_info(&self) -> bool {
         self.access

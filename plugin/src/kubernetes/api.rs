@@ -17,7 +17,7 @@ use super::endpoint::Endpoint;
 const MAX_RESPONSE_BYTES: usize = 32 * 1024 * 1024;
 
 /// The connection settings of a context.
-pub struct Server {
+pub struct ApiSettings {
     pub endpoint: Endpoint,
     /// Headers for every request.
     pub headers: HeaderMap,
@@ -67,7 +67,7 @@ pub fn revocations_path(suffix: &str) -> String {
 
 impl Api {
     pub fn new(
-        server: &Server,
+        server: &ApiSettings,
         credential: &ExecCredential,
         is_direct: bool,
     ) -> Result<Self, ApiError> {
@@ -174,7 +174,7 @@ pub mod tests {
     /// Starts a fake server that sends these responses in order, and returns it with a client.
     pub fn fake_api(responses: Vec<(u16, Value)>) -> (Api, FakeServer) {
         let fake = fake_server(responses);
-        let server = Server {
+        let server = ApiSettings {
             endpoint: Endpoint::new(&fake.url, Some(&fake.ca)),
             headers: HeaderMap::new(),
         };

@@ -12,34 +12,34 @@ use gatepass_client::text::server::same_url;
 use time::OffsetDateTime;
 
 use crate::break_glass::error::BreakGlassError;
-use crate::break_glass::route::{Problem, Route, Verdict};
+use crate::break_glass::route::{Acceptance, Obstacle, ProbedRoute};
 use crate::break_glass::{clocks, kubeconfig_entry};
 use crate::credential::invocation::Invocation;
-use crate::fleet::contexts::Context;
+use crate::fleet::contexts::FleetContext;
 use crate::kubernetes::endpoint::Endpoint;
 use crate::parallel::for_each_cluster;
 use crate::readiness::selection::{self, Selection};
 
 /// The probed routes of a kit.
-pub struct Targets<'a> {
+pub struct KitTargets<'a> {
     pub kit: &'a Kit,
     /// The kit's path, quoted for the commands in remedies.
     pub kit_arg: &'a str,
-    pub all: Vec<Target<'a>>,
+    pub all: Vec<KitTarget<'a>>,
 }
 
-pub struct Target<'a> {
+pub struct KitTarget<'a> {
     /// The context's name, or the URL of the kit's server.
     pub name: &'a str,
     /// `None` for the server and CA that the kit records.
-    pub context: Option<&'a Context>,
+    pub context: Option<&'a FleetContext>,
     /// An error means that the certificate cannot cover this context.
-    pub route: Result<Route, Problem>,
+    pub route: Result<ProbedRoute, Obstacle>,
     /// Whether a drill fails if this route does.
     pub is_required: bool,
 }
 
-impl<'a> Targets<'a> {
+impl<'a> KitTargets<'a> {
     /// Probes all routes in parallel. `timeout` limits how long one route holds up the others.
     pub async fn probe(
         kit: &'a Kit,
@@ -52,7 +52,7 @@ impl<'a> Targets<'a> {
             None => selection.contexts.iter().map(Candidate::from).collect(),
         };
         let probe = async |candidate: &Candidate<'a>| {
-            let target = Target {
+            let target = KitTarget {
                 name: candidate.name,
                 context: candidate.context,
                 route: candidate.probe(kit, kit_arg, timeout).await,
@@ -64,7 +64,7 @@ impl<'a> Targets<'a> {
         let mut all = Vec::new();
         for (mut target, probed_at) in for_each_cluster(&candidates, probe).await {
             // Time has passed while slower servers were probed.
-            if let Ok(Route {
+            if let Ok(ProbedRoute {
                 time: Some(time), ..
             }) = &mut target.route
             {
@@ -83,7 +83,10 @@ impl<'a> Targets<'a> {
     /// The issuers that a fleet's certificate lists. They include those that failed their probe,
     /// which may recover during the session.
     pub fn issuers(&self) -> Result<Issuers, BreakGlassError> {
-        let issuers = self.listed().filter_map(Target::issuer).map(str::to_owned);
+        let issuers = self
+            .listed()
+            .filter_map(KitTarget::issuer)
+            .map(str::to_owned);
         Ok(Issuers::try_from(issuers.collect::<Vec<_>>())?)
     }
 
@@ -92,7 +95,7 @@ impl<'a> Targets<'a> {
         self.listed().map(|target| target.name.into()).collect()
     }
 
-    fn listed(&self) -> impl Iterator<Item = &Target<'a>> {
+    fn listed(&self) -> impl Iterator<Item = &KitTarget<'a>> {
         self.all
             .iter()
             .filter(|target| self.is_fleet() && target.route.is_ok())
@@ -103,18 +106,18 @@ impl<'a> Targets<'a> {
     }
 
     /// See [`clocks::reconcile`]. At least one target must have a route.
-    pub fn reconcile_clocks(&mut self, local_time: OffsetDateTime) -> Route {
+    pub fn reconcile_clocks(&mut self, local_time: OffsetDateTime) -> ProbedRoute {
         let routes = self.all.iter_mut().flat_map(|target| &mut target.route);
         clocks::reconcile(routes.collect(), self.kit, local_time)
     }
 
     /// Whether no route accepts the kit, and at least one is known not to work.
     pub fn is_blocked(&self) -> bool {
-        !self.all.iter().any(Target::accepts) && self.all.iter().any(Target::refuses)
+        !self.all.iter().any(KitTarget::accepts) && self.all.iter().any(KitTarget::refuses)
     }
 
     /// The problem that no context would use the certificate of a kit for one cluster.
-    pub fn missing_context(&self) -> Option<Problem> {
+    pub fn missing_context(&self) -> Option<Obstacle> {
         let server = self.kit.server()?;
         if self.all.iter().any(|target| target.context.is_some()) {
             return None;
@@ -126,13 +129,16 @@ impl<'a> Targets<'a> {
             Escaped(&server.url),
             Escaped(&self.kit.payload().cluster)
         );
-        Some(Problem::new(reason, kubeconfig_entry::remedy(self.kit_arg)))
+        Some(Obstacle::new(
+            reason,
+            kubeconfig_entry::remedy(self.kit_arg),
+        ))
     }
 }
 
 /// Marks the context that the user named, and one route to the kit's server: that of the current
 /// context, else of another context, else the kit's own.
-fn mark_required(targets: &mut [Target<'_>], server: &Server, selection: &Selection) {
+fn mark_required(targets: &mut [KitTarget<'_>], server: &Server, selection: &Selection) {
     for target in targets.iter_mut() {
         target.is_required = selection.is_explicit && target.context.is_some();
     }
@@ -147,8 +153,8 @@ fn mark_required(targets: &mut [Target<'_>], server: &Server, selection: &Select
         .is_required = true;
 }
 
-impl Target<'_> {
-    pub fn problem(&self) -> Option<&Problem> {
+impl KitTarget<'_> {
+    pub fn problem(&self) -> Option<&Obstacle> {
         match &self.route {
             Ok(route) => route.verdict.problem(),
             Err(problem) => Some(problem),
@@ -161,7 +167,7 @@ impl Target<'_> {
 
     pub fn refuses(&self) -> bool {
         match &self.route {
-            Ok(route) => matches!(route.verdict, Verdict::Refuses(_)),
+            Ok(route) => matches!(route.verdict, Acceptance::Refuses(_)),
             Err(_) => true,
         }
     }
@@ -202,24 +208,24 @@ impl Target<'_> {
 }
 
 /// In a kubeconfig, a second load balancer looks like an API server, so the probe decides.
-fn bypasses_gateway(context: &Context, route: &Route) -> bool {
+fn bypasses_gateway(context: &FleetContext, route: &ProbedRoute) -> bool {
     context.invocation().is_some_and(Invocation::is_direct) && !route.is_gateway
 }
 
-/// A [`Target`] before its probe.
+/// A [`KitTarget`] before its probe.
 struct Candidate<'a> {
     name: &'a str,
-    context: Option<&'a Context>,
-    endpoint: Result<Endpoint, Problem>,
+    context: Option<&'a FleetContext>,
+    endpoint: Result<Endpoint, Obstacle>,
 }
 
-impl<'a> From<&'a Context> for Candidate<'a> {
-    fn from(context: &'a Context) -> Self {
+impl<'a> From<&'a FleetContext> for Candidate<'a> {
+    fn from(context: &'a FleetContext) -> Self {
         let endpoint = context.endpoint();
         Self {
             name: &context.name,
             context: Some(context),
-            endpoint: endpoint.map_err(|error| Problem::new(error.to_string(), SETUP_HINT)),
+            endpoint: endpoint.map_err(|error| Obstacle::new(error.to_string(), SETUP_HINT)),
         }
     }
 }
@@ -250,22 +256,27 @@ impl<'a> Candidate<'a> {
         matches!((&self.endpoint, &other.endpoint), (Ok(own), Ok(other)) if own.is_same_route(other))
     }
 
-    async fn probe(&self, kit: &Kit, kit_arg: &str, timeout: Duration) -> Result<Route, Problem> {
+    async fn probe(
+        &self,
+        kit: &Kit,
+        kit_arg: &str,
+        timeout: Duration,
+    ) -> Result<ProbedRoute, Obstacle> {
         let endpoint = self.endpoint.as_ref().map_err(Clone::clone)?;
         let issuer = self.context.and_then(selection::issuer_of);
         let is_fleet = kit.payload().fleet;
         if is_fleet {
-            let issuer = issuer.ok_or_else(Problem::no_gateway)?;
+            let issuer = issuer.ok_or_else(Obstacle::no_gateway)?;
             Issuers::try_from(vec![issuer.to_owned()])
-                .map_err(|error| Problem::new(error.to_string(), SETUP_HINT))?;
+                .map_err(|error| Obstacle::new(error.to_string(), SETUP_HINT))?;
         }
 
-        let route = Route::probe(endpoint, issuer, kit, kit_arg, timeout).await;
+        let route = ProbedRoute::probe(endpoint, issuer, kit, kit_arg, timeout).await;
         let is_api_server = self
             .context
             .is_some_and(|context| bypasses_gateway(context, &route));
         if is_fleet && is_api_server {
-            return Err(Problem::no_gateway());
+            return Err(Obstacle::no_gateway());
         }
         Ok(route)
     }

@@ -61,7 +61,7 @@ pub(crate) enum Stage {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Attempt {
-    failure: Option<Failure>,
+    failure: Option<FailedAttempt>,
     /// The calling processes that the failure was reported to, with the time of each report.
     #[serde(rename = "told")]
     reported: BTreeMap<String, OffsetDateTime>,
@@ -105,7 +105,7 @@ pub(crate) enum GroupState {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Failure {
+struct FailedAttempt {
     at: OffsetDateTime,
     /// Whether the user was prompted to log in.
     was_login: bool,
@@ -255,7 +255,7 @@ impl Attempts {
         if matches!(error, Error::RecentFailure { .. }) {
             return;
         }
-        let failure = Failure {
+        let failure = FailedAttempt {
             at: self.now,
             was_login: stage == Stage::AfterPrompt,
             message: error.to_string(),

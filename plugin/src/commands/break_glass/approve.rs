@@ -16,7 +16,7 @@ use super::open::{drill_banner, print_message};
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::kits::{KitStore, ShareFiles};
 use crate::break_glass::shares;
-use crate::cli::break_glass::ApproveArgs;
+use crate::cli::break_glass::HolderArgs;
 
 /// If a certificate's validity starts more than this far ahead of the approver's clock, the
 /// approver must confirm the start time.
@@ -24,7 +24,7 @@ const MAX_CLOCK_SKEW: Duration = Duration::MINUTE;
 
 /// Signs a pasted request if the holder agrees.
 pub(super) fn approve(
-    args: &ApproveArgs,
+    args: &HolderArgs,
     ctx: &BreakGlassContext<'_>,
     out: &mut impl Write,
 ) -> Result<(), BreakGlassError> {
@@ -94,7 +94,7 @@ pub(super) fn approve(
 /// Returns the share given on the command line, or else all shares used on this machine before,
 /// each with its kit.
 fn available_shares(
-    args: &ApproveArgs,
+    args: &HolderArgs,
     ctx: &BreakGlassContext<'_>,
 ) -> Result<Vec<(Kit, ShareFiles)>, BreakGlassError> {
     if let Some(path) = &args.share {

@@ -31,12 +31,12 @@ use crate::break_glass::evidence::Evidence;
 use crate::break_glass::files::check_writable;
 use crate::break_glass::kits::KitStore;
 use crate::break_glass::probe::PROBE_TIMEOUT;
-use crate::break_glass::route::Route;
+use crate::break_glass::route::ProbedRoute;
 use crate::break_glass::session::{EmergencySession, EmergencySessionError, EmergencySessionStore};
 use crate::break_glass::shares;
 use crate::cli::break_glass::{CeremonyArgs, DrillArgs, OpenArgs};
 use crate::readiness::selection::Selection;
-use crate::readiness::targets::Targets;
+use crate::readiness::targets::KitTargets;
 
 /// How long `open` waits for the gateways of a fleet before the ceremony. The certificate also
 /// lists those that do not respond.
@@ -220,8 +220,8 @@ fn probe<'a>(
     selection: &'a Selection,
     timeout: std::time::Duration,
     ctx: &BreakGlassContext<'_>,
-) -> Result<(Targets<'a>, Duration), Error> {
-    let mut targets = block_on(Targets::probe(kit, kit_arg, selection, timeout))?;
+) -> Result<(KitTargets<'a>, Duration), Error> {
+    let mut targets = block_on(KitTargets::probe(kit, kit_arg, selection, timeout))?;
     if targets.all.iter().all(|target| target.route.is_err()) {
         outcomes::print_probes(&targets, ctx);
         let message = "none of the selected contexts can use a fleet kit; see above";
@@ -248,7 +248,7 @@ fn parse_reason(input: &str) -> Result<Reason, BreakGlassError> {
 }
 
 /// The server's clock minus the local clock, or zero if the server did not report its time.
-fn clock_offset(route: &Route, ctx: &BreakGlassContext<'_>) -> Duration {
+fn clock_offset(route: &ProbedRoute, ctx: &BreakGlassContext<'_>) -> Duration {
     let (now, server) = (ctx.clock.now(), route.noun());
     let Some(server_time) = route.time else {
         ctx.terminal.say(&format!(

@@ -11,24 +11,24 @@ use super::rbac::BindingCheck;
 use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::evidence::{Evidence, RequestError};
 use crate::break_glass::kubeconfig_entry;
-use crate::break_glass::route::{Problem, Verdict};
+use crate::break_glass::route::{Acceptance, Obstacle};
 use crate::credential::invocation::Services;
 use crate::parallel::{for_each_cluster, for_each_cluster_up_to};
-use crate::readiness::targets::{Target, Targets};
+use crate::readiness::targets::{KitTarget, KitTargets};
 
 const MAX_KUBECTL_PROCESSES: usize = 8;
 
 /// What to report about one route.
-type Outcome = Result<String, Problem>;
+type RouteOutcome = Result<String, Obstacle>;
 
 /// Prints whether each route would accept the certificate.
-pub(super) fn print_probes(targets: &Targets<'_>, ctx: &BreakGlassContext<'_>) {
+pub(super) fn print_probes(targets: &KitTargets<'_>, ctx: &BreakGlassContext<'_>) {
     let outcomes: Vec<_> = targets.all.iter().map(probe_outcome).collect();
     ctx.terminal.say("Routes:");
     print(targets, &outcomes, ctx);
 }
 
-fn probe_outcome(target: &Target<'_>) -> Outcome {
+fn probe_outcome(target: &KitTarget<'_>) -> RouteOutcome {
     let route = target.route.as_ref().map_err(Clone::clone)?;
     match route.verdict.problem() {
         Some(problem) => Err(problem.clone()),
@@ -41,11 +41,11 @@ fn probe_outcome(target: &Target<'_>) -> Outcome {
 
 /// Reports whether a real certificate would have granted access.
 pub(super) fn finish_drill(
-    targets: &Targets<'_>,
+    targets: &KitTargets<'_>,
     ctx: &BreakGlassContext<'_>,
 ) -> Result<(), Error> {
     let bindings = BindingCheck::new(targets, ctx);
-    let check = async |target: &Target<'_>| {
+    let check = async |target: &KitTarget<'_>| {
         let probe = probe_outcome(target);
         let is_reachable = target.accepts() || target.has_responded();
         if !(target.is_required && is_reachable) {
@@ -67,13 +67,13 @@ pub(super) fn finish_drill(
     bindings.finish();
 
     print(targets, &outcomes, ctx);
-    if let Some(Problem { reason, remedy }) = targets.missing_context() {
+    if let Some(Obstacle { reason, remedy }) = targets.missing_context() {
         ctx.terminal
             .say(&format!("WARNING: {reason}\n  next: {remedy}"));
     }
 
     let failures = failures(targets, &outcomes);
-    let Some(Problem { reason, remedy }) = failures.first().cloned() else {
+    let Some(Obstacle { reason, remedy }) = failures.first().cloned() else {
         return Ok(());
     };
     if targets.is_fleet() {
@@ -86,11 +86,11 @@ pub(super) fn finish_drill(
 /// Tries the open session by each route, sends the evidence to the gateways, and prints a command
 /// that uses the session.
 pub(super) fn finish_open(
-    targets: &Targets<'_>,
+    targets: &KitTargets<'_>,
     evidence: &Evidence<'_>,
     ctx: &BreakGlassContext<'_>,
 ) -> Result<(), Error> {
-    let try_route = async |target: &Target<'_>| {
+    let try_route = async |target: &KitTarget<'_>| {
         let route = target.route.as_ref().map_err(Clone::clone)?;
         let namespace = target.context.and_then(|context| context.namespace());
         let access = evidence.check_access(route, namespace);
@@ -117,7 +117,7 @@ pub(super) fn finish_open(
     }
 
     let failures = failures(targets, &outcomes);
-    let Some(Problem { reason, remedy }) = failures.first().cloned() else {
+    let Some(Obstacle { reason, remedy }) = failures.first().cloned() else {
         return Ok(());
     };
     if targets.is_fleet() {
@@ -139,10 +139,10 @@ pub(super) fn finish_open(
 
 /// A missing record is not a failure, because the user still has access.
 fn open_outcome(
-    probe: &Verdict,
+    probe: &Acceptance,
     access: Result<(), RequestError>,
     record: Option<Result<(), RequestError>>,
-) -> Outcome {
+) -> RouteOutcome {
     match (access, record) {
         (Ok(()), None) => Ok("open".into()),
         (Ok(()), Some(Ok(()))) => Ok("open; its audit log has the reason and the holders".into()),
@@ -156,8 +156,8 @@ fn open_outcome(
 
 /// Also turns the outcome of an open route into a failure if kubectl cannot use that route.
 fn first_working_command(
-    targets: &Targets<'_>,
-    outcomes: &mut [Outcome],
+    targets: &KitTargets<'_>,
+    outcomes: &mut [RouteOutcome],
     ctx: &BreakGlassContext<'_>,
 ) -> Option<String> {
     for (target, outcome) in targets.all.iter().zip(outcomes) {
@@ -165,7 +165,7 @@ fn first_working_command(
             continue;
         }
         if !gets_certificate(target, ctx) {
-            *outcome = Err(Problem::new(
+            *outcome = Err(Obstacle::new(
                 "the server accepts the session, but kubectl does not get its certificate in this \
                  context",
                 "kubectl gatepass doctor",
@@ -182,7 +182,7 @@ fn first_working_command(
 }
 
 /// Asks the code that serves kubectl whether the context gets an emergency certificate.
-fn gets_certificate(target: &Target<'_>, ctx: &BreakGlassContext<'_>) -> bool {
+fn gets_certificate(target: &KitTarget<'_>, ctx: &BreakGlassContext<'_>) -> bool {
     let Some(invocation) = target.context.and_then(|context| context.invocation()) else {
         return true;
     };
@@ -199,10 +199,10 @@ fn gets_certificate(target: &Target<'_>, ctx: &BreakGlassContext<'_>) -> bool {
 
 /// For the kit's own server, this writes the kubeconfig that the command needs.
 fn kubectl_command(
-    target: &Target<'_>,
-    targets: &Targets<'_>,
+    target: &KitTarget<'_>,
+    targets: &KitTargets<'_>,
     ctx: &BreakGlassContext<'_>,
-) -> Result<String, Problem> {
+) -> Result<String, Obstacle> {
     if target.context.is_some() {
         return Ok(format!(
             "kubectl --context={} auth whoami",
@@ -211,14 +211,14 @@ fn kubectl_command(
     }
 
     let path = kubeconfig_entry::save(targets.kit, ctx.paths).map_err(|error| {
-        Problem::new(error.to_string(), kubeconfig_entry::remedy(targets.kit_arg))
+        Obstacle::new(error.to_string(), kubeconfig_entry::remedy(targets.kit_arg))
     })?;
     let path = argument(&path.to_string_lossy(), "FILE");
     Ok(format!("kubectl --kubeconfig={path} auth whoami"))
 }
 
 /// The problems of the required routes.
-fn failures(targets: &Targets<'_>, outcomes: &[Outcome]) -> Vec<Problem> {
+fn failures(targets: &KitTargets<'_>, outcomes: &[RouteOutcome]) -> Vec<Obstacle> {
     let required = targets
         .all
         .iter()
@@ -229,12 +229,12 @@ fn failures(targets: &Targets<'_>, outcomes: &[Outcome]) -> Vec<Problem> {
         .collect()
 }
 
-fn print(targets: &Targets<'_>, outcomes: &[Outcome], ctx: &BreakGlassContext<'_>) {
+fn print(targets: &KitTargets<'_>, outcomes: &[RouteOutcome], ctx: &BreakGlassContext<'_>) {
     for (target, outcome) in targets.all.iter().zip(outcomes) {
         let label = if target.is_required { "FAILS" } else { "NOTE" };
         let text = match outcome {
             Ok(text) => text.clone(),
-            Err(Problem { reason, remedy }) => format!("{label}: {reason}\nnext: {remedy}"),
+            Err(Obstacle { reason, remedy }) => format!("{label}: {reason}\nnext: {remedy}"),
         };
         let name = match target.context {
             Some(_) => Escaped(target.name).to_string(),
@@ -251,11 +251,11 @@ mod tests {
     #[test]
     fn only_missing_access_is_a_failure() {
         let timeout = || Err(RequestError::Timeout);
-        let unrecorded = open_outcome(&Verdict::Accepts, Ok(()), Some(timeout()));
+        let unrecorded = open_outcome(&Acceptance::Accepts, Ok(()), Some(timeout()));
         assert!(unrecorded.unwrap().contains("WARNING"));
-        assert!(open_outcome(&Verdict::Accepts, timeout(), Some(Ok(()))).is_err());
+        assert!(open_outcome(&Acceptance::Accepts, timeout(), Some(Ok(()))).is_err());
 
-        let refused = Verdict::Refuses(Problem::new("down", ""));
+        let refused = Acceptance::Refuses(Obstacle::new("down", ""));
         assert!(
             open_outcome(&refused, Ok(()), Some(Ok(()))).is_ok(),
             "the gateway has recovered"

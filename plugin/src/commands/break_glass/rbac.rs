@@ -18,19 +18,19 @@ use url::Url;
 
 use super::BreakGlassContext;
 use crate::break_glass::hints::BIND_GROUP;
-use crate::break_glass::route::Problem;
+use crate::break_glass::route::Obstacle;
 use crate::credential::invocation::Services;
-use crate::fleet::contexts::Context;
+use crate::fleet::contexts::FleetContext;
 use crate::kubernetes::kubeconfig::Config;
 use crate::kubernetes::kubectl::{self, Failure, KubectlError};
-use crate::readiness::targets::{Target, Targets};
+use crate::readiness::targets::{KitTarget, KitTargets};
 use crate::scoped::ancestor;
 
 /// Long enough for the ten retries after which kubectl reports that a gateway is unavailable.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct BindingCheck<'a> {
-    targets: &'a Targets<'a>,
+    targets: &'a KitTargets<'a>,
     ctx: &'a BreakGlassContext<'a>,
     store: Result<Store, StoreError>,
     /// Lets the clusters of a fleet share one refresh of the session.
@@ -45,7 +45,7 @@ enum Binding {
 }
 
 impl<'a> BindingCheck<'a> {
-    pub(super) fn new(targets: &'a Targets<'a>, ctx: &'a BreakGlassContext<'a>) -> Self {
+    pub(super) fn new(targets: &'a KitTargets<'a>, ctx: &'a BreakGlassContext<'a>) -> Self {
         let issuers = targets
             .all
             .iter()
@@ -60,7 +60,7 @@ impl<'a> BindingCheck<'a> {
     }
 
     /// Describes the group's permissions in the target's cluster, or why they were not checked.
-    pub(super) async fn check(&self, target: &Target<'_>) -> Result<String, Problem> {
+    pub(super) async fn check(&self, target: &KitTarget<'_>) -> Result<String, Obstacle> {
         let reachable_context = || {
             let mut reachable = self
                 .targets
@@ -93,7 +93,7 @@ impl<'a> BindingCheck<'a> {
     }
 
     /// Gets the credential first, because kubectl would start a login if there is none.
-    async fn check_with_session(&self, context: &Context) -> Result<Binding, Problem> {
+    async fn check_with_session(&self, context: &FleetContext) -> Result<Binding, Obstacle> {
         let (Some(invocation), Some(batch), Ok(())) = (
             context.invocation(),
             &self.batch,
@@ -138,10 +138,10 @@ impl<'a> BindingCheck<'a> {
     }
 }
 
-async fn check_with_kubectl(context: &str) -> Result<Binding, Problem> {
+async fn check_with_kubectl(context: &str) -> Result<Binding, Obstacle> {
     match find_binding(context).await {
         Ok(Some(description)) => Ok(Binding::Found(description)),
-        Ok(None) => Err(Problem::new(
+        Ok(None) => Err(Obstacle::new(
             format!(
                 "the group {GROUP} is not bound to a role that exists and has rules, so an \
                  emergency session would have no permissions"
@@ -168,8 +168,8 @@ fn says_revocations_are_stale(message: &str) -> bool {
     message.contains(&Code::RevocationViewStale.to_string())
 }
 
-fn unavailable(error: &dyn std::error::Error) -> Problem {
-    Problem::new(
+fn unavailable(error: &dyn std::error::Error) -> Obstacle {
+    Obstacle::new(
         format!("the cluster does not serve requests: {error}"),
         "check the API server and any gateway in front of it",
     )

@@ -11,7 +11,7 @@ use crate::break_glass::error::BreakGlassError;
 use crate::break_glass::kits::KitStore;
 use crate::cli::ConnectionArgs;
 use crate::cli::break_glass::{CeremonyArgs, ClusterArgs};
-use crate::fleet::contexts::{self, Context};
+use crate::fleet::contexts::{self, FleetContext};
 use crate::kubernetes::kubeconfig::Config;
 use crate::readiness::selection::{Selection, has_server, matches};
 
@@ -81,7 +81,7 @@ fn select_kit(
         .iter()
         .find(|context| clusters.context.as_ref() == Some(&context.name));
     let is_direct = named
-        .and_then(Context::invocation)
+        .and_then(FleetContext::invocation)
         .is_some_and(|invocation| invocation.is_direct());
 
     let rank = |kit: &Kit| {

@@ -14,14 +14,14 @@ use time::OffsetDateTime;
 use super::BreakGlassContext;
 use crate::break_glass::health::{KitHealth, Severity};
 use crate::break_glass::session::{EmergencySessionStore, EmergencySessions};
-use crate::cli::break_glass::StatusArgs;
+use crate::cli::break_glass::KitStatusArgs;
 use crate::error::ChecksFailed;
 use crate::output;
 use crate::readiness::check_online;
 
 /// Prints the kits, the emergency sessions, and the holders who are due for a drill.
 pub(super) fn status(
-    args: &StatusArgs,
+    args: &KitStatusArgs,
     ctx: &BreakGlassContext<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {

@@ -26,7 +26,7 @@ use crate::parallel::for_each_cluster;
 /// certificates are backdated.
 const MAX_CLOCK_SKEW: Duration = Duration::seconds(30);
 
-pub(super) struct Report<'a> {
+pub(super) struct IssuerChecks<'a> {
     pub(super) results: Vec<CheckResult>,
     /// The reachable issuers that report a gateway.
     pub(super) gateways: Vec<(&'a TrustedIssuer, Authentication)>,
@@ -48,9 +48,9 @@ pub(super) async fn check<'a>(
     settings: &Settings,
     store: Option<&Store>,
     clock: &dyn Clock,
-) -> Report<'a> {
+) -> IssuerChecks<'a> {
     if trusted.is_empty() {
-        return Report {
+        return IssuerChecks {
             results: vec![CheckResult::warning(
                 "issuer",
                 "no cluster is set up on this machine yet",
@@ -92,7 +92,7 @@ pub(super) async fn check<'a>(
         .flatten()
         .filter_map(|response| Some((response.issuer, response.gateway?)))
         .collect();
-    Report { results, gateways }
+    IssuerChecks { results, gateways }
 }
 
 /// Names the route in `failure`, which becomes a warning if renewals can bypass the route. Whether

@@ -70,12 +70,12 @@ impl CommandError for OuterLendError {
 }
 
 /// Shows this process's limits to its descendants, until it is dropped.
-pub(super) struct Record {
+pub(super) struct LimitsFile {
     path: PathBuf,
     file: File,
 }
 
-impl Record {
+impl LimitsFile {
     pub(super) fn write(limits: &Limits, paths: &Paths) -> io::Result<Self> {
         let path = record_path(std::process::id(), paths);
         let mut options = File::options();
@@ -93,7 +93,7 @@ impl Record {
     }
 }
 
-impl Drop for Record {
+impl Drop for LimitsFile {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.path);
     }
@@ -265,7 +265,7 @@ mod tests {
         let paths = Paths::from_env(|_| Some(home.path().to_path_buf())).unwrap();
         fs::create_dir_all(paths.state_dir()).unwrap();
 
-        let record = Record::write(&limits(&[], 5), &paths).unwrap();
+        let record = LimitsFile::write(&limits(&[], 5), &paths).unwrap();
         let path = record.path.clone();
         assert_eq!(read_active(&path), Some(limits(&[], 5)));
 

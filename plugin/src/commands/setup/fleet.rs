@@ -28,7 +28,7 @@ use gatepass_client::store::Store;
 use history::History;
 use ownership::Ownership;
 use plan::{ContactedIssuer, Plan, Planner};
-use report::{Action, Report};
+use report::{Action, SetupReport};
 
 use super::commit::commit;
 use super::entries::server_settings;
@@ -113,7 +113,7 @@ impl FleetSetup<'_> {
         let (plan, files) = edit(kubeconfig)?;
 
         let paths: Vec<_> = files.iter().flat_map(YamlFile::paths_to_write).collect();
-        let mut report = Report {
+        let mut report = SetupReport {
             source: source.as_str(),
             dry_run: command.dry_run,
             applied: false,
@@ -201,7 +201,7 @@ impl FleetSetup<'_> {
 
     /// Fails unless the user accepts the whole report, at a prompt or with flags. Returns `false`
     /// if there is nothing to confirm.
-    fn require_consent(&self, report: &Report<'_>, is_first_run: bool) -> Result<bool, Error> {
+    fn require_consent(&self, report: &SetupReport<'_>, is_first_run: bool) -> Result<bool, Error> {
         let FleetArgs {
             allow_new,
             allow_changed,

@@ -223,7 +223,7 @@ async fn limits_message_size() {
         let chunk = [b' '; 4096];
         while host.write_all(&chunk).await.is_ok() {}
     });
-    let result = receive::<Request>(&mut BufReader::new(client)).await;
+    let result = receive::<HostRequest>(&mut BufReader::new(client)).await;
     assert!(result.is_err());
     writer.await.unwrap();
 }

@@ -8,14 +8,14 @@ use gatepass_client::text::escape::{self, Escaped};
 use gatepass_client::text::hints::SETUP_HINT;
 use time::{Duration, OffsetDateTime};
 
-use super::{Row, SessionRow, SessionState};
+use super::{SessionRow, SessionState, StatusRow};
 use crate::break_glass::health::check_offline;
 use crate::break_glass::session::EmergencySession;
 use crate::output::in_words;
 
 /// Starts with what kubectl uses now: emergency sessions, and then the current context.
 pub(super) fn print_rows(
-    rows: &[Row],
+    rows: &[StatusRow],
     emergencies: &[EmergencySession],
     current_context: Option<&String>,
     out: &mut impl Write,
@@ -32,7 +32,7 @@ pub(super) fn print_rows(
         writeln!(out, "{}\n", escape::message(&session.announcement()))?;
     }
 
-    let is_current = |row: &&Row| {
+    let is_current = |row: &&StatusRow| {
         row.contexts
             .iter()
             .flatten()
@@ -51,8 +51,8 @@ pub(super) fn print_rows(
 }
 
 /// Who the user is, where, and for how long.
-fn headline(row: &Row) -> String {
-    let Row {
+fn headline(row: &StatusRow) -> String {
+    let StatusRow {
         session,
         credential,
         ..
@@ -95,7 +95,7 @@ fn headline(row: &Row) -> String {
     )
 }
 
-fn renews_automatically(row: &Row) -> bool {
+fn renews_automatically(row: &StatusRow) -> bool {
     let is_forwarded = row
         .credential
         .as_ref()
@@ -104,7 +104,7 @@ fn renews_automatically(row: &Row) -> bool {
 }
 
 fn details(
-    row: &Row,
+    row: &StatusRow,
     emergencies: &[EmergencySession],
     current_context: Option<&String>,
 ) -> Vec<(&'static str, String)> {
@@ -167,7 +167,7 @@ fn list(names: &[String]) -> String {
     names.join(", ")
 }
 
-fn describe_certificate(row: &Row, emergencies: &[EmergencySession]) -> String {
+fn describe_certificate(row: &StatusRow, emergencies: &[EmergencySession]) -> String {
     let Some(credential) = &row.credential else {
         return format!("none; {}", predict_next_command(row, emergencies));
     };
@@ -186,7 +186,7 @@ fn describe_certificate(row: &Row, emergencies: &[EmergencySession]) -> String {
     )
 }
 
-fn predict_next_command(row: &Row, emergencies: &[EmergencySession]) -> &'static str {
+fn predict_next_command(row: &StatusRow, emergencies: &[EmergencySession]) -> &'static str {
     // If a kit names no issuer, only the server can tell whether the session applies.
     let may_apply =
         |session: &EmergencySession| session.issuer.is_none() && !session.is_for_fleet();

@@ -13,7 +13,7 @@ use crate::command_line::CommandLine;
 use crate::commands::sudo::list;
 use crate::credential::invocation::Services;
 use crate::fleet::Fleet;
-use crate::fleet::contexts::Context;
+use crate::fleet::contexts::FleetContext;
 use crate::fleet::receipt::{Outcome, Receipt, Reply, items_by_cluster, print_failures};
 use crate::output::table;
 
@@ -53,7 +53,7 @@ pub fn requests(
 }
 
 async fn list_in_context(
-    context: &Context,
+    context: &FleetContext,
     services: Services<'_>,
     batch: &Batch,
 ) -> Reply<Requests> {

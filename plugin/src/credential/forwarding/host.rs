@@ -23,7 +23,7 @@ use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 use super::error::SshError;
-use super::{Reply, Request, VERSION, receive, send};
+use super::{ClientReply, HostRequest, VERSION, receive, send};
 
 /// Timeout for the first reply. A suspended client must not block kubectl for long.
 const FIRST_REPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -68,7 +68,7 @@ pub async fn request_credential_in(
     }
 
     let (key, previous) = exchange::choose_key(ctx, Credential::is_forwarded)?;
-    let request = Request {
+    let request = HostRequest {
         version: VERSION,
         issuer: ctx.issuer.as_str().into(),
         profile: ctx.settings.profile.clone(),
@@ -208,7 +208,7 @@ async fn connect(sockets: Vec<PathBuf>) -> Result<Vec<ClientConnection>, SshErro
 /// Returns the issuer's response, or the client's reason for refusing.
 async fn send_request(
     client: UnixStream,
-    request: &Request,
+    request: &HostRequest,
     ctx: &AuthContext<'_>,
     wait_timeout: Duration,
 ) -> io::Result<Result<Issued, String>> {
@@ -222,10 +222,11 @@ async fn send_request(
 
     loop {
         match reply {
-            Reply::Issued(issued) => return Ok(Ok(*issued)),
-            Reply::Refused(reason) => return Ok(Err(reason)),
-            Reply::Wait(instruction) => {
-                let mut next_reply = pin!(timeout(wait_timeout, receive::<Reply>(&mut client)));
+            ClientReply::Issued(issued) => return Ok(Ok(*issued)),
+            ClientReply::Refused(reason) => return Ok(Err(reason)),
+            ClientReply::Wait(instruction) => {
+                let mut next_reply =
+                    pin!(timeout(wait_timeout, receive::<ClientReply>(&mut client)));
                 if let Some(instruction) = instruction {
                     ctx.prompt(&instruction);
                 } else if let Ok(quick_reply) = timeout(PROGRESS_DELAY, &mut next_reply).await {

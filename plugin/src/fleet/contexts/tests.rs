@@ -10,7 +10,7 @@ use crate::credential::recovery::tests::Client;
 use crate::kubernetes::kubeconfig::tests::context;
 
 async fn list(client: &Client, emergency_credential: Option<ExecCredential>) -> Outcome {
-    let server = Server {
+    let server = ApiSettings {
         endpoint: Endpoint::new(&client.cluster.url, Some(&client.cluster.ca)),
         headers: HeaderMap::new(),
     };
@@ -21,7 +21,7 @@ async fn list(client: &Client, emergency_credential: Option<ExecCredential>) -> 
         server,
         emergency_credential,
     });
-    let context = Context {
+    let context = FleetContext {
         name: "prod".into(),
         access,
     };

@@ -9,7 +9,7 @@ use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::AffectedRevocations;
-use super::list::List;
+use super::list::ObjectList;
 use crate::cli::{OutputFormat, UnrevokeArgs};
 use crate::command_line::CommandLine;
 use crate::commands::revocation::deletion::wait_until_gone;
@@ -81,7 +81,7 @@ async fn delete(
     api: &Api,
     matches: impl Fn(&String, &Value) -> bool,
 ) -> Result<Reply<AffectedRevocations>, ApiError> {
-    let List { items } = api.get(&revocations_path("")).await?;
+    let ObjectList { items } = api.get(&revocations_path("")).await?;
     let matching_name = |item: &Value| {
         let name = item["metadata"]["name"].as_str()?.to_owned();
         matches(&name, item).then_some(name)

@@ -18,7 +18,7 @@ use crate::output::table;
 
 /// A Kubernetes list. Its items stay untyped, so that they are printed with every field.
 #[derive(Deserialize)]
-pub(super) struct List {
+pub(super) struct ObjectList {
     pub(super) items: Vec<Value>,
 }
 
@@ -45,7 +45,7 @@ pub fn revocations(
 }
 
 async fn list_revocations(api: &Api) -> Result<Reply<Revocations>, ApiError> {
-    let List { mut items } = api.get(&revocations_path("")).await?;
+    let ObjectList { mut items } = api.get(&revocations_path("")).await?;
 
     // Omit `managedFields`, as kubectl does.
     for item in &mut items {

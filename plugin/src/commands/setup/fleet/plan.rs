@@ -12,7 +12,7 @@ use super::file::Entry;
 use super::history::History;
 use super::ownership::Ownership;
 use super::pins::Pins;
-use super::report::{Action, Row};
+use super::report::{Action, PlanRow};
 use crate::cli::FleetArgs;
 use crate::commands::setup::entries::{Names, entries};
 use crate::commands::setup::kubeconfig::{Kubeconfig, List, is_user_entry_for_issuer, merge};
@@ -31,7 +31,7 @@ pub(super) struct ContactedIssuer {
 /// The changes of one run.
 #[derive(Default)]
 pub(super) struct Plan {
-    pub(super) rows: Vec<Row>,
+    pub(super) rows: Vec<PlanRow>,
     pub(super) issuers: Vec<NewIssuer>,
     /// Kubeconfigs to merge into the user's.
     updates: Vec<Value>,
@@ -124,7 +124,7 @@ impl<'a> Planner<'a> {
     /// existing entries and pins stay unchanged.
     pub(super) fn add(&mut self, entry: &Entry, response: &Result<ContactedIssuer, Error>) {
         let owned_names = self.ownership.owned.get(entry.name.as_str()).cloned();
-        let mut row = Row::new(&entry.name, Action::Fail, entry.labels.clone());
+        let mut row = PlanRow::new(&entry.name, Action::Fail, entry.labels.clone());
         row.url = Some(entry.url.to_string());
         row.context = owned_names.as_ref().map(|names| names.context.clone());
 
@@ -148,7 +148,7 @@ impl<'a> Planner<'a> {
             discovery,
             server,
         }: &ContactedIssuer,
-        row: &mut Row,
+        row: &mut PlanRow,
     ) -> Result<(), Error> {
         let api_server = discovery
             .cluster
@@ -290,7 +290,7 @@ impl<'a> Planner<'a> {
                     self.plan.removals.push((list, name.clone()));
                 }
             }
-            let mut row = Row::new(name, Action::Remove, labels);
+            let mut row = PlanRow::new(name, Action::Remove, labels);
             row.url =
                 Pins::from_kubeconfig(self.ownership.settings(List::Clusters, &names.cluster)).url;
             row.context = Some(names.context.clone());

@@ -15,19 +15,19 @@ use crate::selector::Labels;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Report<'a> {
+pub(super) struct SetupReport<'a> {
     pub(super) source: &'a str,
     pub(super) dry_run: bool,
     /// Whether the actions were carried out.
     pub(super) applied: bool,
     /// The files that the actions change.
     pub(super) files: Vec<Cow<'a, str>>,
-    pub(super) clusters: &'a [Row],
+    pub(super) clusters: &'a [PlanRow],
 }
 
 /// The planned action for one cluster.
 #[derive(Default, Serialize)]
-pub(super) struct Row {
+pub(super) struct PlanRow {
     pub(super) name: String,
     /// The context's name. It differs from `name` if that name was already in use, or if the user
     /// renamed the context.
@@ -80,7 +80,7 @@ impl From<Action> for &str {
     }
 }
 
-impl Row {
+impl PlanRow {
     pub(super) fn new(name: &str, action: Action, labels: Labels) -> Self {
         Self {
             name: name.into(),
@@ -138,12 +138,12 @@ fn ca_kind(fingerprint: &str) -> &'static str {
     }
 }
 
-impl Report<'_> {
+impl SetupReport<'_> {
     pub(super) fn count(&self, action: Action) -> usize {
         self.rows_with(action).count()
     }
 
-    fn rows_with(&self, action: Action) -> impl Iterator<Item = &Row> {
+    fn rows_with(&self, action: Action) -> impl Iterator<Item = &PlanRow> {
         self.clusters.iter().filter(move |row| row.action == action)
     }
 
@@ -167,7 +167,7 @@ impl Report<'_> {
             .iter()
             .filter(|row| self.dry_run || row.action != Action::Keep);
 
-        let table_rows: Vec<_> = table_rows.map(Row::cells).collect();
+        let table_rows: Vec<_> = table_rows.map(PlanRow::cells).collect();
         if !table_rows.is_empty() {
             let head = [
                 "CONTEXT",
@@ -188,7 +188,7 @@ impl Report<'_> {
             .chain(self.rows_with(Action::Change));
         lines.extend(
             rows_to_trust
-                .filter_map(Row::describe_login)
+                .filter_map(PlanRow::describe_login)
                 .collect::<BTreeSet<_>>(),
         );
 
