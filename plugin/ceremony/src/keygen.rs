@@ -76,7 +76,8 @@ fn run_dkg(
 ) -> Result<(Vec<KeyPackage>, PublicKeyPackage), FrostError> {
     let max_signers = u16::try_from(holder_count).map_err(|_| FrostError::InvalidMaxSigners)?;
 
-    let (mut round1_secrets, mut round1_packages) = (BTreeMap::new(), BTreeMap::new());
+    let mut round1_secrets = BTreeMap::new();
+    let mut round1_packages = BTreeMap::new();
     for index in 0..holder_count {
         let own_id = identifier(index)?;
         let (secret, package) = dkg::part1(own_id, max_signers, threshold, &mut *rng)?;
@@ -98,7 +99,8 @@ fn run_dkg(
         }
     }
 
-    let (mut keys, mut public_package) = (Vec::new(), None);
+    let mut keys = Vec::new();
+    let mut public_package = None;
     for (own_id, secret) in round2_secrets {
         let round2_packages = received.remove(&own_id).unwrap_or_default();
         let others = packages_from_others(own_id, &round1_packages);
@@ -129,7 +131,8 @@ pub(crate) fn sign_with_keys(
     message: &[u8],
     rng: &mut (impl RngCore + CryptoRng),
 ) -> Result<Signature, FrostError> {
-    let (mut nonces, mut commitments) = (Vec::new(), BTreeMap::new());
+    let mut nonces = Vec::new();
+    let mut commitments = BTreeMap::new();
     for key in keys {
         let (nonce, commitment) = round1::commit(key.signing_share(), rng);
         nonces.push((key, nonce));

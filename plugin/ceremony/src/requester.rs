@@ -107,7 +107,8 @@ impl<'k> Ceremony<'k> {
         shares: &[Share],
         rng: &mut (impl RngCore + CryptoRng),
     ) -> Result<Self, CeremonyError> {
-        let (mut local_keys, mut signers) = (Vec::new(), Signers::new());
+        let mut local_keys = Vec::new();
+        let mut signers = Signers::new();
         for share in shares {
             let (nonces, commitments) = round1::commit(share.key().signing_share(), rng);
             signers.insert(*share.key().identifier(), commitments);

@@ -145,7 +145,8 @@ impl Connection {
             .map_err(|_| RequestError::Timeout)?
             .map_err(HttpError::from)?;
 
-        let (status, body) = (response.status(), response.into_body());
+        let status = response.status();
+        let body = response.into_body();
         if status.is_success() {
             return Ok(serde_json::from_slice(&body).unwrap_or_default());
         }

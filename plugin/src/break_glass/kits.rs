@@ -57,7 +57,8 @@ impl KitStore {
         if let Some(path) = path {
             return read(path);
         }
-        let (mut kits, mut last_error) = (Vec::new(), BreakGlassError::NoKit);
+        let mut kits = Vec::new();
+        let mut last_error = BreakGlassError::NoKit;
         for (_, kit) in self.all()? {
             match kit {
                 Ok(kit) => kits.push(kit),

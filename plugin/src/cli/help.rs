@@ -22,7 +22,8 @@ Use `kubectl gatepass help <COMMAND>` for more information about a command.";
 
 pub(super) fn with_groups(program: Command) -> Command {
     let styles = program.get_styles();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
 
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (group, names) in GROUPS {

@@ -195,7 +195,8 @@ impl ActiveDelegation<'_> {
             [name] => format!(" in namespace {name}"),
             names => format!(" in namespaces {}", names.join(", ")),
         };
-        let (recipient, end_time) = (&self.request.by, time_of_day(self.limits.until));
+        let recipient = &self.request.by;
+        let end_time = time_of_day(self.limits.until);
         let cluster = Escaped(&self.gateway.context.pins.cluster_name);
         let credential_dir = self.credential_dir.path().display();
 

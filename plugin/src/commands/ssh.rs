@@ -357,7 +357,8 @@ impl Forwarder<'_> {
     /// Chooses the path of this connection's socket on the host.
     fn remote_socket_path(&self) -> Result<String, Error> {
         let random_id = || Ok::<_, Error>(HEXLOWER.encode(&random::<16>(&SystemRandom::new())?));
-        let (new_client_id, connection_id) = (random_id()?, random_id()?);
+        let new_client_id = random_id()?;
+        let connection_id = random_id()?;
 
         // The SSH client ID is part of the socket's name, so that the host can recognize
         // connections from the same machine.

@@ -16,7 +16,8 @@ pub const SOCKET_DIR: &str = "/tmp";
 pub fn sockets(dir: &Path) -> impl Iterator<Item = (PathBuf, Metadata)> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries.filter_map(|entry| {
-        let (name, path) = (entry.file_name(), entry.path());
+        let name = entry.file_name();
+        let path = entry.path();
         let name = name.to_string_lossy();
         let has_gatepass_name = name.starts_with("gatepass-") && name.ends_with(".sock");
         let metadata = has_gatepass_name

@@ -48,7 +48,8 @@ pub fn process_ancestry() -> Vec<(u32, Vec<OsString>)> {
 
 /// How long the parent process has been running, if it is kubectl.
 pub(crate) fn kubectl_run_time() -> Option<Duration> {
-    let (mut system, pid) = (System::new().ok()?, Pid::from_u32(parent_pid()));
+    let mut system = System::new().ok()?;
+    let pid = Pid::from_u32(parent_pid());
     system.refresh_processes_specifics(
         ProcessesToUpdate::Some(&[pid]),
         false,

@@ -85,7 +85,8 @@ impl Keyring {
         key: &str,
         operation: impl FnOnce(&Entry) -> Result<T, Error> + Send + 'static,
     ) -> Result<Option<T>, StoreError> {
-        let (store, key) = (Arc::clone(&self.store), key.to_owned());
+        let store = Arc::clone(&self.store);
+        let key = key.to_owned();
 
         self.timeout.run(move || {
             // These stores support neither an expiry nor a label, and refuse unknown modifiers.

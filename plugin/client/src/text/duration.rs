@@ -14,7 +14,8 @@ pub fn parse(text: &str) -> Result<Duration, String> {
         )
     };
 
-    let (mut rest, mut seconds) = (text, 0_i64);
+    let mut rest = text;
+    let mut seconds = 0_i64;
     while !rest.is_empty() {
         let digit_count = rest.bytes().take_while(u8::is_ascii_digit).count();
         let (number, suffix) = rest.split_at(digit_count);

@@ -26,7 +26,9 @@ pub(super) fn row(name: &str, value: &str) -> String {
 
 /// Wraps a line between words, and splits a word only if it is too long.
 fn wrap_line(value: &str) -> Vec<String> {
-    let (mut lines, mut line, mut column) = (Vec::new(), String::new(), 0);
+    let mut lines = Vec::new();
+    let mut line = String::new();
+    let mut column = 0;
     for word in value.split(' ') {
         if column > 0 {
             match column + 1 + display_width(word) {

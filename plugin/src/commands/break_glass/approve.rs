@@ -151,7 +151,8 @@ fn read_request<'k>(
 /// Prompts for the six verification words that the requester reads out, so that a holder cannot
 /// approve by mistake or without a call.
 fn confirm_words(request: &Request, ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
-    let (terminal, requester) = (&ctx.terminal, &request.terms().by);
+    let terminal = &ctx.terminal;
+    let requester = &request.terms().by;
     terminal.say(&format!(
         "\nTo approve, call {requester}, make sure that you recognize their voice, and have them \
          read you the six words shown on their screen. Anyone could have sent this request in \

@@ -20,7 +20,8 @@ pub(super) fn close(ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> 
     }
 
     let store = ctx.settings.store(ctx.paths);
-    let (mut any_closed, mut any_failed) = (false, false);
+    let mut any_closed = false;
+    let mut any_failed = false;
     let mut to_report = Vec::new();
     for session in stored.open.iter().chain(&stored.opened_in_future) {
         let key = sessions.load_key(session, store.as_ref());

@@ -11,7 +11,8 @@ pub(super) fn disable() -> io::Result<()> {
     #[cfg(unix)]
     {
         use rustix::process::{Resource, Rlimit, setrlimit};
-        let (current, maximum) = (Some(0), Some(0));
+        let current = Some(0);
+        let maximum = Some(0);
         setrlimit(Resource::Core, Rlimit { current, maximum })?;
     }
     #[cfg(target_os = "linux")]

@@ -26,7 +26,8 @@ use crate::break_glass::kits::{KitStore, file_name};
 use crate::cli::break_glass::InitArgs;
 
 pub(super) fn init(args: &InitArgs, ctx: &BreakGlassContext<'_>) -> Result<(), BreakGlassError> {
-    let (terminal, kits) = (&ctx.terminal, KitStore::new(ctx.paths));
+    let terminal = &ctx.terminal;
+    let kits = KitStore::new(ctx.paths);
     check_writable(&args.out)?;
     let mut spec = kit_spec(args, ctx)?;
     // If the server is the issuer's gateway, the kit stores that URL only as its server, and has no

@@ -249,7 +249,8 @@ fn parse_reason(input: &str) -> Result<Reason, BreakGlassError> {
 
 /// The server's clock minus the local clock, or zero if the server did not report its time.
 fn clock_offset(route: &ProbedRoute, ctx: &BreakGlassContext<'_>) -> Duration {
-    let (now, server) = (ctx.clock.now(), route.noun());
+    let now = ctx.clock.now();
+    let server = route.noun();
     let Some(server_time) = route.time else {
         ctx.terminal.say(&format!(
             "No server reported its time, so this machine's clock is used: {} UTC.",
@@ -371,7 +372,8 @@ fn collect_local_shares(
     args: &CeremonyArgs,
     ctx: &BreakGlassContext<'_>,
 ) -> Result<Vec<Share>, BreakGlassError> {
-    let (terminal, kits) = (&ctx.terminal, KitStore::new(ctx.paths));
+    let terminal = &ctx.terminal;
+    let kits = KitStore::new(ctx.paths);
     let files_from_args = args
         .shares
         .iter()

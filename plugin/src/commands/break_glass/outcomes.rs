@@ -77,7 +77,8 @@ pub(super) fn finish_drill(
         return Ok(());
     };
     if targets.is_fleet() {
-        let (failed, total) = (failures.len(), outcomes.len());
+        let failed = failures.len();
+        let total = outcomes.len();
         return Err(BreakGlassError::FleetNotReady { failed, total }.into());
     }
     Err(BreakGlassError::NotReady { reason, remedy }.into())
@@ -121,7 +122,8 @@ pub(super) fn finish_open(
         return Ok(());
     };
     if targets.is_fleet() {
-        let (failed, total) = (failures.len(), outcomes.len());
+        let failed = failures.len();
+        let total = outcomes.len();
         return Err(BreakGlassError::FleetIncomplete { failed, total }.into());
     }
     if command.is_some() {

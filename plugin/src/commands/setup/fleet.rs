@@ -63,7 +63,8 @@ impl FleetSetup<'_> {
         fleet_entries: &[Entry],
         out: &mut impl Write,
     ) -> Result<(), Error> {
-        let (command, args) = (self.command, &self.command.fleet);
+        let command = self.command;
+        let args = &self.command.fleet;
         let selected: Vec<_> = fleet_entries
             .iter()
             .filter(|entry| args.selects(&entry.labels))
@@ -72,7 +73,8 @@ impl FleetSetup<'_> {
             return Err(FleetError::NoMatch.into());
         }
         let issuers_file = TrustedIssuersFile::new(self.paths.state_dir());
-        let (trusted, store) = (issuers_file.all()?, self.settings.store(self.paths)?);
+        let trusted = issuers_file.all()?;
+        let store = self.settings.store(self.paths)?;
         let responses = for_each_cluster(&selected, async |entry| {
             let ctx = self.auth_context(&entry.url, &store);
             contact_issuer(
@@ -207,7 +209,8 @@ impl FleetSetup<'_> {
             allow_changed,
             ..
         } = self.command.fleet;
-        let (new, changed) = (report.count(Action::Add), report.count(Action::Change));
+        let new = report.count(Action::Add);
+        let changed = report.count(Action::Change);
 
         if self.command.yes {
             let new = if is_first_run || allow_new { 0 } else { new };

@@ -22,7 +22,9 @@ pub async fn approve(id: &str, gateway: &Gateway<'_>) -> Result<(), Error> {
     let request: SudoRequest = call(gateway, &approve).await?;
 
     let terms = &request.terms;
-    let (user, role, duration) = (Escaped(&terms.user), Escaped(&terms.role), terms.duration());
+    let user = Escaped(&terms.user);
+    let role = Escaped(&terms.role);
+    let duration = terms.duration();
     let cluster = Escaped(&gateway.context.pins.cluster_name);
     ctx.say(&format!(
         "{user} made this request at {}, with the reason:\n  {}",

@@ -191,7 +191,8 @@ impl Member<'_> {
 
         let running: Vec<_> = self.roster.running(&reports).collect();
         let sequences = running.iter().map(|process| process.sequence);
-        let (oldest, newest) = (sequences.clone().min(), sequences.max());
+        let oldest = sequences.clone().min();
+        let newest = sequences.max();
         let usefulness = |process: &Process| {
             let sequence = Some(process.sequence);
             // The oldest has shown that it lasts, unlike one in a short-lived container.

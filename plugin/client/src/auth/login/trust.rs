@@ -92,7 +92,8 @@ pub(super) async fn trust_for_workload<'a>(
     if let Some(pinned) = pinned
         && pinned.cluster_id != current.cluster_id
     {
-        let (was, now) = (&pinned.cluster_id, &current.cluster_id);
+        let was = &pinned.cluster_id;
+        let now = &current.cluster_id;
         return Err(pin_changed(ctx, "the cluster ID", was, now).into());
     }
 

@@ -147,7 +147,8 @@ impl TokenSource {
             Self::Command(command) => {
                 // Run the command on another thread, because blocking this one would make
                 // concurrent requests to other clusters time out.
-                let (command, audience) = (command.clone(), audience.to_owned());
+                let command = command.clone();
+                let audience = audience.to_owned();
                 let token =
                     tokio::task::spawn_blocking(move || run_command(&command, &audience)).await;
                 Ok(token.expect("running a command does not panic")?)

@@ -44,7 +44,8 @@ pub(super) async fn refresh(
     let ca = idp.ca_for_session(session.idp_ca.as_ref(), ctx.settings)?;
     let trust = ctx.settings.trust(ca.as_deref());
     let nonce = session.nonce()?;
-    let (endpoint, scopes) = (&session.token_endpoint, &session.scopes);
+    let endpoint = &session.token_endpoint;
+    let scopes = &session.scopes;
     let response = oidc::refresh(idp, trust, endpoint, &refresh_token, scopes, &nonce).await;
 
     let is_first_refresh = !session.was_refreshed();

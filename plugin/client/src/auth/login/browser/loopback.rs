@@ -150,7 +150,8 @@ struct ExpectedRequest {
 
 async fn serve(stream: TcpStream, expected: Arc<ExpectedRequest>) -> Delivered {
     let delivered = AtomicBool::new(false);
-    let (expected, delivered_flag) = (&*expected, &delivered);
+    let expected = &*expected;
+    let delivered_flag = &delivered;
     let service = service_fn(|request| {
         let redirect = expected.parse_redirect(&request);
         async move {
