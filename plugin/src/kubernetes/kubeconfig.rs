@@ -4,7 +4,7 @@
 mod exec;
 mod view;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -166,14 +166,14 @@ impl Config {
         Ok(Self::merge(vec![File::parse(text)?]))
     }
 
-    /// The first file that has a setting, or an entry of some name, takes precedence.
+    /// The first file that has a current context sets it.
     fn merge(files: Vec<File>) -> Self {
         let mut current_context = None;
-        let mut contexts = BTreeMap::new();
-        let mut clusters = BTreeMap::new();
-        let mut users = BTreeMap::new();
-        for file in files.into_iter().rev() {
-            current_context = file.current_context.or(current_context);
+        let mut contexts = Vec::new();
+        let mut clusters = Vec::new();
+        let mut users = Vec::new();
+        for file in files {
+            current_context = current_context.or(file.current_context);
             contexts.extend(
                 file.contexts
                     .into_iter()
@@ -186,6 +186,10 @@ impl Config {
             );
             users.extend(file.users.into_iter().map(|entry| (entry.name, entry.user)));
         }
+
+        let clusters: BTreeMap<_, _> = effective_entries(clusters).collect();
+        let users: BTreeMap<_, _> = effective_entries(users).collect();
+        let contexts: BTreeMap<_, _> = effective_entries(contexts).collect();
 
         let contexts = contexts.into_iter().map(|(name, entry)| Context {
             name,
@@ -235,6 +239,19 @@ impl File {
             .map_err(|error| format!("the value at `{}` has the wrong type", error.path()))?;
         Ok(file.unwrap_or_default())
     }
+}
+
+/// Keeps the first entry of each name, as kubectl does when it merges files.
+///
+/// kubectl refuses a file that repeats a name. The same rule applies within such a file here, so
+/// that it cannot block a revocation or emergency access.
+pub fn effective_entries<N: Clone + Ord, T>(
+    entries: impl IntoIterator<Item = (N, T)>,
+) -> impl Iterator<Item = (N, T)> {
+    let mut seen = BTreeSet::new();
+    entries
+        .into_iter()
+        .filter(move |(name, _)| seen.insert(name.clone()))
 }
 
 /// To kubectl, null and the empty string mean that a member is not set, except in an extension.

@@ -1,6 +1,5 @@
 //! Edits the kubeconfig, leaving unrelated entries unchanged.
 
-use std::collections::HashSet;
 use std::io;
 use std::path::Path;
 
@@ -11,6 +10,7 @@ use serde_json::{Map, Value, json};
 use super::SetupError;
 use super::entries::{Names, PROFILE_FLAG};
 use super::yaml_file::YamlFile;
+use crate::kubernetes::kubeconfig::effective_entries;
 use crate::kubernetes::locations::kubeconfig_files;
 
 /// The lists of named entries in a kubeconfig.
@@ -78,8 +78,7 @@ impl Kubeconfig {
         })
     }
 
-    /// The name and settings of each entry. If several entries have the same name, only the first
-    /// is returned.
+    /// The name and settings of each of the [`effective_entries`].
     pub fn entries(&self, list: List) -> Vec<(&str, &Value)> {
         let lists = self
             .files
@@ -88,8 +87,7 @@ impl Kubeconfig {
         let entries = lists.flatten();
         let entries = entries
             .filter_map(|entry| Some((entry["name"].as_str()?, &entry[list.settings_key()])));
-        let mut seen = HashSet::new();
-        entries.filter(|(name, _)| seen.insert(*name)).collect()
+        effective_entries(entries).collect()
     }
 
     /// Removes the entry with this name from the first file that has one. If the entry is the

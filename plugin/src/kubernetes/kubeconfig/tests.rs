@@ -26,7 +26,8 @@ fn exec(line: &str) -> Value {
 fn first_file_wins_and_paths_are_relative_to_their_file() {
     let dir = tempfile::tempdir().unwrap();
     let first = "{current-context: '', users: null, clusters: [{name: c, cluster: \
-                 {server: first, proxy-url: '', certificate-authority: ca.crt}}]}";
+                 {server: first, proxy-url: '', certificate-authority: ca.crt}}, \
+                 {name: c, cluster: {server: repeated}}]}";
     let second = "{current-context: prod, clusters: [{name: c, cluster: {server: second}}], \
                   contexts: [{name: prod, context: {cluster: c}}]}";
     for (name, text) in [
