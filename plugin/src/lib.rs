@@ -15,13 +15,13 @@
 //! |---|---|
 //! | [`commands`] | One module per subcommand. No command imports from another. |
 //! | [`readiness`] | Whether emergency access would work in the kubeconfig's contexts. |
-//! | [`fleet`](mod@fleet) | Running a command in many contexts. |
+//! | [`fleet`] | Running a command in many contexts. |
 //! | [`credential`] | A context's credential: its renewal, its recovery and its form. |
 //! | [`scoped`] | Running a program with a scoped credential. |
 //! | [`break_glass`] | Emergency access: the break-glass CAs and sessions stored on this machine. |
 //! | [`kubernetes`] | kubectl, the kubeconfig, what a context means, and the Kubernetes API. |
 //! | [`output`], [`command_line`], [`error`] | Output formats, suggested commands and usage errors. |
-//! | [`cli`] | Command-line arguments. |
+//! | [`cli`], [`system`](mod@system) | A command's arguments; its environment, directories, clock and terminal. |
 //! | [`logging`], [`parallel`], [`selector`] | The debug log, tasks for many clusters, and label selectors. |
 
 #![expect(
@@ -51,6 +51,7 @@ mod parallel;
 mod readiness;
 mod scoped;
 mod selector;
+mod system;
 #[cfg(test)]
 mod tests;
 
@@ -58,8 +59,7 @@ use std::io::{self, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use gatepass_client::auth::context::AuthContext;
-use gatepass_client::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
+use gatepass_client::config::settings::{Environment, Settings, TargetOptions};
 use gatepass_client::error::{Error, with_hint};
 use gatepass_client::issuer::Fallback;
 use gatepass_client::os::clock::SystemClock;
@@ -72,6 +72,7 @@ use crate::cli::{Command, ContextArgs, LoginArgs, LogoutArgs, SetupArgs, StatusA
 use crate::kubernetes::context::{self, Contexts};
 use crate::kubernetes::kubeconfig::Unconfirmed;
 use crate::kubernetes::target::Target;
+use crate::system::System;
 // A parser of untrusted input, exported for `tests/fuzz`.
 use crate::commands::setup::fleet::FleetSetup;
 use crate::commands::{
@@ -79,7 +80,6 @@ use crate::commands::{
     status, sudo, who,
 };
 use crate::error::UsageError;
-use crate::fleet::Fleet;
 pub use crate::kubernetes::kubeconfig::Config as Kubeconfig;
 use crate::scoped::gateway::Gateway;
 
@@ -117,28 +117,26 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
         return Err(UsageError::ForbiddenInKubeconfig(command).into());
     }
 
-    let clock = &SystemClock;
     let ui = &Terminal::INTERACTIVE;
 
     match command {
-        Command::GetCredential(args) => {
-            get_credential::get_credential(&args, env, &paths(env)?, clock, out)
-        }
+        Command::GetCredential(args) => get_credential::get_credential(&args, &system(env)?, out),
         Command::RenewStreams(target) => {
             detach();
-            renew_streams::renew_streams(&target.options(), env, &paths(env)?, clock)
+            renew_streams::renew_streams(&target.options(), &system(env)?)
         }
         Command::Setup(args) => run_setup(&args, env, out),
-        Command::Login(args) => run_login(&args, env),
-        Command::Logout { args, context } => run_logout(&args, context.as_deref(), env),
-        Command::Status(args) => run_status(&args, env, out),
+        Command::Login(args) => run_login(&args, &system(env)?),
+        Command::Logout { args, context } => run_logout(&args, context.as_deref(), &system(env)?),
+        Command::Status(args) => run_status(&args, &system(env)?, out),
         Command::Doctor(args) => {
-            let (paths, settings) = paths_and_settings(&TargetOptions::default(), env)?;
-            block_on(doctor::doctor(&args, &settings, env, &paths, clock, out))?
+            let system = &system(env)?;
+            let settings = settings(&TargetOptions::default(), system)?;
+            block_on(doctor::doctor(&args, &settings, system, out))?
         }
 
         #[cfg(unix)]
-        Command::Ssh { args, context } => run_ssh(args, context.as_deref(), env),
+        Command::Ssh { args, context } => run_ssh(args, context.as_deref(), &system(env)?),
         #[cfg(not(unix))]
         Command::Ssh { .. } => Err(error::NeedsUnix.into()),
         Command::Lend(args) => at_gateway(&args.cluster, env, async |at| {
@@ -148,48 +146,42 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
             sudo::sudo(&args, at, env).await
         }),
         Command::Approve(args) => {
-            let paths = paths(env)?;
+            let system = &system(env)?;
             let approve = async |at: &Gateway<'_>| sudo::approve(&args.id, at).await;
-            Gateway::run_command(
-                &sudo::approval_context(&args, env, &paths)?,
-                env,
-                &paths,
-                clock,
-                approve,
-            )
+            Gateway::run_command(&sudo::approval_context(&args, system)?, system, approve)
         }
         Command::Requests(args) if args.selection.is_set() => {
-            sudo::fleet::requests(&args, &fleet(env)?, out)
+            sudo::fleet::requests(&args, &system(env)?, out)
         }
         Command::Requests(args) => {
-            let paths = paths(env)?;
+            let system = &system(env)?;
             let source = context::load(&args.cluster, Unconfirmed::UseFiles, env)?;
             let list = async |at: &Gateway<'_>| sudo::list(args.output, at, out).await;
-            Gateway::run_command(&source, env, &paths, clock, list)
+            Gateway::run_command(&source, system, list)
         }
 
         Command::Revoke(args) if args.selection.is_set() => {
-            revocation::fleet::revoke(&args, &fleet(env)?, out)
+            revocation::fleet::revoke(&args, &system(env)?, out)
         }
-        Command::Who(args) if args.selection.is_set() => who::fleet::who(&args, &fleet(env)?, out),
+        Command::Who(args) if args.selection.is_set() => who::fleet::who(&args, &system(env)?, out),
         Command::Unrevoke(args) if args.selection.is_set() => {
-            revocation::fleet::unrevoke(&args, &fleet(env)?, out)
+            revocation::fleet::unrevoke(&args, &system(env)?, out)
         }
         Command::Revocations(args) if args.selection.is_set() => {
-            revocation::fleet::revocations(&args, &fleet(env)?, out)
+            revocation::fleet::revocations(&args, &system(env)?, out)
         }
 
         // With a single context, these commands read neither the settings nor the keyring, so that
         // a problem with either cannot block an urgent revocation.
-        Command::Revoke(args) => revocation::revoke(&args, env, clock, ui, out),
+        Command::Revoke(args) => revocation::revoke(&args, env, &SystemClock, ui, out),
         Command::Who(args) => who::who(&args, ui, out),
         Command::Unrevoke(args) => revocation::unrevoke(&args),
         Command::Revocations(args) => revocation::revocations(&args),
 
         Command::BreakGlass { command } => {
-            let paths = paths(env)?;
-            let settings = settings(&TargetOptions::default(), env, &paths);
-            commands::break_glass::run(command, settings, env, &paths, clock, out)
+            let system = &system(env)?;
+            let settings = settings(&TargetOptions::default(), system);
+            commands::break_glass::run(command, settings, system, out)
         }
         Command::Version { path: true } => {
             let program = std::env::current_exe().map_err(Error::Output)?;
@@ -202,102 +194,74 @@ fn run(command: Command, env: &Environment, out: &mut impl Write) -> Result<(), 
 }
 
 fn run_setup(command: &SetupArgs, env: &Environment, out: &mut impl Write) -> Result<(), Error> {
-    let (paths, settings) = &paths_and_settings(&command.target(), env)?;
-    let clock = &SystemClock;
     let ui = &Terminal {
         interactive: io::stdin().is_terminal(),
         ..Terminal::INTERACTIVE
     };
+    let system = &System { ui, ..system(env)? };
+    let settings = &settings(&command.target(), system)?;
 
     if let Some(source) = &command.fleet.source {
         let setup = FleetSetup {
             command,
             settings,
-            env,
-            paths,
-            clock,
-            ui,
+            system,
         };
         return block_on(setup.run(source, out))?;
     }
 
-    let store = settings.store(paths)?;
-    let ctx = AuthContext::new(settings.issuer()?, settings, paths, &store, clock, ui);
+    let store = settings.store(&system.paths)?;
+    let ctx = system.auth_context(settings.issuer()?, settings, &store);
     block_on(setup::setup(command, &ctx, env, out))?
 }
 
-fn run_login(args: &LoginArgs, env: &Environment) -> Result<(), Error> {
-    let paths = paths(env)?;
-    start_logging(&paths)?;
-    let contexts = login::contexts(args, env, &paths)?;
-    let settings = settings(&login::select(args, &contexts, env, &paths)?, env, &paths)?;
+fn run_login(args: &LoginArgs, system: &System<'_>) -> Result<(), Error> {
+    start_logging(system)?;
+    let contexts = login::contexts(args, system)?;
+    let settings = settings(&login::select(args, &contexts, system)?, system)?;
 
     let route = contexts.route_to(settings.issuer()?.as_str());
     let fallback = match args.context {
         Some(_) => Fallback::UnlessProxied,
         None => Fallback::Always,
     };
-    let ui = &Terminal::INTERACTIVE;
-    login::login(
-        &args.options(),
-        route,
-        fallback,
-        &settings,
-        &paths,
-        &SystemClock,
-        ui,
-    )
+    login::login(&args.options(), route, fallback, &settings, system)
 }
 
-fn run_logout(args: &LogoutArgs, context: Option<&str>, env: &Environment) -> Result<(), Error> {
-    let paths = paths(env)?;
-    start_logging(&paths)?;
-    let contexts = Contexts::read(context, env, &paths)?;
+fn run_logout(args: &LogoutArgs, context: Option<&str>, system: &System<'_>) -> Result<(), Error> {
+    start_logging(system)?;
+    let contexts = Contexts::read(context, system)?;
     let target = contexts
         .named_target()
         .map_or(args.target(), Target::options);
-    let settings = settings(&target, env, &paths)?;
+    let settings = settings(&target, system)?;
 
-    let scope = logout::Scope::new(args, &target, env);
-    let ui = &Terminal::INTERACTIVE;
-    block_on(logout::logout(
-        scope,
-        &contexts,
-        &settings,
-        &paths,
-        &SystemClock,
-        ui,
-    ))?
+    let scope = logout::Scope::new(args, &target, system.env);
+    block_on(logout::logout(scope, &contexts, &settings, system))?
 }
 
-fn run_status(args: &StatusArgs, env: &Environment, out: &mut impl Write) -> Result<(), Error> {
-    let (paths, settings) = paths_and_settings(&TargetOptions::default(), env)?;
-    let contexts = Contexts::load(args.context.as_deref(), env, &paths)?;
+fn run_status(args: &StatusArgs, system: &System<'_>, out: &mut impl Write) -> Result<(), Error> {
+    let settings = settings(&TargetOptions::default(), system)?;
+    let contexts = Contexts::load(args.context.as_deref(), system)?;
 
     let output = args.format.output;
-    status::status(output, &contexts, &settings, &paths, &SystemClock, out)
+    status::status(output, &contexts, &settings, system, out)
 }
 
 /// Logging stays off, because log lines would corrupt the display of the interactive ssh session.
 #[cfg(unix)]
-fn run_ssh(mut args: cli::SshArgs, context: Option<&str>, env: &Environment) -> Result<(), Error> {
-    let paths = paths(env)?;
-    let contexts = Contexts::read(context, env, &paths)?;
+fn run_ssh(
+    mut args: cli::SshArgs,
+    context: Option<&str>,
+    system: &System<'_>,
+) -> Result<(), Error> {
+    let contexts = Contexts::read(context, system)?;
     if let Some(target) = contexts.named_target().map(Target::options) {
         args.issuer.extend(target.issuer);
         args.profile = target.profile;
     }
 
-    commands::ssh::ssh(&args, &contexts, env, &paths, &SystemClock)
-}
-
-fn fleet(env: &Environment) -> Result<Fleet<'_>, Error> {
-    Ok(Fleet {
-        env,
-        paths: paths(env)?,
-        clock: &SystemClock,
-        ui: &Terminal::INTERACTIVE,
-    })
+    commands::ssh::ssh(&args, &contexts, system)
 }
 
 fn at_gateway(
@@ -305,43 +269,40 @@ fn at_gateway(
     env: &Environment,
     command: impl AsyncFnOnce(&Gateway<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let paths = paths(env)?;
+    let system = &system(env)?;
     let source = context::for_program(args, env)?;
-    Gateway::run_command(&source, env, &paths, &SystemClock, command)
+    Gateway::run_command(&source, system, command)
 }
 
 /// Locates the plugin's directories. Under `sudo`, this may also re-execute the plugin as the owner
 /// of the home directory.
-fn paths(env: &Environment) -> Result<Paths, Error> {
+fn system(env: &Environment) -> Result<System<'_>, Error> {
     let paths = Paths::from_env(|name| env.var(name).map(PathBuf::from))?;
     if let Some(home) = env.var(HOME) {
         let ci_variables = ["CI", "GATEPASS_ID_TOKEN", "GATEPASS_ID_TOKEN_FILE"];
         let in_ci = ci_variables.iter().any(|name| env.var(name).is_some());
         reexec_as_home_owner(Path::new(home), in_ci);
     }
-    Ok(paths)
+
+    Ok(System {
+        env,
+        paths,
+        clock: &SystemClock,
+        ui: &Terminal::INTERACTIVE,
+    })
 }
 
 /// For a command that must read the contexts before it can load its settings.
-fn start_logging(paths: &Paths) -> Result<(), Error> {
-    if let Some(level) = ConfigFile::read(&paths.config_file())?.log {
+fn start_logging(system: &System<'_>) -> Result<(), Error> {
+    if let Some(level) = system.read_config_file()?.log {
         logging::start(level);
     }
     Ok(())
 }
 
 /// Loads the settings, and starts logging.
-fn settings(target: &TargetOptions, env: &Environment, paths: &Paths) -> Result<Settings, Error> {
-    let settings = Settings::for_user(target, env, ConfigFile::read(&paths.config_file())?)?;
+fn settings(target: &TargetOptions, system: &System<'_>) -> Result<Settings, Error> {
+    let settings = system.read_settings(target)?;
     logging::start(settings.log_level());
     Ok(settings)
-}
-
-fn paths_and_settings(
-    target: &TargetOptions,
-    env: &Environment,
-) -> Result<(Paths, Settings), Error> {
-    let paths = paths(env)?;
-    let settings = settings(target, env, &paths)?;
-    Ok((paths, settings))
 }

@@ -5,7 +5,6 @@
 pub mod selection;
 pub mod targets;
 
-use gatepass_client::config::settings::{Environment, Settings};
 use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::text::escape::argument;
@@ -20,18 +19,13 @@ use selection::Selection;
 use targets::{KitTarget, KitTargets};
 
 /// Checks the stored kits and probes whether their API servers and gateways accept them.
-pub async fn check_online(
-    settings: &Settings,
-    env: &Environment,
-    paths: &Paths,
-) -> Result<Vec<KitHealth>, BreakGlassError> {
-    let mut reports = check_offline(paths)?;
+pub async fn check_online(resolver: Resolver<'_>) -> Result<Vec<KitHealth>, BreakGlassError> {
+    let mut reports = check_offline(resolver.paths)?;
     if reports.is_empty() {
         return Ok(reports);
     }
 
-    let file = &settings.file;
-    let selection = Selection::all(Resolver { env, file, paths });
+    let selection = Selection::all(resolver);
     for health in &mut reports {
         let Ok(kit) = &health.kit else { continue };
         let kit_arg = argument(&health.path.to_string_lossy(), "KIT");
@@ -44,7 +38,7 @@ pub async fn check_online(
                 .map(Into::into)
                 .collect(),
             problem: if targets.is_fleet() {
-                fleet_problem(&targets, paths)
+                fleet_problem(&targets, resolver.paths)
             } else {
                 cluster_problem(&targets)
             },

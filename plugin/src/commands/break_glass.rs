@@ -40,6 +40,7 @@ use crate::break_glass::log_file;
 use crate::break_glass::terminal::CeremonyTerminal;
 use crate::cli::break_glass::BreakGlassCommand;
 use crate::kubernetes::target::Resolver;
+use crate::system::System;
 
 /// Dependencies shared by the `break-glass` subcommands.
 pub struct BreakGlassContext<'a> {
@@ -97,11 +98,15 @@ impl BreakGlassContext<'_> {
 pub fn run(
     command: BreakGlassCommand,
     settings: Result<Settings, Error>,
-    env: &Environment,
-    paths: &Paths,
-    clock: &dyn Clock,
+    system: &System<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
+    let System {
+        env,
+        ref paths,
+        clock,
+        ..
+    } = *system;
     if env.var("AGEDEBUG") == Some("plugin") {
         return Err(BreakGlassError::AgeDebugEnabled.into());
     }

@@ -18,11 +18,9 @@ use std::io::Write;
 use std::time::Duration;
 
 use gatepass_client::auth::context::stored_session;
-use gatepass_client::config::settings::{Environment, Settings};
+use gatepass_client::config::settings::Settings;
 use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::Error;
-use gatepass_client::os::clock::Clock;
-use gatepass_client::os::paths::Paths;
 use gatepass_client::os::terminal::stdout_columns;
 use gatepass_client::session::Session;
 use gatepass_client::store::{self, Entry, Store, StoreError};
@@ -40,6 +38,7 @@ use crate::kubernetes::target::Resolver;
 use crate::output;
 use crate::parallel::for_each_cluster_up_to;
 use crate::readiness::check_online;
+use crate::system::System;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -115,17 +114,17 @@ const MAX_HEAVY_CHECKS: usize = 16;
 pub async fn doctor(
     command: &DoctorArgs,
     settings: &Settings,
-    env: &Environment,
-    paths: &Paths,
-    clock: &dyn Clock,
+    system: &System<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
-    let now = clock.now();
-    let resolver = Resolver {
+    let System {
         env,
-        file: &settings.file,
-        paths,
-    };
+        ref paths,
+        clock,
+        ..
+    } = *system;
+    let now = clock.now();
+    let resolver = Resolver::new(system, &settings.file);
     let (contexts, kubeconfig_error) = match Config::load(command.context.as_deref(), env).await {
         Ok(config) => (
             Contexts::new(config, command.context.as_deref(), resolver),
@@ -181,7 +180,7 @@ pub async fn doctor(
         sessions.extend(profiles.map(|profile| (trusted.url.as_str(), profile)));
     }
 
-    let kit_statuses = check_online(settings, env, paths).await;
+    let kit_statuses = check_online(resolver).await;
     let break_glass_servers: Vec<_> = kit_statuses
         .iter()
         .flatten()

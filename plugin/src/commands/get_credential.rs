@@ -14,12 +14,9 @@ use std::io::Write;
 use gatepass_client::auth::attempts::Attempts;
 use gatepass_client::auth::cache::{self, Cached};
 use gatepass_client::auth::{background, groups, login};
-use gatepass_client::config::settings::{ConfigFile, Environment};
 use gatepass_client::error::Error;
 use gatepass_client::exec_credential::{ExecCredential, ExecInfo};
 use gatepass_client::keys::sha256_base64url;
-use gatepass_client::os::clock::Clock;
-use gatepass_client::os::paths::Paths;
 use gatepass_client::os::platform::parent_pid;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::{DeferredUi, Terminal, Ui, dialog};
@@ -34,6 +31,7 @@ use crate::error::UsageError;
 use crate::kubernetes::target::Resolver;
 use crate::logging;
 use crate::scoped::ancestor;
+use crate::system::System;
 
 /// Writes a credential to `out`.
 ///
@@ -41,17 +39,14 @@ use crate::scoped::ancestor;
 /// error. Later runs fail silently, without trying to get a new credential.
 pub fn get_credential(
     command: &GetCredentialArgs,
-    env: &Environment,
-    paths: &Paths,
-    clock: &dyn Clock,
+    system: &System<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let mut caller = Caller {
-        exec_info: env.var("KUBERNETES_EXEC_INFO"),
-        paths,
-        clock,
+        exec_info: system.env.var("KUBERNETES_EXEC_INFO"),
+        system,
     };
-    let invocation = &read_invocation(command, env, &caller)
+    let invocation = &read_invocation(command, &caller)
         .map_err(|error| caller.report_once(&UNKNOWN_ENTRY, error))?;
     let Invocation { settings, info, .. } = invocation;
 
@@ -60,12 +55,12 @@ pub fn get_credential(
         caller.exec_info = None;
     }
 
-    let store = settings.store(paths);
+    let store = settings.store(&system.paths);
     let run = |ui: &dyn Ui| {
         let services = Services {
-            paths,
+            paths: &system.paths,
             store: store.as_ref(),
-            clock,
+            clock: system.clock,
             ui,
         };
         run_steps(invocation, services, &caller).map_err(|error| {
@@ -76,7 +71,7 @@ pub fn get_credential(
     };
     let opens_browser = settings.opens_browser_without_terminal();
     let terminal = Terminal {
-        is_relayed: env.var(dialog::RELAY_VARIABLE) == Some("true"),
+        is_relayed: system.env.var(dialog::RELAY_VARIABLE) == Some("true"),
         ..Terminal::for_kubectl(info.interactive, opens_browser)
     };
     let result = if stderr::may_be_parsed(command, info) {
@@ -135,20 +130,16 @@ fn run_steps(
     invocation.select(issued)
 }
 
-fn read_invocation(
-    command: &GetCredentialArgs,
-    env: &Environment,
-    caller: &Caller<'_>,
-) -> Result<Invocation, Error> {
-    ancestor::refuse_descendant_fast(caller.paths)?;
+fn read_invocation(command: &GetCredentialArgs, caller: &Caller<'_>) -> Result<Invocation, Error> {
+    let system = caller.system;
+    ancestor::refuse_descendant_fast(&system.paths)?;
 
     let info = match caller.exec_info {
         Some(json) => ExecInfo::parse(json)?,
         None => ExecInfo::for_direct_run(),
     };
-    let paths = caller.paths;
-    let file = &ConfigFile::read(&paths.config_file())?;
-    let target = Resolver { env, file, paths }.resolve(command, info)?;
+    let file = &system.read_config_file()?;
+    let target = Resolver::new(system, file).resolve(command, info)?;
 
     if caller.exec_info.is_none() && target.issuer().is_none() {
         return Err(UsageError::BareGetCredential.into());
@@ -169,8 +160,7 @@ struct Caller<'a> {
     /// The value of `KUBERNETES_EXEC_INFO`. `None` if the user ran the command directly, in which
     /// case every run prints its error.
     exec_info: Option<&'a str>,
-    paths: &'a Paths,
-    clock: &'a dyn Clock,
+    system: &'a System<'a>,
 }
 
 impl Caller<'_> {
@@ -182,7 +172,11 @@ impl Caller<'_> {
     }
 
     fn attempts(&self, entry: &Entry<'_>) -> Attempts {
-        Attempts::new(self.paths.state_dir(), entry, self.clock.now())
+        Attempts::new(
+            self.system.paths.state_dir(),
+            entry,
+            self.system.clock.now(),
+        )
     }
 
     fn was_reported(&self, entry: &Entry<'_>) -> bool {
@@ -208,9 +202,11 @@ mod tests {
     use std::fs;
 
     use data_encoding::BASE64;
+    use gatepass_client::config::settings::Environment;
     use gatepass_client::config::trusted_issuers::TrustError;
     use gatepass_client::keys::pkcs8_to_sec1;
-    use gatepass_client::os::clock::SystemClock;
+    use gatepass_client::os::clock::{Clock as _, SystemClock};
+    use gatepass_client::os::paths::Paths;
     use serde_json::{Value, json};
     use time::Duration;
 
@@ -218,6 +214,7 @@ mod tests {
     use crate::break_glass::session::tests::{
         certificate_and_key, open_session, paths_and_stores, session_at,
     };
+    use crate::system::tests::system_at;
 
     /// Runs the command without a terminal, and returns the `status` that it prints.
     fn run(paths: &Paths, cluster: Value) -> Result<Value, Error> {
@@ -227,13 +224,11 @@ mod tests {
             json!({"apiVersion": "client.authentication.k8s.io/v1", "spec": {"cluster": cluster}});
         let env = Environment::new([("KUBERNETES_EXEC_INFO".into(), info.to_string().into())]);
         let mut out = Vec::new();
-        get_credential(
-            &GetCredentialArgs::default(),
-            &env,
-            paths,
-            &SystemClock,
-            &mut out,
-        )?;
+        let system = System {
+            env: &env,
+            ..system_at(paths)
+        };
+        get_credential(&GetCredentialArgs::default(), &system, &mut out)?;
         Ok(serde_json::from_slice::<Value>(&out).unwrap()["status"].take())
     }
 
@@ -303,9 +298,9 @@ mod tests {
     fn bare_command_asks_for_the_issuer() {
         let dir = tempfile::tempdir().unwrap();
         let paths = Paths::from_env(|_| Some(dir.path().to_path_buf())).unwrap();
-        let (command, env) = Default::default();
+        let command = GetCredentialArgs::default();
 
-        let result = get_credential(&command, &env, &paths, &SystemClock, &mut Vec::new());
+        let result = get_credential(&command, &system_at(&paths), &mut Vec::new());
 
         assert!(
             result

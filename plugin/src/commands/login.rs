@@ -4,9 +4,7 @@ use gatepass_client::auth::context::{AuthContext, stored_session};
 use gatepass_client::auth::credential::Credential;
 use gatepass_client::auth::login::{self, LoginOptions, lock_login, log_in, stored_fingerprint};
 use gatepass_client::auth::renewal::renew;
-use gatepass_client::config::settings::{
-    ConfigFile, Environment, Settings, SettingsError, TargetOptions,
-};
+use gatepass_client::config::settings::{ConfigFile, Settings, SettingsError, TargetOptions};
 use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
 use gatepass_client::error::Error;
 use gatepass_client::http::Route;
@@ -14,7 +12,6 @@ use gatepass_client::issuer::Fallback;
 use gatepass_client::os::clock::Clock;
 use gatepass_client::os::paths::Paths;
 use gatepass_client::os::runtime::block_on;
-use gatepass_client::os::terminal::Ui;
 use gatepass_client::session::{CannotRefresh, Session};
 use gatepass_client::store;
 
@@ -23,6 +20,7 @@ use crate::error::UsageError;
 use crate::kubernetes::context::Contexts;
 use crate::kubernetes::target::Target;
 use crate::output::in_words;
+use crate::system::System;
 
 /// Trusts the issuer if it is new, and starts a new session even if one exists.
 pub fn login(
@@ -30,19 +28,17 @@ pub fn login(
     route: Option<&Route>,
     fallback: Fallback,
     settings: &Settings,
-    paths: &Paths,
-    clock: &dyn Clock,
-    ui: &dyn Ui,
+    system: &System<'_>,
 ) -> Result<(), Error> {
-    let store = settings.store(paths)?;
+    let store = settings.store(&system.paths)?;
     let ctx = AuthContext {
         route,
         fallback,
-        ..AuthContext::new(settings.issuer()?, settings, paths, &store, clock, ui)
+        ..system.auth_context(settings.issuer()?, settings, &store)
     };
 
     let session = block_on(start_session(ctx, args))??;
-    ctx.say(&describe_session(&session, settings, clock));
+    ctx.say(&describe_session(&session, settings, system.clock));
     Ok(())
 }
 
@@ -124,18 +120,18 @@ fn describe_session(session: &NewSession, settings: &Settings, clock: &dyn Clock
 
 /// Reads the contexts for [`select`]. Without `--context`, this waits for kubectl only if its
 /// current context decides between several issuers.
-pub fn contexts(args: &LoginArgs, env: &Environment, paths: &Paths) -> Result<Contexts, Error> {
+pub fn contexts(args: &LoginArgs, system: &System<'_>) -> Result<Contexts, Error> {
     let options = args.target();
     if args.context.is_some() || options.issuer.is_some() {
-        return Contexts::read(args.context.as_deref(), env, paths);
+        return Contexts::read(args.context.as_deref(), system);
     }
 
-    let settings = Settings::for_user(&options, env, ConfigFile::read(&paths.config_file())?)?;
-    let trusted = TrustedIssuersFile::new(paths.state_dir());
+    let settings = system.read_settings(&options)?;
+    let trusted = TrustedIssuersFile::new(system.paths.state_dir());
     if settings.issuer.is_none() && trusted.all()?.len() > 1 {
-        return Contexts::load_current(env, paths);
+        return Contexts::load_current(system);
     }
-    Contexts::read(None, env, paths)
+    Contexts::read(None, system)
 }
 
 /// Chooses the issuer and profile. Without a URL or `--profile`, a login at the current context's
@@ -143,8 +139,7 @@ pub fn contexts(args: &LoginArgs, env: &Environment, paths: &Paths) -> Result<Co
 pub fn select(
     args: &LoginArgs,
     contexts: &Contexts,
-    env: &Environment,
-    paths: &Paths,
+    system: &System<'_>,
 ) -> Result<TargetOptions, Error> {
     let mut options = contexts
         .named_target()
@@ -154,13 +149,13 @@ pub fn select(
     }
 
     let current = contexts.selected();
-    let settings = Settings::for_user(&options, env, ConfigFile::read(&paths.config_file())?)?;
+    let settings = system.read_settings(&options)?;
     let issuer = match settings.issuer {
         Some(issuer) => issuer.to_string(),
-        None => default_issuer(current, &settings.file, paths)?,
+        None => default_issuer(current, &settings.file, &system.paths)?,
     };
 
-    let names_profile = options.profile.is_some() || env.var("GATEPASS_PROFILE").is_some();
+    let names_profile = options.profile.is_some() || system.env.var("GATEPASS_PROFILE").is_some();
     if !names_profile
         && let Some(current) = current
         && current.has_issuer(&issuer)

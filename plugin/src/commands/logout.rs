@@ -15,7 +15,6 @@ use gatepass_client::config::trusted_issuers::{PinnedIdp, TrustedIssuer, Trusted
 use gatepass_client::error::{CommandError, Error};
 use gatepass_client::oidc;
 use gatepass_client::os::clock::Clock;
-use gatepass_client::os::paths::Paths;
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::session::Session;
 use gatepass_client::store::lock::{LockKind, Locks};
@@ -25,6 +24,7 @@ pub use selection::Scope;
 use selection::{choose_sessions, fallback_session, recorded_sessions, sessions_used_at};
 
 use crate::kubernetes::context::Contexts;
+use crate::system::System;
 
 /// How long to wait for a login or renewal in progress.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -59,13 +59,11 @@ pub async fn logout(
     scope: Scope,
     contexts: &Contexts,
     settings: &Settings,
-    paths: &Paths,
-    clock: &dyn Clock,
-    ui: &dyn Ui,
+    system: &System<'_>,
 ) -> Result<(), Error> {
-    let result = end_sessions(scope, contexts, settings, paths, clock, ui).await;
-    for access in remaining::describe(settings, paths, clock.now()) {
-        ui.say(&format!("kubectl-gatepass: {access}"));
+    let result = end_sessions(scope, contexts, settings, system).await;
+    for access in remaining::describe(settings, &system.paths, system.clock.now()) {
+        system.ui.say(&format!("kubectl-gatepass: {access}"));
     }
     result
 }
@@ -74,10 +72,14 @@ async fn end_sessions(
     scope: Scope,
     contexts: &Contexts,
     settings: &Settings,
-    paths: &Paths,
-    clock: &dyn Clock,
-    ui: &dyn Ui,
+    system: &System<'_>,
 ) -> Result<(), Error> {
+    let System {
+        ref paths,
+        clock,
+        ui,
+        ..
+    } = *system;
     let store = settings.store(paths)?;
     let issuers_file = TrustedIssuersFile::new(paths.state_dir());
     let issuers = issuers_file.all()?;

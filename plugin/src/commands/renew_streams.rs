@@ -10,32 +10,34 @@ use gatepass_client::auth::context::{AuthContext, Purpose, TrustedContext};
 use gatepass_client::auth::credential::Credential;
 use gatepass_client::auth::renewal::renew;
 use gatepass_client::auth::streams::{Lease, Progress, keep_open};
-use gatepass_client::config::settings::{ConfigFile, Environment, Settings, TargetOptions};
+use gatepass_client::config::settings::{Settings, TargetOptions};
 use gatepass_client::error::Error;
 use gatepass_client::os::clock::{Clock, sleep};
-use gatepass_client::os::paths::Paths;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::Terminal;
 use time::Duration;
 use tokio::sync::Mutex;
 
-pub fn renew_streams(
-    target: &TargetOptions,
-    env: &Environment,
-    paths: &Paths,
-    clock: &dyn Clock,
-) -> Result<(), Error> {
+use crate::system::System;
+
+pub fn renew_streams(target: &TargetOptions, system: &System<'_>) -> Result<(), Error> {
+    let System {
+        env,
+        ref paths,
+        clock,
+        ..
+    } = *system;
+
     // The issuer's CA is pinned by now, and this variable may name a temporary file.
     let env = env.with([("GATEPASS_ISSUER_CA", "")].into_iter());
-    let load_settings =
-        || Settings::for_user(target, &env, ConfigFile::read(&paths.config_file())?);
+    let load_settings = || Settings::for_user(target, &env, system.read_config_file()?);
     let settings = load_settings()?;
 
     let store = settings.store(paths)?;
-    let ui = &Terminal::NON_INTERACTIVE;
     let context = AuthContext {
         purpose: Purpose::Background,
-        ..AuthContext::new(settings.issuer()?, &settings, paths, &store, clock, ui)
+        ui: &Terminal::NON_INTERACTIVE,
+        ..system.auth_context(settings.issuer()?, &settings, &store)
     };
     let trusted = context.pinned()?;
 

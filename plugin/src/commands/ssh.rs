@@ -27,16 +27,12 @@ use gatepass_client::auth::forwarded_sockets::SOCKET_DIR;
 use gatepass_client::auth::login::{self, PinnedSession};
 use gatepass_client::auth::renewal::with_session;
 use gatepass_client::auth::streams::HeldLease;
-use gatepass_client::config::settings::{
-    ConfigFile, Environment, IssuerUrl, Settings, TargetOptions,
-};
+use gatepass_client::config::settings::{Environment, IssuerUrl, Settings, TargetOptions};
 use gatepass_client::config::trusted_issuers::{TrustError, TrustedIssuersFile};
 use gatepass_client::error::Error;
 use gatepass_client::issuer::Fallback;
 use gatepass_client::keys::random;
-use gatepass_client::os::clock::Clock;
 use gatepass_client::os::files::open_regular;
-use gatepass_client::os::paths::Paths;
 use gatepass_client::os::platform::Signals;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::state_file::StateFile;
@@ -58,6 +54,7 @@ use crate::credential::forwarding::{ClientReply, HostRequest, VERSION, receive, 
 use crate::kubernetes::context::Contexts;
 use crate::scoped::ancestor;
 use crate::scoped::program::propagate_exit;
+use crate::system::System;
 
 const MAX_CONCURRENT_REQUESTS: usize = 16;
 
@@ -91,8 +88,7 @@ struct Forwarder<'a> {
     /// other permissions than its own.
     lease_name: String,
     contexts: &'a Contexts,
-    paths: &'a Paths,
-    clock: &'a dyn Clock,
+    system: &'a System<'a>,
     store: Store,
     allowed_issuers: Vec<AllowedIssuer>,
     /// With `--confirm`: the program that prompts the user.
@@ -118,13 +114,7 @@ struct AllowedIssuer {
 }
 
 /// Runs ssh with the user's arguments and propagates its exit code.
-pub fn ssh(
-    command: &SshArgs,
-    contexts: &Contexts,
-    env: &Environment,
-    paths: &Paths,
-    clock: &dyn Clock,
-) -> Result<(), Error> {
+pub fn ssh(command: &SshArgs, contexts: &Contexts, system: &System<'_>) -> Result<(), Error> {
     ancestor::refuse_descendant()?;
     let ui = Terminal {
         interactive: io::stdin().is_terminal(),
@@ -134,7 +124,7 @@ pub fn ssh(
     block_on(async {
         let host = resolve_host(&command.arguments).await?;
         let askpass = if command.confirm {
-            Some(find_askpass(env)?)
+            Some(find_askpass(system.env)?)
         } else {
             None
         };
@@ -145,11 +135,11 @@ pub fn ssh(
                 issuer_ca: None,
                 profile: command.profile.clone(),
             };
-            Settings::for_user(&target, env, ConfigFile::read(&paths.config_file())?)
+            system.read_settings(&target)
         };
 
         let base_settings = load_settings(None)?;
-        let trusted = TrustedIssuersFile::new(paths.state_dir());
+        let trusted = TrustedIssuersFile::new(system.paths.state_dir());
         let allowed_urls = allowed_issuers(command, &base_settings.profile, &host, &trusted, &ui)?;
         let allowed = allowed_urls.into_iter().map(|url| {
             Ok::<_, Error>(AllowedIssuer {
@@ -169,15 +159,14 @@ pub fn ssh(
             ),
             host,
             contexts,
-            paths,
-            clock,
-            store: base_settings.store(paths)?,
+            system,
+            store: base_settings.store(&system.paths)?,
             allowed_issuers: allowed.collect::<Result<_, _>>()?,
             askpass,
             read_scope: command.delegation.read.then(|| {
                 (
                     command.delegation.clone(),
-                    clock.now() + command.delegation.time,
+                    system.clock.now() + command.delegation.time,
                 )
             }),
             issued_counts: RefCell::default(),
@@ -187,7 +176,8 @@ pub fn ssh(
         // Prefer a private directory, because /tmp is shared on Linux. With connection sharing
         // (ControlMaster), ssh keeps forwarding to the socket's path after the socket is deleted,
         // and another user could create a new socket there.
-        let runtime_dir = env
+        let runtime_dir = system
+            .env
             .var("XDG_RUNTIME_DIR")
             .map_or_else(temp_dir, PathBuf::from);
         let status = forwarder.serve(&runtime_dir, &command.arguments).await?;
@@ -362,14 +352,15 @@ impl Forwarder<'_> {
 
         // The SSH client ID is part of the socket's name, so that the host can recognize
         // connections from the same machine.
-        let mut client_id = StateFile::<String>::new(self.paths.state_dir().join("laptop.json"))
-            .update(|stored_id| {
-                if stored_id.is_empty() {
-                    stored_id.clone_from(&new_client_id);
-                }
-                stored_id.clone()
-            })
-            .unwrap_or(new_client_id);
+        let mut client_id =
+            StateFile::<String>::new(self.system.paths.state_dir().join("laptop.json"))
+                .update(|stored_id| {
+                    if stored_id.is_empty() {
+                        stored_id.clone_from(&new_client_id);
+                    }
+                    stored_id.clone()
+                })
+                .unwrap_or(new_client_id);
 
         // Use a separate ID for `--read`, because the host caches credentials by this ID and must
         // not mix up read-only and full credentials.
@@ -467,14 +458,8 @@ impl Forwarder<'_> {
         Ok(AuthContext {
             route: self.contexts.route_to(issuer.as_str()),
             fallback: Fallback::Always,
-            ..AuthContext::new(
-                issuer,
-                settings,
-                self.paths,
-                &self.store,
-                self.clock,
-                &NO_PROMPTS,
-            )
+            ui: &NO_PROMPTS,
+            ..self.system.auth_context(issuer, settings, &self.store)
         })
     }
 
@@ -529,7 +514,7 @@ impl Forwarder<'_> {
             loop {
                 if let Ok(Some(json)) = self.store.load(&self.lease_entry(&ctx))
                     && let Ok((csr, lease)) = serde_json::from_slice(&json)
-                    && allowed.lease.adopt(lease, self.clock.now())
+                    && allowed.lease.adopt(lease, self.system.clock.now())
                 {
                     allowed.csr.replace(csr);
                 }
@@ -557,8 +542,9 @@ impl Forwarder<'_> {
         cluster: &str,
         response: &CertificateResponse,
     ) -> Result<(), SshError> {
-        let path = self.paths.ssh_log();
+        let path = self.system.paths.ssh_log();
         let time = self
+            .system
             .clock
             .now()
             .truncate_to_second()
@@ -597,7 +583,7 @@ impl Forwarder<'_> {
         }
 
         let host = Escaped(&self.host);
-        let log = escape::path(&self.paths.ssh_log());
+        let log = escape::path(&self.system.paths.ssh_log());
         ui.say(&format!(
             "kubectl-gatepass: certificates issued to {host}: {}; see {log}",
             counts.join(", ")

@@ -12,8 +12,7 @@ use gatepass_client::config::settings::Settings;
 use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::Error;
 use gatepass_client::oidc::account_name;
-use gatepass_client::os::clock::{Clock, from_rfc3339};
-use gatepass_client::os::paths::Paths;
+use gatepass_client::os::clock::from_rfc3339;
 use gatepass_client::session::Session;
 use gatepass_client::store::Store;
 use gatepass_client::text::escape::Escaped;
@@ -25,6 +24,7 @@ use crate::break_glass::session::EmergencySessionStore;
 use crate::cli::OutputFormat;
 use crate::kubernetes::context::Contexts;
 use crate::output::print;
+use crate::system::System;
 
 /// One cluster under one profile. Fields that are skipped in JSON are only for the [`text`].
 #[derive(Serialize)]
@@ -117,12 +117,12 @@ pub fn status(
     output: OutputFormat,
     contexts: &Contexts,
     settings: &Settings,
-    paths: &Paths,
-    clock: &dyn Clock,
+    system: &System<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
+    let paths = &system.paths;
     let store = settings.store(paths)?;
-    let now = clock.now();
+    let now = system.clock.now();
     let trusted = TrustedIssuersFile::new(paths.state_dir()).all()?;
 
     let mut rows = Vec::new();

@@ -1,15 +1,15 @@
 //! The kubeconfig's contexts that use Gatepass, and the one that the user has selected.
 
-use gatepass_client::config::settings::{ConfigFile, Environment, SettingsError};
+use gatepass_client::config::settings::{Environment, SettingsError};
 use gatepass_client::error::Error;
 use gatepass_client::http::Route;
-use gatepass_client::os::paths::Paths;
 use gatepass_client::os::runtime::block_on;
 
 use super::kubeconfig::{Config, Context, KubeconfigError, Unconfirmed};
 use super::target::{Resolver, Target};
 use crate::cli::ContextArgs;
 use crate::error::UsageError;
+use crate::system::System;
 
 #[derive(Default)]
 pub struct Contexts {
@@ -23,36 +23,35 @@ pub struct Contexts {
 
 impl Contexts {
     /// Asks kubectl. Fails only if the `named` context cannot be used.
-    pub fn load(named: Option<&str>, env: &Environment, paths: &Paths) -> Result<Self, Error> {
-        Self::from_config(block_on(Config::load(named, env))?, named, env, paths)
+    pub fn load(named: Option<&str>, system: &System<'_>) -> Result<Self, Error> {
+        Self::from_config(block_on(Config::load(named, system.env))?, named, system)
     }
 
     /// Like [`Self::load`], but waits for neither kubectl nor a pipe unless a context is `named`.
-    pub fn read(named: Option<&str>, env: &Environment, paths: &Paths) -> Result<Self, Error> {
+    pub fn read(named: Option<&str>, system: &System<'_>) -> Result<Self, Error> {
         match named {
-            Some(_) => Self::load(named, env, paths),
-            None => Self::from_config(Config::read_regular_files(env), None, env, paths),
+            Some(_) => Self::load(named, system),
+            None => Self::from_config(Config::read_regular_files(system.env), None, system),
         }
     }
 
     /// Only the context that kubectl uses, which a script named kubectl may choose itself.
-    pub fn load_current(env: &Environment, paths: &Paths) -> Result<Self, Error> {
-        let context = block_on(Context::load(None, Unconfirmed::UseFiles, env))?;
+    pub fn load_current(system: &System<'_>) -> Result<Self, Error> {
+        let context = block_on(Context::load(None, Unconfirmed::UseFiles, system.env))?;
         let config = context.map(|context| Config {
             current_context: Some(context.name.clone()),
             contexts: vec![context],
         });
-        Self::from_config(config, None, env, paths)
+        Self::from_config(config, None, system)
     }
 
     fn from_config(
         config: Result<Config, KubeconfigError>,
         named: Option<&str>,
-        env: &Environment,
-        paths: &Paths,
+        system: &System<'_>,
     ) -> Result<Self, Error> {
-        let file = &ConfigFile::read(&paths.config_file())?;
-        let resolver = Resolver { env, file, paths };
+        let file = &system.read_config_file()?;
+        let resolver = Resolver::new(system, file);
         let config = match config {
             Err(error) if named.is_none() => {
                 tracing::info!(%error, "continuing without the kubeconfig");

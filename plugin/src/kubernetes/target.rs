@@ -21,6 +21,7 @@ use url::{Host, Url};
 
 use super::kubeconfig::Context;
 use crate::cli::{CredentialForm, GetCredentialArgs};
+use crate::system::System;
 
 pub struct Target {
     pub settings: Settings,
@@ -43,7 +44,15 @@ pub struct Resolver<'a> {
     pub paths: &'a Paths,
 }
 
-impl Resolver<'_> {
+impl<'a> Resolver<'a> {
+    pub fn new(system: &'a System<'_>, file: &'a ConfigFile) -> Self {
+        Self {
+            env: system.env,
+            file,
+            paths: &system.paths,
+        }
+    }
+
     /// Resolves the request that kubectl would send in this context. No program is run.
     pub fn resolve_context(self, context: &Context) -> Result<Target, SettingsError> {
         let (command, env) = self.plugin_inputs(context)?;

@@ -9,13 +9,11 @@ use gatepass_client::auth::exchange::{self, Scope};
 use gatepass_client::auth::login::{self, PinnedSession};
 use gatepass_client::auth::logout::revoke_at;
 use gatepass_client::auth::streams::HeldLease;
-use gatepass_client::config::settings::{ConfigFile, Environment, Settings};
+use gatepass_client::config::settings::Settings;
 use gatepass_client::error::{CommandError, Error};
 use gatepass_client::exec_credential::ExecCluster;
 use gatepass_client::issuer::{Fallback, IssuerError};
 use gatepass_client::keys::CredentialKey;
-use gatepass_client::os::clock::Clock;
-use gatepass_client::os::paths::Paths;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::Terminal;
 use gatepass_client::session::Session;
@@ -29,6 +27,7 @@ use tokio::time::timeout;
 use crate::kubernetes::context::resolve;
 use crate::kubernetes::kubeconfig::Context;
 use crate::kubernetes::target::Resolver;
+use crate::system::System;
 
 /// A trusted issuer that is also its cluster's gateway.
 pub struct Gateway<'a> {
@@ -77,20 +76,18 @@ impl Gateway<'_> {
     /// Runs `command` with the gateway of the selected kubeconfig context.
     pub fn run_command(
         source: &Context,
-        env: &Environment,
-        paths: &Paths,
-        clock: &dyn Clock,
+        system: &System<'_>,
         command: impl AsyncFnOnce(&Gateway<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let file = &ConfigFile::read(&paths.config_file())?;
-        let target = resolve(source, Resolver { env, file, paths })?;
+        let file = &system.read_config_file()?;
+        let target = resolve(source, Resolver::new(system, file))?;
         if !target.uses_gateway() {
             return Err(ContextError::Direct.into());
         }
 
         block_on(async {
-            let settings = Settings::for_user(&target.options(), env, file.clone())?;
-            let store = settings.store(paths)?;
+            let settings = Settings::for_user(&target.options(), system.env, file.clone())?;
+            let store = settings.store(&system.paths)?;
 
             // Do not prompt on Windows, where a login that waits for a pasted URL would consume the
             // next input line meant for the program.
@@ -102,7 +99,8 @@ impl Gateway<'_> {
                 route: target.route.as_ref(),
                 // The program sends its token by this route, which kubectl may not verify.
                 fallback: Fallback::Never,
-                ..AuthContext::new(settings.issuer()?, &settings, paths, &store, clock, &ui)
+                ui: &ui,
+                ..system.auth_context(settings.issuer()?, &settings, &store)
             };
 
             command(&Gateway {

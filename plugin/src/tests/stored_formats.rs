@@ -19,6 +19,8 @@ use time::{Duration, OffsetDateTime};
 
 use crate::cli::{GetCredentialArgs, TargetArgs};
 use crate::commands::get_credential::get_credential;
+use crate::system::System;
+use crate::system::tests::system_at;
 
 const LOGIN_TIME: OffsetDateTime = datetime!(2026-12-22 16:17:48 UTC);
 const CONFIG: &str = r#"
@@ -95,7 +97,12 @@ fn reads_files_from_first_release() {
         target: target.clone(),
         ..GetCredentialArgs::default()
     };
-    get_credential(&args, &env, &paths, &minute_after_login, &mut out).unwrap();
+    let system = System {
+        env: &env,
+        clock: &minute_after_login,
+        ..system_at(&paths)
+    };
+    get_credential(&args, &system, &mut out).unwrap();
     let response: Value = serde_json::from_slice(&out).unwrap();
     assert_eq!(response["status"]["clientCertificateData"], "CERTIFICATE");
 

@@ -26,7 +26,7 @@ pub(super) fn status(
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let now = ctx.clock.now();
-    let kit_statuses = block_on(check_online(&ctx.settings, ctx.env, ctx.paths))??;
+    let kit_statuses = block_on(check_online(ctx.resolver()))??;
     let sessions = EmergencySessionStore::new(ctx.paths).list(now);
 
     let value = json!({

@@ -18,6 +18,7 @@ use super::*;
 use crate::break_glass::session::EmergencySessionStore;
 use crate::break_glass::session::tests::{certificate_and_key, open_session, session_at};
 use crate::error::UsageError;
+use crate::system::tests::system_of;
 
 const IDP: &str = "https://127.0.0.1:1";
 
@@ -108,13 +109,12 @@ impl Home {
         concurrent_task: impl Future<Output = ()>,
     ) -> (Result<(), Error>, String) {
         let contexts = Contexts::default();
+        let system = system_of(&self.machine);
         let result = logout(
             Scope::Unspecified,
             &contexts,
             &self.machine.settings,
-            &self.machine.paths,
-            &SystemClock,
-            &self.machine.ui,
+            &system,
         );
         let (result, ()) = block_on(async { tokio::join!(result, concurrent_task) }).unwrap();
         assert!(
@@ -248,9 +248,7 @@ async fn abandoned_login_does_not_block_logout() {
         Scope::Unspecified,
         &Contexts::default(),
         settings,
-        paths,
-        &SystemClock,
-        ui,
+        &system_of(&home.machine),
     )
     .await
     .unwrap();

@@ -27,11 +27,12 @@ use crate::cli::{OutputFormat, RevokeArgs};
 use crate::command_line::CommandLine;
 use crate::commands::revocation::report::{self, NOT_SEEN, with_accounts};
 use crate::commands::revocation::{build_revocation, own_session, targets, typed};
-use crate::fleet::Fleet;
+use crate::fleet;
 use crate::fleet::receipt::{
     Outcome, Receipt, Reply, Row, clusters_by, output_format, print_outcomes,
 };
 use crate::kubernetes::api::{Api, ApiError, revocations_path};
+use crate::system::System;
 
 /// The interval between polls of a revocation's status starts at this value, and doubles up to
 /// [`MAX_POLL_INTERVAL`].
@@ -71,20 +72,24 @@ impl AffectedRevocations {
 }
 
 /// Creates the same revocations, with the same names, in every cluster.
-pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result<(), Error> {
+pub fn revoke(
+    command: &RevokeArgs,
+    system: &System<'_>,
+    out: &mut impl Write,
+) -> Result<(), Error> {
     let output = output_format(command.output.as_deref())?;
     let targets = targets(&command.target)?;
     let revocations = targets
         .iter()
-        .map(|target| build_revocation(command, target, fleet.clock.now()))
+        .map(|target| build_revocation(command, target, system.clock.now()))
         .collect::<Result<Vec<_>, _>>()?;
-    let is_own_session = own_session::is_target(&targets, fleet.env, fleet.clock.now());
+    let is_own_session = own_session::is_target(&targets, system.env, system.clock.now());
 
     let task = async |api: &Api| {
         revoke_in_cluster(api, command, &targets, &revocations, is_own_session).await
     };
-    let mut results = fleet.run(&command.selection, &command.connection, task)?;
-    let accounts = accounts::spread(command, &revocations[0], fleet, &mut results.rows)?;
+    let mut results = fleet::run(system, &command.selection, &command.connection, task)?;
+    let accounts = accounts::spread(command, &revocations[0], system, &mut results.rows)?;
 
     let is_unknown = is_unknown_everywhere(&results.rows);
     for row in &mut results.rows {
@@ -102,17 +107,19 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
     receipt.command = with_accounts(command_line, &command.accounts)
         .flag("require-known", command.require_known)
         .to_string();
-    let result = receipt.print(fleet.ui, out, |rows, out| print_outcomes(rows, out));
+    let result = receipt.print(system.ui, out, |rows, out| print_outcomes(rows, out));
 
     if is_unknown {
-        fleet.ui.say(&format!("WARNING: {NOT_SEEN}"));
+        system.ui.say(&format!("WARNING: {NOT_SEEN}"));
     }
     let warnings = clusters_by(&receipt.clusters, |reply| {
         reply.details.as_ref()?.accounts_warning
     });
     for (warning, clusters) in warnings {
         let clusters = Escaped(clusters.join(", "));
-        fleet.ui.say(&format!("WARNING, for {clusters}: {warning}"));
+        system
+            .ui
+            .say(&format!("WARNING, for {clusters}: {warning}"));
     }
 
     let is_partial = result.is_err()
@@ -121,7 +128,7 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
             .iter()
             .any(|row| row.reply.outcome == Outcome::Revoked);
     if revocations[0].spec.blocks_username() && is_partial && accounts.is_empty() {
-        fleet.ui.say(
+        system.ui.say(
             "If the retry finds an account, repeat the original command to block it in all \
                   clusters.",
         );
@@ -129,7 +136,7 @@ pub fn revoke(command: &RevokeArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> 
 
     if result.is_ok() && !command.dry_run && output == OutputFormat::Text {
         let login_note = report::new_logins_note(&targets, command.block);
-        fleet.ui.say(&format!(
+        system.ui.say(&format!(
             "The revocation is in effect in every cluster above. {login_note}"
         ));
     }

@@ -18,12 +18,9 @@ use std::io::Write;
 use error::{ClusterError, FleetError};
 use file::{Entry, Source};
 use gatepass_client::auth::context::AuthContext;
-use gatepass_client::config::settings::{Environment, IssuerUrl, Settings, read_pem};
+use gatepass_client::config::settings::{IssuerUrl, Settings, read_pem};
 use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::Error;
-use gatepass_client::os::clock::Clock;
-use gatepass_client::os::paths::Paths;
-use gatepass_client::os::terminal::Ui;
 use gatepass_client::store::Store;
 use history::History;
 use ownership::Ownership;
@@ -38,15 +35,13 @@ use super::{SetupError, ca, confirm, credentials, exec_command, kubectl_version,
 use crate::cli::{FleetArgs, OutputFormat, SetupArgs};
 use crate::output::print;
 use crate::parallel::for_each_cluster;
+use crate::system::System;
 
 /// The settings and services that `setup --fleet` uses.
 pub struct FleetSetup<'a> {
     pub command: &'a SetupArgs,
     pub settings: &'a Settings,
-    pub env: &'a Environment,
-    pub paths: &'a Paths,
-    pub clock: &'a dyn Clock,
-    pub ui: &'a dyn Ui,
+    pub system: &'a System<'a>,
 }
 
 impl FleetSetup<'_> {
@@ -72,9 +67,9 @@ impl FleetSetup<'_> {
         if selected.is_empty() && args.selector.is_some() && !args.prune {
             return Err(FleetError::NoMatch.into());
         }
-        let issuers_file = TrustedIssuersFile::new(self.paths.state_dir());
+        let issuers_file = TrustedIssuersFile::new(self.system.paths.state_dir());
         let trusted = issuers_file.all()?;
-        let store = self.settings.store(self.paths)?;
+        let store = self.settings.store(&self.system.paths)?;
         let responses = for_each_cluster(&selected, async |entry| {
             let ctx = self.auth_context(&entry.url, &store);
             contact_issuer(
@@ -87,12 +82,12 @@ impl FleetSetup<'_> {
         })
         .await;
 
-        let program = exec_command::command(self.env).await;
-        kubectl_version::warn_if_too_old(self.env, self.ui).await;
+        let program = exec_command::command(self.system.env).await;
+        kubectl_version::warn_if_too_old(self.system.env, self.system.ui).await;
 
-        let read_kubeconfig = || Kubeconfig::read(command.kubeconfig.as_deref(), self.env);
+        let read_kubeconfig = || Kubeconfig::read(command.kubeconfig.as_deref(), self.system.env);
         let kubeconfig = read_kubeconfig()?;
-        let history = History::read(self.paths, source)?;
+        let history = History::read(&self.system.paths, source)?;
         let is_first_run = !history.has_confirmed_run()
             && !Ownership::new(&kubeconfig, source.as_str()).has_entries_from(source);
 
@@ -109,7 +104,11 @@ impl FleetSetup<'_> {
             let plan = planner.finish();
             plan.apply_to(&mut kubeconfig, is_first_run);
             let mut files = kubeconfig.into_changed_files();
-            files.extend(kuberc::propose_entry(self.env, &program, self.ui)?);
+            files.extend(kuberc::propose_entry(
+                self.system.env,
+                &program,
+                self.system.ui,
+            )?);
             Ok((plan, files))
         };
         let (plan, files) = edit(kubeconfig)?;
@@ -129,8 +128,8 @@ impl FleetSetup<'_> {
             })?;
             return Ok(report.check_failures()?);
         }
-        self.ui.say(&report.summary());
-        proxy::show_proxy_ca(self.settings, self.ui);
+        self.system.ui.say(&report.summary());
+        proxy::show_proxy_ca(self.settings, self.system.ui);
 
         let mut revised_plan = None;
         let edit_again = || {
@@ -147,7 +146,7 @@ impl FleetSetup<'_> {
             }
             let prepared_files = prepare_all(&files)?;
             self.trust(&plan, &history, &trusted, &store)?;
-            commit(prepared_files, self.ui, edit_again).await
+            commit(prepared_files, self.system.ui, edit_again).await
         };
         let apply_result = apply.await;
 
@@ -159,7 +158,7 @@ impl FleetSetup<'_> {
         }
         apply_result?;
         if let Some(context) = plan.first_added() {
-            self.ui.say(&format!(
+            self.system.ui.say(&format!(
                 "kubectl-gatepass: done; now run: kubectl --context {context} get pods\n  to list \
                  all contexts: kubectl config get-contexts"
             ));
@@ -179,7 +178,7 @@ impl FleetSetup<'_> {
         // clusters.
         let rows = plan.rows.iter();
         history.record(rows.filter_map(|row| Some((&row.name, row.pins.as_ref()?))))?;
-        TrustedIssuersFile::new(self.paths.state_dir()).save_all(&plan.issuers)?;
+        TrustedIssuersFile::new(self.system.paths.state_dir()).save_all(&plan.issuers)?;
 
         for new in &plan.issuers {
             if let Some(old) = find_pins(old_pins, &new.url) {
@@ -191,14 +190,7 @@ impl FleetSetup<'_> {
     }
 
     fn auth_context<'a>(&'a self, issuer: &'a IssuerUrl, store: &'a Store) -> AuthContext<'a> {
-        AuthContext::new(
-            issuer,
-            self.settings,
-            self.paths,
-            store,
-            self.clock,
-            self.ui,
-        )
+        self.system.auth_context(issuer, self.settings, store)
     }
 
     /// Fails unless the user accepts the whole report, at a prompt or with flags. Returns `false`
@@ -226,7 +218,7 @@ impl FleetSetup<'_> {
             0 => "Update the kubeconfig?",
             _ => "Trust these issuers and update the kubeconfig?",
         };
-        confirm(self.ui, question)?;
+        confirm(self.system.ui, question)?;
         Ok(true)
     }
 }

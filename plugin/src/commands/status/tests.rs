@@ -1,7 +1,7 @@
 use gatepass_api::Token;
 use gatepass_client::auth::context::TrustedContext;
 use gatepass_client::config::settings::TargetOptions;
-use gatepass_client::os::clock::SystemClock;
+use gatepass_client::os::clock::{Clock as _, SystemClock};
 use gatepass_client::session::CannotRefresh;
 use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL};
 use gatepass_client::testing::fixtures::{
@@ -18,6 +18,7 @@ use crate::break_glass::session::tests::{
 use crate::break_glass::{health, shares};
 use crate::error::ChecksFailed;
 use crate::output::in_words;
+use crate::system::tests::system_at;
 
 fn used_issuer(home: &FakeHome) -> TrustedContext<'_> {
     home.trusted(|trusted| {
@@ -46,8 +47,10 @@ fn run(home: &FakeHome, format: OutputFormat, now: OffsetDateTime) -> String {
         format,
         &Contexts::default(),
         &home.settings,
-        &home.paths,
-        &FixedClock(now),
+        &System {
+            clock: &FixedClock(now),
+            ..system_at(&home.paths)
+        },
         &mut out,
     )
     .unwrap();
@@ -254,8 +257,10 @@ fn shows_emergency_session_without_trusted_issuers() {
             output,
             &Contexts::default(),
             &settings,
-            &paths,
-            &FixedClock(now),
+            &System {
+                clock: &FixedClock(now),
+                ..system_at(&paths)
+            },
             &mut out,
         )
         .unwrap();

@@ -2,9 +2,7 @@
 //! chooses their own context names.
 
 use futures_util::future::join;
-use gatepass_client::config::settings::{ConfigFile, Environment};
 use gatepass_client::error::Error;
-use gatepass_client::os::paths::Paths;
 use gatepass_client::os::runtime::block_on;
 
 use crate::cli::ApproveArgs;
@@ -12,29 +10,26 @@ use crate::kubernetes::context::{self, Contexts};
 use crate::kubernetes::kubeconfig::{Config, Context, Unconfirmed};
 use crate::kubernetes::target::Resolver;
 use crate::scoped::gateway::ContextError;
+use crate::system::System;
 
-pub fn approval_context(
-    command: &ApproveArgs,
-    env: &Environment,
-    paths: &Paths,
-) -> Result<Context, Error> {
+pub fn approval_context(command: &ApproveArgs, system: &System<'_>) -> Result<Context, Error> {
     let Some(issuer) = &command.issuer else {
-        return context::load(&command.cluster, Unconfirmed::Refuse, env);
+        return context::load(&command.cluster, Unconfirmed::Refuse, system.env);
     };
 
     // A script named kubectl may use another context than the kubeconfig's current one.
     let named = command.cluster.context.as_deref();
     let (config, selected) = block_on(join(
-        Config::load(named, env),
-        Context::load(named, Unconfirmed::Refuse, env),
+        Config::load(named, system.env),
+        Context::load(named, Unconfirmed::Refuse, system.env),
     ))?;
     let config = Config {
         current_context: selected.ok().map(|context| context.name),
         ..config?
     };
 
-    let file = &ConfigFile::read(&paths.config_file())?;
-    let resolver = Resolver { env, file, paths };
+    let file = &system.read_config_file()?;
+    let resolver = Resolver::new(system, file);
     let contexts = Contexts::new(config.clone(), named, resolver).assuming_tunnels(resolver);
     let name = select(&contexts, issuer)?;
     Ok(config.context(Some(name))?.clone())

@@ -12,10 +12,11 @@ use crate::cli::{ConnectionArgs, RequestsArgs};
 use crate::command_line::CommandLine;
 use crate::commands::sudo::list;
 use crate::credential::invocation::Services;
-use crate::fleet::Fleet;
+use crate::fleet;
 use crate::fleet::contexts::FleetContext;
 use crate::fleet::receipt::{Outcome, Receipt, Reply, items_by_cluster, print_failures};
 use crate::output::table;
+use crate::system::System;
 
 /// The number of columns in the table for a single context.
 const COLUMNS: usize = list::HEADER.len();
@@ -27,11 +28,11 @@ struct Requests {
 
 pub fn requests(
     command: &RequestsArgs,
-    fleet: &Fleet<'_>,
+    system: &System<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let connection = ConnectionArgs::default();
-    let results = fleet.run_task(&command.selection, &connection, list_in_context)?;
+    let results = fleet::run_task(system, &command.selection, &connection, list_in_context)?;
 
     let receipt = Receipt::new(
         CommandLine::new("requests"),
@@ -39,7 +40,7 @@ pub fn requests(
         command.output,
         results,
     );
-    receipt.print(fleet.ui, out, |rows, out| {
+    receipt.print(system.ui, out, |rows, out| {
         let mut requests: Vec<_> = items_by_cluster(rows, |listed| &listed.requests).collect();
         // Print the newest request last, next to the prompt.
         requests.sort_by_key(|(_, request)| &request.asked);

@@ -8,13 +8,14 @@ use gatepass_client::error::Error;
 
 use crate::cli::WhoArgs;
 use crate::command_line::CommandLine;
-use crate::fleet::Fleet;
+use crate::fleet;
 use crate::fleet::receipt::{Outcome, Receipt, Reply, Row, items_by_cluster, print_failures};
 use crate::kubernetes::api::{Api, ApiError};
 use crate::output::table;
+use crate::system::System;
 
-pub fn who(command: &WhoArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result<(), Error> {
-    let results = fleet.run(&command.selection, &command.connection, list_users)?;
+pub fn who(command: &WhoArgs, system: &System<'_>, out: &mut impl Write) -> Result<(), Error> {
+    let results = fleet::run(system, &command.selection, &command.connection, list_users)?;
 
     let receipt = Receipt::new(
         CommandLine::new("who"),
@@ -22,7 +23,7 @@ pub fn who(command: &WhoArgs, fleet: &Fleet<'_>, out: &mut impl Write) -> Result
         command.output,
         results,
     );
-    receipt.print(fleet.ui, out, print_user_tables)
+    receipt.print(system.ui, out, print_user_tables)
 }
 
 async fn list_users(api: &Api) -> Result<Reply<Activity>, ApiError> {

@@ -19,9 +19,7 @@ impl Home {
             Scope::Forget,
             &Contexts::default(),
             settings,
-            paths,
-            &SystemClock,
-            ui,
+            &system_of(&self.machine),
         )
         .await?;
         Ok(ui.output())

@@ -18,9 +18,10 @@ use serde_json::{Value, json};
 
 use super::{AffectedRevocations, confirm, create, reply};
 use crate::cli::{RevokeArgs, SelectionArgs};
-use crate::fleet::Fleet;
+use crate::fleet;
 use crate::fleet::receipt::{Outcome, Reply, Row};
 use crate::kubernetes::api::{Api, ApiError};
+use crate::system::System;
 
 const OWN_ACCOUNT_WARNING: &str = "a reported account has your own UID or subject ID, so it was \
     not blocked. Unless you once had this name, the cluster that reported it may be compromised";
@@ -30,7 +31,7 @@ const OWN_ACCOUNT_WARNING: &str = "a reported account has your own UID or subjec
 pub(super) fn spread(
     command: &RevokeArgs,
     block: &Revocation,
-    fleet: &Fleet<'_>,
+    system: &System<'_>,
     rows: &mut [Row<AffectedRevocations>],
 ) -> Result<Vec<ReportedAccount>, Error> {
     let reports = rows
@@ -40,7 +41,7 @@ pub(super) fn spread(
 
     // The clusters that lack an account, by the provider at which the operator logs in to them.
     let mut receivers = BTreeMap::<_, Vec<_>>::new();
-    let trusted = TrustedIssuersFile::new(fleet.paths.state_dir()).all()?;
+    let trusted = TrustedIssuersFile::new(system.paths.state_dir()).all()?;
     for row in rows {
         let Some(mut report) = report_of(row).cloned() else {
             continue;
@@ -68,7 +69,7 @@ pub(super) fn spread(
 
     for (source, account) in &spread.reports {
         let line = format!("Account from {source}: {}", account.account());
-        fleet.ui.say(&Escaped(line).to_string());
+        system.ui.say(&Escaped(line).to_string());
     }
 
     for (own_provider, receivers) in receivers {
@@ -76,9 +77,14 @@ pub(super) fn spread(
             contexts: receivers.iter().map(|row| row.cluster.clone()).collect(),
             ..SelectionArgs::default()
         };
-        let results = fleet.run(&selection, &command.connection, async |api: &Api| {
-            block_accounts(api, block, &accounts, own_provider, command.exact).await
-        })?;
+        let results = fleet::run(
+            system,
+            &selection,
+            &command.connection,
+            async |api: &Api| {
+                block_accounts(api, block, &accounts, own_provider, command.exact).await
+            },
+        )?;
 
         // Both lists are sorted by the name of the context.
         for (row, mut new_row) in receivers.into_iter().zip(results.rows) {

@@ -15,15 +15,16 @@ use crate::command_line::CommandLine;
 use crate::commands::revocation::deletion::wait_until_gone;
 use crate::commands::revocation::report::with_target_flags;
 use crate::commands::revocation::{RevocationError, targets, typed};
-use crate::fleet::Fleet;
+use crate::fleet;
 use crate::fleet::receipt::{Outcome, Receipt, Reply, Row, print_outcomes};
 use crate::kubernetes::api::{Api, ApiError, revocations_path};
+use crate::system::System;
 
 /// Deletes the named revocations, or all revocations of one target. A cluster without a matching
 /// revocation is reported as a success, so that the command is safe to repeat.
 pub fn unrevoke(
     command: &UnrevokeArgs,
-    fleet: &Fleet<'_>,
+    system: &System<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
     for name in &command.names {
@@ -37,7 +38,8 @@ pub fn unrevoke(
         command.names.iter().any(is_named) || wanted.contains(&item["spec"]["target"])
     };
 
-    let results = fleet.run(
+    let results = fleet::run(
+        system,
         &command.selection,
         &command.connection,
         async |api: &Api| delete(api, matches).await,
@@ -49,7 +51,7 @@ pub fn unrevoke(
         .all(|row| row.reply.outcome == Outcome::NotFound);
     if found_nothing {
         typed::check_targets(&targets).map_err(RevocationError::MistypedTarget)?;
-        fleet
+        system
             .ui
             .say("WARNING: nothing was deleted, because no cluster has a matching revocation");
     } else {
@@ -58,7 +60,7 @@ pub fn unrevoke(
             .iter()
             .filter(|name| !was_deleted(name, &results.rows))
         {
-            fleet.ui.say(&format!(
+            system.ui.say(&format!(
                 "WARNING: no revocation named {} was deleted in any cluster",
                 Escaped(name)
             ));
@@ -69,7 +71,7 @@ pub fn unrevoke(
         with_target_flags(CommandLine::new("unrevoke"), &command.target).arguments(&command.names);
     let output = command.output.unwrap_or(OutputFormat::Text);
     let receipt = Receipt::new(command_line, &command.connection, output, results);
-    receipt.print(fleet.ui, out, |rows, out| print_outcomes(rows, out))
+    receipt.print(system.ui, out, |rows, out| print_outcomes(rows, out))
 }
 
 fn was_deleted(name: &String, rows: &[Row<AffectedRevocations>]) -> bool {

@@ -9,12 +9,13 @@ use serde_json::Value;
 
 use crate::cli::RevocationsArgs;
 use crate::command_line::CommandLine;
-use crate::fleet::Fleet;
+use crate::fleet;
 use crate::fleet::receipt::{
     Outcome, Receipt, Reply, Row, items_by_cluster, output_format, print_failures,
 };
 use crate::kubernetes::api::{Api, ApiError, revocations_path};
 use crate::output::table;
+use crate::system::System;
 
 /// A Kubernetes list. Its items stay untyped, so that they are printed with every field.
 #[derive(Deserialize)]
@@ -29,11 +30,16 @@ struct Revocations {
 
 pub fn revocations(
     command: &RevocationsArgs,
-    fleet: &Fleet<'_>,
+    system: &System<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
     let output = output_format(Some(&command.output))?;
-    let results = fleet.run(&command.selection, &command.connection, list_revocations)?;
+    let results = fleet::run(
+        system,
+        &command.selection,
+        &command.connection,
+        list_revocations,
+    )?;
 
     let receipt = Receipt::new(
         CommandLine::new("revocations"),
@@ -41,7 +47,7 @@ pub fn revocations(
         output,
         results,
     );
-    receipt.print(fleet.ui, out, print_revocation_table)
+    receipt.print(system.ui, out, print_revocation_table)
 }
 
 async fn list_revocations(api: &Api) -> Result<Reply<Revocations>, ApiError> {

@@ -3,7 +3,8 @@ use std::path::PathBuf;
 
 use clap::Parser as _;
 use data_encoding::HEXLOWER;
-use gatepass_client::os::clock::SystemClock;
+use gatepass_client::config::settings::Environment;
+use gatepass_client::os::clock::{Clock as _, SystemClock};
 use gatepass_client::testing::fake_home::{FakeHome, UNREACHABLE_URL};
 use gatepass_client::testing::fake_issuer::{FakeServer, OWN_CA, OWN_URL, fake_server};
 use gatepass_client::testing::fixtures::info;
@@ -14,6 +15,7 @@ use super::*;
 use crate::cli::{Cli, Command};
 use crate::commands::setup::tests::beside_writer;
 use crate::fleet::membership;
+use crate::system::tests::system_of;
 
 /// How many `setup` runs a fake issuer serves after the first. No test needs more.
 const LATER_RUNS: usize = 12;
@@ -62,10 +64,10 @@ impl Machine {
         let setup = FleetSetup {
             command: &command,
             settings: &self.home.settings,
-            env: &self.environment(),
-            paths: &self.home.paths,
-            clock: &SystemClock,
-            ui: &self.home.ui,
+            system: &System {
+                env: &self.environment(),
+                ..system_of(&self.home)
+            },
         };
         self.home.ui.output.lock().unwrap().clear();
         let mut out = Vec::new();
