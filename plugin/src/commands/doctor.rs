@@ -17,10 +17,12 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
+use gatepass_api::gateway::Authentication;
 use gatepass_client::auth::context::stored_session;
 use gatepass_client::config::settings::Settings;
 use gatepass_client::config::trusted_issuers::{TrustedIssuer, TrustedIssuersFile};
 use gatepass_client::error::Error;
+use gatepass_client::os::paths::Paths;
 use gatepass_client::os::terminal::stdout_columns;
 use gatepass_client::session::Session;
 use gatepass_client::store::{self, Entry, Store, StoreError};
@@ -29,6 +31,7 @@ use serde::Serialize;
 use time::OffsetDateTime;
 use unused::UnusedIssuers;
 
+use crate::break_glass::health::KitHealth;
 use crate::break_glass::session::EmergencySessionStore;
 use crate::cli::{DoctorArgs, OutputFormat};
 use crate::error::ChecksFailed;
@@ -117,6 +120,25 @@ pub async fn doctor(
     system: &System<'_>,
     out: &mut impl Write,
 ) -> Result<(), Error> {
+    let results = run_checks(command.context.as_deref(), settings, system).await;
+    print(&results, command.format.output, stdout_columns(), out)?;
+
+    let failed = results
+        .iter()
+        .filter(|result| result.state == CheckStatus::Failed)
+        .count();
+    if failed > 0 {
+        return Err(ChecksFailed(failed).into());
+    }
+    Ok(())
+}
+
+/// `context` is the value of `--context`.
+async fn run_checks(
+    context: Option<&str>,
+    settings: &Settings,
+    system: &System<'_>,
+) -> Vec<CheckResult> {
     let System {
         env,
         ref paths,
@@ -125,23 +147,12 @@ pub async fn doctor(
     } = *system;
     let now = clock.now();
     let resolver = Resolver::new(system, &settings.file);
-    let (contexts, kubeconfig_error) = match Config::load(command.context.as_deref(), env).await {
-        Ok(config) => (
-            Contexts::new(config, command.context.as_deref(), resolver),
-            None,
-        ),
+    let (contexts, kubeconfig_error) = match Config::load(context, env).await {
+        Ok(config) => (Contexts::new(config, context, resolver), None),
         Err(error) => (Contexts::default(), Some(error)),
     };
 
-    let mut trusted = TrustedIssuersFile::new(paths.state_dir())
-        .all()
-        .map_err(Error::from);
-    if let (Some(target), Ok(trusted)) = (contexts.named_target(), &mut trusted)
-        && let Some(issuer) = trusted.iter().find(|issuer| target.has_issuer(&issuer.url))
-    {
-        *trusted = vec![issuer.clone()];
-    }
-
+    let trusted = issuers_to_check(&contexts, paths);
     let mut results = vec![check_keyring(
         settings.store(paths),
         trusted.as_deref().unwrap_or_default(),
@@ -163,39 +174,18 @@ pub async fn doctor(
 
     let trusted = trusted.as_deref().unwrap_or_default();
     if let Some(store) = &store {
-        let is_off = |trusted| {
-            gateways
-                .iter()
-                .any(|(issuer, gateway)| *issuer == trusted && !gateway.requires_renewal)
-        };
-        let renewing = trusted.iter().filter(|trusted| !is_off(*trusted));
-        results.extend(renewing.flat_map(|trusted| renewal::check(trusted, store, now)));
+        results.extend(check_renewals(trusted, &gateways, store, now));
     }
 
-    // The kubeconfig check skips contexts without a session, because running kubectl for them would
-    // open a browser.
-    let mut sessions = Vec::new();
-    for trusted in trusted {
-        let profiles = sessions_by_profile(trusted, store.as_ref(), now).into_keys();
-        sessions.extend(profiles.map(|profile| (trusted.url.as_str(), profile)));
-    }
-
+    let sessions = logged_in_profiles(trusted, store.as_ref(), now);
     let kit_statuses = check_online(resolver).await;
-    let break_glass_servers: Vec<_> = kit_statuses
-        .iter()
-        .flatten()
-        .filter_map(|health| health.kit.as_ref().ok())
-        .filter_map(|kit| kit.server().filter(|server| server.issuer.is_none()))
-        .map(|server| server.url.as_str())
-        .collect();
-
     let certificate_gateways: Vec<_> = gateways
         .iter()
         .filter(|(_, gateway)| gateway.certificate_alone)
         .map(|(issuer, _)| issuer.url.clone())
         .collect();
     let local_state = kubeconfig::LocalState {
-        break_glass_servers: &break_glass_servers,
+        break_glass_servers: &break_glass_servers(kit_statuses.as_deref().unwrap_or_default()),
         sessions: &sessions,
         store: store.as_ref(),
         certificate_gateways: &certificate_gateways,
@@ -232,16 +222,61 @@ pub async fn doctor(
         )],
     });
 
-    print(&results, command.format.output, stdout_columns(), out)?;
+    results
+}
 
-    let failed = results
-        .iter()
-        .filter(|result| result.state == CheckStatus::Failed)
-        .count();
-    if failed > 0 {
-        return Err(ChecksFailed(failed).into());
+/// The issuer of the named context if it is trusted, or else all trusted issuers.
+fn issuers_to_check(contexts: &Contexts, paths: &Paths) -> Result<Vec<TrustedIssuer>, Error> {
+    let trusted = TrustedIssuersFile::new(paths.state_dir()).all()?;
+    if let Some(target) = contexts.named_target()
+        && let Some(issuer) = trusted.iter().find(|issuer| target.has_issuer(&issuer.url))
+    {
+        return Ok(vec![issuer.clone()]);
     }
-    Ok(())
+    Ok(trusted)
+}
+
+/// Skips the gateways that are known to keep streams open without renewal.
+fn check_renewals(
+    issuers: &[TrustedIssuer],
+    gateways: &[(&TrustedIssuer, Authentication)],
+    store: &Store,
+    now: OffsetDateTime,
+) -> Vec<CheckResult> {
+    let mut results = Vec::new();
+    for trusted in issuers {
+        let is_off = gateways
+            .iter()
+            .any(|(issuer, gateway)| *issuer == trusted && !gateway.requires_renewal);
+        if !is_off {
+            results.extend(renewal::check(trusted, store, now));
+        }
+    }
+    results
+}
+
+/// The issuer URL and profile of each session. The kubeconfig check skips other contexts, because
+/// running kubectl for them would open a browser.
+fn logged_in_profiles<'a>(
+    issuers: &'a [TrustedIssuer],
+    store: Option<&Store>,
+    now: OffsetDateTime,
+) -> Vec<(&'a str, &'a str)> {
+    let mut sessions = Vec::new();
+    for trusted in issuers {
+        let profiles = sessions_by_profile(trusted, store, now).into_keys();
+        sessions.extend(profiles.map(|profile| (trusted.url.as_str(), profile)));
+    }
+    sessions
+}
+
+/// The servers of the kits that were made without an issuer.
+fn break_glass_servers(kits: &[KitHealth]) -> Vec<&str> {
+    kits.iter()
+        .filter_map(|health| health.kit.as_ref().ok())
+        .filter_map(|kit| kit.server().filter(|server| server.issuer.is_none()))
+        .map(|server| server.url.as_str())
+        .collect()
 }
 
 /// Stores, reads and deletes a test entry, because a keyring that responds may still be locked.

@@ -72,24 +72,7 @@ pub(super) fn open(
         return Err(BreakGlassError::Declined.into());
     }
 
-    let sessions = EmergencySessionStore::new(ctx.paths);
-    let previous_sessions = sessions.list(ctx.clock.now()).open;
-    // A session that also covers other clusters of the fleet stays open.
-    let previous_sessions: Vec<_> = previous_sessions
-        .into_iter()
-        .filter(|session| session.is_signed_by(&kit) && issuers.covers(&session.issuers))
-        .collect();
-    for session in &previous_sessions {
-        let question = format!(
-            "An emergency session for {} is open until {} UTC, and kubectl uses it. Ask the quorum \
-             for a new one to replace it?",
-            Escaped(&session.cluster),
-            format_time(session.not_after)
-        );
-        if !terminal.prompt_yes_no(&question)? {
-            return Err(BreakGlassError::Declined.into());
-        }
-    }
+    let previous_sessions = confirm_replacement(&kit, &issuers, ctx)?;
 
     let key = CredentialKey::generate()?;
     let kind = RequestKind::Certificate {
@@ -118,10 +101,68 @@ pub(super) fn open(
     )?;
     session.issuers = proposal.issuers;
     session.contexts = targets.contexts();
+    save_session(&session, &key, ctx)?;
 
-    // Do not discard the signed certificate just because the keyring is locked or the disk is full.
+    terminal.say(&format!(
+        "\nEmergency session started: you are {USER_PREFIX}{requester} until {} UTC.\
+         \n  credential ID   {}\
+         \n  when done       kubectl gatepass break-glass close{}",
+        format_time(session.not_after),
+        certificate.credential_id,
+        if session.is_for_fleet() {
+            format!("\n  to revoke it    {}", session.revoke_command())
+        } else {
+            String::new()
+        }
+    ));
+    close_replaced(previous_sessions, ctx);
+
+    let evidence = Evidence {
+        event: Event::from(&grant),
+        certificate: &certificate.pem,
+        key: &key.pem(),
+    };
+    outcomes::finish_open(&targets, &evidence, ctx)
+}
+
+/// Returns the open sessions that the new one would replace, if the user agrees to that.
+fn confirm_replacement(
+    kit: &Kit,
+    issuers: &Issuers,
+    ctx: &BreakGlassContext<'_>,
+) -> Result<Vec<EmergencySession>, BreakGlassError> {
+    let sessions = EmergencySessionStore::new(ctx.paths);
+    let mut previous_sessions = sessions.list(ctx.clock.now()).open;
+    // A session that also covers other clusters of the fleet stays open.
+    previous_sessions
+        .retain(|session| session.is_signed_by(kit) && issuers.covers(&session.issuers));
+
+    for session in &previous_sessions {
+        let question = format!(
+            "An emergency session for {} is open until {} UTC, and kubectl uses it. Ask the quorum \
+             for a new one to replace it?",
+            Escaped(&session.cluster),
+            format_time(session.not_after)
+        );
+        if !ctx.terminal.prompt_yes_no(&question)? {
+            return Err(BreakGlassError::Declined);
+        }
+    }
+    Ok(previous_sessions)
+}
+
+/// Offers to try again, so that a locked keyring or a full disk does not discard the signed
+/// certificate.
+fn save_session(
+    session: &EmergencySession,
+    key: &CredentialKey,
+    ctx: &BreakGlassContext<'_>,
+) -> Result<(), Error> {
+    let terminal = &ctx.terminal;
+    let sessions = EmergencySessionStore::new(ctx.paths);
+
     let mut store = ctx.settings.store(ctx.paths);
-    while let Err(error) = sessions.open(&session, &key.pem(), store.as_ref()) {
+    while let Err(error) = sessions.open(session, &key.pem(), store.as_ref()) {
         let is_key_save_error = matches!(error, EmergencySessionError::KeyNotSaved(_));
         let error = Error::from(error);
         terminal.say(&with_hint(&error, error.hint()));
@@ -137,19 +178,11 @@ pub(super) fn open(
             return Err(error);
         };
     }
+    Ok(())
+}
 
-    terminal.say(&format!(
-        "\nEmergency session started: you are {USER_PREFIX}{requester} until {} UTC.\
-         \n  credential ID   {}\
-         \n  when done       kubectl gatepass break-glass close{}",
-        format_time(session.not_after),
-        certificate.credential_id,
-        if session.is_for_fleet() {
-            format!("\n  to revoke it    {}", session.revoke_command())
-        } else {
-            String::new()
-        }
-    ));
+fn close_replaced(previous_sessions: Vec<EmergencySession>, ctx: &BreakGlassContext<'_>) {
+    let sessions = EmergencySessionStore::new(ctx.paths);
 
     // The new session's key may have gone to a file, but the keys of earlier sessions are in the
     // configured store.
@@ -158,20 +191,13 @@ pub(super) fn open(
         if let Err(error) = sessions.close(&session, store.as_ref()) {
             tracing::info!(%error, "failed to completely remove the previous emergency session");
         }
-        terminal.say(&format!(
+        ctx.terminal.say(&format!(
             "This replaces the previous emergency session, whose certificate remains valid until \
              {} UTC. If its key may have been copied, revoke that certificate:\n  {}",
             format_time(session.not_after),
             session.revoke_command()
         ));
     }
-
-    let evidence = Evidence {
-        event: Event::from(&grant),
-        certificate: &certificate.pem,
-        key: &key.pem(),
-    };
-    outcomes::finish_open(&targets, &evidence, ctx)
 }
 
 /// Rehearses a ceremony and checks that emergency access would work.

@@ -3,7 +3,6 @@ use std::fs;
 use gatepass_client::config::settings::{ConfigFile, Environment, IssuerUrl, TargetOptions};
 use gatepass_client::config::trusted_issuers::TrustedIssuersFile;
 use gatepass_client::os::clock::{Clock as _, SystemClock};
-use gatepass_client::os::paths::Paths;
 use gatepass_client::os::runtime::block_on;
 use gatepass_client::store::StoreKind;
 use gatepass_client::testing::fake_issuer::{FakeServer, OWN_URL, fake_server};
