@@ -1,6 +1,7 @@
 //! Command output: structured formats, tables and times.
 
 use std::io::{self, Write};
+use std::{array, iter};
 
 use gatepass_client::error::Error;
 use gatepass_client::text::escape::{self, Escaped};
@@ -43,6 +44,14 @@ pub fn table<const N: usize>(
     });
 
     write!(out, "{}", gatepass_escape::align_columns(header, rows, 3))
+}
+
+/// Adds a first cell to a row of a [`table`].
+pub fn prepend<T, const N: usize, const M: usize>(first: T, cells: [T; N]) -> [T; M] {
+    const { assert!(M == N + 1) };
+
+    let mut row = iter::once(first).chain(cells);
+    array::from_fn(|_| row.next().expect("the row has a cell for each column"))
 }
 
 /// Formats a duration as `4 minutes` or `11 hours 59 minutes`, rounded down.

@@ -5,7 +5,6 @@ pub mod proxy;
 
 use std::time::Duration as StdDuration;
 
-use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE64URL_NOPAD;
 pub use fallback::Fallback;
 use gatepass_api::gateway::renewal::{self, RenewalRequest, RenewalResponse};
@@ -378,7 +377,7 @@ impl<'a> IssuerClient<'a> {
                 htm: "POST".into(),
                 htu: htu.clone(),
                 iat: (self.clock.now() + offset).unix_timestamp(),
-                jti: BASE64URL_NOPAD.encode(&random::<16>(&SystemRandom::new())?),
+                jti: BASE64URL_NOPAD.encode(&random::<16>()?),
                 cluster: call.issuer.cluster_id.clone(),
                 salt: BASE64URL_NOPAD.encode(call.session.salt().as_bytes()),
                 body: sha256_base64url(&body),
@@ -446,7 +445,7 @@ impl<'a> IssuerClient<'a> {
                 Err(error) if error.is_transient() && start.elapsed() < RETRY_TIMEOUT => {
                     tracing::info!(%error, "retrying the request to the issuer");
                     // Add up to 50% jitter, so that concurrent processes do not all retry at once.
-                    let jitter = u32::from(random::<1>(&SystemRandom::new())?[0]);
+                    let jitter = u32::from(random::<1>()?[0]);
                     tokio::time::sleep(delay + delay * jitter / 510).await;
                 }
                 response => return response,

@@ -4,7 +4,6 @@
 use aws_lc_rs::digest;
 use aws_lc_rs::encoding::{AsDer, EcPrivateKeyRfc5915Der};
 use aws_lc_rs::error::Unspecified;
-use aws_lc_rs::rand::SecureRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use gatepass_api::{PROOF_TYPE, Salt};
@@ -149,9 +148,9 @@ pub fn sha256_hex(bytes: &[u8]) -> String {
     HEXLOWER.encode(digest::digest(&digest::SHA256, bytes).as_ref())
 }
 
-pub fn random<const N: usize>(rng: &dyn SecureRandom) -> Result<[u8; N], KeyError> {
+pub fn random<const N: usize>() -> Result<[u8; N], KeyError> {
     let mut bytes = [0; N];
-    rng.fill(&mut bytes)?;
+    aws_lc_rs::rand::fill(&mut bytes)?;
     Ok(bytes)
 }
 

@@ -1,6 +1,5 @@
 //! A session: one login of one account at one identity provider on this machine.
 
-use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE64;
 use gatepass_api::{SALT_LEN, Salt, Token};
 use serde::{Deserialize, Serialize};
@@ -146,7 +145,7 @@ impl Commitment {
     /// Like `new`, but with an existing key in a format that [`SessionKey::read`] accepts.
     pub fn with_key(key: Zeroizing<Vec<u8>>, now: OffsetDateTime) -> Result<Self, KeyError> {
         let login_time = now.unix_timestamp().try_into().unwrap_or_default();
-        let salt = Salt::new(login_time, random(&SystemRandom::new())?);
+        let salt = Salt::new(login_time, random()?);
 
         Ok(Self {
             nonce: SessionKey::read(&key)?.nonce(&salt),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use gatepass_api::{Code, Problem, path};
 use gatepass_break_glass::event::Event;
-use gatepass_client::http::{self, Connector, HttpError, Request, Trust};
+use gatepass_client::http::{Connector, HttpError, Request};
 use gatepass_client::text::escape::Escaped;
 use reqwest::StatusCode;
 use reqwest::header::CONTENT_TYPE;
@@ -96,10 +96,8 @@ impl Evidence<'_> {
     }
 
     fn connect(&self, route: &ProbedRoute) -> Result<Connection, RequestError> {
-        let endpoint = &route.endpoint;
-        let trust = Trust::only(endpoint.ca.as_deref());
         let identity = Some((self.certificate, self.key));
-        let client = http::connector(&endpoint.url, endpoint.route.as_ref(), trust, identity)?;
+        let client = route.endpoint.client(identity)?;
 
         let timeout = if route.time.is_some() {
             TIMEOUT

@@ -15,7 +15,6 @@ mod typed;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use aws_lc_rs::rand::SystemRandom;
 use data_encoding::BASE32_NOPAD;
 pub use deletion::unrevoke;
 use gatepass_api::revocation::spread::to_object;
@@ -363,7 +362,7 @@ pub fn build_revocation(
         expires_at: expiry.and_then(|expiry| expiry.format(&Rfc3339).ok()),
     };
 
-    let random: [u8; 5] = random(&SystemRandom::new())?;
+    let random: [u8; 5] = random()?;
     let name = format!("{}-{}", target.kind(), BASE32_NOPAD.encode(&random)).to_lowercase();
     Ok(Revocation::new(name, spec))
 }

@@ -13,7 +13,6 @@ use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use aws_lc_rs::rand::SystemRandom;
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 use futures_util::future::{self, pending};
 use futures_util::stream::FuturesUnordered;
@@ -346,7 +345,7 @@ impl Forwarder<'_> {
 
     /// Chooses the path of this connection's socket on the host.
     fn remote_socket_path(&self) -> Result<String, Error> {
-        let random_id = || Ok::<_, Error>(HEXLOWER.encode(&random::<16>(&SystemRandom::new())?));
+        let random_id = || Ok::<_, Error>(HEXLOWER.encode(&random::<16>()?));
         let new_client_id = random_id()?;
         let connection_id = random_id()?;
 

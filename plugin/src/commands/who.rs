@@ -5,7 +5,7 @@ pub mod fleet;
 use std::io::Write;
 
 use gatepass_api::path;
-use gatepass_api::people::Activity;
+use gatepass_api::people::{ActiveSession, Activity, Refused};
 use gatepass_client::error::{CommandError, Error};
 use gatepass_client::os::terminal::Ui;
 use gatepass_client::text::escape::Escaped;
@@ -13,6 +13,9 @@ use gatepass_client::text::escape::Escaped;
 use crate::cli::WhoArgs;
 use crate::kubernetes::kubectl::{self, Failure, KubectlError, Show};
 use crate::output::{print, table};
+
+const SESSION_HEADER: [&str; 5] = ["USER", "BY", "SINCE", "FROM", "OPEN"];
+const REFUSAL_HEADER: [&str; 4] = ["REFUSED", "WHEN", "FROM", "WHY"];
 
 #[derive(Debug, thiserror::Error)]
 enum WhoError {
@@ -74,27 +77,30 @@ pub fn who(command: &WhoArgs, ui: &dyn Ui, out: &mut impl Write) -> Result<(), E
     }
 
     print(command.output, &users, out, |out| {
-        let sessions = users.sessions.iter().cloned().map(|session| {
-            let open_streams = session.open_in_words();
-            [
-                session.user,
-                session.by,
-                session.since,
-                session.from.join(","),
-                open_streams,
-            ]
-        });
-        table(["USER", "BY", "SINCE", "FROM", "OPEN"], sessions, out)?;
+        table(
+            SESSION_HEADER,
+            users.sessions.iter().map(session_cells),
+            out,
+        )?;
         if users.refused.is_empty() {
             return Ok(());
         }
 
         writeln!(out)?;
-        let refusals = users
-            .refused
-            .iter()
-            .cloned()
-            .map(|refusal| [refusal.user, refusal.time, refusal.from, refusal.why]);
-        table(["REFUSED", "WHEN", "FROM", "WHY"], refusals, out)
+        table(REFUSAL_HEADER, users.refused.iter().map(refusal_cells), out)
     })
+}
+
+fn session_cells(session: &ActiveSession) -> [String; 5] {
+    [
+        session.user.clone(),
+        session.by.clone(),
+        session.since.clone(),
+        session.from.join(","),
+        session.open_in_words(),
+    ]
+}
+
+fn refusal_cells(refusal: &Refused) -> [String; 4] {
+    [&refusal.user, &refusal.time, &refusal.from, &refusal.why].map(String::clone)
 }

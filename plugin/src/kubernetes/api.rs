@@ -3,7 +3,7 @@
 use gatepass_api::gateway::SUDO_COMMAND;
 use gatepass_api::revocation::{API_VERSION, PLURAL};
 use gatepass_client::exec_credential::ExecCredential;
-use gatepass_client::http::{self, Connector, HttpError, Request, Trust};
+use gatepass_client::http::{Connector, HttpError, Request};
 use gatepass_client::issuer::RETRY_DELAYS;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, WARNING};
 use reqwest::{Method, StatusCode};
@@ -71,13 +71,11 @@ impl Api {
         credential: &ExecCredential,
         is_direct: bool,
     ) -> Result<Self, ApiError> {
-        let Endpoint { url, ca, route } = &server.endpoint;
         let identity = credential
             .identity
             .as_ref()
             .map(|identity| (identity.certificate.as_str(), identity.key.as_str()));
-        let trust = Trust::only(ca.as_deref());
-        let mut client = http::connector(url, route.as_ref(), trust, identity)?;
+        let mut client = server.endpoint.client(identity)?;
         client.headers.extend(server.headers.clone());
         client.max_response_bytes = MAX_RESPONSE_BYTES;
 

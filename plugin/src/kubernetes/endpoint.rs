@@ -2,7 +2,7 @@
 
 use gatepass_client::config::ca_bundle::same_cas;
 use gatepass_client::exec_credential::ExecCluster;
-use gatepass_client::http;
+use gatepass_client::http::{self, Connector, HttpError, Trust};
 use gatepass_client::text::server::{same_url, server_url};
 
 /// How to reach an API server or a gateway.
@@ -22,6 +22,12 @@ impl Endpoint {
             ca: ca.map(Into::into),
             route: None,
         }
+    }
+
+    /// A client that trusts only this endpoint's CA. `identity` is a certificate chain and its key.
+    pub fn client(&self, identity: Option<(&str, &str)>) -> Result<Connector, HttpError> {
+        let trust = Trust::only(self.ca.as_deref());
+        http::connector(&self.url, self.route.as_ref(), trust, identity)
     }
 
     /// Whether the server has this URL, as its address or as the name that TLS verifies.

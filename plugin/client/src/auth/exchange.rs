@@ -1,7 +1,6 @@
 //! The certificate request: the issuer exchanges a session's ID token for a certificate. Logins and
 //! renewals make the same request.
 
-use aws_lc_rs::rand::SystemRandom;
 use gatepass_api::gateway::Issued;
 use gatepass_api::{CertificateRequest, Delegation};
 use time::Duration;
@@ -149,7 +148,7 @@ pub fn accept(
     let not_after = check(&issued.response, key)
         .map_err(|problem| IssuerError::InvalidResponse(ctx.issuer.clone(), problem.to_string()))?;
 
-    let jitter = u16::from_be_bytes(random(&SystemRandom::new())?);
+    let jitter = u16::from_be_bytes(random()?);
     let now = ctx.clock.now();
     let mut credential =
         Credential::new(issued.response, not_after, key.pem(), now, offset, jitter);

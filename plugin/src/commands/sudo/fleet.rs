@@ -1,7 +1,6 @@
 //! `requests` in many contexts.
 
 use std::io::Write;
-use std::{array, iter};
 
 use gatepass_api::sudo::SudoRequest;
 use gatepass_client::auth::batch::Batch;
@@ -15,11 +14,8 @@ use crate::credential::invocation::Services;
 use crate::fleet;
 use crate::fleet::contexts::FleetContext;
 use crate::fleet::receipt::{Outcome, Receipt, Reply, items_by_cluster, print_failures};
-use crate::output::table;
+use crate::output::{prepend, table};
 use crate::system::System;
-
-/// The number of columns in the table for a single context.
-const COLUMNS: usize = list::HEADER.len();
 
 #[derive(Serialize)]
 struct Requests {
@@ -48,7 +44,7 @@ pub fn requests(
         let lines = requests
             .into_iter()
             .map(|(cluster, request)| prepend(cluster, list::cells(request)));
-        table(prepend("CLUSTER", list::HEADER), lines, out)?;
+        table::<9>(prepend("CLUSTER", list::HEADER), lines, out)?;
         print_failures(rows, out)
     })
 }
@@ -68,9 +64,4 @@ async fn list_in_context(
         Ok(requests) => Reply::new(Outcome::Listed, Requests { requests }),
         Err(error) => Reply::from(&error),
     }
-}
-
-fn prepend<T>(cluster: T, cells: [T; COLUMNS]) -> [T; COLUMNS + 1] {
-    let mut row = iter::once(cluster).chain(cells);
-    array::from_fn(|_| row.next().expect("the row has a cell for each column"))
 }

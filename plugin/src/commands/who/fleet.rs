@@ -6,12 +6,13 @@ use gatepass_api::path;
 use gatepass_api::people::Activity;
 use gatepass_client::error::Error;
 
+use super::{REFUSAL_HEADER, SESSION_HEADER, refusal_cells, session_cells};
 use crate::cli::WhoArgs;
 use crate::command_line::CommandLine;
 use crate::fleet;
 use crate::fleet::receipt::{Outcome, Receipt, Reply, Row, items_by_cluster, print_failures};
 use crate::kubernetes::api::{Api, ApiError};
-use crate::output::table;
+use crate::output::{prepend, table};
 use crate::system::System;
 
 pub fn who(command: &WhoArgs, system: &System<'_>, out: &mut impl Write) -> Result<(), Error> {
@@ -46,38 +47,16 @@ async fn list_users(api: &Api) -> Result<Reply<Activity>, ApiError> {
 }
 
 fn print_user_tables(rows: &[Row<Activity>], out: &mut impl Write) -> io::Result<()> {
-    let sessions = items_by_cluster(rows, |users| &users.sessions).map(|(cluster, session)| {
-        let open_requests = session.open_in_words();
-        let session = session.clone();
-        [
-            cluster,
-            session.user,
-            session.by,
-            session.since,
-            session.from.join(","),
-            open_requests,
-        ]
-    });
-    table(
-        ["CLUSTER", "USER", "BY", "SINCE", "FROM", "OPEN"],
-        sessions,
-        out,
-    )?;
+    let sessions = items_by_cluster(rows, |users| &users.sessions)
+        .map(|(cluster, session)| prepend(cluster, session_cells(session)));
+    table::<6>(prepend("CLUSTER", SESSION_HEADER), sessions, out)?;
 
-    let refused = items_by_cluster(rows, |users| &users.refused).map(|(cluster, refused)| {
-        let refused = refused.clone();
-        [
-            cluster,
-            refused.user,
-            refused.time,
-            refused.from,
-            refused.why,
-        ]
-    });
-    let mut refused = refused.peekable();
-    if refused.peek().is_some() {
+    let mut refusals = items_by_cluster(rows, |users| &users.refused)
+        .map(|(cluster, refusal)| prepend(cluster, refusal_cells(refusal)))
+        .peekable();
+    if refusals.peek().is_some() {
         writeln!(out)?;
-        table(["CLUSTER", "REFUSED", "WHEN", "FROM", "WHY"], refused, out)?;
+        table::<5>(prepend("CLUSTER", REFUSAL_HEADER), refusals, out)?;
     }
 
     print_failures(rows, out)
