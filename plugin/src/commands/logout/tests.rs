@@ -237,7 +237,6 @@ async fn abandoned_login_does_not_block_logout() {
     let home = Home::new();
     let fake_home::FakeHome {
         settings,
-        paths,
         store,
         ui,
         ..

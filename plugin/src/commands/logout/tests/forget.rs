@@ -8,12 +8,7 @@ use super::*;
 impl Home {
     async fn forget(&mut self, url: &str) -> Result<String, Error> {
         self.machine.settings.issuer = Some(IssuerUrl::parse(url).unwrap());
-        let fake_home::FakeHome {
-            settings,
-            paths,
-            ui,
-            ..
-        } = &self.machine;
+        let fake_home::FakeHome { settings, ui, .. } = &self.machine;
 
         logout(
             Scope::Forget,
