@@ -235,6 +235,7 @@ fn earlier_chart_renders_the_same_objects() {
             };
             objects.retain(|object| !holds_keys(object) && object["kind"] != "Role");
             objects.iter_mut().for_each(remove_direct_mode_additions);
+            objects.iter_mut().for_each(remove_added_verbs);
             objects
         });
         assert_eq!(before, after, "{values}");
@@ -249,5 +250,19 @@ fn remove_direct_mode_additions(object: &mut Value) {
     }
     if object["kind"] == "Service" && object["metadata"]["name"] == "gatepass-webhooks" {
         object["metadata"]["annotations"] = Value::Null;
+    }
+}
+
+/// The gateway's role has since gained the remaining verbs that a request can have.
+fn remove_added_verbs(object: &mut Value) {
+    let added = ["proxy", "", "trace", "connect"]
+        .map(|verb| json!(format!("impersonate-on:user-info:{verb}")));
+
+    let Some(Value::Array(rules)) = object.get_mut("rules") else {
+        return;
+    };
+    for rule in rules {
+        let verbs = rule["verbs"].as_array_mut().expect("a rule has verbs");
+        verbs.retain(|verb| !added.contains(verb));
     }
 }
