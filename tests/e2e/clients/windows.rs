@@ -119,7 +119,10 @@ fn pasted_trailing_text_does_not_answer_prompts() {
     let pasted = format!("{request}{}\nyes\n", verification_words(&request));
     bob.press(&pasted.replace('\n', ENTER));
     bob.wait_for("Type the six words");
+    // If the prompt had kept the pasted words, this Enter would submit them.
     bob.press(ENTER);
+    bob.wait_for("Type the six words");
+    bob.press(&format!("no{ENTER}"));
     let result = bob.finish();
     assert!(!result.status.success(), "{}", result.output);
     assert!(
