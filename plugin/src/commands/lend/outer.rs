@@ -278,9 +278,10 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         serde_json::to_writer(&file, &limits(&[], 5)).unwrap();
 
-        file.as_file().lock_shared().unwrap();
+        let holder = File::open(file.path()).unwrap();
+        holder.lock_shared().unwrap();
         assert_eq!(read_active(file.path()), Some(limits(&[], 5)));
-        file.as_file().unlock().unwrap();
+        drop(holder);
         assert_eq!(read_active(file.path()), None);
     }
 }
