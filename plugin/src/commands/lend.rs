@@ -140,8 +140,8 @@ impl ActiveDelegation<'_> {
     ) -> Result<(), Error> {
         let ctx = &self.gateway.context;
         let _lend_lock = ancestor::register(ctx.paths);
-        // Only an inner `lend` needs the record, and it refuses to run without one.
-        let mut record = LimitsFile::write(&self.limits, ctx.paths)
+        // Only an inner `lend` needs the record.
+        let record = LimitsFile::write(&self.limits, ctx.paths)
             .inspect_err(|error| tracing::info!(%error, "cannot record the delegation's limits"))
             .ok();
 
@@ -153,11 +153,10 @@ impl ActiveDelegation<'_> {
                 ));
             }
 
-            // The program may outlive the delegation. An expired record stays, so that an inner
-            // `lend` does not take this process for a shim.
+            // The program may outlive the delegation. The record already has its expiry.
             let has_ended_early = result.is_err() || self.revocation.initialized();
-            if has_ended_early {
-                drop(record.take());
+            if has_ended_early && let Some(record) = &record {
+                record.end();
             }
         };
         program

@@ -83,6 +83,33 @@ fn repeating_the_outer_command_does_not_extend_expired_access() {
         .expect_refused(&["whose access has expired"]);
 }
 
+#[test]
+fn repeating_the_outer_command_does_not_restore_access_that_ended_early() {
+    let (_world, alice) = logged_in("ended");
+    let home = alice.dir.join("home");
+    let kubeconfig = format!("KUBECONFIG={}/kubeconfig", alice.dir.display());
+    let lend = "kubectl-gatepass lend --read sh server";
+    // The cluster refuses the token a moment before `lend` withdraws its limits.
+    let server = format!(
+        r#"[ -z "$IS_INNER" ] || exit 0
+        while kubectl get pods; do touch started; sleep 0.2; done
+        for attempt in $(seq 20); do env IS_INNER=1 '{kubeconfig}' {lend} 2>last || break; done
+        mv last result"#
+    );
+    write_atomically(&home.join("server"), &server);
+    let agent = format!(
+        "{lend} >server.log 2>&1 &
+         until [ -e started ] || ! kill -0 $!; do sleep 0.05; done; [ -e started ]"
+    );
+
+    under_lend(&alice, &agent).expect_ok();
+
+    let result = until("the server has repeated its command", || {
+        fs::read_to_string(home.join("result")).ok()
+    });
+    assert!(result.contains("whose access has ended"), "{result}");
+}
+
 /// The plugin recognizes `lend` by its arguments, so `sh lend --read` can stand in for it.
 #[test]
 fn ancestor_with_unknown_limits_is_accepted_only_as_a_wrapper() {

@@ -91,6 +91,12 @@ impl LimitsFile {
         let _ = record.file.lock_shared();
         Ok(record)
     }
+
+    /// Withdraws the limits. The empty file still tells this process from a wrapper.
+    pub(super) fn end(&self) {
+        let _ = self.file.unlock();
+        let _ = self.file.set_len(0);
+    }
 }
 
 impl Drop for LimitsFile {
@@ -121,7 +127,8 @@ impl OuterLend {
             let is_shim = command.get(1..) == own_command.get(1..);
             // So does a task runner, as in `just lend --read`, which may add arguments.
             let is_other_program = program_name(&command) != program_name(&own_command);
-            if !is_shim && !is_other_program {
+            let is_wrapper = (is_shim || is_other_program) && !path.exists();
+            if !is_wrapper {
                 let conflict = Conflict::Unknown;
                 return Err(OuterLendError { pid, conflict });
             }
@@ -188,6 +195,7 @@ fn read_active(path: &Path) -> Option<Limits> {
 
 #[cfg(test)]
 mod tests {
+    use gatepass_client::os::files::LockGuard;
     use time::macros::datetime;
 
     use super::*;
@@ -281,7 +289,7 @@ mod tests {
         let holder = File::open(file.path()).unwrap();
         holder.lock_shared().unwrap();
         assert_eq!(read_active(file.path()), Some(limits(&[], 5)));
-        drop(holder);
+        drop(LockGuard(Some(holder)));
         assert_eq!(read_active(file.path()), None);
     }
 }
