@@ -48,7 +48,8 @@ impl UnusedIssuers {
             state: CheckStatus::Warning,
             message: format!("{} (no context in the kubeconfig uses it)", result.message),
             hint: Some(format!(
-                "if the cluster is gone, run: kubectl gatepass logout {url} --forget{otherwise}"
+                "if the cluster is gone, forget it, which also logs you out of the clusters that \
+                 share its session: kubectl gatepass logout {url} --forget{otherwise}"
             )),
         }
     }

@@ -28,10 +28,6 @@ impl TrustedIssuersFile {
         Self(StateFile::new(state_dir.join("accepted.json")))
     }
 
-    pub fn path(&self) -> &Path {
-        &self.0.path
-    }
-
     pub fn all(&self) -> Result<Vec<TrustedIssuer>, TrustError> {
         let document = self.0.read().map_err(|error| self.error(error))?;
         Ok(document.issuers)
