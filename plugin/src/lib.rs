@@ -69,19 +69,20 @@ use gatepass_client::os::runtime::block_on;
 use gatepass_client::os::terminal::{self, Terminal};
 
 use crate::cli::{Command, ContextArgs, LoginArgs, LogoutArgs, SetupArgs, StatusArgs};
-use crate::kubernetes::context::{self, Contexts};
-use crate::kubernetes::kubeconfig::Unconfirmed;
-use crate::kubernetes::target::Target;
-use crate::system::System;
-// A parser of untrusted input, exported for `tests/fuzz`.
 use crate::commands::setup::fleet::FleetSetup;
 use crate::commands::{
     completion, doctor, get_credential, lend, login, logout, renew_streams, revocation, setup,
     status, sudo, who,
 };
 use crate::error::UsageError;
-pub use crate::kubernetes::kubeconfig::Config as Kubeconfig;
+use crate::kubernetes::context::{self, Contexts};
+use crate::kubernetes::kubeconfig::Unconfirmed;
+use crate::kubernetes::target::Target;
 use crate::scoped::gateway::Gateway;
+use crate::system::System;
+
+// A parser of untrusted input, exported for `tests/fuzz`.
+pub use crate::kubernetes::kubeconfig::Config as Kubeconfig;
 
 /// Parses the command line, runs the command and returns the exit code.
 pub fn main() -> ExitCode {

@@ -243,8 +243,8 @@ impl File {
 
 /// Keeps the first entry of each name, as kubectl does when it merges files.
 ///
-/// kubectl refuses a file that repeats a name. The same rule applies within such a file here, so
-/// that it cannot block a revocation or emergency access.
+/// kubectl refuses a file that repeats a name. Here its first entry wins instead, so that such a
+/// file cannot block a revocation or emergency access.
 pub fn effective_entries<N: Clone + Ord, T>(
     entries: impl IntoIterator<Item = (N, T)>,
 ) -> impl Iterator<Item = (N, T)> {

@@ -39,7 +39,7 @@ pub struct IssuerKeySet {
     pub verifying: VerifyingKeys,
 }
 
-/// The part of a [`IssuerKeySet`] that verifies credentials.
+/// The part of an [`IssuerKeySet`] that verifies credentials.
 #[derive(Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VerifyingKeys {

@@ -384,7 +384,7 @@ fn id_token(key: &ClientSession, claims: &Claims) -> String {
     provider.sign("ES256", &claims)
 }
 
-/// The operator's commands. These are the steps of `plugin/src/commands/fleet/revocation.rs`, with
+/// The operator's commands. These are the steps of `plugin/src/commands/revocation/fleet.rs`, with
 /// the same rules from `gatepass-api`.
 impl World {
     /// Returns the clusters in which the command failed, and the accounts for its retry.
