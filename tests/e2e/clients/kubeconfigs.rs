@@ -8,7 +8,7 @@ use harness::system::process::{install_script, write_atomically};
 use harness::system::terminal::Terminal;
 use harness::system::test_dirs::TestDirs;
 use harness::world::World;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 static DIRS: TestDirs = TestDirs::new("kubeconfigs");
 
@@ -112,6 +112,22 @@ fn failing_kubectl_makes_commands_that_grant_access_require_a_context() {
 
     assert_eq!(lent_context(&alice, &["--context=staging"]), "staging");
     assert_logs_out(&alice, "--context=prod");
+}
+
+#[test]
+fn failing_kubectl_keeps_approve_from_choosing_between_profiles() {
+    let (world, alice) = start("profiles");
+    let mut config = alice.read_kubeconfig();
+    let mut admin = json!({"name": "admin", "user": config["users"][0]["user"]});
+    admin["user"]["exec"]["args"] = json!(["get-credential", "--profile=admin"]);
+    config["users"] = json!([config["users"][0], admin]);
+    config["contexts"][1]["context"]["user"] = "admin".into();
+    alice.write_kubeconfig(&config);
+    wrap_kubectl(&alice, "exit 1");
+
+    alice
+        .gatepass(&["approve", "--issuer", &world.issuer.url, "abcdefgh"])
+        .expect_refused(&["different profiles: prod, staging"]);
 }
 
 #[test]

@@ -53,4 +53,11 @@ fn proxy_for_the_issuers_url_binds_only_its_own_context() {
     alice
         .gatepass(&["login", "--context=proxied"])
         .expect_refused(&["cannot be reached"]);
+
+    let report = alice.gatepass(&["doctor", "-ojson"]).stdout;
+    assert!(
+        report.contains("through the kubeconfig's proxy-url"),
+        "{report}"
+    );
+    assert!(!report.contains("own URL works"), "{report}");
 }
