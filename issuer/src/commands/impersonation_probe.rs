@@ -93,19 +93,18 @@ fn lists_only_other_names(rules: &[ResourceRule]) -> bool {
         .iter()
         .filter(|rule| rule.verbs.iter().any(is_impersonation));
 
-    let mut lists: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut allows_probe: BTreeMap<&str, bool> = BTreeMap::new();
     for rule in rules {
+        let names = rule.resource_names.as_deref().unwrap_or_default();
+        let is_allowed = names.is_empty() || names.iter().any(|name| name == NAME);
         for resource in rule.resources.iter().flatten() {
-            let names = rule.resource_names.iter().flatten().map(String::as_str);
-            lists.entry(resource.as_str()).or_default().extend(names);
+            *allows_probe.entry(resource.as_str()).or_default() |= is_allowed;
         }
     }
 
     // The gateway never impersonates a service account.
-    lists.remove("serviceaccounts");
-    lists
-        .values()
-        .any(|names| !names.is_empty() && !names.contains(&NAME))
+    allows_probe.remove("serviceaccounts");
+    allows_probe.values().any(|is_allowed| !is_allowed)
 }
 
 /// The permissions of the client's user.
@@ -172,6 +171,17 @@ mod tests {
 
         assert!(lists_only_other_names(&separate_lists));
         assert!(!lists_only_other_names(&one_list));
+    }
+
+    #[test]
+    fn rule_without_names_allows_every_name() {
+        let named = rule("groups", "dev");
+        let unrestricted = ResourceRule {
+            resource_names: None,
+            ..named.clone()
+        };
+
+        assert!(!lists_only_other_names(&[named, unrestricted]));
     }
 
     #[test]

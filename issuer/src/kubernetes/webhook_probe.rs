@@ -30,7 +30,7 @@ const ENTRIES: [WebhookEntry; 2] = [
         group: "gatepass:probe",
     },
 ];
-/// Longer than the API server waits for the webhook. `revoke` has time for two probes in a row.
+/// Longer than the API server waits for the webhook. `revoke` has time for two passing probes.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(8);
 /// The maximum number of bytes shown of the API server's error.
 const MAX_ERROR_LEN: usize = 400;
