@@ -73,10 +73,11 @@ advisories: ## check dependencies for known vulnerabilities; fails if the adviso
 bench: release ## run the benchmarks and compare them with their baselines
 	tests/scripts/bench
 
-storm: release ## inject faults on a Kubernetes node under simulated user and attacker traffic: MINUTES=60 (needs root)
+# Uses debug builds, because the fake clock has no effect on the static release binaries.
+storm: prerequisites ## inject faults on a Kubernetes node under simulated user and attacker traffic: MINUTES=60 (needs root)
 	tests/setup
-	cargo build --locked --workspace --bin storm
-	GATEPASS_BIN="$(CURDIR)/target/dist" target/debug/storm $(MINUTES)
+	$(build) --bin storm
+	KUBEBUILDER_ASSETS="$(CURDIR)/target/kubernetes/1.37" target/debug/storm $(MINUTES)
 
 fuzz: ## fuzz each parser of untrusted input in turn: MINUTES=60 per target
 	tests/fuzz/run $$((60 * $(MINUTES)))

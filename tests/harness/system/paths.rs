@@ -280,7 +280,7 @@ fn require_installed(path: PathBuf) -> PathBuf {
 }
 
 /// A Gatepass binary: from `GATEPASS_BIN` if set, otherwise from Cargo's debug build. `make bench`
-/// and `make storm` set the variable to use the release binaries.
+/// sets the variable to use the release binaries.
 pub fn binary(name: &str) -> PathBuf {
     let target_dir = env_var("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
     let dir = match env_var("GATEPASS_BIN") {
