@@ -212,7 +212,9 @@ mod tests {
         };
         let (first, second) = (pem("one"), pem("two"));
         let both = format!("{first}{second}");
-        let key = KeyPair::generate().unwrap().serialize_pem();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .unwrap()
+            .serialize_pem();
         // Java and some web pages wrap base64 at 76 columns.
         let [begin, body @ .., end] = &first.trim_end().split('\n').collect::<Vec<_>>()[..] else {
             panic!("{first}")

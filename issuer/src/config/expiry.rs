@@ -150,7 +150,7 @@ mod tests {
             params
         });
 
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         subject
             .signed_by(&key, &Issuer::new(issuer, &key))
             .unwrap()

@@ -490,7 +490,7 @@ fn server_tls_with_client_auth(
     client_auth: ClientAuthMode,
     min_version: TlsVersion,
 ) -> (Arc<ServerConfig>, RootCertStore) {
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let certificate = rcgen::CertificateParams::new(["localhost".to_owned()])
         .unwrap()
         .self_signed(&key)
@@ -552,8 +552,8 @@ impl ResolvesClientCert for FixedCertificate {
 #[tokio::test]
 async fn gateway_handshake_checks_only_key_possession() {
     let (matching_key, other_key) = (
-        rcgen::KeyPair::generate().unwrap(),
-        rcgen::KeyPair::generate().unwrap(),
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
     );
     let mut certificate = rcgen::CertificateParams::new(["alice".to_owned()]).unwrap();
     certificate.not_after = rcgen::date_time_ymd(2001, 1, 1);
@@ -650,8 +650,8 @@ async fn enforces_minimum_tls_version() {
 #[test]
 fn rejects_unusable_serving_key_pair() {
     let (key, other_key) = (
-        rcgen::KeyPair::generate().unwrap(),
-        rcgen::KeyPair::generate().unwrap(),
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
     );
     let certificate = rcgen::CertificateParams::new(["localhost".to_owned()])
         .unwrap()

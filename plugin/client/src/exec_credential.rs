@@ -293,7 +293,7 @@ mod tests {
 
     #[test]
     fn prints_the_key_as_sec1() {
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let status = printed_status(&ExecCredential {
             identity: Some(ClientIdentity {
                 certificate: "CERT".into(),

@@ -41,7 +41,8 @@ pub enum PrivateKey {
 impl SessionKey {
     /// Generates a key and returns it with its PKCS#8 encoding, which the session stores.
     pub fn generate() -> Result<(Self, Zeroizing<Vec<u8>>), KeyError> {
-        let pkcs8 = Zeroizing::new(KeyPair::generate()?.serialize_der());
+        let pkcs8 =
+            Zeroizing::new(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_der());
         Ok((Self::read(&pkcs8)?, pkcs8))
     }
 
@@ -100,7 +101,7 @@ pub struct CredentialKey(KeyPair);
 
 impl CredentialKey {
     pub fn generate() -> Result<Self, KeyError> {
-        Ok(Self(KeyPair::generate()?))
+        Ok(Self(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?))
     }
 
     /// Parses the output of [`Self::pem`].

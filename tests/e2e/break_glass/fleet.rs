@@ -316,7 +316,7 @@ fn certificate_from(
     fs::write(gateway.dir().join("fleet.kit"), quorum.kit.file_contents())
         .expect("the directory is writable");
     gateway.trust_kits(&json!([{"kit": "fleet.kit", "fleet": true}]));
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let grant = quorum.grant(key.public_key_raw(), unix_time() + 3000, issuers);
     let certificate = grant.certificate.expect("a certificate");
     let identity = Identity {

@@ -48,7 +48,7 @@ impl Client {
 
     /// Creates a client whose certificate is valid for the hour before `not_after`.
     fn expiring_at(not_after: i64, quorum: &Quorum, issuer: &Issuer) -> Self {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let grant = quorum.grant(key.public_key_raw(), not_after, &[]);
         let evidence = json!(Event::from(&grant)).to_string();
         let certificate = grant.certificate.expect("a certificate");

@@ -432,7 +432,7 @@ fn scheduled_rotation_can_be_rolled_back_at_any_step() {
     // By default, rcgen's certificates are valid from 1975.
     let (mut parameters, key) = (
         CertificateParams::default(),
-        KeyPair::generate().expect("a key"),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"),
     );
     parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let old_ca = parameters.self_signed(&key).expect("a certificate").pem();

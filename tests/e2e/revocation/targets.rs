@@ -204,7 +204,7 @@ fn emergency_client(issuer: &Issuer) -> (Client, String) {
     fs::write(issuer.dir().join("a.kit"), quorum.kit.file_contents())
         .expect("the directory is writable");
     issuer.trust_kits(&json!([{"kit": "a.kit"}]));
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let certificate = quorum.sign(key.public_key_raw(), unix_time() + 3000).pem;
     let client = Client::new(
         "break-glass",

@@ -161,7 +161,7 @@ fn two_replicas_report_each_event_once() {
     requester.finish().expect_ok();
     assert!(slack_text(&receiver.wait_for_request(1)).contains("Approved by: `bob`"));
 
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let certificate = quorum.sign(key.public_key_raw(), unix_time() + 3000);
     let client = Http::with_client_cert(
         &world.issuer.serving_ca,

@@ -128,7 +128,8 @@ impl ManualLogin {
         direct_url: &str,
         issuer: &Issuer,
     ) -> Result<Identity, IssuerResponse> {
-        let key = KeyPair::generate().expect("key generation succeeds");
+        let key =
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("key generation succeeds");
         let csr = CertificateParams::default().serialize_request(&key);
         let csr = csr
             .and_then(|csr| csr.pem())

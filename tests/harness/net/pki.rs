@@ -37,7 +37,8 @@ impl TestCa {
         let mut params = base_params(name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().expect("key generation succeeds");
+        let key =
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("key generation succeeds");
         Self {
             issuer: CertifiedIssuer::self_signed(params, key)
                 .expect("certificate signing succeeds"),
@@ -104,7 +105,8 @@ impl TestCa {
 
     fn sign(&self, mut params: CertificateParams) -> Identity {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        let key = KeyPair::generate().expect("key generation succeeds");
+        let key =
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("key generation succeeds");
         let certificate = params
             .signed_by(&key, &self.issuer)
             .expect("certificate signing succeeds");
@@ -208,7 +210,8 @@ fn escape_slashes(text: &str) -> String {
 
 /// Generates the private and public key for service account tokens, in PEM.
 pub fn key_pair() -> (String, String) {
-    let key = KeyPair::generate().expect("key generation succeeds");
+    let key =
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("key generation succeeds");
     (key.serialize_pem(), key.public_key_pem())
 }
 

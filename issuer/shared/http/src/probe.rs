@@ -70,7 +70,7 @@ impl Probe {
         let signer = Arc::new(SignerRecorder::new(trust.verifier()?));
         let tls = tls::config_with_verifier(signer.clone());
 
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let mut params = CertificateParams::default();
         params
             .distinguished_name

@@ -127,7 +127,7 @@ async fn issue_gateway_token(
     audit_context: &AuditContext,
 ) -> Result<String, Refusal> {
     let BrowserRequest { app, context, .. } = browser;
-    let csr = KeyPair::generate()
+    let csr = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
         .and_then(|key| CertificateParams::default().serialize_request(&key)?.pem());
     let csr = VerifiedCsr::verify(
         &csr.map_err(|error| Refusal::Internal(error.to_string()))?,

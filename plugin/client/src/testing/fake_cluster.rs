@@ -46,7 +46,8 @@ pub(crate) struct State {
 
 impl FakeCluster {
     pub(crate) fn start() -> Self {
-        let (config, ca) = tls_config(&KeyPair::generate().unwrap());
+        let (config, ca) =
+            tls_config(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("https://{}", listener.local_addr().unwrap());
         let state = Arc::new(Mutex::new(State {
@@ -191,7 +192,10 @@ impl State {
 
         let mut params = CertificateParams::default();
         params.not_after = seconds_ago(-600);
-        let ca = Issuer::new(CertificateParams::default(), KeyPair::generate().unwrap());
+        let ca = Issuer::new(
+            CertificateParams::default(),
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        );
         let certificate = params.signed_by(&P256Point(&key.data), &ca).unwrap();
 
         json!(CertificateResponse {

@@ -20,7 +20,7 @@ struct Ca {
 
 impl Ca {
     fn new(name: &str) -> Self {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.distinguished_name.push(DnType::CommonName, name);
@@ -56,7 +56,7 @@ fn start_api_server(server_ca: &Ca, client_cas: Option<&[&Ca]>, response: &'stat
             builder.with_client_cert_verifier(verifier.allow_unauthenticated().build().unwrap())
         }
     };
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let params = CertificateParams::new(vec!["127.0.0.1".into()]).unwrap();
     let certificate = params.signed_by(&key, &server_ca.issuer).unwrap();
     let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));

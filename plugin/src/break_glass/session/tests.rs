@@ -18,7 +18,7 @@ const OTHER_CA: &str = "-----BEGIN CERTIFICATE-----\nBBBB\n-----END CERTIFICATE-
 
 /// Returns a certificate that is valid for one hour from `not_before`, and its key, both as PEM.
 pub(crate) fn certificate_and_key(not_before: OffsetDateTime) -> (String, String) {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut params = CertificateParams::default();
     params.not_before = not_before;
     params.not_after = not_before + Duration::hours(1);

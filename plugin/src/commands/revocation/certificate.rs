@@ -110,7 +110,9 @@ mod tests {
         for (name, group) in types.into_iter().zip(groups) {
             params.distinguished_name.push(name, *group);
         }
-        let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let certificate = params
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
+            .unwrap();
         certificate.der().to_vec()
     }
 
@@ -118,7 +120,7 @@ mod tests {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params
-            .self_signed(&KeyPair::generate().unwrap())
+            .self_signed(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap())
             .unwrap()
             .der()
             .to_vec()
@@ -182,7 +184,7 @@ mod tests {
     fn scoped_certificate_needs_its_own_token() {
         let id = "a".repeat(26);
         let marker = format!("gatepass:session:{id}-{id}:1790000000:1790000600:{id}");
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = |kind, value: &str| {
             let mut params = CertificateParams::default();
             params.distinguished_name.push(kind, value);

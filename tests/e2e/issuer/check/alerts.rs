@@ -97,7 +97,7 @@ fn warns_before_the_serving_certificate_expires() {
     let expiry = unix_time() + 3600;
     let mut parameters = CertificateParams::default();
     parameters.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(expiry.cast_unsigned());
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let certificate = parameters.self_signed(&key).expect("a certificate");
     write_atomically(&issuer.dir().join("serving.crt"), &certificate.pem());
     write_secret(&issuer.dir().join("serving.key"), &key.serialize_pem());

@@ -56,7 +56,7 @@ fn attacker_statuses(release: &Release<'_>, name: &'static str) -> [u16; 2] {
     let (attacker, login, key) = (
         attacker.serve(),
         ManualLogin::new(release.idp, "alice"),
-        KeyPair::generate().expect("a key"),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"),
     );
     let csr = CertificateParams::default()
         .serialize_request(&key)

@@ -189,7 +189,7 @@ mod tests {
     const URL: &str = "https://eu.test";
 
     fn grant(quorum: &Quorum, issuer: &str) -> Grant {
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         quorum.grant(key.public_key_raw(), NOT_AFTER.to_unix(), &[issuer.into()])
     }
 

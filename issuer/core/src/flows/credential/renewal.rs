@@ -193,7 +193,7 @@ mod tests {
     fn break_glass_is_exempt() {
         let mut cluster = fixture().cluster;
         let quorum = Quorum::new("https://gatepass.test", None);
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let pem = quorum
             .sign(key.public_key_raw(), NOW.add_seconds(3000).to_unix())
             .pem;

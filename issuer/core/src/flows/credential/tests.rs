@@ -24,7 +24,7 @@ pub(super) struct Fixture {
 }
 
 pub(super) fn fixture() -> Fixture {
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let public_key = key.subject_public_key_info();
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -73,7 +73,7 @@ pub(super) fn signed_token(
 }
 
 fn sign(signer: &Fixture, params: &CertificateParams) -> String {
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let certificate = params.signed_by(&key, &signer.ca).expect("a certificate");
     BASE64URL_NOPAD.encode(certificate.der())
 }

@@ -19,7 +19,10 @@ fn ca_params() -> CertificateParams {
 }
 
 fn self_signed(change: impl FnOnce(&mut CertificateParams)) -> (Certificate, KeyPair) {
-    let (mut params, key) = (ca_params(), KeyPair::generate().unwrap());
+    let (mut params, key) = (
+        ca_params(),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    );
     change(&mut params);
     (params.self_signed(&key).unwrap(), key)
 }
@@ -87,8 +90,12 @@ fn accepts_pinned_certificate() {
 
 #[test]
 fn accepts_certificate_issued_by_trusted_ca() {
-    let ca = CertifiedIssuer::self_signed(ca_params(), KeyPair::generate().unwrap()).unwrap();
-    let key = KeyPair::generate().unwrap();
+    let ca = CertifiedIssuer::self_signed(
+        ca_params(),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    )
+    .unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let leaf = CertificateParams::new([HOST.to_owned()]).unwrap();
     let leaf = leaf.signed_by(&key, &ca).unwrap();
     assert_eq!(handshake(&ca.pem(), &leaf, &key), Ok(()));

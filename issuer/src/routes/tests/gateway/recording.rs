@@ -74,7 +74,10 @@ impl GatewayFixture {
 
     /// Sends a request with a break-glass certificate.
     async fn exec_with_break_glass(&self, upgrade: (&str, &str)) -> u16 {
-        let (quorum, key) = (Quorum::new(URL, None), rcgen::KeyPair::generate().unwrap());
+        let (quorum, key) = (
+            Quorum::new(URL, None),
+            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        );
         let kit = self.issuer.dir.path().join("prod.kit");
         std::fs::write(&kit, quorum.kit.file_contents()).unwrap();
         self.issuer

@@ -196,7 +196,7 @@ fn rejects_invalid_profile_name() {
 fn reads_only_certificates_from_small_regular_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("ca.pem");
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let certificate = rcgen::CertificateParams::default()
         .self_signed(&key)
         .unwrap()

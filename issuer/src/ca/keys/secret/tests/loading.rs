@@ -26,7 +26,7 @@ impl Replica {
 }
 
 fn p256() -> KeyPair {
-    KeyPair::generate().unwrap()
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
