@@ -285,12 +285,14 @@ fn reports_result_of_sighup_reload() {
 fn serves_until_sigterm_or_sigint() {
     let dir = tempfile::tempdir().unwrap();
     let config = init_with_kubeconfig(dir.path());
+
     for signal in ["-TERM", "-INT"] {
         let mut serve = issuer_command(&["serve", "--config", &config]);
         let KillOnDrop(child) = &mut KillOnDrop(serve.stderr(Stdio::piped()).spawn().unwrap());
         let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
         let mut next_log_line =
             || -> Value { serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap() };
+
         assert!(
             next_log_line()["message"]
                 .as_str()
@@ -303,6 +305,7 @@ fn serves_until_sigterm_or_sigint() {
         );
         let listening = next_log_line();
         assert_eq!(listening["message"], "listening");
+
         let health = listening["health"].as_str().unwrap();
         assert!(get(health, "/livez").ends_with("ok\n"));
         // The issuer becomes ready once it has loaded the revocations.
@@ -320,6 +323,7 @@ fn serves_until_sigterm_or_sigint() {
             get(health, "/v1/cluster").starts_with("HTTP/1.1 404"),
             "the health listener must not serve the API"
         );
+
         // The main listener accepts only TLS.
         let plaintext_response = TcpStream::connect(listening["address"].as_str().unwrap())
             .and_then(|mut stream| {
@@ -328,6 +332,7 @@ fn serves_until_sigterm_or_sigint() {
                 stream.read_to_end(&mut response).map(|_| response)
             });
         assert!(plaintext_response.is_err() || !plaintext_response.unwrap().starts_with(b"HTTP"));
+
         send_signal(signal, child);
         assert_eq!(
             next_log_line()["message"],

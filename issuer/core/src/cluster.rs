@@ -239,6 +239,7 @@ mod tests {
                 ..Mapping::new(claim("email"))
             },
         };
+
         let requested_scopes = |advertised: Option<&str>| {
             let advertised: Option<Vec<_>> =
                 advertised.map(|advertised| advertised.split(' ').map(str::to_owned).collect());
@@ -246,17 +247,20 @@ mod tests {
                 .scopes(&client(None), advertised.as_deref())
                 .join(" ")
         };
+
         assert_eq!(requested_scopes(None), "openid offline_access email");
         assert_eq!(requested_scopes(Some("openid email phone")), "openid email");
         assert_eq!(
             requested_scopes(Some("groups offline_access email")),
             "openid offline_access email groups"
         );
+
         let client_with_scopes = client(Some(vec!["openid".into(), "roles".into()]));
         assert_eq!(
             authenticator.scopes(&client_with_scopes, Some(&[])),
             ["openid", "roles"]
         );
+
         let entra = JwtAuthenticator {
             mapping: Mapping {
                 uid: Some(claim("oid")),

@@ -215,6 +215,7 @@ mod tests {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
             .unwrap()
             .serialize_pem();
+
         // Java and some web pages wrap base64 at 76 columns.
         let [begin, body @ .., end] = &first.trim_end().split('\n').collect::<Vec<_>>()[..] else {
             panic!("{first}")
@@ -225,6 +226,7 @@ mod tests {
             "{begin}\n{}\n{end}\n{second}",
             rewrapped.collect::<Vec<_>>().join("\n")
         );
+
         for file in [
             format!("# Ask the network team\n\n{first}\n# valid until 2030\n{second}\nthe end"),
             both.replace('\n', "\r\n"),
@@ -243,8 +245,10 @@ mod tests {
                 "{file}"
             );
         }
+
         let latin1 = [b"# F\xfcr R\xfcckfragen\n", both.as_bytes()].concat();
         assert_eq!(extract_certificates(&latin1), Some(both));
+
         for file in [
             "",
             "no certificate",

@@ -217,11 +217,13 @@ async fn report_is_void_after_the_keys_change() {
 async fn schedule_rotates_once() {
     let fixture = Fixture::new("keyRotation: {interval: 30d}\n");
     let stale = fixture.load();
+
     fixture
         .run(&["a", "b"], NOW.add_seconds(30 * DAY - 1))
         .await
         .unwrap();
     assert_eq!(fixture.api_server.take_requests(), [""; 0]);
+
     fixture.issuer.clock.store(
         NOW.add_seconds(30 * DAY).to_unix(),
         std::sync::atomic::Ordering::Relaxed,
@@ -240,6 +242,7 @@ async fn schedule_rotates_once() {
             .unwrap();
         assert_eq!(fixture.step(), step);
     }
+
     fixture
         .pod("a")
         .reconcile(&stale, NOW.add_seconds(31 * DAY))
@@ -463,6 +466,7 @@ async fn unsupported_configuration_is_refused_and_trusts_no_other_key() {
         (loaded.fingerprint.err(), trusted_count)
     };
     assert_eq!(outcome(&keys, &|_| {}), (None, 2));
+
     assert_eq!(
         outcome(&keys, &|config| config.gateway = None),
         (Some(Unsupported::DirectMode), 1)
@@ -482,6 +486,7 @@ async fn unsupported_configuration_is_refused_and_trusts_no_other_key() {
         outcome(&keys, &api_server),
         (Some(Unsupported::DirectMode), 1)
     );
+
     for change in [
         (|config| config.marker.keys.push(config.marker.keys[0].clone())) as fn(&mut Configuration),
         |config| config.marker.keys[0].path.set_file_name("own.key"),
@@ -490,6 +495,7 @@ async fn unsupported_configuration_is_refused_and_trusts_no_other_key() {
     ] {
         assert_eq!(outcome(&keys, &change), (Some(Unsupported::OtherFiles), 1));
     }
+
     let mut switching = keys.clone();
     switching.signing.verifying.ca_certificate += "# gatepass signer: vault key\n";
     assert_eq!(

@@ -213,6 +213,7 @@ async fn limits_http2_request_memory() {
         None,
     )
     .await;
+
     let client = Client::builder(TokioExecutor::new())
         .http2_only(true)
         .build_http();
@@ -223,8 +224,10 @@ async fn limits_http2_request_memory() {
         }
         client.request(request.body(Body::empty()).unwrap())
     };
+
     assert_eq!(send("/", 64).await.unwrap().status(), 200);
     assert_eq!(send("/", 65).await.unwrap().status(), 431);
+
     let mut requests = JoinSet::new();
     for _ in 0..50 {
         requests.spawn(send("/read", 0));
@@ -562,10 +565,12 @@ async fn gateway_handshake_checks_only_key_possession() {
     unknown_extension.set_criticality(true);
     certificate.custom_extensions.push(unknown_extension);
     let certificate = certificate.self_signed(&matching_key).unwrap();
+
     let echo_key_id = async |Extension(connection): Extension<Connection>| {
         connection.key_id().unwrap_or("nothing").to_owned()
     };
     let router = Router::new().route("/", get(echo_key_id));
+
     for version in [&version::TLS13, &version::TLS12] {
         let verifier = AnyClientVerifier::new([vec![0x30, 0]]);
         let (tls, roots) =
@@ -584,6 +589,7 @@ async fn gateway_handshake_checks_only_key_possession() {
             stream.read_to_string(&mut response).await?;
             std::io::Result::Ok(response)
         };
+
         let text = get_with_key(&matching_key).await.unwrap();
         assert!(
             text.ends_with(&key_id(matching_key.public_key_raw())),

@@ -471,12 +471,14 @@ fn last_drills_include_only_this_kits_drills() {
         .to_json_line()
     };
     let drilled_holders = |log: &str| last_drills(log, &kit).into_keys().collect::<Vec<_>>();
+
     let log_of_drills = log_line(&kit, RequestKind::Drill {}, &shares[..2])
         + &log_line(&kit, RequestKind::Drill {}, &shares[1..3]);
     assert_eq!(
         drilled_holders(&log_of_drills),
         ["alice", "bob", "carol"].map(name)
     );
+
     assert!(
         drilled_holders(&log_line(
             &kit,
@@ -485,6 +487,7 @@ fn last_drills_include_only_this_kits_drills() {
         ))
         .is_empty()
     );
+
     let (other_kit, other_shares) = generate_kit(2);
     assert!(
         drilled_holders(&log_line(

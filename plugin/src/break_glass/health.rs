@@ -250,6 +250,7 @@ pub(crate) mod tests {
                 .any(|(actual, message)| *actual == severity && message.contains(expected));
             assert!(found, "{expected}: {findings:?}");
         };
+
         assert_eq!(findings(&health, 179), []);
         assert_finding(&health, 180, Severity::Warning, "for 180 days: alice, bob");
         assert_finding(
@@ -259,16 +260,19 @@ pub(crate) mod tests {
             "its CA expires in 179 days",
         );
         assert_finding(&health, 7300, Severity::Failed, "its CA has expired");
+
         health
             .drills
             .insert(name("bob"), NOW + Duration::days(20_000));
         assert_finding(&health, 0, Severity::Warning, "for 180 days: bob");
         health.drills.remove(&name("bob"));
         assert_finding(&health, 0, Severity::Warning, "in a drill yet: bob");
+
         health.readiness.problem = Some((Severity::Failed, Obstacle::new("refused", "")));
         assert_finding(&health, 0, Severity::Failed, "refused");
         health.readiness.problem = Some((Severity::Unknown, Obstacle::new("gone", "")));
         assert_finding(&health, 0, Severity::Unknown, "gone");
+
         health.kit = Err("changed".into());
         assert_eq!(
             findings(&health, 0),

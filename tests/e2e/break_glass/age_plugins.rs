@@ -91,6 +91,7 @@ fn tolerates_failing_or_hostile_plugin() {
     ];
     let quorum = Quorum::create(&creator, holders, &[]);
     let alice = quorum.participant("alice");
+
     install_fake(&alice.machine, "exit 1");
     let mut ceremony = start_open(&quorum, "bob");
     // After each failure of the plugin, `open` asks for the key file again.
@@ -104,6 +105,7 @@ fn tolerates_failing_or_hostile_plugin() {
     }
     ceremony.wait_for(ESCAPED_TEXT);
     ceremony.wait_for("private key that decrypts ");
+
     let prompting_script = format!(
         "send_command msg '{hostile}'\n\
          send_command 'confirm {yes}' '{hostile}'\n\
@@ -118,6 +120,7 @@ fn tolerates_failing_or_hostile_plugin() {
     ceremony.type_line("");
     ceremony.wait_for(&format!("{ESCAPED_TEXT}: "));
     ceremony.type_secret(PIN);
+
     let result = ceremony.answer_prompts(&[("bob: do you agree", Input::Line("yes"))]);
     assert!(
         result.output.contains(OPEN_WITHOUT_ACCESS),

@@ -169,6 +169,7 @@ fn records_only_genuine_evidence_and_only_once() {
     let (user, _) = world
         .machine_via_gateway("alice")
         .credential_at_gateway(issuer);
+
     assert_eq!(
         client.send_evidence(&client.evidence.replace("a test", "routine")),
         400
@@ -183,9 +184,11 @@ fn records_only_genuine_evidence_and_only_once() {
         200,
         "rejected evidence does not block access"
     );
+
     for _ in 0..2 {
         assert_eq!(client.send_evidence(&client.evidence), 204);
     }
+
     let records = issuer.audit();
     let grants: Vec<_> = records
         .iter()

@@ -41,11 +41,13 @@ fn drill_verifies_shares_without_granting_access() {
         ["alice", "bob", "carol"].map(|name| Participant::new(&dir, name, KeyKind::X25519));
     let quorum = Quorum::create(&creator, holders.into(), &[]);
     let alice = quorum.participant("alice");
+
     // Alice is an administrator whose kubeconfig does not use the plugin.
     let kubeconfig = fs::read_to_string(cluster.admin_kubeconfig()).expect("a kubeconfig");
     alice
         .machine
         .write_kubeconfig(&serde_json::from_str(&kubeconfig).expect("JSON"));
+
     let untrusted_error =
         "would not grant access: the API server does not accept the kit's certificates";
     let run_drill = |holder: &str, is_trusted: bool| {
@@ -70,6 +72,7 @@ fn drill_verifies_shares_without_granting_access() {
         );
         output
     };
+
     let output = run_drill("bob", false);
     for warning in [
         "the group gatepass:break-glass is not bound to a role",
@@ -77,6 +80,7 @@ fn drill_verifies_shares_without_granting_access() {
     ] {
         assert!(output.contains(warning), "{warning}: {output}");
     }
+
     let faults = |participant: &Participant| {
         participant.run(&["status", "-o", "json"]).json()["kits"][0]["faults"].to_string()
     };
@@ -85,6 +89,7 @@ fn drill_verifies_shares_without_granting_access() {
         "{}",
         faults(alice)
     );
+
     let mut open = alice.start_in_terminal(&OPEN_ARGS);
     open.wait_for("FAILS: the API server does not accept the kit's certificates");
     open.wait_for("Ask the quorum anyway? [yes/no]");
@@ -93,6 +98,7 @@ fn drill_verifies_shares_without_granting_access() {
     alice
         .run(&["status"])
         .expect_refused(&["1 of the checks failed"]);
+
     let ca_pem = alice.run(&["verify", "--ca"]).expect_ok().stdout;
     assert_eq!(ca_pem, quorum.kit().certificate_pem());
     cluster.trust_client_ca(&ca_pem);
@@ -102,6 +108,7 @@ fn drill_verifies_shares_without_granting_access() {
         output.contains("permissions: cluster-admin, in the whole cluster"),
         "{output}"
     );
+
     alice.configure_cluster(cluster, "https://localhost:1");
     assert_eq!(faults(alice), "[]");
     assert_eq!(
@@ -220,6 +227,7 @@ fn reports_fifos_with_hostile_names_safely() {
             .run(alice.machine.command("mkfifo").arg(dir.join(file)))
             .expect_ok();
     }
+
     let status = alice
         .run(&["status"])
         .expect_refused(&["1 of the checks failed"])
@@ -231,11 +239,13 @@ fn reports_fifos_with_hostile_names_safely() {
         2,
         "{status}"
     );
+
     let doctor = alice.machine.gatepass(&["doctor"]).stdout;
     assert!(
         doctor.contains(": it is a pipe, a socket or a device, not a regular file"),
         "{doctor}"
     );
+
     let mut get_credential = alice.machine.command("kubectl-gatepass");
     get_credential.arg("get-credential").env(
         "KUBERNETES_EXEC_INFO",
@@ -245,6 +255,7 @@ fn reports_fifos_with_hostile_names_safely() {
         .machine
         .run(&mut get_credential)
         .expect_refused(&[": it is a pipe, a socket or a device, not a regular file"]);
+
     for output in [status, doctor, refusal.stderr] {
         assert!(
             !output.lines().any(|line| line.starts_with("bob: ")),

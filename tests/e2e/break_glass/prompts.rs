@@ -207,9 +207,11 @@ fn pasted_trailing_text_does_not_answer_prompts() {
         Participant::new(&dir, "bob", KeyKind::Passphrase),
     ];
     let quorum = Quorum::with_participants(&dir, participants);
+
     let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
     let request = requester.next_message();
     let words = verification_words(&request);
+
     // Bob pastes a whole chat message, including what an attacker appended to the request.
     for trailing_text in [
         format!("{words}\n"),
@@ -227,6 +229,7 @@ fn pasted_trailing_text_does_not_answer_prompts() {
             trailing_text.ends_with('\n'),
             "{output}"
         );
+
         // If the prompt had kept the pasted words, this Enter would submit them.
         bob.type_line("");
         bob.wait_for("or `no` to decline:");
@@ -238,6 +241,7 @@ fn pasted_trailing_text_does_not_answer_prompts() {
             result.output
         );
     }
+
     // If he pastes the verification words at the prompt for them, the text after them is not tried
     // as his passphrase.
     let mut bob = quorum.approve_in_terminal("bob");
@@ -266,8 +270,10 @@ fn approver_with_clock_skew_must_confirm_time() {
             Participant::on_machine(machine, "bob", KeyKind::X25519),
         ];
         let quorum = Quorum::with_participants(&dir, participants);
+
         let mut requester = quorum.start_with_share("alice", &OPEN_ARGS);
         let request = requester.next_message();
+
         for wrong_time in [Some("2026-01-01 00:00"), None] {
             let mut bob = quorum.approve("bob");
             bob.send(&request);
@@ -277,10 +283,12 @@ fn approver_with_clock_skew_must_confirm_time() {
             ));
             bob.wait_for("  valid from   ");
             let start_time = bob.wait_for(" UTC\n");
+
             bob.wait_for("(YYYY-MM-DD HH:MM), or `no` to decline:");
             bob.send("");
             bob.wait_for("(YYYY-MM-DD HH:MM), or `no` to decline:");
             bob.send(wrong_time.unwrap_or(&start_time));
+
             if wrong_time.is_some() {
                 bob.wait_for("That is not the certificate's start time.");
                 bob.wait_for("(YYYY-MM-DD HH:MM), or `no` to decline:");
@@ -290,6 +298,7 @@ fn approver_with_clock_skew_must_confirm_time() {
             }
             requester.send(&bob.next_message());
         }
+
         requester.finish().expect_open_without_access();
     }
 }
@@ -348,6 +357,7 @@ fn aborted_init_leaves_no_files() {
     let quorum = Quorum::new(&dir);
     let ca = path_arg(&quorum.file.with_file_name("server-ca.crt"));
     let creator = Participant::new(&dir, "second", KeyKind::X25519);
+
     let holders: Vec<_> = quorum
         .participants
         .iter()
@@ -365,6 +375,7 @@ fn aborted_init_leaves_no_files() {
         &ca,
     ];
     init_args.extend(holders.iter().flat_map(|holder| ["--holder", holder]));
+
     let count_files = || {
         fs::read_dir(creator.home())
             .expect("the path exists")
@@ -377,9 +388,11 @@ fn aborted_init_leaves_no_files() {
             })
             .count()
     };
+
     creator
         .run(&[&init_args[..], &["--out", "nosuch"]].concat())
         .expect_refused(&["nosuch", "No such file"]);
+
     let mut declined_init = creator.start_piped(&init_args);
     let output = declined_init.wait_for("Does this match the key that alice has? [yes/no]");
     assert!(
@@ -392,6 +405,7 @@ fn aborted_init_leaves_no_files() {
         .finish()
         .expect_refused(&["a holder declined"]);
     assert_eq!(count_files(), 0);
+
     let init_output = creator
         .start_in_terminal(&init_args)
         .answer_prompts(&[YES])
@@ -403,6 +417,7 @@ fn aborted_init_leaves_no_files() {
         init_output.contains("while your identity provider is down"),
         "{init_output}"
     );
+
     assert_eq!(count_files(), 4, "three share files and the kit");
     for holder in ["alice", "bob", "carol"] {
         let share = find_file(&creator, &format!(".{holder}.share"));
@@ -418,6 +433,7 @@ fn aborted_init_leaves_no_files() {
             share.display()
         );
     }
+
     // Replacing the CA requires `--rotate`, and the output mentions the old kit.
     creator.run(&init_args).expect_refused(&[
         "already has a kit for prod",

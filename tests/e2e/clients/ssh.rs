@@ -364,6 +364,7 @@ fn ended_session_opens_local_browser_once() {
     let alice = logged_in_client(&world);
     let bastion = Bastion::new("browser-bastion", &alice, "");
     bastion.connect_once();
+
     alice.gatepass(&["logout"]).expect_ok();
     // Requests from a host open a browser only if none was opened in the last hour, so delete the
     // record of the last login.
@@ -372,18 +373,21 @@ fn ended_session_opens_local_browser_once() {
     bastion
         .run_as(bastion.alice_uid, "keyctl clear @u")
         .expect_ok();
+
     alice.run(&mut bastion.ssh(&[], &["kubectl __complete get pods ''"]));
     assert_eq!(
         alice.opened_urls().len(),
         1,
         "shell completion on the host must not open a browser"
     );
+
     let run = alice.run(&mut bastion.ssh(&[], &[WHOAMI])).expect_ok();
     assert!(
         run.stderr.contains("use the browser on your local machine"),
         "{}",
         run.stderr
     );
+
     alice.gatepass(&["logout"]).expect_ok();
     bastion
         .run_as(bastion.alice_uid, "keyctl clear @u")
@@ -635,6 +639,7 @@ fn gateway_keeps_first_certificate_after_renewal() {
     assert_eq!(alice.whoami()["username"], "alice");
     let bastion = Bastion::new("gateway-bastion", &alice, "");
     bastion.connect_once();
+
     // Advance the host's clock by nine minutes, so that the credential is renewed.
     let whoami_near_expiry = format!(
         "export LD_PRELOAD={} FAKETIME=+540s; {WHOAMI}",
@@ -648,6 +653,7 @@ fn gateway_keeps_first_certificate_after_renewal() {
             .json();
         ["certificate", "firstCertificate", "key", "pass"].map(|name| cached[name].clone())
     };
+
     let [first_certificate, pinned_before, key, token] = cached_after(WHOAMI);
     let [
         renewed_certificate,
@@ -665,6 +671,7 @@ fn gateway_keeps_first_certificate_after_renewal() {
         (first_certificate, key),
         "kubectl keeps presenting the first certificate"
     );
+
     // Credentials cached on the host must not be shared between full-access and read-only
     // connections.
     let script = format!("{WHOAMI}; kubectl get secrets");
@@ -675,6 +682,7 @@ fn gateway_keeps_first_certificate_after_renewal() {
         read_only_output.stdout.contains("I am alice") && is_delegated(&read_only_output),
         "{read_only_output:?}"
     );
+
     let full_access_output = alice.run(&mut bastion.ssh(&[], &[&script]));
     assert!(
         full_access_output.stdout.contains("I am alice") && !is_delegated(&full_access_output),

@@ -164,6 +164,7 @@ fn second_release_installs_with_kubectl_apply() {
         .join("rendered.yaml")
         .display()
         .to_string();
+
     let tls_ca = TestCa::new("Example Corporation");
     let certificate = tls_ca.server();
     let secret = json!({
@@ -171,6 +172,7 @@ fn second_release_installs_with_kubectl_apply() {
         "stringData": {"tls.crt": certificate.certificate, "tls.key": certificate.key, "ca.crt": tls_ca.pem()},
     });
     second.node.apply(&secret);
+
     // Use the settings for Kubernetes before 1.36, and an existing TLS certificate.
     let values = "constrainedImpersonation=false,service.sessionAffinity=None,tls.secret=company-tls,config.listen.tls.authority=/run/tls/ca.crt";
     second.helm(
@@ -186,13 +188,16 @@ fn second_release_installs_with_kubectl_apply() {
             "get -f {file} -o 'jsonpath={{.items[*].metadata.generation}}'"
         ))
     };
+
     let generations = apply();
     second.kubectl("rollout status deployment/gatepass --timeout=60s");
     assert_eq!(apply(), generations, "the second apply changed something");
+
     let check_command =
         "exec deploy/gatepass -- /gatepass-issuer check --config /etc/gatepass/issuer.yaml";
     let bob = set_up_user(&second, "bob", &second.kubectl(check_command));
     assert_eq!(bob.whoami()["username"], "bob");
+
     assert_eq!(
         second.get("service gatepass")["spec"]["sessionAffinity"],
         "None"
@@ -657,6 +662,7 @@ fn pods_use_ids_assigned_by_openshift() {
     for object in openshift_policies() {
         release.node.apply(&object);
     }
+
     let manifest_file = DIRS
         .dir("openshift")
         .join("rendered.yaml")
@@ -671,6 +677,7 @@ fn pods_use_ids_assigned_by_openshift() {
             "apply --server-side --force-conflicts -f {manifest_file}"
         ));
     };
+
     let run_pod = r#"run wrong --image=none --dry-run=server --overrides='{"spec": {"securityContext": {"runAsUser": 1}}}'"#;
     until("the policies take effect", || {
         let output = release.try_shell(&format!("kubectl --namespace openshift {run_pod}"));
@@ -678,11 +685,13 @@ fn pods_use_ids_assigned_by_openshift() {
             .contains("outside the allowed range")
             .then_some(())
     });
+
     apply("");
     until("OpenShift rejects the chart's default IDs", || {
         let events = release.kubectl("get events");
         events.contains("outside the allowed range").then_some(())
     });
+
     apply("--api-versions=security.openshift.io/v1");
     release.kubectl("rollout status deployment/gatepass --timeout=60s");
     let uid = release.kubectl("get pods -o 'jsonpath={.items[0].spec.securityContext.runAsUser}'");

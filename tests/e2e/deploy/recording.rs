@@ -86,6 +86,7 @@ fn accepts_only_recipients_that_the_issuer_supports() {
     };
     let values =
         |keys: &[String]| json!({"recording": {"storage": "gs://shells", "recipients": keys}});
+
     let supported = [
         RECIPIENT.to_owned(),
         ssh_key("-t ed25519"),
@@ -96,6 +97,7 @@ fn accepts_only_recipients_that_the_issuer_supports() {
         Rendered::new(&values(&supported)).config()["recording"]["recipients"],
         json!(supported)
     );
+
     for key in [
         RECIPIENT.replace("age1", "age1pq1"),
         RECIPIENT.replace("age1", "age1yubikey1"),

@@ -394,6 +394,7 @@ fn partitioned_replica_fails_closed_then_recovers() {
     let replica = world.issuer.replica_with("replica", |config| {
         config["revocation"]["kubeconfig"] = json!(kubeconfig)
     });
+
     let alice = world.machine("alice");
     let (http, token) = alice.credential_at_gateway(&world.issuer);
     let get = |path: &str| {
@@ -404,12 +405,14 @@ fn partitioned_replica_fails_closed_then_recovers() {
             Vec::new(),
         )
     };
+
     assert_eq!(get(PODS).expect("a response").status, 200);
     let _runtime_guard = runtime().enter();
     let _watch = http.open(
         &format!("{}{PODS}?watch=true", replica.direct_url),
         &[("authorization", &token)],
     );
+
     connection.disconnect();
     until("open requests are closed", || {
         (open_requests(&replica.metrics()) == 0).then_some(())
@@ -419,10 +422,12 @@ fn partitioned_replica_fails_closed_then_recovers() {
         (response.status, response.json()["reason"].as_str()),
         (503, Some("ServiceUnavailable"))
     );
+
     connection.reconnect();
     until("requests succeed again", || {
         (get(PODS).ok()?.status == 200).then_some(())
     });
+
     let watch = http.open(
         &format!("{}{PODS}?watch=true", replica.direct_url),
         &[("authorization", &token)],
@@ -489,6 +494,7 @@ fn reports_apiserver_outage_and_recovers() {
     let get_pods = || alice.kubectl_without_terminal(&["get", "pods"]);
     alice.kubectl(&["get", "pods"]).expect_ok();
     let mut watch = start_watches(&alice, 1, || open_requests(&world.issuer.metrics())).remove(0);
+
     world.cluster.signal("STOP");
     let stopped_at = Instant::now();
     get_pods().expect_refused(&["Gatepass: "]);
@@ -498,17 +504,21 @@ fn reports_apiserver_outage_and_recovers() {
         "{:?}",
         stopped_at.elapsed()
     );
+
     world.cluster.signal("CONT");
     until("kubectl works again", || get_pods().ok.then_some(()));
+
     world.cluster.without_api_server(|| {
         drop(get_pods().expect_refused(&["the API server is not responding"]))
     });
     until("kubectl works again", || get_pods().ok.then_some(()));
+
     let (http, token) = alice.credential_at_gateway(&world.issuer);
     let _runtime_guard = runtime().enter();
     let watch = format!("{}{PODS}?watch=true", world.issuer.url);
     let watch = http.open(&watch, &[("authorization", &token)]);
     assert!(watch.status().is_success(), "{watch:?}");
+
     // Deleting the service account invalidates the issuer's token.
     let delete_account = [
         "--namespace=gatepass",

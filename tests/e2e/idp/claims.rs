@@ -254,13 +254,16 @@ fn claim_mappings_match_apiserver() {
             entry
         })
         .collect();
+
     let api_server = DIRS
         .shared_cluster()
         .another_with_jwt_auth(&dir.join("api-server"), &json!(jwt));
+
     let (_, first_platform, _) = &platforms[0];
     let setup = IssuerSetup::init(&dir.join("issuer"), "parity", &first_platform.provider);
     setup.edit(|config| config["authentication"]["jwt"] = json!(jwt));
     let issuer = setup.for_cluster(DIRS.shared_cluster()).serve();
+
     for (_, platform, _) in &platforms {
         let claims = json!({"email": "a", "repository": "a", "owner": "example", "protected": "true", "environment": ""});
         let claims = merge(merge(gitlab_claims(), &github_claims()), &claims);
@@ -268,6 +271,7 @@ fn claim_mappings_match_apiserver() {
             api_server.authenticate_token(&platform.token("gatepass", &claims))
         });
     }
+
     for (entry_name, changes, expected) in cases() {
         let (_, platform, _) = platforms
             .iter()
@@ -280,6 +284,7 @@ fn claim_mappings_match_apiserver() {
         }
         let claims = merge(claims, &changes);
         let id_token = platform.token("gatepass", &claims);
+
         let from_api_server = api_server.authenticate_token(&id_token);
         let login = ManualLogin {
             keys,
@@ -287,6 +292,7 @@ fn claim_mappings_match_apiserver() {
             access_token: String::new(),
         };
         let from_issuer = login.request(&issuer).send(&login.keys.key, &issuer);
+
         match expected {
             Outcome::Same(username, expected) => {
                 let from_api_server = from_api_server.unwrap_or_else(|| {

@@ -199,6 +199,7 @@ fn expression_results_match_apiserver() {
     let platform = CiPlatform::start(&dir.join("platform"));
     let entries = jwt_entries();
     assert!(entries.len() >= 50);
+
     let Provider { issuer, ca, .. } = &platform.provider;
     let jwt: Vec<Value> = entries
         .iter()
@@ -208,6 +209,7 @@ fn expression_results_match_apiserver() {
             merge(entry.clone(), &json!({"issuer": issuer}))
         })
         .collect();
+
     let api_server = DIRS
         .shared_cluster()
         .another_with_jwt_auth(&dir.join("api-server"), &json!(jwt));
@@ -223,6 +225,7 @@ fn expression_results_match_apiserver() {
             groups.map(str::to_owned).collect(),
         ))
     };
+
     let (mut accepted_by_both, mut rejected_by_both, mut rejected_by_issuer) = (0, 0, 0);
     for (position, entry) in jwt.iter().enumerate() {
         let config_file = dir.join(format!("{position}.yaml"));
@@ -233,27 +236,32 @@ fn expression_results_match_apiserver() {
             "signer": {"file": {"certificate": "none", "key": "none"}}, "gateway": {},
         });
         std::fs::write(&config_file, config.to_string()).expect("the test directory is writable");
+
         let iss = json!({"iss": entry["issuer"]["url"]});
         let default_claims = merge(base_claims(), &iss);
         until(
             &format!("the API server has fetched the JWKS for {entry}"),
             || api_server_user(&platform.token("gatepass", &default_claims)),
         );
+
         for changes in claim_overrides() {
             let claims = merge(merge(base_claims(), &changes), &iss);
             let token = platform.token("gatepass", &claims);
             let token_file = dir.join("token");
             std::fs::write(&token_file, &token).expect("the test directory is writable");
+
             let (from_issuer, stderr) = whois(
                 &config_file.display().to_string(),
                 &token_file.display().to_string(),
             );
             let from_api_server = api_server_user(&token);
+
             if from_issuer == from_api_server {
                 accepted_by_both += usize::from(from_issuer.is_some());
                 rejected_by_both += usize::from(from_issuer.is_none());
                 continue;
             }
+
             // The results may differ in only one way: the issuer rejects a name that it never puts
             // in a certificate.
             let is_forbidden = stderr.contains("reserved prefix `system:`")
@@ -265,6 +273,7 @@ fn expression_results_match_apiserver() {
             rejected_by_issuer += 1;
         }
     }
+
     println!(
         "{accepted_by_both} tokens accepted by both, {rejected_by_both} rejected by both, \
          {rejected_by_issuer} rejected only by the issuer"
@@ -316,6 +325,7 @@ fn expensive_expression_fails_without_blocking_others() {
                 json!({"expression": quadratic});
         });
     });
+
     let groups: Vec<_> = (0..2000).map(|number| format!("group-{number}")).collect();
     world.idp.set_user("bob", &json!({"groups": groups}));
     let (alice, bob) = (
@@ -327,6 +337,7 @@ fn expensive_expression_fails_without_blocking_others() {
             .request(&world.issuer)
             .send(&login.keys.key, &world.issuer)
     };
+
     std::thread::scope(|scope| {
         scope.spawn(|| (0..5).for_each(|_| exchange(&bob).expect_refused(&Code::ClaimRuleFailed)));
         for _ in 0..20 {
@@ -336,6 +347,7 @@ fn expensive_expression_fails_without_blocking_others() {
             );
         }
     });
+
     assert!(
         world
             .issuer

@@ -268,11 +268,13 @@ fn rejected_refresh_token_is_not_reused() {
 fn login_recovers_after_invalid_response() {
     let world = World::new(&DIRS, "login");
     let alice = world.machine("alice");
+
     let discovery = "/.well-known/openid-configuration";
     let html =
         json!({"status": 200, "headers": {"content-type": "text/html"}, "body": "<h1>hello</h1>"});
     let location = json!({"location": format!("{}{discovery}", world.idp.issuer)});
     let oauth_error = |error| json!({"status": 400, "body": json!({"error": error}).to_string()});
+
     for (path, response, expected, browser_launches) in [
         (discovery, json!(500), "returned 500", 0),
         (
@@ -307,12 +309,14 @@ fn login_recovers_after_invalid_response() {
         let launches_before = alice.opened_urls().len();
         let requests_before = world.idp.stats().requests(path);
         world.idp.set(&json!({"fail": {path: response}}));
+
         // An explicit login is attempted even after a recent failure.
         within_deadline(|| alice.gatepass(&["login", &world.issuer.url])).expect_refused(&[
             expected,
             &world.idp.issuer,
             "next: ",
         ]);
+
         assert_eq!(
             alice.opened_urls().len() - launches_before,
             browser_launches,
@@ -328,6 +332,7 @@ fn login_recovers_after_invalid_response() {
             "{path}: {expected}: the keyring must stay empty"
         );
     }
+
     world.idp.set(&json!({"fail": {}}));
     alice.gatepass(&["login", &world.issuer.url]).expect_ok();
     assert_eq!(world.idp.stats().requests("grant authorization_code"), 1);
@@ -440,6 +445,7 @@ fn warns_once_if_refresh_returns_no_id_token() {
     alice.get_credential(&world.issuer).expect_ok();
     let warning_count =
         |run: &CommandOutput| run.stderr.matches("so you must log in each time").count();
+
     // Past 80% of the maximum token age and 85% of the certificate's lifetime, a refresh is due. It
     // returns no ID token.
     set_clock(&world, -HOUR + 515);
@@ -450,6 +456,7 @@ fn warns_once_if_refresh_returns_no_id_token() {
         "{}",
         first.stderr
     );
+
     // The ID token is now too old for the issuer, but the certificate is valid until the token
     // expires in half a minute. No login starts while a valid credential exists.
     set_clock(&world, -HOUR + 692);
@@ -469,6 +476,7 @@ fn warns_once_if_refresh_returns_no_id_token() {
         (world.idp.stats().refreshes(), alice.opened_urls().len()),
         (1, 1)
     );
+
     // The background process may be the one that refreshes, so these commands and the next login
     // also show the advice.
     set_clock(&world, 0);
@@ -476,6 +484,7 @@ fn warns_once_if_refresh_returns_no_id_token() {
         let stdout = alice.gatepass(&[command]).stdout;
         assert!(stdout.contains("enable ID tokens on refresh"), "{stdout}");
     }
+
     let next_login = alice.get_credential(&world.issuer).expect_ok();
     assert_eq!(
         (warning_count(&next_login), alice.opened_urls().len()),

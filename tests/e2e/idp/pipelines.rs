@@ -398,6 +398,7 @@ fn github_token_must_be_bound_to_the_key() {
 #[test]
 fn rejects_untrusted_or_expired_job_tokens() {
     let fixture = fixture();
+
     let other_owner = json!({"repository": "stranger/shop", "repository_owner": "stranger"});
     let fork = json!({
         "event_name": "pull_request", "ref": "refs/pull/7/merge", "ref_protected": "false", "head_ref": "evil", "base_ref": "main",
@@ -416,6 +417,7 @@ fn rejects_untrusted_or_expired_job_tokens() {
         assert!(detail.contains(&format!("`{claim}`")), "{detail}");
         assert!(!detail.contains("stranger"), "{detail}");
     }
+
     // Another repository in the organization is accepted, but under its own username.
     let other_repository = fixture.send_bound(&merge(
         github_claims(),
@@ -425,10 +427,12 @@ fn rejects_untrusted_or_expired_job_tokens() {
         other_repository.expect_issued()["username"],
         "github:example/other"
     );
+
     let expired = json!({"iat": unix_time() - 400, "exp": unix_time() - 100});
     fixture
         .send_bound(&merge(github_claims(), &expired))
         .expect_refused(&Code::TokenExpired);
+
     for audience in [
         "https://github.com/example",
         "sts.amazonaws.com",

@@ -135,13 +135,16 @@ fn session_lasts_a_day_at_every_provider() {
     if !run_isolated(&dir) {
         return;
     }
+
     let cluster = Cluster::start(&dir.join("cluster"));
     let clock = Clock::new(&dir, 0);
     let mut idp = Idp::start_with_clock(&dir.join("idp"), Some(&clock));
+
     let mut mismatches = Vec::new();
     for (name, profile) in profiles() {
         idp.imitate(&profile);
         let actual = simulate_day(&profile, &dir.join(&name), &idp, &cluster, &clock);
+
         let groups = match name.as_str() {
             "google" => "[staff] [staff] [staff] [staff] [staff]",
             // Groups are updated only at login.
@@ -159,11 +162,13 @@ fn session_lasts_a_day_at_every_provider() {
             "pingfederate" => 4,
             _ => 1,
         };
+
         let expected = format!("{groups}; certificates: {certificates}; logins: {logins}");
         if actual != expected {
             mismatches.push(format!("{name}: {actual}\nexpected: {expected}\n"));
         }
     }
+
     assert!(mismatches.is_empty(), "{}", mismatches.concat());
 }
 

@@ -162,10 +162,12 @@ fn webhooks_accept_only_apiserver_clients() {
         format!("https://{}", issuer.webhooks_address()),
         issuer.webhooks_ca(),
     );
+
     let alice = CertClient::from_machine(&world.machine("alice"), issuer, &world.cluster);
     let signed_by_cluster_ca = world.cluster.issue_certificate("kube-apiserver", &[]);
     let api_server = client_ca.client("kube-apiserver", "x");
     let mallory = client_ca.client("mallory", "x");
+
     let events = json!({"kind": "EventList", "apiVersion": "audit.k8s.io/v1", "items": []});
     let review = json!({"kind": "SubjectAccessReview", "apiVersion": "authorization.k8s.io/v1", "spec": {"user": "x"}});
     for (path, body) in [("/v1/audit", &events), ("/v1/authorize", &review)] {
@@ -184,6 +186,7 @@ fn webhooks_accept_only_apiserver_clients() {
         assert_eq!(send(&with_identity(&api_server)), Ok(200), "{path}");
         assert_eq!(send(&with_identity(&mallory)), Ok(403), "{path}");
     }
+
     // All other clients are rejected during the TLS handshake.
     let tls_alert = |identity| alert(&ca, identity, &issuer.webhooks_address());
     assert_eq!(

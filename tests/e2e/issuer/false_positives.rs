@@ -61,6 +61,7 @@ fn ordinary_traffic_causes_no_findings() {
     let world = World::with_webhooks(&DIRS, "ordinary", |setup| setup.edit(set_expected_users));
     let (cluster, issuer) = (&world.cluster, &world.issuer);
     cluster.allow_list_pods("dev");
+
     let alice = CertClient::from_machine(&world.machine("alice"), issuer, cluster);
     let client_for = |name: &str, groups: &[&str]| {
         CertClient::new(cluster.issue_certificate(name, groups), cluster)
@@ -77,6 +78,7 @@ fn ordinary_traffic_causes_no_findings() {
             "/api/v1/services",
         ),
     ];
+
     let controllers = start_controller_manager(&world);
     let start = Instant::now();
     let before = audit_event_count(issuer);
@@ -90,6 +92,7 @@ fn ordinary_traffic_causes_no_findings() {
             (start.elapsed() >= traffic_duration()).then_some(())
         },
     );
+
     let log = std::fs::read_to_string(world.dir.join("kube-controller-manager.log"))
         .expect("the log file exists");
     assert!(
@@ -99,6 +102,7 @@ fn ordinary_traffic_causes_no_findings() {
         "the controllers did not start: {log}"
     );
     drop(controllers);
+
     // End with a request that must cause findings. Once they appear, the issuer has processed all
     // earlier audit events.
     let mallory = client_for("mallory", &["dev"]);
@@ -107,6 +111,7 @@ fn ordinary_traffic_causes_no_findings() {
     until("Mallory's certificate causes two findings", || {
         (findings_for(issuer, &id).len() == 2).then_some(())
     });
+
     let other_findings: Vec<_> = findings(issuer)
         .into_iter()
         .filter(|record| record["credential_id"] != id)

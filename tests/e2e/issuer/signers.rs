@@ -254,6 +254,7 @@ fn signers_handle_concurrent_requests() {
         world_with_signer("by-vault", &vault),
         world_with_signer("by-aws", &aws),
     ];
+
     let send_requests = |login: &ManualLogin, issuer: &Issuer| {
         for _ in 0..REQUESTS_PER_CLIENT {
             login
@@ -262,6 +263,7 @@ fn signers_handle_concurrent_requests() {
                 .expect_issued();
         }
     };
+
     for World {
         issuer, idp, dir, ..
     } in worlds

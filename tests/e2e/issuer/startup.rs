@@ -119,6 +119,7 @@ fn init_creates_least_privilege_account_and_copies_no_client_ca() {
         let out = command.arg("--kubeconfig").arg(kubeconfig).output();
         out.expect("gatepass-issuer runs")
     };
+
     let nobody = cluster.kubeconfig_for(&cluster.issue_certificate("nobody", &["none"]));
     let refused = init("refused", &nobody);
     let output = String::from_utf8_lossy(&refused.stderr);
@@ -128,6 +129,7 @@ fn init_creates_least_privilege_account_and_copies_no_client_ca() {
         "{output}"
     );
     assert!(!dir.join("refused").exists(), "no files are left behind");
+
     let v1_identity = x509_v1_identity();
     let refused = init("refused", &cluster.kubeconfig_for(&v1_identity));
     let output = String::from_utf8_lossy(&refused.stderr);
@@ -135,12 +137,14 @@ fn init_creates_least_privilege_account_and_copies_no_client_ca() {
         output.contains(".kubeconfig: the client certificate is X.509 version 1"),
         "{output}"
     );
+
     let result = init("gateway", &cluster.admin_kubeconfig());
     let output = String::from_utf8_lossy(&result.stdout);
     for group in ["gatepass:sudo:cluster-admin", "gatepass:break-glass"] {
         let expected = format!("Bound the group {group} to the ClusterRole cluster-admin");
         assert!(output.contains(&expected), "{result:?}");
     }
+
     for name in ["first", "again"] {
         let result = init(name, &cluster.admin_kubeconfig());
         assert!(
@@ -148,6 +152,7 @@ fn init_creates_least_privilege_account_and_copies_no_client_ca() {
             "{}",
             String::from_utf8_lossy(&result.stderr)
         );
+
         let output = String::from_utf8_lossy(&result.stdout);
         for expected in [
             "gatepass-issuer serve --config ",
@@ -162,6 +167,7 @@ fn init_creates_least_privilege_account_and_copies_no_client_ca() {
             !output.contains("gatepass:break-glass"),
             "it is already bound: {output}"
         );
+
         let kubeconfig = dir.join(name).join("issuer.kubeconfig");
         let is_allowed = |args: &[&str]| cluster.kubectl(&kubeconfig, args).status.success();
         assert!(is_allowed(&["get", "revocations"]), "{name}");
@@ -170,10 +176,12 @@ fn init_creates_least_privilege_account_and_copies_no_client_ca() {
             "{name}"
         );
     }
+
     // Running `init` for direct mode does not remove the gateway's permissions.
     let gateway_kubeconfig = dir.join("gateway/issuer.kubeconfig");
     let whoami = cluster.kubectl(&gateway_kubeconfig, &["auth", "whoami", "--as=alice"]);
     assert!(whoami.status.success(), "{whoami:?}");
+
     let read = |name: &str| {
         fs::read_to_string(dir.join("first").join(name)).expect("`init` wrote the file")
     };
@@ -188,6 +196,7 @@ fn init_creates_least_privilege_account_and_copies_no_client_ca() {
         authorization.contains("cacheAuthorizedRequests"),
         "Kubernetes 1.34 and later support `cacheAuthorizedRequests`"
     );
+
     // `init` does not copy the cluster's client CAs from their ConfigMap, because anyone who can
     // write to it could add a CA.
     assert_eq!(read("apiserver/gatepass-ca.crt"), read("ca.crt"));

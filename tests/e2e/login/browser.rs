@@ -38,6 +38,7 @@ fn landing_page_shows_setup_command_without_hash() {
         Browser::Chromium,
         None,
     );
+
     // The SPKI pin that makes Chromium trust the issuer's certificate.
     let pin = world.dir.join("pin");
     let script = "openssl x509 -pubkey -noout -in \"$0\" | openssl pkey -pubin -outform der | \
@@ -48,6 +49,7 @@ fn landing_page_shows_setup_command_without_hash() {
         .arg(world.issuer.dir().join("serving.crt"))
         .arg(&pin);
     alice.run(&mut shell).expect_ok();
+
     let open = |url: &str, name: &str| {
         let mut browser = alice.command("simulated-user");
         browser
@@ -59,12 +61,14 @@ fn landing_page_shows_setup_command_without_hash() {
         alice.run(&mut browser).expect_ok();
         page_report(&alice)
     };
+
     let page = open(&world.issuer.url, "page");
     let setup_command = format!("kubectl gatepass setup {}", world.issuer.url);
     assert!(
         page.contains(&setup_command) && page.contains("Download it"),
         "{page}"
     );
+
     // With a private CA, the page must not show the command, which would contain the CA's hash.
     // Start this replica only now, because the load balancer could otherwise have sent the first
     // request to it.

@@ -335,12 +335,14 @@ fn device_flow_creates_renewable_session() {
 fn device_flow_rejects_denied_or_unsafe_login() {
     let world = world_with_device_flow("refused");
     let alice = headless_machine(&world, "alice");
+
     let refused = enter_user_code(&world, &alice, &["--deny"]).finish();
     assert!(
         refused.output.contains("refused: access_denied"),
         "{}",
         refused.output
     );
+
     // `verification_uri_complete` must be checked too, because the QR code sends the user's phone
     // to it.
     let complete_uri = "Log in: https://other.example.com/device?user_code=X";
@@ -359,6 +361,7 @@ fn device_flow_rejects_denied_or_unsafe_login() {
             rejected.output
         );
     }
+
     world
         .idp
         .set(&json!({"deviceNonce": false, "patch": {"device_authorization": {"interval": 1}}}));
@@ -374,6 +377,7 @@ fn device_flow_rejects_denied_or_unsafe_login() {
             unbound.output
         );
     }
+
     assert!(!refused.status.success() && !unbound.status.success());
     assert!(alice.stored_sessions().is_empty() && world.issuer.issued_count() == 0);
 }

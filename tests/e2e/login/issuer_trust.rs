@@ -53,6 +53,7 @@ fn changed_cluster_id_requires_interactive_setup() {
         config["cluster"]["id"] = json!("another-cluster");
         config["cluster"]["apiServer"] = json!({"url": "https://api.example.com"});
     });
+
     let idp_ca = fixture.idp.ca_file.display().to_string();
     for extra_args in [
         &[][..],
@@ -68,6 +69,7 @@ fn changed_cluster_id_requires_interactive_setup() {
             "{extra_args:?}"
         );
     }
+
     let mut setup = fixture.alice.command("kubectl-gatepass");
     setup.args(["setup", &fixture.issuer.url]);
     let mut unattended_setup = fixture.alice.command("kubectl-gatepass");
@@ -77,6 +79,7 @@ fn changed_cluster_id_requires_interactive_setup() {
         .run(&mut unattended_setup)
         .expect_refused(&["another-cluster"]);
     assert_eq!(fixture.pins(), pinned);
+
     let finished =
         Terminal::start(&setup).answer_prompts(&[("Trust this issuer", Input::Line("yes"))]);
     assert!(finished.expect_ok().output.contains("WARNING"));
@@ -93,6 +96,7 @@ fn reports_changed_scopes_once() {
         fixture.issuer = fixture
             .issuer
             .restart_with(|config| client_config(config)["scopes"] = scopes.clone());
+
         let doctor = fixture.alice.gatepass(&["doctor"]).stdout;
         let is_reported =
             doctor.contains("did not request: email; next: log in again: kubectl gatepass login");
@@ -101,18 +105,21 @@ fn reports_changed_scopes_once() {
             scopes.to_string().contains("email"),
             "{doctor}"
         );
+
         let first = login(&fixture.alice, &fixture.issuer, &[]).expect_ok();
         assert!(
             first.stderr.contains("scopes have changed"),
             "{}",
             first.stderr
         );
+
         let second = login(&fixture.alice, &fixture.issuer, &[]).expect_ok();
         assert!(
             !second.stderr.contains("scopes have changed"),
             "{}",
             second.stderr
         );
+
         let login_url = Url::parse(
             &fixture
                 .alice

@@ -37,6 +37,7 @@ fn assert_last_upgrade_used(method: &str, log: &str) {
 fn kubectl_works_through_every_proxy() {
     let (node, idp) = (Node::shared(), Idp::start(&DIRS.dir("idp")));
     idp.set(&json!({"ttl": {"IdToken": 60}}));
+
     // This call creates the Revocation CRD and the issuers' service account.
     node.issuer_kubeconfig();
     node.admin_ok(&[
@@ -55,6 +56,7 @@ fn kubectl_works_through_every_proxy() {
         "pod",
         POD,
     ]);
+
     // Run the six cases in parallel, because each one has to wait for a credential renewal.
     std::thread::scope(|scope| {
         for (name, product, mode) in [
@@ -72,6 +74,7 @@ fn kubectl_works_through_every_proxy() {
             thread.spawn_scoped(scope, run).expect("a thread starts");
         }
     });
+
     node.admin_ok(&["delete", "pod", POD, "--now", "--wait=false"]);
 }
 

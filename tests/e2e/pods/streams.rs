@@ -344,12 +344,14 @@ fn kubectl_behaves_the_same_through_gateway() {
     symlink(node_program("helm"), alice.dir.join("bin/helm"))
         .expect("the scratch directory is new");
     alice.whoami();
+
     let via_gateway = Scenario {
         machine: &alice,
         namespace: "through",
         outputs: Vec::new(),
     }
     .run_all();
+
     alice.write_contexts(&[Context {
         name: "direct",
         cluster: gateway.node,
@@ -361,6 +363,7 @@ fn kubectl_behaves_the_same_through_gateway() {
         outputs: Vec::new(),
     }
     .run_all();
+
     for (via_gateway, direct) in via_gateway.iter().zip(&direct) {
         assert_eq!(via_gateway, direct);
     }
@@ -399,6 +402,7 @@ fn revocation_closes_all_streams() {
         "--timeout=60s",
     ])
     .expect_ok();
+
     let spawn_kubectl = |args: &[&str], websockets: &str| -> Child {
         let mut command = bob.command("kubectl");
         command
@@ -410,6 +414,7 @@ fn revocation_closes_all_streams() {
             .stderr(Stdio::null());
         command.spawn().expect("kubectl runs")
     };
+
     // Wait for each shell's first output, because kubectl hangs for 30 s if the connection closes
     // while it is creating its SPDY streams.
     let open_shell = |websockets| {
@@ -421,6 +426,7 @@ fn revocation_closes_all_streams() {
         output.read_exact(&mut [0]).expect("the shell works");
         shell
     };
+
     let port_mapping = format!("{}:8080", free_port());
     let mut streams = vec![
         spawn_kubectl(&["get", "pods", "--watch"], "true"),
@@ -437,6 +443,7 @@ fn revocation_closes_all_streams() {
             .contains("gatepass_gateway_open_requests 6\n")
             .then_some(())
     });
+
     let revoked_at = Instant::now();
     gateway
         .node
@@ -454,8 +461,10 @@ fn revocation_closes_all_streams() {
         });
     }
     assert_no_long_delay("shells, logs and watches are closed", revoked_at.elapsed());
+
     forward.kill().expect("the child process can be killed");
     forward.wait().expect("the process exits");
+
     let record = until("the exec request is audited", || {
         let mut records = gateway.issuer.audit().into_iter();
         records.find(|record| record["path"] == "/api/v1/namespaces/default/pods/shell/exec")
@@ -507,6 +516,7 @@ fn streams_survive_renewal_until_groups_change() {
             .push(pod_provider);
     });
     gateway.idp.set(&json!({"ttl": {"IdToken": 60}}));
+
     let alice = gateway.administrator("alice");
     alice
         .kubectl(&[
@@ -527,6 +537,7 @@ fn streams_survive_renewal_until_groups_change() {
             "--timeout=60s",
         ])
         .expect_ok();
+
     let issued_before = gateway.certificates_issued_to("alice");
     let mut client = GoClient::start(&alice, &["1", "talker"]);
     let mut controller = GoClient::start(&gateway.controller(&platform), &["1", ""]);
@@ -546,6 +557,7 @@ fn streams_survive_renewal_until_groups_change() {
             "the watch started once, and no request failed"
         );
     }
+
     gateway.idp.set_user("alice", &json!({"groups": ["ops"]}));
     // The group change must close the stream at the next renewal, so wait for less than two
     // lifetimes of the one-minute certificate.

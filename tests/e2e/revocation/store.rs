@@ -124,6 +124,7 @@ fn crd_rejects_invalid_revocations() {
         let output = apply_rejected(cluster, name, &spec);
         assert!(output.contains(phrase), "{name}: {output}");
     }
+
     apply(
         cluster,
         "immutable-target",
@@ -149,6 +150,7 @@ fn kubectl_describes_revocations() {
         "expiresAt": "2036-11-23T02:00:00Z", "reason": "laptop stolen, ticket 4711",
     });
     apply(cluster, "shown", &spec);
+
     let out = cluster.admin(&["get", "revocation", "shown"]);
     let table = String::from_utf8_lossy(&out.stdout).into_owned();
     let [header, row]: [Vec<&str>; 2] = table
@@ -162,6 +164,7 @@ fn kubectl_describes_revocations() {
         .collect::<Vec<_>>()
         .try_into()
         .expect("two lines");
+
     assert_eq!(
         header,
         [
@@ -186,6 +189,7 @@ fn kubectl_describes_revocations() {
         ]
     );
     delete(cluster, "shown");
+
     let out = cluster.admin(&["explain", "revocation.spec", "--recursive=false"]);
     let text = String::from_utf8_lossy(&out.stdout).into_owned();
     for phrase in [
@@ -201,6 +205,7 @@ fn kubectl_describes_revocations() {
 fn replicas_follow_revocation_changes_promptly() {
     let fixture = Fixture::new("written", cluster_with_crd(), |_| {});
     let other_webhook = fixture.start_replica("other");
+
     // Make an untimed write first, because the API server delays writes by two seconds just after a
     // CRD is established.
     apply(
@@ -208,6 +213,7 @@ fn replicas_follow_revocation_changes_promptly() {
         "first",
         &json!({"target": {"user": "nobody"}}),
     );
+
     let uid = json!({"uid": "written-uid"});
     let group = json!({"group": "written-group"});
     let credential_id = format!("X509SHA256={}", "0".repeat(64));
@@ -231,6 +237,7 @@ fn replicas_follow_revocation_changes_promptly() {
                 None
             );
         }
+
         let start = Instant::now();
         apply(
             fixture.cluster,
@@ -255,6 +262,7 @@ fn replicas_follow_revocation_changes_promptly() {
                 "{name}: other users are unaffected"
             );
         }
+
         // Update the reason of the same object.
         apply(
             fixture.cluster,
@@ -273,6 +281,7 @@ fn replicas_follow_revocation_changes_promptly() {
             (reason? == "Gatepass: access was revoked: found again").then_some(())
         });
         fixture.wait_for_accepted_condition(name, "True");
+
         delete(fixture.cluster, name);
         for replica_webhook in [&fixture.webhook, &other_webhook] {
             // The timeout is short enough to fail the test if the change depends on a cache expiry
@@ -372,6 +381,7 @@ fn partition_fails_closed_only_in_strict_mode() {
     };
     let strict = Fixture::new("strict", cluster, use_link("strict"));
     let best_effort = Fixture::new("lenient", cluster, use_link("best-effort"));
+
     apply(
         cluster,
         "before-partition",
@@ -380,6 +390,7 @@ fn partition_fails_closed_only_in_strict_mode() {
     for fixture in [&strict, &best_effort] {
         fixture.webhook.until_denied("before-partition", "", "", "");
     }
+
     link.disconnect();
     let outage_start = Instant::now();
     let refused = until("the strict replica returns 503", || {
@@ -401,6 +412,7 @@ fn partition_fails_closed_only_in_strict_mode() {
             .denial_reason("before-partition", "", "", "")
             .is_some()
     );
+
     // Another client keeps writing during the partition.
     apply(
         cluster,
@@ -414,6 +426,7 @@ fn partition_fails_closed_only_in_strict_mode() {
             .denial_reason("during-partition", "", "", "")
             .is_none()
     );
+
     link.reconnect();
     for fixture in [&strict, &best_effort] {
         until("the revocation is seen after the partition", || {
@@ -429,6 +442,7 @@ fn partition_fails_closed_only_in_strict_mode() {
         let log = fixture.issuer.log();
         assert!(log.contains("the revocations cannot be read"), "{log}");
     }
+
     delete(cluster, "during-partition");
 }
 
@@ -489,6 +503,7 @@ fn ignores_reserved_target_that_bypassed_admission() {
     let cluster = Box::leak(Box::new(cluster));
     fixture::install_crd(cluster);
     let fixture = Fixture::new("unvalidated", cluster, |_| {});
+
     // Anyone who can edit the CRD can remove its validation rules.
     let out = cluster.admin(&[
         "patch",
@@ -504,6 +519,7 @@ fn ignores_reserved_target_that_bypassed_admission() {
         "{}",
         String::from_utf8_lossy(&out.stderr)
     );
+
     until("the API server accepts the reserved target", || {
         fixture::try_apply(
             cluster,
@@ -522,6 +538,7 @@ fn ignores_reserved_target_that_bypassed_admission() {
          cannot be revoked: that could lock everyone out.",
         "{condition}"
     );
+
     // A malformed object does not keep other revocations from loading, even at replicas that start
     // later.
     fixture::try_apply(cluster, "malformed", &json!("malformed"));

@@ -237,11 +237,13 @@ fn denial_latency_is_low_for_each_target_kind() {
     let alice = CertClient::from_machine(&world.machine("alice"), &world.issuer, &world.cluster);
     let operator = CertClient::new(world.cluster.administrator.clone(), &world.cluster);
     let info = alice.certificate_info();
+
     let mut latencies = Vec::new();
     // Make an untimed write first, because the API server delays writes by two seconds just after a
     // CRD is established.
     let warm_up = revocation("first", &json!({"target": {"user": "nobody"}})).to_string();
     operator.send("POST", REVOCATIONS_PATH, warm_up.into_bytes());
+
     for target in [
         json!({"user": "alice"}),
         json!({"uid": info.uid}),
@@ -261,6 +263,7 @@ fn denial_latency_is_low_for_each_target_kind() {
             operator.send("DELETE", &format!("{REVOCATIONS_PATH}/timed"), Vec::new());
         }
     }
+
     latencies.sort_unstable();
     assert_no_long_delay(
         "revocation sent → first request denied, median",

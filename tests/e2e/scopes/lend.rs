@@ -306,12 +306,14 @@ fn helm_error_explains_that_secrets_are_denied() {
 fn delegation_matches_rbac_intersection() {
     let (world, alice) = gateway_and_admin("rbac", "10m");
     install_rancher_tokens(&world);
+
     let all_resources = all_resources(&world);
     let names = all_resources.iter().map(|(name, _)| name.as_str());
     let mut scope: Vec<_> = names
         .filter(|name| !name.contains('/') && !["secrets", "tokens"].contains(name))
         .collect();
     scope.extend(["*/log", "*/status", "*/scale"]);
+
     grant_read(&world, "scope-all", &scope, None);
     grant_read(&world, "scope-default", &scope, Some("default"));
     grant_read(
@@ -320,9 +322,11 @@ fn delegation_matches_rbac_intersection() {
         &["pods", "pods/exec", "secrets", "nodes"],
         None,
     );
+
     world.idp.set_user("bob", &json!({"groups": ["few"]}));
     let bob = world.machine_via_gateway("bob");
     bob.kubectl(&["get", "secrets"]).expect_ok();
+
     for (delegator, groups, options, min_allowed) in [
         (&alice, ["scope-all", "lenders-rbac"], &[][..], 250),
         (
@@ -458,6 +462,7 @@ fn rejects_attempts_to_escape_scope() {
 fn copied_directory_works_only_at_gateway_until_exit() {
     let (world, alice) = gateway_and_admin("copied", "10m");
     let pods_path = "/api/v1/pods";
+
     let (credentials, exited_at) = with_delegation(&world, &alice, &[], |credentials| {
         assert_eq!(
             credentials
@@ -496,6 +501,7 @@ fn copied_directory_works_only_at_gateway_until_exit() {
             std::time::Instant::now(),
         )
     });
+
     until("the delegation is revoked", || {
         (credentials
             .request(&world.issuer.url, "GET", pods_path, &[])
@@ -504,8 +510,10 @@ fn copied_directory_works_only_at_gateway_until_exit() {
             .then_some(())
     });
     assert_no_long_delay("the copied credential is rejected", exited_at.elapsed());
+
     // The user's own access is unaffected.
     alice.kubectl(&["get", "pods"]).expect_ok();
+
     // A logout also revokes the delegation.
     with_delegation(&world, &alice, &[], |credentials| {
         assert_eq!(

@@ -298,6 +298,7 @@ fn reports_usage_errors_before_opening_browser() {
     let world = World::with_setup(&DIRS, "usage", with_role(json!({"reason": r"INC-\d+"})));
     let (alice, _) = alice_and_bob(&world);
     alice.whoami();
+
     for (arguments, expected) in [
         ("sudo -- true", "--reason <WHY>"),
         (
@@ -323,6 +324,7 @@ fn reports_usage_errors_before_opening_browser() {
         run_gatepass(&alice, arguments).expect_refused(&[expected]);
     }
     assert_eq!(alice.opened_urls().len(), 1);
+
     let direct_mode_machine = world.machine_named("direct", "alice");
     for arguments in [
         "lend --read",
@@ -406,6 +408,7 @@ fn first_release_rejects_only_scoped_tokens() {
                 config["sudo"] = Value::Null
             });
     let new_upstream = world.issuer.direct_url();
+
     for (issuing_replica, verifying_replica) in [
         (&old_replica.direct_url, &new_upstream),
         (&new_upstream, &old_replica.direct_url),
@@ -420,6 +423,7 @@ fn first_release_rejects_only_scoped_tokens() {
         (old_replica.issued_count(), world.issuer.issued_count()),
         (1, 1)
     );
+
     for command in ["lend --read", "sudo --reason INC-1"] {
         let get_pods_at = |replica: &str| {
             run_gatepass(
@@ -427,11 +431,13 @@ fn first_release_rejects_only_scoped_tokens() {
                 &format!("{command} -- kubectl get pods --server {replica}"),
             )
         };
+
         alice.tunnel_to(&new_upstream);
         get_pods_at(&new_upstream).expect_ok();
         // This is the old release's wording.
         get_pods_at(&old_replica.direct_url)
             .expect_refused(&["the token is none of this issuer's"]);
+
         alice.tunnel_to(&old_replica.direct_url);
         get_pods_at(&new_upstream).expect_refused(&["is too old for this command"]);
     }

@@ -188,6 +188,7 @@ fn repeated_rejections_trigger_at_most_one_login() {
         fixture
             .interceptor
             .rewrite_responses(refuse_certificates(code, status, login_after));
+
         // kubectl runs the plugin several times for its first request. Only the first run may start
         // a login.
         fixture.get_hostile_credential().expect_refused(&[]);
@@ -196,6 +197,7 @@ fn repeated_rejections_trigger_at_most_one_login() {
         for _ in 0..3 {
             fixture.get_hostile_credential().expect_refused(&["next: "]);
         }
+
         // An hour later, the pause after a failed login is over. The plugin must still not log in
         // again, because the issuer rejected the current session immediately after its login.
         fixture.set_clock_hours_ago(2);
@@ -211,6 +213,7 @@ fn repeated_rejections_trigger_at_most_one_login() {
             "{code}: no further login starts"
         );
         fixture.expect_honest_works("the new session also works for the honest cluster");
+
         fixture
             .interceptor
             .rewrite_responses(|_, status, body| Some((status, body)));
@@ -246,6 +249,7 @@ fn forced_login_cannot_switch_accounts() {
 fn wrong_server_time_affects_only_its_issuer() {
     let fixture = Fixture::new("time");
     fixture.set_clock_hours_ago(3);
+
     for time in [
         json!("2026-01-01T00:00:00Z"),
         json!("2027-09-01T00:00:00Z"),
@@ -261,6 +265,7 @@ fn wrong_server_time_affects_only_its_issuer() {
                 body["serverTime"] = server_time.clone();
                 Some((status, body))
             });
+
         // The request to the hostile issuer may succeed or fail, but an error must include a next
         // step.
         let run = fixture.get_hostile_credential();
@@ -276,6 +281,7 @@ fn wrong_server_time_affects_only_its_issuer() {
         fixture.world.idp.stats().refreshes() <= 2,
         "a wrong time does not trigger a refresh"
     );
+
     fixture
         .interceptor
         .rewrite_responses(|_, status, body| Some((status, body)));
@@ -296,6 +302,7 @@ fn hanging_issuer_does_not_block_other_clusters() {
         .rewrite_responses(|request_line, status, body| {
             (request_line != CERTIFICATE_REQUEST).then_some((status, body))
         });
+
     let mut blocked_plugin = fixture
         .alice
         .get_credential_command(&fixture.hostile)
@@ -312,6 +319,7 @@ fn hanging_issuer_does_not_block_other_clusters() {
             .count();
         (requests == 2).then_some(())
     });
+
     fixture.expect_honest_works("the session is not locked while a command waits for an issuer");
     let status = blocked_plugin.try_wait().expect("waitpid succeeds");
     assert!(status.is_none(), "the first command is still waiting");
@@ -320,6 +328,7 @@ fn hanging_issuer_does_not_block_other_clusters() {
         1,
         "both commands share one refresh"
     );
+
     // The waiting command times out by itself. The limit rules out repeated attempts, each with its
     // own 20-second request timeout.
     within(Duration::from_secs(45), "the waiting command exits", || {

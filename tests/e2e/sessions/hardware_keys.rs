@@ -240,6 +240,7 @@ fn key_suggested_by_doctor_replaces_the_session() {
         Pkcs11Token::softhsm(&world.dir.join("card")),
     );
     renew(&alice).expect_ok();
+
     card.shell("ssh-keygen -q -t ed25519 -N '' -C laptop -f other; ssh-add other");
     let doctor = || {
         alice.run(
@@ -249,11 +250,13 @@ fn key_suggested_by_doctor_replaces_the_session() {
                 .env("SSH_AUTH_SOCK", card.socket()),
         )
     };
+
     let report = doctor().expect_ok().stdout;
     assert!(
         report.contains("laptop in your SSH agent is not supported: its type is ssh-ed25519"),
         "{report}"
     );
+
     let suggested_key = report
         .lines()
         .find_map(|line| line.split_once("sessionKey: "))
@@ -261,8 +264,10 @@ fn key_suggested_by_doctor_replaces_the_session() {
         .1;
     alice.configure(|config| config["sessionKey"] = suggested_key.into());
     assert!(doctor().stdout.contains("found in your SSH agent: work"));
+
     // Like a program started from the desktop, this command has no `SSH_AUTH_SOCK`.
     renew(&alice).expect_refused(&["SSH_AUTH_SOCK is not set", "`sshAgent`"]);
+
     alice.configure(|config| config["sshAgent"] = json!(card.socket()));
     renew(&alice).expect_ok();
     assert_eq!(

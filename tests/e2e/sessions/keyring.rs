@@ -562,10 +562,12 @@ fn recovers_from_corrupt_entries() {
     let world = World::new(&DIRS, "bad-entries");
     let alice = machine_with_keyring(&world, "alice", Keyring::Unlocked);
     whoami(&alice);
+
     let another_version = json!({"version": 2, "certificate": "-", "key": "-"}).to_string();
     // Other users may keep only 20,000 bytes in the kernel keyring in all.
     let is_root = rustix::process::geteuid().is_root();
     let oversized = "x".repeat(if is_root { 20_000 } else { 8_000 });
+
     let mut logins = 1;
     for junk in [
         "\0",
@@ -586,6 +588,7 @@ fn recovers_from_corrupt_entries() {
             );
             assert_eq!(whoami(&alice).stderr, "", "the new credential is stored");
         }
+
         // Also corrupt the session in the Secret Service, so that nothing usable is left.
         overwrite_session(&alice, "--collection=login", junk.as_bytes());
         overwrite_credential(&alice, junk.as_bytes(), "0x3f3f0000");
@@ -596,6 +599,7 @@ fn recovers_from_corrupt_entries() {
             "{}",
             non_interactive.stderr
         );
+
         logins += 1;
         whoami(&alice);
         alice.forget_credential();

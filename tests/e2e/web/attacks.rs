@@ -66,6 +66,7 @@ fn rejects_cross_origin_requests() {
     let tab = fixture.browser("sam", "security", "/ui/");
     let (url, mut forwarded_paths) = (&fixture.issuer.url, Vec::new());
     let revocations_url = format!("{url}/ui/clusters/main/apis/gatepass.dev/v1alpha1/revocations");
+
     // Another port of localhost is a different origin on the same site, like a sibling subdomain.
     // 127.0.0.1 is a different site.
     for (name, site) in [
@@ -95,6 +96,7 @@ fn rejects_cross_origin_requests() {
             .press("Win")
             .wait_for_text("submitted from another site");
     }
+
     tab.run(&format!(
         "fetch('{revocations_url}/own', {{method: 'POST'}}).then(r => r.text())"
     ));
@@ -115,12 +117,14 @@ fn rejects_cross_origin_requests() {
         forwarded_paths.contains(&"/own".into()).then_some(())
     });
     assert_eq!(forwarded_paths, ["/own"]);
+
     for next in ["//localhost:1/", "https://localhost:1/ui/"] {
         assert_eq!(
             tab.open(&format!("{url}/v1/welcome?next={next}")).url(),
             format!("{url}/")
         );
     }
+
     tab.open(&fixture.url("/v1/people/here"))
         .wait_for_text("only replicas");
 }

@@ -95,6 +95,7 @@ fn modules_have_no_import_cycles() {
         .split('"')
         .skip(1)
         .step_by(2);
+
     let mut cycles = Vec::new();
     for member in members {
         let mut modules = BTreeMap::new();
@@ -103,6 +104,7 @@ fn modules_have_no_import_cycles() {
             &ModulePath::new(),
             &mut modules,
         );
+
         // For each directory, collect the imports between its modules.
         let mut dirs = BTreeMap::<_, BTreeMap<_, BTreeSet<_>>>::new();
         for (importer, code) in &modules {
@@ -124,6 +126,7 @@ fn modules_have_no_import_cycles() {
                 }
             }
         }
+
         for (dir, mut remaining) in dirs {
             // Repeatedly remove a module that cannot be in a cycle: it imports no remaining module,
             // or no remaining module imports it.
@@ -140,6 +143,7 @@ fn modules_have_no_import_cycles() {
             }
         }
     }
+
     assert!(
         cycles.is_empty(),
         "these modules import each other in a cycle. Move the shared code into a lower-level \

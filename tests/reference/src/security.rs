@@ -36,16 +36,19 @@ fn attack_table_references_exist() {
     let root = repo_path("");
     let document =
         fs::read_to_string(root.join("tests/attacks.md")).expect("tests/attacks.md is readable");
+
     let mut all_sources = String::new();
     for dir in ["issuer", "plugin", "tests"] {
         append_contents(&root.join(dir), &mut all_sources);
     }
+
     let tables = document
         .split("\n| attack | what answers it | tests |\n|---|---|---|\n")
         .skip(1);
     let rows = tables.flat_map(|table| table.lines().take_while(|line| line.starts_with('|')));
     let rows: Vec<_> = rows.collect();
     assert!(!rows.is_empty(), "no table has the expected header");
+
     let mut missing = Vec::new();
     for row in rows {
         let cells: Vec<_> = row.trim_matches(['|', ' ']).split(" | ").collect();
@@ -86,5 +89,6 @@ fn attack_table_references_exist() {
             }
         }
     }
+
     assert!(missing.is_empty(), "{missing:#?}");
 }

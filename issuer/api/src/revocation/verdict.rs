@@ -274,6 +274,7 @@ mod tests {
         let too_many = ("AccountsRevoked", "False", "TooManyAccounts", "too many");
         let missed = Verdict::ProbablyMissed(vec![user("Bob")]);
         let unconfirmed = |why: &str| Verdict::Unconfirmed(why.into());
+
         for (conditions, is_exact, expected) in [
             (&[checked][..], false, Verdict::Revoked),
             (&[unknown], false, Verdict::NotSeen("note".into())),

@@ -280,6 +280,7 @@ mod tests {
                 "name",
                 "subresource",
             ];
+
             let actual = format!("{} {}", attribute("verb"), names.map(attribute).join("/"));
             assert_eq!(
                 actual,
@@ -287,6 +288,7 @@ mod tests {
                 "{request}"
             );
         }
+
         for path in "/ /api /api/v1 /apis/apps/v1 /version /openapi/v3/apis/apps/v1".split(' ') {
             let is_discovery =
                 |method| parse(&format!("{method} {path}"), |info| info.is_discovery());

@@ -181,6 +181,7 @@ async fn filters_by_user_pod_and_time() {
             json!({"username": user, "actingAs": acting_as, "namespace": namespace, "pod": pod});
         fixture.add_recording(started, metadata, &[json!([seconds, "e", "{}"])]);
     }
+
     for (filter, expected) in [
         ("--user ann", "ann cem"),
         ("-n bank", "cem"),
@@ -194,6 +195,7 @@ async fn filters_by_user_pod_and_time() {
     ] {
         assert_eq!(fixture.listed_users(filter).await, expected, "{filter}");
     }
+
     let result_of = async |arguments| run_recordings(fixture.dir.path(), arguments).await.0;
     assert!(matches!(result_of("play --user bob").await, Ok(())));
     assert!(matches!(
@@ -373,10 +375,12 @@ async fn list_reports_missing_and_damaged_segments() {
             "segment 7 is out of order",
         ),
     ];
+
     for (damage, result, problem) in cases {
         let fixture = Fixture::new();
         let id = fixture.add_finished("abcdefghij");
         damage(&fixture, &id);
+
         let (is_ok, table, err) = fixture.run("list").await;
         assert!(
             !is_ok && table.contains(result) && err.contains(problem),
@@ -389,6 +393,7 @@ async fn list_reports_missing_and_damaged_segments() {
                 .1
                 .contains(&format!(r#""problems":["{problem}"#))
         );
+
         let (is_ok, text, _) = fixture.run("export").await;
         assert!(
             !is_ok && text.contains(&format!("\n[gap: {problem}")),

@@ -145,6 +145,7 @@ mod tests {
             assert_eq!(reason.as_str(), good);
             assert_eq!(Escaped::new(good).to_string(), good);
         }
+
         let too_long = "a".repeat(501);
         for bad in [
             "",
@@ -174,6 +175,7 @@ mod tests {
                 "{message:?}"
             );
         }
+
         let json = serde_json::to_string("a\u{202e}").unwrap();
         assert!(serde_json::from_str::<Reason>(&json).is_err());
     }
@@ -230,6 +232,7 @@ mod tests {
             '\u{fdd0}',
             '\u{ffff}',
         ];
+
         for c in invisible {
             let escaped = format!("\\u{{{:x}}}", u32::from(c));
             assert!(!is_plain(c), "{escaped}");

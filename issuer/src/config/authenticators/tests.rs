@@ -123,9 +123,11 @@ fn rejects_mismatched_example() {
             "examples": [example],
         })
     };
+
     let claims = json!({"email": "alice@example.com", "email_verified": true, "hd": "example.com"});
     let valid_example = json!({"claims": claims, "username": "alice", "groups": ["staff"]});
     assert!(build(&[provider_with(valid_example.clone())]).is_ok());
+
     for (member, value, expected) in [
         (
             "username",
@@ -156,6 +158,7 @@ fn rejects_mismatched_example() {
         let problem = build(&[provider_with(example)]).unwrap_err();
         assert!(problem.contains(expected), "{problem}");
     }
+
     // An example without a username expects the login to be rejected.
     assert!(
         build(&[provider_with(

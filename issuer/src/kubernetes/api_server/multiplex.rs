@@ -320,12 +320,14 @@ mod tests {
                 counter.fetch_add(capacity, Ordering::Relaxed);
             }
         });
+
         let (sender, connection) = client_builder().handshake(client_io).await.unwrap();
         tokio::spawn(connection);
         let (ref_count, request) = (Arc::default(), Request::get("https://api.test/").body(()));
         let response = SharedConnection { sender, ref_count }
             .send(request.unwrap())
             .await;
+
         let (mut chunks, mut received_len) = (response.unwrap().into_body().into_data_stream(), 0);
         while received_len < 4 * WINDOW as usize {
             // The paused clock advances once all tasks are idle.

@@ -171,6 +171,7 @@ async fn relists_after_interrupted_watch() {
     }
     let watch_task = tokio::spawn(Arc::clone(&fixture.store).watch_forever());
     fixture.advance_clocks(10).await;
+
     let take_list_count = |fixture: &Fixture| {
         let requests = fixture.api_server.take_requests();
         requests
@@ -179,12 +180,14 @@ async fn relists_after_interrupted_watch() {
             .count()
     };
     take_list_count(&fixture);
+
     fixture.api_server.state().interrupts_watches = true;
     fixture.advance_clocks(30).await;
     // Each round has two lists: the consistent read during the watch, and the relist after the
     // failure. A list this large is followed by the long retry delay.
     let list_count = take_list_count(&fixture);
     assert!((9..=17).contains(&list_count), "{list_count}");
+
     {
         let mut state = fixture.api_server.state();
         state.broken = true;
@@ -465,6 +468,7 @@ async fn sweep_deletes_only_expired_unchanged_objects() {
     ] {
         fixture.insert(name, spec);
     }
+
     let (status_queue, _receiver) = mpsc::channel(STATUS_QUEUE_SIZE);
     fixture.store.relist(&status_queue).await.unwrap();
     let sweep_at = async |seconds: i64| {
@@ -474,12 +478,14 @@ async fn sweep_deletes_only_expired_unchanged_objects() {
         fixture.store.sweep().await.unwrap();
     };
     fixture.api_server.take_requests();
+
     sweep_at(59).await;
     assert_eq!(
         fixture.api_server.take_requests(),
         ["GET version"],
         "nothing has expired"
     );
+
     // Two revocations change: one before the sweep reads it, and one after.
     fixture.insert("extended", json!({"target": {"user": "b"}}));
     fixture.api_server.state().conflicts = 1;
@@ -490,11 +496,13 @@ async fn sweep_deletes_only_expired_unchanged_objects() {
             "expiring", "extended", "ignored", "later", "never", "session"
         ]
     );
+
     sweep_at(60).await;
     assert_eq!(
         fixture.stored_names(),
         ["extended", "ignored", "later", "never", "session"]
     );
+
     // A session revocation without `expiresAt` expires after the maximum session lifetime.
     sweep_at(30 * 24 * 3600).await;
     assert_eq!(fixture.stored_names(), ["extended", "ignored", "never"]);

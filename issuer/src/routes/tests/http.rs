@@ -69,6 +69,7 @@ async fn landing_page_escapes_configured_strings() {
         let body = response.into_body().collect().await.unwrap().to_bytes();
         String::from_utf8(body.to_vec()).unwrap()
     };
+
     let page = fetch_page(Method::GET).await;
     assert!(
         page.contains("<h1>&lt;b&gt;&amp;</h1>") && page.contains("href=\"https://x.test/"),
@@ -165,6 +166,7 @@ async fn oversized_request_receives_413() {
         max_connection_age: timeout,
         shutdown_timeout: timeout,
     };
+
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(serve(
@@ -175,6 +177,7 @@ async fn oversized_request_receives_413() {
         crate::workers::Workers::none(),
         std::future::pending(),
     ));
+
     let (max_body, oversized_body) = (" ".repeat(256 * 1024), " ".repeat(2 * 1024 * 1024));
     for (framed_body, status) in [
         (
@@ -196,18 +199,21 @@ async fn oversized_request_receives_413() {
         let head = "POST /v1/certificates HTTP/1.1\r\n\
                     Host: h\r\nConnection: close\r\n\
                     Content-Type: application/json\r\n";
+
         let socket = TcpSocket::new_v4().unwrap();
         // The server must read an oversized body before it closes the connection, or the client's
         // write fails. A large send buffer would hide that failure, because the kernel would accept
         // the whole body at once.
         socket.set_send_buffer_size(64 * 1024).unwrap();
         let mut stream = socket.connect(address).await.unwrap();
+
         stream
             .write_all(format!("{head}{framed_body}").as_bytes())
             .await
             .unwrap();
         let mut response = String::new();
         stream.read_to_string(&mut response).await.unwrap();
+
         assert!(
             response.starts_with(&format!("HTTP/1.1 {status} ")),
             "{response}"

@@ -185,7 +185,9 @@ async fn revocation_lasts_until_session_expires() {
         .as_str()
         .unwrap()
         .to_owned();
+
     assert_logged_out(&issuer.post_to(PATH, &logout_request(request)).await);
+
     let [revocation] = &issuer.stored_revocations()[..] else {
         panic!()
     };
@@ -201,6 +203,7 @@ async fn revocation_lasts_until_session_expires() {
         (spec.block_issuance, spec.reason.as_deref()),
         (false, Some("logged out"))
     );
+
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
     issuer
         .exchange(&ExchangeRequest::new())

@@ -232,9 +232,11 @@ async fn issues_no_token_unless_granted() {
 async fn rejects_request_outside_role_limits() {
     let issuer = issuer();
     let (mut alice, mut bob) = alice_and_bob(&issuer);
+
     bob.send_and_confirm(&role_request(json!({})))
         .await
         .assert_denied(Error::NotEligible);
+
     let ambiguous = || {
         Error::UnknownOrAmbiguousRole(["admin", "root", "debug", "lax"].map(String::from).into())
     };
@@ -262,6 +264,7 @@ async fn rejects_request_outside_role_limits() {
             .await
             .assert_denied(expected);
     }
+
     assert!(issuer.api_server.state().objects.is_empty());
 }
 
@@ -296,6 +299,7 @@ async fn rejects_weak_stale_or_unrelated_confirmation() {
     let (mut alice, mut bob) = alice_and_bob(&issuer);
     let id = alice.request_role("admin").await;
     let request = role_request(json!({"reason": "INC-43"}));
+
     for (user, action, max_auth_age, group_error) in [
         (&mut alice, request, 600, Error::NotEligible),
         (&mut bob, json!({"approve": id}), 300, Error::NotAnApprover),
@@ -333,12 +337,14 @@ async fn rejects_weak_stale_or_unrelated_confirmation() {
             user.step_up_claims = claims;
             user.send_and_confirm(&action).await.assert_denied(expected);
         }
+
         user.step_up_claims = json!({"auth_time": NOW.add_seconds(-max_auth_age)});
         let terms = user.send_action(&action).await.body;
         let forged = OTHER_IDP.sign("ES256", &user.confirmation_claims(&terms));
         user.send_confirmation(&action, &forged)
             .await
             .assert_denied(StepUpError::Token(id_token::Error::BadSignature));
+
         assert_eq!(user.send_and_confirm(&action).await.status, StatusCode::OK);
     }
 }

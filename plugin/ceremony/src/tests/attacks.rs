@@ -60,6 +60,7 @@ fn rejects_kit_that_one_user_could_use_alone() {
         &[&format!("{ssh} alice@work")],
         &[&format!("{ssh} bob@home")],
     );
+
     for (threshold, holders, expected) in [
         (
             1,
@@ -121,6 +122,7 @@ fn rejects_modified_kit() {
         .read::<RawKit>()
         .unwrap()
         .0;
+
     let payload = file["payload"].as_str().unwrap();
     let parse_with = |field: &str, value: &str| {
         let mut file = file.clone();
@@ -128,6 +130,7 @@ fn rejects_modified_kit() {
         Kit::parse(&RawKit(file).armor())
     };
     assert!(parse_with("payload", payload).is_ok());
+
     let other_server = payload.replace("server.example", "mallory.example");
     assert!(matches!(
         parse_with("payload", &other_server),
@@ -143,13 +146,16 @@ fn rejects_modified_kit() {
             "{signature}"
         );
     }
+
     let old_version = payload.replace(r#""version":2"#, r#""version":1"#);
     let error = parse_with("payload", &old_version).unwrap_err().to_string();
     assert!(error.contains("init --rotate"), "{error}");
+
     let error = parse_with("payload", "{\"\\u001b\":1}")
         .unwrap_err()
         .to_string();
     assert!(!error.contains('\u{1b}'), "{error}");
+
     // An attacker with a quorum of shares could sign these payloads, so validation must reject them
     // regardless of the signature.
     for (from, to, expected) in [
@@ -216,8 +222,10 @@ fn rejects_share_file_with_mismatched_parts() {
             ScriptedPrompter::with_secrets(&[passphrase]).as_ref(),
         )
     };
+
     let (bob_file, other_file) = (encrypt(&own_quorum.1[1]), encrypt(&other_quorum.1[1]));
     assert!(decrypt(&bob_file).is_ok());
+
     let age_header = "-----BEGIN AGE";
     // Replace the kit with another one, such as that of a cluster that mallory wants to access.
     let swapped = format!(
@@ -227,6 +235,7 @@ fn rejects_share_file_with_mismatched_parts() {
     );
     let error = decrypt(&swapped).unwrap_err();
     assert!(matches!(error, ShareError::KitMismatch), "{error:?}");
+
     // Bob's real share under carol's name is rejected, and so is a share from another quorum.
     let renamed_share = Share::new(
         own_quorum.0.clone(),
@@ -246,6 +255,7 @@ fn rejects_share_file_with_mismatched_parts() {
         decrypt(&encrypt(&foreign_share)),
         Err(ShareError::KitMismatch)
     ));
+
     assert!(matches!(
         decrypt(&bob_file[..bob_file.find(age_header).unwrap()]),
         Err(ShareError::NotAShare)
@@ -265,6 +275,7 @@ fn rejects_request_with_invalid_terms() {
             .to_string();
         assert!(error.contains(expected), "{expected}: {error}");
     };
+
     let request = ceremony.request();
     assert_rejected(
         tamper(request, r#""seconds":3600"#, r#""seconds":3601"#),
@@ -289,6 +300,7 @@ fn rejects_request_with_invalid_terms() {
     );
     let unknown_signer = tamper(request, r#""0200000"#, r#""0900000"#);
     assert_rejected(unknown_signer, "signers that do not match");
+
     // A request cannot smuggle in a group, a certificate extension or a terminal escape sequence.
     let text = String::from(request.clone());
     for (from, to) in [
@@ -304,6 +316,7 @@ fn rejects_request_with_invalid_terms() {
         assert!(text.contains(from));
         assert!(Request::try_from(text.replace(from, to)).is_err(), "{to}");
     }
+
     for seconds in [599, 3601] {
         let result = Ceremony::begin(
             &kit,
@@ -353,6 +366,7 @@ fn forged_responses_do_not_block_genuine_one() {
     let (kit, shares) = generate_kit(3);
     let mut ceremony = begin_ceremony(&kit, &shares[..2]);
     let genuine = approve_and_sign(&shares[2], ceremony.request());
+
     let earlier_grant = complete_ceremony(&kit, &shares);
     let replayed = HolderResponse {
         request: genuine.request,
@@ -368,6 +382,7 @@ fn forged_responses_do_not_block_genuine_one() {
         change(&mut response);
         response
     };
+
     for (case, response) in [
         ("a replayed response", replayed),
         (
@@ -385,12 +400,15 @@ fn forged_responses_do_not_block_genuine_one() {
     ] {
         assert!(ceremony.add_response(&response).is_err(), "{case}");
     }
+
     let in_alices_name = altered_response(&|response| response.holder = name("alice"));
     assert!(matches!(
         ceremony.add_response(&in_alices_name),
         Err(CeremonyError::LocalHolder(_))
     ));
+
     ceremony.add_response(&genuine).unwrap();
+
     // A response after the quorum is complete is rejected and changes nothing.
     let late_response = approve_and_sign(&shares[3], ceremony.request());
     assert!(matches!(
@@ -482,6 +500,7 @@ fn round_two_signs_only_the_approved_request() {
         Approval::Committed(pending, commitment) => (*pending, commitment),
         Approval::Signed(_) => panic!("signed although the quorum needs two more holders"),
     };
+
     let (mut bob, bob_response) = commit(&shares[1]);
     let (_, earlier_response) = commit(&shares[1]);
     let (_, carol_response) = commit(&shares[2]);
@@ -490,12 +509,14 @@ fn round_two_signs_only_the_approved_request() {
     let NextStep::Send(genuine) = ceremony.step() else {
         panic!("expected round two after both holders committed");
     };
+
     let id = |index: usize| *shares[index].key().identifier();
     let altered = |change: &dyn Fn(&mut RoundTwo)| {
         let mut round_two = genuine.clone();
         change(&mut round_two);
         round_two
     };
+
     for (case, round_two) in [
         (
             "another request",
@@ -531,6 +552,7 @@ fn round_two_signs_only_the_approved_request() {
         };
         bob = pending;
     }
+
     // The rejected messages did not consume the nonces. This call consumes them, because `sign`
     // takes `self`.
     assert!(bob.sign(&genuine).is_ok());

@@ -114,10 +114,12 @@ fn first_release_files_work_with_each_key_type() {
         let keys = read_identities("a key", key.as_bytes(), &prompter).unwrap();
         Share::decrypt(share, &keys, prompter.as_ref()).unwrap()
     });
+
     let request: Request = read(include_str!("first_release/keys/request.txt")).unwrap();
     let bobs_response: HolderResponse =
         read(include_str!("first_release/keys/answer.txt")).unwrap();
     let message = request.message(carol.kit()).unwrap();
+
     for (share, holder_response) in [
         (&bob, bobs_response),
         (&carol, approve_and_sign(&carol, &request)),

@@ -545,15 +545,18 @@ mod tests {
                 .map(|error| error.to_string())
                 .unwrap_or_default()
         };
+
         assert_eq!(
             [skew_message(1000, 970, 0), skew_message(1000, 1210, 0)],
             ["", ""]
         );
+
         let mut entra = pinned();
         entra.identity_provider.issuer = "https://login.microsoftonline.com/T/v2.0".into();
         let check_entra =
             |iat| check_clocks(&entra, from_unix(1000), from_unix(iat), Duration::ZERO);
         assert!(check_entra(670).is_ok() && check_entra(669).is_err());
+
         for (clocks, expected) in [
             (
                 (1000, 969, 1000),

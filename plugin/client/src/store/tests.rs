@@ -163,6 +163,7 @@ fn sessions_use_kernel_only_without_desktop() {
     ] {
         let (kernel, desktop) = (FakeBackend::default(), FakeBackend::failing(error.clone()));
         let store = store_with(kernel.clone(), &desktop);
+
         assert_eq!(
             store.save(&SESSION, b"s", None).is_ok(),
             falls_back,
@@ -182,10 +183,12 @@ fn sessions_use_kernel_only_without_desktop() {
         );
         assert_eq!(kernel.stored_secrets(), Vec::<Vec<u8>>::new());
     }
+
     let (kernel, desktop) = (FakeBackend::default(), FakeBackend::default());
     let no_desktop = FakeBackend::failing(StoreError::NoBus);
     let headless_store = store_with(kernel.clone(), &no_desktop);
     headless_store.save(&SESSION, b"old", None).unwrap();
+
     let store = store_with(kernel.clone(), &desktop);
     assert_eq!(load(&store, &SESSION).unwrap(), b"old");
     store.save(&SESSION, b"new", None).unwrap();
@@ -370,6 +373,7 @@ fn reads_entries_of_first_release() {
     let ciphertext = data_encoding::HEXLOWER
         .decode(ciphertext.as_bytes())
         .unwrap();
+
     let (home, volatile, desktop) = (
         tempfile::tempdir().unwrap(),
         FakeBackend::default(),
@@ -383,6 +387,7 @@ fn reads_entries_of_first_release() {
     desktop
         .set(&session, b"on the desktop", &attributes)
         .unwrap();
+
     for (desktop, expected) in [
         (
             FakeBackend::failing(StoreError::NoBus),
@@ -399,12 +404,14 @@ fn reads_entries_of_first_release() {
             Some(Arc::new(desktop)),
             vec![Arc::new(keyring)],
         );
+
         let session = Entry::Session {
             idp: "https://idp.example.com",
             client_id: "gatepass",
             profile: "default",
         };
         assert_eq!(load(&store, &session).unwrap(), expected);
+
         let credential = Entry::Credential {
             issuer: "https://gatepass.example.com",
             profile: "default",

@@ -301,6 +301,7 @@ fn warns_about_unreadable_session_files() {
         .unwrap()
         .path();
     let valid_json = fs::read_to_string(&path).unwrap();
+
     for damaged in [
         "",
         "null",
@@ -323,6 +324,7 @@ fn warns_about_unreadable_session_files() {
                 .contains("json: it is corrupted or comes from")
         );
     }
+
     fs::remove_dir_all(&sessions.dir).unwrap();
     fs::write(&sessions.dir, "").unwrap();
     assert!(

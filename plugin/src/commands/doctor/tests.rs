@@ -116,6 +116,7 @@ fn reports_changed_issuer_or_provider_outage() {
     let settings = trust_issuer(&paths, &issuer, &idp);
     let trusted = TrustedIssuersFile::new(paths.state_dir()).all().unwrap();
     let unused = UnusedIssuers::find(&trusted, &Contexts::default());
+
     let lines = block_on(issuers::check(
         &trusted,
         &unused,
@@ -126,6 +127,7 @@ fn reports_changed_issuer_or_provider_outage() {
     ))
     .unwrap()
     .results;
+
     let [issuer, clock, idp] = &lines[..] else {
         panic!("{lines:?}")
     };

@@ -152,6 +152,7 @@ fn revokes_session_only_where_it_was_used() {
         fake_server(vec![(204, Value::Null)]),
         fake_server(vec![(204, Value::Null)]),
     );
+
     let fingerprint = home.session.fingerprint();
     home.trust(
         "with-login",
@@ -172,6 +173,7 @@ fn revokes_session_only_where_it_was_used() {
         Some(&unused.ca),
         Some("another login".into()),
     );
+
     let (result, output) = home.logout();
     result.unwrap();
     assert!(
@@ -179,6 +181,7 @@ fn revokes_session_only_where_it_was_used() {
         "{output}"
     );
     assert_eq!(output.lines().count(), 1, "{output}");
+
     for (fake, cluster) in [
         (with_login, "id-of-with-login"),
         (with_credential, "id-of-with-credential"),
@@ -196,6 +199,7 @@ fn revokes_session_only_where_it_was_used() {
             BASE64URL_NOPAD.encode(home.session.salt().as_bytes())
         );
     }
+
     assert!(
         unused.requests.try_recv().is_err(),
         "an issuer where the session was not used receives no request"
@@ -321,6 +325,7 @@ fn maps_issuer_response_to_outcome() {
             Some(&issuer.ca),
             Some(home.session.fingerprint()),
         );
+
         let (result, output) = home.logout();
         let message = match &result {
             Ok(()) => output,

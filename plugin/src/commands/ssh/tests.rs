@@ -45,6 +45,7 @@ fn prompts_once_per_host_per_cluster() {
     ctx.trusted_issuers()
         .save(other_issuer, ctx.issuer, None)
         .unwrap();
+
     // Columns: no terminal, user confirms, `--ask`, host, expected prompts, expected number of
     // allowed issuers.
     for (non_interactive, confirms, ask, host, expected_prompts, expected_allowed) in [
@@ -78,6 +79,7 @@ fn prompts_once_per_host_per_cluster() {
 fn approval_applies_to_one_profile() {
     let mut home = FakeHome::new(UNREACHABLE_URL, true);
     home.ui.confirms = true;
+
     // Columns: the user's profiles, the profile in use, host, whether a prompt is expected.
     for (profiles, profile, host, expects_prompt) in [
         (&["default"][..], "default", "a@yes", false),
@@ -100,12 +102,14 @@ fn approval_applies_to_one_profile() {
                 .unwrap()
                 .len()
         };
+
         assert_eq!(count_allowed(profile), usize::from(host == "a@yes"));
         assert_eq!(
             !home.ui.output().is_empty(),
             expects_prompt,
             "{profiles:?} {profile} {host}"
         );
+
         count_allowed(profile);
         assert_eq!(
             home.ui.output.lock().unwrap().len(),

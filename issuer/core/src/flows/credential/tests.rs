@@ -171,6 +171,7 @@ fn rejects_foreign_or_malformed_certificate() {
     with_country
         .distinguished_name
         .push(DnType::CountryName, "NL");
+
     for (token, case) in [
         (
             signed_token(&other, &local.cluster, &extensions),
@@ -220,6 +221,7 @@ fn rejects_foreign_or_malformed_certificate() {
             "{case}"
         );
     }
+
     assert!(local.cluster.authenticate_token(&valid_token).is_ok());
 }
 

@@ -500,6 +500,7 @@ fn malformed_event_does_not_hide_others() {
         format!(r#"{{"userAgent": {nested_arrays}}}"#),
         r#"{"userAgent": "\ud800"}"#.into(),
     ];
+
     // Deep nesting and unpaired surrogates do not make an event malformed if they are in fields
     // that Gatepass ignores.
     let mut valid_event = event("idp:mallory", &[], CREDENTIAL_ID);
@@ -509,14 +510,17 @@ fn malformed_event_does_not_hide_others() {
         .to_string()
         .replace("\"DEEP\"", &nested_arrays)
         .replace("SURROGATE", r"\ud800\udc01\ud800 1e999");
+
     let text = format!(
         r#"{{"kind":"EventList","apiVersion":"audit.k8s.io/v1","items":[{},{valid_event}]}}"#,
         malformed_events.join(",")
     );
+
     let mut usernames = Vec::new();
     let count = read_events(text.as_bytes(), &mut |event| {
         usernames.push(event.map(|event| event.user.username.into_owned()));
     });
+
     assert_eq!(count, Ok(malformed_events.len() + 1));
     assert!(
         usernames[..malformed_events.len()]

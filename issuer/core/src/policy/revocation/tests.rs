@@ -60,6 +60,7 @@ fn each_target_kind_denies_only_its_match() {
         issuer: "https://i".into(),
         subject: subject.into(),
     };
+
     for (target, is_denied) in [
         (Target::User("alice".into()), true),
         (Target::User("Alice".into()), false),
@@ -100,6 +101,7 @@ fn allows_later_login_unless_blocked() {
         ..spec(Target::User("alice".into()))
     };
     let non_blocking = view(&[spec(Target::User("alice".into()))]);
+
     for (time, is_denied) in [
         (NOW.add_seconds(-5), true),
         (NOW.add_seconds(LEEWAY), true),
@@ -119,6 +121,7 @@ fn allows_later_login_unless_blocked() {
             "{time:?}"
         );
     }
+
     for unconditional in [blocking, spec(Target::Session(session.clone()))] {
         assert!(
             view(&[unconditional])
@@ -126,6 +129,7 @@ fn allows_later_login_unless_blocked() {
                 .is_some()
         );
     }
+
     // A credential that Gatepass did not issue has no login time, so it is always denied.
     assert!(
         non_blocking
@@ -143,6 +147,7 @@ fn strictest_revocation_sets_login_after() {
         subject_id: ID,
         time: NOW.add_seconds(-100),
     }));
+
     let by_user = spec(Target::User("alice".into()));
     let by_group = RevocationSpec {
         logged_in_before: Some("2026-09-21T15:13:20+01:00".into()),
@@ -154,11 +159,13 @@ fn strictest_revocation_sets_login_after() {
         reason: Some("left".into()),
         ..spec(Target::Uid("u1".into()))
     };
+
     let login_after = |specs: &[RevocationSpec]| {
         view(specs)
             .denies_issuance(&alice, NOW)
             .map(|denial| denial.login_after)
     };
+
     assert_eq!(login_after(&[]), None);
     assert_eq!(
         login_after(std::slice::from_ref(&by_session)),
@@ -168,6 +175,7 @@ fn strictest_revocation_sets_login_after() {
         login_after(&[by_session, by_user.clone()]),
         Some(Some(NOW.add_seconds(LEEWAY)))
     );
+
     assert_eq!(
         Timestamp::parse_rfc3339("2026-09-21T15:13:20+01:00"),
         Some(NOW)
@@ -176,6 +184,7 @@ fn strictest_revocation_sets_login_after() {
         login_after(&[by_user.clone(), by_group]),
         Some(Some(NOW.add_seconds(LEEWAY)))
     );
+
     let with_block = view(&[blocking, by_user]);
     let denial = with_block.denies_issuance(&alice, NOW).unwrap();
     assert_eq!(
@@ -262,6 +271,7 @@ fn rejects_invalid_spec() {
             .map(|_| ())
             .unwrap_err()
     };
+
     assert_eq!(
         error_after(|spec| spec.logged_in_before = Some("yesterday".into())),
         SpecError::Time("loggedInBefore")
@@ -278,11 +288,13 @@ fn rejects_invalid_spec() {
         error_after(|spec| spec.target = Target::Group("system:nodes".into())),
         SpecError::Target(TargetError::Reserved(_))
     ));
+
     let error = error_after(|spec| {
         spec.target = Target::CredentialId(credential_id(1));
         spec.block_issuance = true;
     });
     assert_eq!(error, SpecError::BlockWithCredentialId);
+
     assert_eq!(
         ValidRevocation::new(&valid_spec(), None),
         Err(SpecError::NoLoggedInBefore)

@@ -31,6 +31,7 @@ fn session_expires_exactly_at_its_end() {
         max_token_age: Duration::from_secs(600),
         certificate_authority: None,
     };
+
     let keys = KeySet::parse(idp.jwks().to_string().as_bytes()).unwrap();
     let claims = json!({"iss": "i", "sub": "s", "aud": "c", "iat": NOW, "exp": NOW.add_seconds(9), "nonce": login.nonce()});
     let token = idp.sign("ES256", &claims);
@@ -42,6 +43,7 @@ fn session_expires_exactly_at_its_end() {
         NOW,
     )
     .unwrap();
+
     let proof_jwt = login.proof("u", "c", b"", NOW.to_unix());
     let expected = ExpectedRequest {
         method: "POST",
@@ -55,6 +57,7 @@ fn session_expires_exactly_at_its_end() {
         .unwrap()
         .verify(&expected)
         .unwrap();
+
     let bind_at = |now| bind(&claims, None, &proof, Duration::from_secs(3600), now);
     let binding = bind_at(NOW.add_seconds(3599)).unwrap();
     assert_eq!(

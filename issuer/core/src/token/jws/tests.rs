@@ -34,10 +34,12 @@ fn parses_compact_jws() {
 fn reports_each_jws_error() {
     let valid_jws = jws(r#"{"alg":"x"}"#, "{}");
     assert_eq!(parse_error(&valid_jws), None);
+
     assert_eq!(parse_error("e30..aXY.dGV4dA.dGFn"), Some(Error::Encrypted));
     for text in ["", "a", "a.b", "e30.e30.e30.e30", "...."] {
         assert_eq!(parse_error(text), Some(Error::Parts), "{text}");
     }
+
     for text in [
         format!("{valid_jws}="),
         format!("{valid_jws}\n"),
@@ -52,6 +54,7 @@ fn reports_each_jws_error() {
         parse_error(&format!("{}.e31.", b64(r#"{"alg":"x"}"#))),
         Some(Error::Base64)
     );
+
     assert_eq!(
         parse_error(&jws("[]", "{}")),
         Some(Error::Header(strict_json::Error::NotAnObject))
@@ -60,6 +63,7 @@ fn reports_each_jws_error() {
         parse_error(&jws(r#"{"alg":"x"}"#, "1")),
         Some(Error::Payload(strict_json::Error::NotAnObject))
     );
+
     assert_eq!(parse_error(&jws("{}", "{}")), Some(Error::Member("alg")));
     assert_eq!(
         parse_error(&jws(r#"{"alg":["x"]}"#, "{}")),
@@ -73,6 +77,7 @@ fn reports_each_jws_error() {
         parse_error(&jws(r#"{"alg":"x","typ":null}"#, "{}")),
         Some(Error::Member("typ"))
     );
+
     assert_eq!(
         parse_error(&jws(r#"{"alg":"x","crit":[]}"#, "{}")),
         Some(Error::Critical)

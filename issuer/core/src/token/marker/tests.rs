@@ -57,6 +57,7 @@ fn marker_verifies_only_with_original_key_and_fields() {
     let verify = |keys: &MarkerKeys, cluster: &str, name: &str, groups: &[&str]| {
         keys.verify(cluster, name, groups.iter().copied(), &marker)
     };
+
     let rotated_keys = keys(&[&[9; 32], &key]);
     assert!(verify(
         &rotated_keys,
@@ -64,6 +65,7 @@ fn marker_verifies_only_with_original_key_and_fields() {
         "idp:alice",
         &["dev", "sre"]
     ));
+
     assert!(!verify(
         &rotated_keys,
         "cluster-2",
@@ -87,12 +89,14 @@ fn marker_verifies_only_with_original_key_and_fields() {
             "{groups:?}"
         );
     }
+
     assert!(!verify(
         &keys(&[&[9; 32]]),
         "cluster-1",
         "idp:alice",
         &["dev", "sre"]
     ));
+
     let extended_marker = Marker {
         not_after: marker.not_after + 1,
         ..marker

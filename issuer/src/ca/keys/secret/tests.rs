@@ -338,6 +338,7 @@ async fn pair_can_be_replaced_in_two_writes() {
 async fn running_replica_undoes_every_write_of_a_dropped_key() {
     let (cluster, replica, old) = FakeCluster::running().await;
     let keys = cluster.drop_keys(&replica).await;
+
     let stolen = old.signing_keys();
     let ca_key = KeyPair::from_pem(&stolen.ca_key).unwrap();
     let reissued = pki::self_signed_ca(ca_key, "renamed", &[], NOW)
@@ -348,12 +349,14 @@ async fn running_replica_undoes_every_write_of_a_dropped_key() {
         .decode(stolen.verifying.marker_key.trim().as_bytes())
         .unwrap();
     let padded = BASE64.encode(&[marker_key, vec![0]].concat());
+
     let retiring = Keys {
         signing: stolen.clone(),
         rotation: old.rotating_to(keys.signing_keys()).rotation(),
     };
     let after_steps =
         |count| keys.with_keys(&(0..count).fold(retiring.clone(), |keys, _| keys.advance(NOW)));
+
     for written_back in [
         old.clone(),
         old.without(&["serving-ca.key"]),
@@ -374,6 +377,7 @@ async fn running_replica_undoes_every_write_of_a_dropped_key() {
         cluster.store(&written_back);
         assert!(replica.sync_without_delay().await == keys && cluster.stored() == keys);
     }
+
     let other_replica = cluster.replica();
     other_replica.sync().await;
     assert_eq!(

@@ -63,6 +63,7 @@ async fn predicts_login_outcome() {
     let callback_with_error =
         |error: &str| redirect_to(&format!("{}?error={error}", loopback_redirect_uri(None)));
     let invalid_grant = (400, r#"{"error": "invalid_grant"}"#);
+
     for (prompt_none_response, authorize_response, token_response, expected) in [
         (
             (302, callback_with_error("login_required")),

@@ -249,6 +249,7 @@ async fn caps_lifetime_at_ca_expiry() {
             ..ExchangeRequest::new()
         }
     };
+
     let response = issuer
         .exchange(&request_at(ca_expiry - Duration::from_secs(59)))
         .await;
@@ -256,6 +257,7 @@ async fn caps_lifetime_at_ca_expiry() {
         (response.status.as_u16(), &response.body["code"]),
         (500, &json!("internal"))
     );
+
     issuer.clock.store(
         (ca_expiry - Duration::from_secs(61)).to_unix(),
         Ordering::Relaxed,
@@ -286,8 +288,10 @@ async fn writes_audit_record_before_responding() {
     let mut request = ExchangeRequest::new();
     request.claims["jti"] = json!("token-1");
     request.proof_claims = json!({"jti": "proof\u{1b}[2J"});
+
     let response = issuer.exchange(&request).await;
     let response = response.assert_issued();
+
     let records = issuer.audit_sink.records();
     assert_eq!(records.len(), 1);
     let mut record = records[0].clone();
@@ -306,6 +310,7 @@ async fn writes_audit_record_before_responding() {
     ] {
         assert_eq!(record[member], response[member], "{member}");
     }
+
     for member in [
         "requestId",
         "serial",
@@ -352,6 +357,7 @@ async fn rate_limits_anonymous_refusals_separately() {
         raw_proofs: Some(Vec::new()),
         ..ExchangeRequest::new()
     };
+
     for path in ["/v1/certificates", "/v1/logout"]
         .into_iter()
         .cycle()
@@ -362,6 +368,7 @@ async fn rate_limits_anonymous_refusals_separately() {
             .await
             .assert_refused(401, "missing_proof");
     }
+
     let stolen_token_request = ExchangeRequest {
         claims: ExchangeRequest::new().claims,
         ..ExchangeRequest::new()
@@ -370,15 +377,18 @@ async fn rate_limits_anonymous_refusals_separately() {
         .exchange(&stolen_token_request)
         .await
         .assert_refused(401, "binding_mismatch");
+
     issuer
         .clock
         .store(NOW.add_seconds(1).to_unix(), Ordering::Relaxed);
     issuer.exchange(&anonymous_request).await;
+
     // Issuing a certificate waits for its audit record, which flushes all earlier records.
     issuer
         .exchange(&ExchangeRequest::new())
         .await
         .assert_issued();
+
     let records = issuer.audit_sink.records();
     let records_with_code = |code: &str| -> Vec<_> {
         records

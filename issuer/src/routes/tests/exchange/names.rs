@@ -168,6 +168,7 @@ async fn reports_missing_claim_with_advice() {
             "      uid: {claim: employee_id}\n      groups: {claim",
         )
     });
+
     for (claims, expected) in [
         // The `profile` scope is already requested, so the advice does not mention it.
         (
@@ -190,12 +191,14 @@ async fn reports_missing_claim_with_advice() {
             format!("the ID token has no claim {expected}")
         );
     }
+
     // Some providers omit the claim for a user who has no groups.
     let request = ExchangeRequest::with_claims(json!({"employee_id": "0a1b", "groups": null}));
     assert_eq!(
         issuer.exchange(&request).await.assert_issued()["missingGroupsClaim"],
         "groups"
     );
+
     let records = issuer.audit_sink.records();
     assert_eq!(records.last().unwrap()["missingGroupsClaim"], "groups");
     let metrics = issuer.app.metrics.render(&issuer.app.revocations, NOW);

@@ -78,6 +78,7 @@ async fn binding_off_allows_missing_but_not_wrong_nonce() {
     let response = issuer.exchange(&unbound_request).await;
     assert_eq!(response.assert_issued()["bound"], false);
     assert_eq!(issuer.audit_sink.records().last().unwrap()["bound"], false);
+
     // An attacker who uses the token with their own key gets the same session ID, so revoking the
     // session stops the attacker too.
     let stolen_token_request = ExchangeRequest {
@@ -89,10 +90,12 @@ async fn binding_off_allows_missing_but_not_wrong_nonce() {
         attacker_response.assert_issued()["session"],
         response.assert_issued()["session"]
     );
+
     assert_eq!(
         issuer.exchange(&bound_request()).await.assert_issued()["bound"],
         true
     );
+
     let attacker_request = ExchangeRequest {
         claims: bound_request().claims,
         ..ExchangeRequest::new()
@@ -101,12 +104,14 @@ async fn binding_off_allows_missing_but_not_wrong_nonce() {
         .exchange(&attacker_request)
         .await
         .assert_refused(401, "binding_mismatch");
+
     let mut wrong_nonce_request = with_audience(|_| json!(CLIENT));
     wrong_nonce_request.claims["nonce"] = json!("x");
     issuer
         .exchange(&wrong_nonce_request)
         .await
         .assert_refused(401, "binding_mismatch");
+
     // A client must not evade a revocation by claiming a login time later than its token's `iat`.
     let mut future_login_request = with_audience(|_| json!(CLIENT));
     future_login_request.login = ClientSession::new(NOW.add_seconds(31).to_unix().unsigned_abs());

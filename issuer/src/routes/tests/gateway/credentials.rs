@@ -135,6 +135,7 @@ async fn every_auth_method_yields_the_same_identity() {
     });
     let fixture = GatewayFixture::with_issuer(issuer, |_| Router::new()).await;
     let credential = fixture.obtain_credential(ExchangeRequest::new()).await;
+
     let expected = fixture
         .list_pods_on(
             &credential.mtls_connection(),
@@ -149,6 +150,7 @@ async fn every_auth_method_yields_the_same_identity() {
         expected.1["impersonate-extra-example.com%2fteam"],
         json!(["subject-1"])
     );
+
     assert_eq!(
         fixture
             .list_pods_on(&credential.mtls_connection(), None)
@@ -373,6 +375,7 @@ async fn revocation_applies_to_every_auth_method() {
             ),
             (connection(None), Some(credential.bearer_token())),
         ];
+
         let mut watches = Vec::new();
         for (connection, token) in &clients {
             watches.push(
@@ -381,6 +384,7 @@ async fn revocation_applies_to_every_auth_method() {
                     .await,
             );
         }
+
         // A watch stays open after its credential expires.
         fixture.issuer.set_clock_offset(600);
         fixture.reauthorize_streams().await;
@@ -390,6 +394,7 @@ async fn revocation_applies_to_every_auth_method() {
                 .all(|(connection, _)| !connection.cancel_handle().is_cancelled())
         );
         fixture.issuer.set_clock_offset(0);
+
         let alternate_id = CredentialIds::new(&credential.certificate)
             .alternate
             .unwrap();
@@ -400,6 +405,7 @@ async fn revocation_applies_to_every_auth_method() {
         };
         fixture.revoke(&json!({"target": {member: target}}));
         fixture.reauthorize_streams().await;
+
         for (connection, token) in &clients {
             assert!(
                 connection.cancel_handle().is_cancelled(),
@@ -697,6 +703,7 @@ async fn access_reviews_count_as_open_requests() {
         })
         .await,
     );
+
     let (standard, delegated) = (
         fixture.obtain_credential(ExchangeRequest::new()).await,
         fixture
@@ -710,6 +717,7 @@ async fn access_reviews_count_as_open_requests() {
             standard,
         ),
     ];
+
     let mut pending_requests = Vec::new();
     for (request, credential) in reviews {
         let fixture = Arc::clone(&fixture);
@@ -726,6 +734,7 @@ async fn access_reviews_count_as_open_requests() {
         arrival_receiver.recv().await;
     }
     fixture.assert_metric("open_requests 2");
+
     // Because both requests count as open while their reviews are pending, a revocation closes
     // them.
     fixture.revoke(&json!({"target": {"user": "idp:alice"}, "blockIssuance": true}));
@@ -745,6 +754,7 @@ async fn rotation_fails_no_request_and_then_ends_the_old_credentials() {
         fixture.issuer.load_keys(keys, |_| {});
         credentials.push(fixture.obtain_credential(ExchangeRequest::new()).await);
     }
+
     // Each row is a replica at one step. Each column is the step of the replica that issued the
     // credential.
     let accepted = [

@@ -135,6 +135,7 @@ async fn stores_user_role_and_reason_before_forwarding() {
 async fn applies_only_to_selected_shells() {
     let (regular_fixture, (elevated_fixture, _)) =
         (GatewayFixture::new().await, sudo_fixture().await);
+
     // SPDY shells and `nodes/proxy` commands cannot be recorded, so a 403 for them shows that
     // recording applies.
     for (fixture, selector, expected) in [
@@ -170,6 +171,7 @@ async fn applies_only_to_selected_shells() {
             assert_eq!(fixture.get(path, &[SPDY]).await.0, 200);
         }
     }
+
     for (selector, expected) in [("breakGlass", 403), ("sudo", 200)] {
         let _recordings = Recordings::enable(&regular_fixture, &json!({"only": {selector: true}}));
         assert_eq!(regular_fixture.exec_with_break_glass(SPDY).await, expected);

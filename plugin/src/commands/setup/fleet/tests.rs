@@ -309,12 +309,15 @@ async fn changed_pin_needs_allow_changed() {
             info["apiServer"]["certificateAuthority"] = "other".into()
         }),
     ];
+
     for (pin, edit) in edits {
         let (machine, a) = (Machine::new(), changing_issuer("a", edit));
         let fleet = [entry("a", &a)];
         machine.setup(&fleet, &["--yes"]).await;
+
         let run = machine.setup_fails(&fleet, &["--yes", "--allow-new"]).await;
         assert_eq!(run.changed_pins(), [pin]);
+
         assert_eq!(
             machine
                 .setup(&fleet, &["--yes", "--allow-changed"])

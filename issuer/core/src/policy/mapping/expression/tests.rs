@@ -199,6 +199,7 @@ fn rejects_incompatible_expressions() {
         name: name.into(),
         count: 2,
     };
+
     for (text, expected) in [
         ("user.username", unknown_variable("user")),
         ("size(claims)", unknown_variable("claims")),
@@ -240,6 +241,7 @@ fn rejects_incompatible_expressions() {
     ] {
         assert_eq!(compile_error(text), expected, "{text}");
     }
+
     assert!(matches!(
         compile_error("claims.sub +"),
         E::Syntax {
@@ -249,6 +251,7 @@ fn rejects_incompatible_expressions() {
         }
     ));
     assert!(matches!(compile_error(""), E::Syntax { .. }));
+
     for text in [
         "claims.sub.matches('[')",
         "claims.sub.matches('(a{99}){99}{99}')",

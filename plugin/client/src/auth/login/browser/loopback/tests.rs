@@ -79,6 +79,7 @@ async fn serves_result_page_with_security_headers() {
 async fn responds_404_to_unexpected_requests() {
     let login = RunningListener::start().await;
     let valid_target = "/callback?code=c&state=right-state";
+
     for target in [
         "/",
         "/favicon.ico",
@@ -102,6 +103,7 @@ async fn responds_404_to_unexpected_requests() {
             "{target}: {response}"
         );
     }
+
     let port = login.address.port();
     for host in ["localhost", "evil.example", "127.0.0.1", "127.0.0.2"] {
         let host_header = if host == "127.0.0.1" {
@@ -116,6 +118,7 @@ async fn responds_404_to_unexpected_requests() {
             .await;
         assert!(response.starts_with("HTTP/1.1 404"), "{host}: {response}");
     }
+
     for method in ["POST", "HEAD", "PUT", "OPTIONS"] {
         let response = login
             .send_raw(&format!(
@@ -125,6 +128,7 @@ async fn responds_404_to_unexpected_requests() {
             .await;
         assert!(response.starts_with("HTTP/1.1 404"), "{method}: {response}");
     }
+
     let response = login
         .send_raw(&format!("GET {valid_target} HTTP/1.0\r\n\r\n"))
         .await;
@@ -132,6 +136,7 @@ async fn responds_404_to_unexpected_requests() {
         response.contains(" 404 Not Found\r\n"),
         "no host: {response}"
     );
+
     let huge = "x".repeat(100_000);
     login
         .send_raw(&format!(
@@ -140,6 +145,7 @@ async fn responds_404_to_unexpected_requests() {
         ))
         .await;
     login.send_raw("nonsense\r\n\r\n").await;
+
     let (redirect, _) = login.complete(valid_target).await;
     assert_eq!(redirect.outcome.as_deref(), Ok("c"));
 }
