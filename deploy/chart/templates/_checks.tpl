@@ -1,5 +1,6 @@
 {{/* Validation that gives clearer errors than a pattern in the schema would. */}}
 {{- define "gatepass.check" -}}
+{{- include "gatepass.checkSections" . }}
 {{- include "gatepass.checkUrls" . }}
 {{- include "gatepass.checkCAs" . }}
 {{- include "gatepass.checkNotifications" . }}
@@ -12,6 +13,19 @@
 {{- include "gatepass.checkWeb" . }}
 {{- include "gatepass.checkSigner" . }}
 {{- include "gatepass.checkPodCertificates" . }}
+{{- end }}
+
+{{/* A section whose lines are all commented out is null, and Helm then removes its defaults. */}}
+{{- define "gatepass.checkSections" -}}
+{{- if not .Values.idp }}
+{{- fail "idp has no value: set idp.issuer and idp.clientId" }}
+{{- end }}
+{{- range list "tls" "service" "config" }}
+{{- include "gatepass.checkHasValue" (list . (index $.Values .)) }}
+{{- end }}
+{{- if hasKey .Values.config "listen" }}
+{{- include "gatepass.checkHasValue" (list "config.listen" .Values.config.listen) }}
+{{- end }}
 {{- end }}
 
 {{- define "gatepass.checkUrls" -}}
@@ -130,6 +144,16 @@
 {{- if gt (len (omit (.Values.signer | default dict) "switchedAt")) 1 }}
 {{- fail "signer: set only one of agent, vault and aws. Remove the previous signer from your values: see docs/keys.md#change-the-signer" }}
 {{- end }}
+{{- range $name, $keys := dict "vault" (list "url" "key" "version") "aws" (list "key") }}
+{{- with $signer := get ($.Values.signer | default dict) $name }}
+{{- $overrides := get ($.Values.config.signer | default dict) $name | default dict }}
+{{- range $keys }}
+{{- if and (kindIs "invalid" (index $signer .)) (not (get $overrides .)) }}
+{{- fail (printf "signer.%s.%s has no value: set one. See docs/keys.md" $name .) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- if and (.Values.keyRotation).interval (or .Values.apiServer (omit (.Values.signer | default dict) "switchedAt")) }}
 {{- fail "keyRotation needs the gateway and a CA key in the chart's Secret: with apiServer or signer, remove it and follow docs/keys.md#rotate-keys-by-hand" }}
 {{- end }}
@@ -141,6 +165,13 @@
 {{- if and $.Values.podCertificates (not ($served.Has (print "certificates.k8s.io/v1/" .))) (not ($served.Has (print "certificates.k8s.io/v1beta1/" .))) }}
 {{- fail (printf "podCertificates: the cluster does not serve %s, so pods would start without their certificates. See docs/pod-certificates.md" .) }}
 {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Takes a name and its value, and fails if the value is null. */}}
+{{- define "gatepass.checkHasValue" -}}
+{{- if kindIs "invalid" (last .) }}
+{{- fail (printf "%s has no value: set one, or remove the key to use the default" (first .)) }}
 {{- end }}
 {{- end }}
 

@@ -12,21 +12,15 @@ const REMOVABLE: [&str; 3] = [
     "/replicas",
 ];
 
-/// The JSON pointers of the scalar values in a schema.
-fn scalars(schema: &Value, pointer: &str) -> Vec<String> {
-    if let Some(properties) = schema["properties"].as_object() {
-        return properties
-            .iter()
-            .flat_map(|(key, schema)| scalars(schema, &format!("{pointer}/{key}")))
-            .collect();
+/// The JSON pointers of the sections and values in a schema.
+fn pointers_in(schema: &Value, parent: &str) -> Vec<String> {
+    let mut pointers = Vec::new();
+    for (key, schema) in schema["properties"].as_object().into_iter().flatten() {
+        let pointer = format!("{parent}/{key}");
+        pointers.extend(pointers_in(schema, &pointer));
+        pointers.push(pointer);
     }
-
-    let is_collection =
-        schema["type"] == "object" || schema["type"] == "array" || schema["$ref"].is_string();
-    if is_collection {
-        return Vec::new();
-    }
-    vec![pointer.to_owned()]
+    pointers
 }
 
 fn with_null(mut values: Value, pointer: &str) -> Value {
@@ -52,9 +46,10 @@ fn with_features() -> Value {
 fn null_counts_as_not_set_or_is_refused_by_name() {
     let chart = root().join("deploy/chart");
     let schema = std::fs::read(chart.join("values.schema.json")).expect("the chart has a schema");
-    let mut pointers = scalars(&serde_json::from_slice(&schema).expect("JSON"), "");
+    let mut pointers = pointers_in(&serde_json::from_slice(&schema).expect("JSON"), "");
     pointers.retain(|pointer| !REMOVABLE.contains(&pointer.as_str()));
     assert!(pointers.contains(&"/idp/usernamePrefix".to_owned()));
+    assert!(pointers.contains(&"/tls".to_owned()));
 
     let baselines = [with_features(), json!({})].map(|values| (Rendered::new(&values), values));
     let mut mishandled = Vec::new();
@@ -98,18 +93,61 @@ fn null_removes_settings_that_work_without_a_value() {
 
 #[test]
 #[ignore = "extended: needs Helm"]
-fn null_is_refused_where_a_signer_or_role_needs_a_value() {
-    let signers = json!({
-        "agent": {"image": "agent:1", "module": "/libhsm.so", "pinSecret": "pin"},
-        "vault": {"url": "https://vault.example.com", "key": "gatepass", "version": 1, "role": "gatepass"},
-        "aws": {"key": "arn:aws:kms:eu-west-1:111122223333:key/id"},
-    });
-    for (name, signer) in signers.as_object().expect("an object") {
-        for key in signer.as_object().expect("an object").keys() {
-            let pointer = format!("/signer/{name}/{key}");
-            let values = with_null(json!({"signer": {name: signer}}), &pointer);
-            expect_rejected(&values, &format!("{key}'"));
+fn empty_section_of_config_is_refused_by_name() {
+    for section in ["authentication", "listen", "signer"] {
+        for api_server in ["", "https://api.example.com"] {
+            let values = json!({"config": {section: null}, "apiServer": api_server});
+            expect_rejected(&values, &format!("config.{section} has no value"));
         }
+    }
+}
+
+fn vault() -> Value {
+    json!({"url": "https://vault.example.com", "key": "gatepass", "version": 1, "role": "gatepass"})
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn vault_token_needs_no_role() {
+    let rendered = Rendered::new(&json!({
+        "signer": {"vault": with_null(vault(), "/role")},
+        "config": {"signer": {"vault": {"tokenFile": "/vault/secrets/token"}}},
+    }));
+
+    let signer = &rendered.config()["signer"]["vault"];
+    assert_eq!(signer["tokenFile"], "/vault/secrets/token");
+    assert_eq!(signer["role"], Value::Null);
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn key_service_setting_may_be_null_only_if_config_sets_it() {
+    let aws = json!({"key": "arn:aws:kms:eu-west-1:111122223333:key/id"});
+    for (name, signer, key) in [
+        ("vault", vault(), "url"),
+        ("vault", vault(), "key"),
+        ("vault", vault(), "version"),
+        ("aws", aws, "key"),
+    ] {
+        let mut values = json!({"signer": {name: signer}});
+        let setting = values["signer"][name][key].take();
+        expect_rejected(&values, &format!("signer.{name}.{key} has no value"));
+
+        values["config"] = json!({"signer": {name: {key: setting}}});
+        assert_eq!(
+            Rendered::new(&values).config()["signer"][name][key],
+            setting
+        );
+    }
+}
+
+#[test]
+#[ignore = "extended: needs Helm"]
+fn null_is_refused_where_an_agent_or_role_needs_a_value() {
+    let agent = json!({"image": "agent:1", "module": "/libhsm.so", "pinSecret": "pin"});
+    for key in ["image", "module", "pinSecret"] {
+        let agent = with_null(agent.clone(), &format!("/{key}"));
+        expect_rejected(&json!({"signer": {"agent": agent}}), &format!("{key}'"));
     }
 
     let role = json!({"role": "admin", "for": ["dev"], "login": {"acr": null}});
