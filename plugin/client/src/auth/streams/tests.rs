@@ -10,22 +10,28 @@ use crate::testing::fake_home::{FakeHome, UNREACHABLE_URL};
 use crate::testing::fake_issuer::{fake_server, problem};
 use crate::testing::fixtures::issuer_response;
 
-/// Stands still, except that it jumps ahead when the loop sleeps after a round.
-#[derive(Default)]
-struct SteppingClock {
-    step: i64,
-    seconds: AtomicI64,
-    readings_until_step: AtomicI64,
-}
-
 /// The length of a round.
 const STEP: i64 = 60;
 
+/// Stands still until the test advances it.
+#[derive(Default)]
+struct SteppingClock {
+    seconds: AtomicI64,
+}
+
+impl SteppingClock {
+    /// Also advances tokio's clock, which cannot stay paused, because it would then skip ahead
+    /// during TLS handshakes.
+    async fn advance(&self, seconds: i64) {
+        self.seconds.fetch_add(seconds, Ordering::Relaxed);
+        tokio::time::pause();
+        tokio::time::advance(Duration::seconds(seconds).unsigned_abs()).await;
+        tokio::time::resume();
+    }
+}
+
 impl Clock for SteppingClock {
     fn now(&self) -> OffsetDateTime {
-        if self.readings_until_step.fetch_sub(1, Ordering::Relaxed) == 1 {
-            self.seconds.fetch_add(self.step, Ordering::Relaxed);
-        }
         OffsetDateTime::UNIX_EPOCH + Duration::seconds(self.seconds.load(Ordering::Relaxed))
     }
 }
@@ -56,14 +62,12 @@ async fn run_with_step(
     let gateway = fake_server(responses);
     let home = FakeHome::new(&gateway.url, false);
     home.trust(|trusted| trusted.certificate_authority = Some(gateway.ca.clone()));
-    let clock = SteppingClock {
-        step,
-        ..SteppingClock::default()
-    };
+    let clock = SteppingClock::default();
     let context = AuthContext {
         clock: &clock,
         ..home.context()
     };
+
     let issued_at = Cell::new(clock.now());
     let latest = || {
         Some(Lease {
@@ -80,13 +84,26 @@ async fn run_with_step(
             Ok(())
         }
     };
+
     let reports = RefCell::new(Vec::new());
+    let round_ended = Notify::new();
     let report = |progress: &Progress| {
         reports.borrow_mut().push(progress.clone());
-        // The loop reads the clock once more, and `sleep` once before it starts to wait.
-        clock.readings_until_step.store(3, Ordering::Relaxed);
+        round_ended.notify_one();
     };
-    keep_open(&context, latest, renew, report).await;
+    let advance_after_each_round = async {
+        loop {
+            round_ended.notified().await;
+            clock.advance(step).await;
+        }
+    };
+
+    // Both futures run in one task, so the clock advances only once `keep_open` is asleep.
+    tokio::select! {
+        () = keep_open(&context, latest, renew, report) => {}
+        () = advance_after_each_round => {}
+    }
+
     let requests = gateway.requests.try_iter();
     let tokens = requests
         .map(|request| serde_json::from_slice::<Value>(&request.body).unwrap()["token"].take());
