@@ -55,8 +55,10 @@ impl UserEnv {
             dir.join("config/gatepass/config.yaml"),
             user_env.config(idp),
         )?;
+
         let browser = dir.join("bin/browser");
-        fs::write(&browser, user_env.browser_script(idp)?)?;
+        fs::write(dir.join("bin/browser.env"), user_env.browser_env(idp)?)?;
+        fs::write(&browser, include_str!("browser.sh"))?;
         fs::set_permissions(&browser, fs::Permissions::from_mode(0o755))?;
         Ok(user_env)
     }
@@ -84,36 +86,24 @@ impl UserEnv {
         )
     }
 
-    /// Returns the browser script. Chromium gets a separate profile and is told to trust the
-    /// provider's key; other browsers show a warning. Without a display, the login runs unattended.
-    /// The script restores the user's own XDG directories first.
-    fn browser_script(&self, idp: &Provider) -> io::Result<String> {
-        let mut restore_xdg = String::new();
-        for name in ["XDG_CONFIG_HOME", "XDG_STATE_HOME"] {
-            match env_var(name) {
-                Some(value) => {
-                    restore_xdg.push_str(&format!("export {name}={}\n", quote(Path::new(&value))))
-                }
-                None => restore_xdg.push_str(&format!("unset {name}\n")),
-            }
-        }
+    /// Returns the variables that `browser.sh` sources.
+    fn browser_env(&self, idp: &Provider) -> io::Result<String> {
         let pin = fs::read_to_string(&idp.pin_file)?;
-        Ok(format!(
-            "#!/bin/sh\n{restore_xdg}if [ -z \"$DISPLAY$WAYLAND_DISPLAY\" ]; then\n\x20 echo 'No \
-             display: alice logs in unattended.' >&2\n\x20 exec python3 {unattended} --user alice \
-             --ca {ca} \"$1\" >{log} 2>&1\n\
-             fi\nfor browser in chromium chromium-browser google-chrome; do\n\x20 if command -v \
-             \"$browser\" >/dev/null; then\n\x20   # Chromium runs as root only with its sandbox \
-             disabled.\n\x20   [ \"$(id -u)\" != 0 ] || set -- --no-sandbox \"$1\"\n\x20   exec \
-             \"$browser\" --user-data-dir={profile} --no-first-run \
-             --ignore-certificate-errors-spki-list={pin} \"$@\" >{log} 2>&1\n\x20 fi\n\
-             done\nexec xdg-open \"$1\" >{log} 2>&1\n",
-            unattended = quote(&asset("idp/browser-http.py")),
-            ca = quote(&idp.ca_file),
-            profile = quote(&self.dir.join("chromium")),
-            pin = quote(Path::new(pin.trim())),
-            log = quote(&self.dir.join("browser.log")),
-        ))
+        let settings = [
+            ("UNATTENDED_BROWSER", asset("idp/browser-http.py")),
+            ("IDP_CA", idp.ca_file.clone()),
+            ("IDP_PIN", pin.trim().into()),
+            ("BROWSER_PROFILE", self.dir.join("chromium")),
+            ("BROWSER_LOG", self.dir.join("browser.log")),
+        ]
+        .map(|(name, value)| format!("{name}={}\n", quote(&value)));
+
+        // The browser needs the user's own directories, which `env_script` has replaced.
+        let restore_xdg = ["XDG_CONFIG_HOME", "XDG_STATE_HOME"].map(|name| match env_var(name) {
+            Some(value) => format!("export {name}={}\n", quote(Path::new(&value))),
+            None => format!("unset {name}\n"),
+        });
+        Ok(settings.concat() + &restore_xdg.concat())
     }
 
     fn print_instructions(
